@@ -20,13 +20,16 @@ spec:
 
 /// What a policy can tell clients beside their endpoints, all of it: this load balancer, and limits that no call comes near.
 pub(super) fn everything(strategy: Strategy, timeout_seconds: usize) -> String {
-    let with = match strategy.keyed_by() {
-        Some(block) => format!(", {block}: {{header: lane}}"),
-        None if strategy.warms_up() => ", warmup: {hold: 1s, window: 5s, aggression: 1.5, minPercent: 20}".to_owned(),
-        None => String::new(),
+    let block = match (strategy, strategy.keyed_by()) {
+        (_, Some(block)) => &format!(", {block}: {{header: lane}}"),
+        (Strategy::LeastRequest, _) => ", leastRequest: {choiceCount: 3}",
+        (Strategy::Custom, _) => ", custom: {name: interop.NotRegistered}",
+        _ => "",
     };
+    let warmup =
+        if strategy.warms_up() { ", warmup: {hold: 1s, window: 5s, aggression: 1.5, minPercent: 20}" } else { "" };
     format!(
-        "  loadBalancer: {{type: {strategy}{with}}}
+        "  loadBalancer: {{type: {strategy}{block}{warmup}}}
   timeout: {timeout_seconds}s
   retry: {{attempts: 3, perTryTimeout: 10s, on: [UNAVAILABLE], backoff: {{base: 50ms, max: 1s}}, budgetPercent: 50}}
   connection: {{connectTimeout: 3s, maxRequests: 5000, maxPendingRequests: 500}}

@@ -18,9 +18,9 @@ use envoy_types::pb::envoy::extensions::load_balancing_policies::ring_hash::v3::
 use envoy_types::pb::envoy::extensions::load_balancing_policies::round_robin::v3::RoundRobin;
 use envoy_types::pb::envoy::extensions::load_balancing_policies::wrr_locality::v3::WrrLocality;
 use envoy_types::pb::envoy::r#type::v3::Percent;
-use envoy_types::pb::google::protobuf::Any;
+use envoy_types::pb::google::protobuf::{Any, Struct};
 use envoy_types::util::pack_any;
-use portolan_topology::policy::{Strategy, Warmup};
+use portolan_topology::policy::{EffectivePolicy, Strategy, Warmup};
 use prost::Message;
 
 use super::class::ClientClass;
@@ -32,24 +32,29 @@ use super::shard;
 const AGGRESSION_KEY: &str = "portolan.warmup.aggression";
 const TYPED_STRUCT: &str = "type.googleapis.com/xds.type.v3.TypedStruct";
 
-/// `xds.type.v3.TypedStruct` without a value: a policy by its name alone.
+/// `xds.type.v3.TypedStruct`: a policy by its name.
 #[derive(Clone, PartialEq, Message)]
 struct TypedStruct {
     #[prost(string, tag = "1")]
     type_url: String,
+    #[prost(message, optional, tag = "2")]
+    value: Option<Struct>,
 }
 
 /// `lb_policy` and `load_balancing_policy`. Locality weights count in each form of it: without them the plan would not.
 /// Of a service with shards Envoy gets one that heeds them; gRPC has none.
 pub(super) fn present(
     class: ClientClass,
-    strategy: Strategy,
-    warmup: Option<&Warmup>,
+    asked: &EffectivePolicy,
     sharded: bool,
 ) -> (LbPolicy, Option<LoadBalancingPolicy>) {
+    let (strategy, warmup, choices) = (asked.strategy, asked.warmup.as_ref(), asked.choice_count.unwrap_or(2));
+    // A library passes over a name that is not registered with it (gRPC's proposal A52), and takes the default.
+    let or_default =
+        |name: Option<&str>| name.map(by_name).into_iter().chain([least_request(choices, None, None)]).collect();
     match class {
         ClientClass::Envoy => {
-            let policies = list(envoy(strategy, warmup));
+            let policies = list(envoy(strategy, choices, warmup));
             let policies = if sharded { list(vec![shard::subsets(policies)]) } else { policies };
             (LbPolicy::LoadBalancingPolicyConfig, Some(policies))
         }
@@ -62,23 +67,23 @@ pub(super) fn present(
             within_localities(match strategy {
                 Strategy::RoundRobin => vec![],
                 Strategy::WeightedRoundRobin => vec![weighted_round_robin()],
-                _ => vec![least_request(None, None)],
+                _ => or_default(asked.custom_name.as_deref()),
             })
         }
         ClientClass::Portolan if strategy == Strategy::RingHash => hashed(vec![ring_hash(None)]),
         ClientClass::Portolan if strategy == Strategy::Maglev => hashed(vec![maglev(None)]),
         ClientClass::Portolan => within_localities(match strategy {
             // In turn is what it never does: its default shares as evenly.
-            Strategy::LeastRequest | Strategy::RoundRobin => vec![least_request(warmup, None)],
+            Strategy::LeastRequest | Strategy::RoundRobin => vec![least_request(choices, warmup, None)],
             Strategy::WeightedRoundRobin => vec![weighted_round_robin()],
-            // One of a version before that strategy takes the default.
-            named => vec![ours(named), least_request(None, None)],
+            Strategy::Custom => or_default(asked.custom_name.as_deref()),
+            ours => or_default(Some(&format!("portolan.{}", ours.as_str()))),
         }),
     }
 }
 
 /// It refuses wrr_locality over anything but client-side weighted round robin; one that has neither takes the next.
-fn envoy(strategy: Strategy, warmup: Option<&Warmup>) -> Vec<Policy> {
+fn envoy(strategy: Strategy, choices: u32, warmup: Option<&Warmup>) -> Vec<Policy> {
     let weighted = LocalityLbConfig {
         locality_config_specifier: Some(LocalityConfigSpecifier::LocalityWeightedLbConfig(LocalityWeightedLbConfig {})),
     };
@@ -87,10 +92,10 @@ fn envoy(strategy: Strategy, warmup: Option<&Warmup>) -> Vec<Policy> {
         Strategy::Maglev => vec![maglev(Some(LocalityWeightedLbConfig {}))],
         Strategy::RoundRobin => vec![round_robin(warmup, Some(weighted))],
         Strategy::WeightedRoundRobin => {
-            vec![wrr_locality(vec![weighted_round_robin()]), least_request(None, Some(weighted))]
+            vec![wrr_locality(vec![weighted_round_robin()]), least_request(choices, None, Some(weighted))]
         }
         // It has none of the others.
-        _ => vec![least_request(warmup, Some(weighted))],
+        _ => vec![least_request(choices, warmup, Some(weighted))],
     }
 }
 
@@ -116,9 +121,9 @@ fn wrr_locality(policies: Vec<Policy>) -> Policy {
     policy("envoy.load_balancing_policies.wrr_locality", pack_any(config))
 }
 
-fn least_request(warmup: Option<&Warmup>, locality_lb_config: Option<LocalityLbConfig>) -> Policy {
+fn least_request(choices: u32, warmup: Option<&Warmup>, locality_lb_config: Option<LocalityLbConfig>) -> Policy {
     let config = LeastRequest {
-        choice_count: u32_value(2),
+        choice_count: u32_value(choices),
         slow_start_config: warmup.map(slow_start),
         locality_lb_config,
         ..LeastRequest::default()
@@ -161,11 +166,10 @@ fn weighted_round_robin() -> Policy {
     )
 }
 
-/// One of our own client's.
-fn ours(strategy: Strategy) -> Policy {
-    let name = format!("portolan.{}", strategy.as_str());
-    let named = TypedStruct { type_url: format!("type.googleapis.com/{name}") };
-    policy(&name, Any { type_url: TYPED_STRUCT.to_owned(), value: named.encode_to_vec() })
+/// One that stands in no package of Envoy's, without settings.
+fn by_name(name: &str) -> Policy {
+    let named = TypedStruct { type_url: format!("type.googleapis.com/{name}"), value: Some(Struct::default()) };
+    policy(name, Any { type_url: TYPED_STRUCT.to_owned(), value: named.encode_to_vec() })
 }
 
 fn policy(name: &str, config: Any) -> Policy {

@@ -53,8 +53,7 @@ pub(super) fn present(
     policy: &EffectivePolicy,
     class: ClientClass,
 ) -> Encoded {
-    let (lb_policy, load_balancing_policy) =
-        balancing::present(class, policy.strategy, policy.warmup.as_ref(), sharded);
+    let (lb_policy, load_balancing_policy) = balancing::present(class, policy, sharded);
     let connection = &policy.connection;
     let retries = policy.retry.as_ref().filter(|_| !class.is_stock_grpc());
     let cluster = Cluster {

@@ -333,3 +333,36 @@ fn each_client_gets_a_policy_s_strategy_or_what_comes_nearest() {
         }
     }
 }
+
+#[test]
+fn a_strategy_of_one_s_own_stands_before_the_default_for_each_library_that_can_register_one() {
+    let custom_name = Some("shop.Mine".to_owned());
+    let policy = EffectivePolicy { strategy: Balancer::Custom, custom_name, ..EffectivePolicy::default() };
+    for class in CLASSES {
+        let given = cluster_under(policy.clone(), class).load_balancing_policy.unwrap_or_default();
+        let expected = match class {
+            ClientClass::Envoy => "least_request",
+            ClientClass::Unknown => "",
+            _ => "(shop.Mine least_request round_robin) round_robin",
+        };
+        assert_eq!(names(&given.policies), expected, "{class:?}");
+    }
+}
+
+#[test]
+fn the_number_of_choices_is_the_policy_s() {
+    fn first<M: Message + Default>(policies: &[Policy]) -> M {
+        let config = policies[0].typed_extension_config.as_ref().unwrap().typed_config.as_ref().unwrap();
+        M::decode(config.value.as_slice()).unwrap()
+    }
+    for (choice_count, told) in [(None, 2), (Some(5), 5)] {
+        for class in [ClientClass::Envoy, ClientClass::GrpcGo, ClientClass::GrpcJava] {
+            let policy = EffectivePolicy { choice_count, ..EffectivePolicy::default() };
+            let mut list = cluster_under(policy, class).load_balancing_policy.unwrap();
+            if class.is_stock_grpc() {
+                list = first::<WrrLocality>(&list.policies).endpoint_picking_policy.unwrap();
+            }
+            assert_eq!(first::<LeastRequest>(&list.policies).choice_count.unwrap().value, told, "{class:?}");
+        }
+    }
+}

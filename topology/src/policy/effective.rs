@@ -24,6 +24,10 @@ pub struct EffectivePolicy {
     pub strategy: Strategy,
     /// The request header whose value is a call's key, in lower case; `None`: calls have none.
     pub hash_header: Option<String>,
+    /// Of how many endpoints a client takes the least busy under [`Strategy::LeastRequest`], 2 to 10; `None`: two.
+    pub choice_count: Option<u32>,
+    /// The name under which applications have registered what [`Strategy::Custom`] stands for.
+    pub custom_name: Option<String>,
     /// How a new endpoint comes to its share; `None`: as each client does it by itself.
     pub warmup: Option<Warmup>,
     /// When an endpoint is taken for broken; `None`: as each client does it by itself.

@@ -109,6 +109,8 @@ impl PolicySet {
             if let Some(balancer) = &spec.load_balancer {
                 (effective.strategy, effective.warmup) = (balancer.strategy, balancer.warmup);
                 effective.hash_header.clone_from(&balancer.hash_header);
+                effective.choice_count = balancer.choice_count;
+                effective.custom_name.clone_from(&balancer.custom_name);
             }
             effective.outlier_detection = spec.outlier_detection.or(effective.outlier_detection);
         }

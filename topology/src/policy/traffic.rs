@@ -230,6 +230,10 @@ pub struct LoadBalancer {
     pub strategy: Strategy,
     /// The request header whose value is a call's key, in lower case: of a [`Strategy`] that goes by keys.
     pub hash_header: Option<String>,
+    /// Of how many endpoints a client takes the least busy under [`Strategy::LeastRequest`], 2 to 10; `None`: two.
+    pub choice_count: Option<u32>,
+    /// The name under which applications have registered what [`Strategy::Custom`] stands for.
+    pub custom_name: Option<String>,
     /// How a new endpoint comes to its share; `None`: as each client does it by itself.
     pub warmup: Option<Warmup>,
 }
@@ -256,11 +260,13 @@ pub enum Strategy {
     RequestCost,
     /// By the beginnings of prompts that a server has cached.
     PrefixAffinity,
+    /// One that the application has registered with its library, by its name.
+    Custom,
 }
 
 impl Strategy {
     /// All of them.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::LeastRequest,
         Self::RoundRobin,
         Self::WeightedRoundRobin,
@@ -270,6 +276,7 @@ impl Strategy {
         Self::HotCold,
         Self::RequestCost,
         Self::PrefixAffinity,
+        Self::Custom,
     ];
 
     /// The name, as in a policy.
@@ -285,6 +292,7 @@ impl Strategy {
             Self::HotCold => "HotCold",
             Self::RequestCost => "RequestCost",
             Self::PrefixAffinity => "PrefixAffinity",
+            Self::Custom => "Custom",
         }
     }
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use portolan_client::Channel;
+use portolan_client::balancer::strategies::PickFirst;
 use portolan_client::channel::Picked;
 use portolan_client::xds::bootstrap::{Bootstrap, Origin};
 use portolan_topology::policy::{EffectivePolicy, Strategy};
@@ -52,7 +53,7 @@ async fn places(channel: &Channel) -> BTreeMap<String, BTreeSet<SocketAddr>> {
 }
 
 #[tokio::test]
-async fn it_sends_one_session_to_one_endpoint_as_soon_as_a_policy_says_so() {
+async fn it_goes_by_sessions_or_by_a_registered_strategy_as_soon_as_a_policy_says_so() {
     let plane = Plane::start();
     let (address, incoming) = listen().await;
     tokio::spawn(transport().add_service(plane.server.aggregated()).serve_with_incoming(incoming));
@@ -61,7 +62,8 @@ async fn it_sends_one_session_to_one_endpoint_as_soon_as_a_policy_says_so() {
     let under = |strategy: Strategy| {
         let Served::Present(service) = served(&backends) else { unreachable!("it is made so") };
         let hash_header = strategy.keyed_by().map(|_| "x-session".to_owned());
-        let policy = EffectivePolicy { strategy, hash_header, ..EffectivePolicy::default() };
+        let custom_name = (strategy == Strategy::Custom).then(|| "shop.First".to_owned());
+        let policy = EffectivePolicy { strategy, hash_header, custom_name, ..EffectivePolicy::default() };
         let mut service = Arc::unwrap_or_clone(service);
         service.policy = Arc::new(policy);
         Served::Present(Arc::new(service))
@@ -72,7 +74,8 @@ async fn it_sends_one_session_to_one_endpoint_as_soon_as_a_policy_says_so() {
             "node": {{"id": "test", "cluster": "use1-a", "locality": {{"region": "us-east", "zone": "a"}}}}}}"#
     );
     let bootstrap = Bootstrap::parse(&bootstrap, Origin::Variable).unwrap();
-    let channel = Channel::builder("xds:///checkout.shop").bootstrap(bootstrap).seed(7).build().unwrap();
+    let channel = Channel::builder("xds:///checkout.shop").bootstrap(bootstrap).seed(7);
+    let channel = channel.register("shop.First", || PickFirst { seed: None }.into()).build().unwrap();
     channel.ready().await.unwrap();
     let anywhere = places(&channel).await;
     assert!(anywhere.values().any(|at| at.len() > 1), "it goes by load: {anywhere:?}");
@@ -86,5 +89,11 @@ async fn it_sends_one_session_to_one_endpoint_as_soon_as_a_policy_says_so() {
         assert!(kept.values().all(|at| at.len() == 1), "{strategy:?}: {kept:?}");
         assert!(kept.values().flatten().collect::<BTreeSet<_>>().len() > 1, "{strategy:?}: {kept:?}");
     }
+    plane.catalog.say("checkout.shop", &under(Strategy::Custom));
+    while !format!("{:?}", channel.balancers()).contains("Erased(PickFirst") {
+        call(&channel, "meanwhile").await;
+    }
+    let kept = places(&channel).await;
+    assert_eq!(kept.values().flatten().collect::<BTreeSet<_>>().len(), 1, "{kept:?}");
     assert!(balancers.iter().all(|(name, balancer)| Arc::ptr_eq(balancer, &channel.balancers()[name])));
 }

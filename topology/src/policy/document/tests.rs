@@ -78,7 +78,10 @@ status: {revision: 42, conditions: [{type: Accepted}]}",
     let connection = Connection { connect_timeout: seconds(3), max_requests: 500, max_pending_requests: 50 };
     assert_eq!(policy.spec.connection, Some(connection));
     let warmup = Warmup { hold: seconds(5), window: seconds(30), aggression: 1.5, min_percent: 20 };
-    assert_eq!(policy.spec.load_balancer, Some(LoadBalancer { warmup: Some(warmup), ..LoadBalancer::default() }));
+    assert_eq!(
+        policy.spec.load_balancer,
+        Some(LoadBalancer { choice_count: Some(2), warmup: Some(warmup), ..LoadBalancer::default() })
+    );
     let detection = OutlierDetection {
         consecutive_errors: 3,
         interval: seconds(2),
@@ -120,11 +123,10 @@ fn what_does_not_exist_yet_is_refused_as_such() {
     ] {
         check(&policy(spec), &[&format!("6:{column}: `spec.{field}` is not supported yet")]);
     }
-    check(
-        &policy("  loadBalancer: {type: Custom}"),
-        &["6:24: `spec.loadBalancer.type: Custom` is not supported yet; expected `LeastRequest`, `RoundRobin`, \
-         `WeightedRoundRobin`, `PeakEwma`, `RingHash`, `Maglev`, `HotCold`, `RequestCost` or `PrefixAffinity`"],
-    );
+}
+
+#[test]
+fn settings_that_nobody_would_obey_are_refused() {
     check(
         &policy("  loadBalancer: {type: PeakEwma, leastRequest: {}}"),
         &["6:48: `leastRequest` says nothing of a load balancer of the type PeakEwma; expected `type: LeastRequest`, \
@@ -134,10 +136,40 @@ fn what_does_not_exist_yet_is_refused_as_such() {
         &policy("  loadBalancer: {type: PeakEwma, warmup: {}}"),
         &["6:42: no client warms endpoints up under PeakEwma; expected `LeastRequest` or `RoundRobin`, or no `warmup`"],
     );
-    check(
-        &policy("  loadBalancer: {leastRequest: {choiceCount: 3}}"),
-        &["6:46: `spec.loadBalancer.leastRequest.choiceCount: 3` is not supported yet; expected 2"],
-    );
+    for count in [1, 11] {
+        check(
+            &policy(&format!("  loadBalancer: {{leastRequest: {{choiceCount: {count}}}}}")),
+            &[&format!("6:46: `leastRequest.choiceCount` is {count}; expected a whole number from 2 to 10")],
+        );
+    }
+}
+
+#[test]
+fn a_strategy_of_one_s_own_is_named_with_its_package() {
+    let read = one(&policy("  loadBalancer: {type: Custom, custom: {name: shop.v1.LeastWork}}"));
+    let PolicyObject::TrafficPolicy(read) = read else { panic!("not a TrafficPolicy") };
+    assert_eq!(read.spec.load_balancer.unwrap().custom_name.as_deref(), Some("shop.v1.LeastWork"));
+    for name in ["pick_first", "shop.", "shop.com/Mine"] {
+        check(
+            &policy(&format!("  loadBalancer: {{type: Custom, custom: {{name: {name}}}}}")),
+            &[&format!(
+                "6:47: `{name}` is no name of a strategy; expected a package and a name, such as `shop.LeastWork`"
+            )],
+        );
+    }
+    for (spec, problem) in [
+        ("type: Custom", "24: Custom does not say which; expected `custom: {name: NAME}` beside it"),
+        (
+            "type: Custom, custom: {name: portolan.Mine}",
+            "47: the package `portolan` holds the strategies that `type` names; expected a package of your own",
+        ),
+        (
+            "custom: {name: shop.Mine}",
+            "26: `custom` says nothing of a load balancer of the type LeastRequest; expected `type: Custom`, or no `custom`",
+        ),
+    ] {
+        check(&policy(&format!("  loadBalancer: {{{spec}}}")), &[&format!("6:{problem}")]);
+    }
 }
 
 #[test]
@@ -148,7 +180,7 @@ fn who_goes_by_keys_names_the_header_that_holds_them() {
     ] {
         let PolicyObject::TrafficPolicy(policy) = one(&policy(spec)) else { panic!("not a TrafficPolicy") };
         let hash_header = Some(header.to_owned());
-        assert_eq!(policy.spec.load_balancer, Some(LoadBalancer { strategy, hash_header, warmup: None }));
+        assert_eq!(policy.spec.load_balancer, Some(LoadBalancer { strategy, hash_header, ..LoadBalancer::default() }));
     }
     for (spec, problem) in [
         ("type: RingHash", "24: RingHash has no key to go by; expected `ringHash: {header: NAME}` beside it"),
@@ -469,10 +501,17 @@ fn traffic_policy() -> impl Strategy<Value = PolicyObject> {
     let warmup = (duration(), duration(), 1_u32.., 1_u32..=100).prop_map(|(hold, window, sixteenths, min_percent)| {
         Warmup { hold, window, aggression: f64::from(sixteenths) / 16.0, min_percent }
     });
-    let load_balancer = (option::of(warmup), 0..Balancer::ALL.len()).prop_map(|(warmup, which)| {
+    let choices = option::of(2_u32..=10);
+    let load_balancer = (option::of(warmup), 0..Balancer::ALL.len(), choices).prop_map(|(warmup, which, choices)| {
         let strategy = Balancer::ALL[which];
         let hash_header = strategy.keyed_by().map(|_| "x-session".to_owned());
-        LoadBalancer { strategy, hash_header, warmup: warmup.filter(|_| strategy.warms_up()) }
+        LoadBalancer {
+            strategy,
+            hash_header,
+            choice_count: choices.filter(|_| strategy == Balancer::LeastRequest),
+            custom_name: (strategy == Balancer::Custom).then(|| "shop.Mine".to_owned()),
+            warmup: warmup.filter(|_| strategy.warms_up()),
+        }
     });
     let outlier_detection = (1_u32.., duration(), duration(), 0_u32..=100, any::<bool>()).prop_map(
         |(consecutive_errors, interval, base_ejection_time, max_ejection_percent, eject_whole_locality)| {

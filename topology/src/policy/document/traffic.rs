@@ -91,8 +91,13 @@ struct LoadBalancerEntry {
     hot_cold: Option<Spanned<IgnoredAny>>,
     request_cost: Option<Spanned<IgnoredAny>>,
     prefix_affinity: Option<Spanned<IgnoredAny>>,
-    custom: Option<Spanned<IgnoredAny>>,
+    custom: Option<Spanned<CustomEntry>>,
     warmup: Option<Spanned<WarmupEntry>>,
+}
+
+#[derive(Deserialize)]
+struct CustomEntry {
+    name: Spanned<String>,
 }
 
 #[derive(Deserialize)]
@@ -149,18 +154,8 @@ struct BackoffEntry {
     max: Option<DurationText>,
 }
 
-const LOAD_BALANCERS: [&str; 10] = [
-    "LeastRequest",
-    "RoundRobin",
-    "WeightedRoundRobin",
-    "PeakEwma",
-    "RingHash",
-    "Maglev",
-    "HotCold",
-    "RequestCost",
-    "PrefixAffinity",
-    "Custom",
-];
+/// gRPC's libraries take any greater `choiceCount` for this (proposal A48).
+const MOST_CHOICES: u32 = 10;
 
 fn place<T>(given: &Option<Spanned<T>>) -> Option<crate::diagnostic::Span> {
     given.as_ref().map(|given| given.span)
@@ -329,23 +324,22 @@ impl Checks<'_> {
 
     fn load_balancer(&mut self, entry: &LoadBalancerEntry) -> LoadBalancer {
         let strategy = entry.kind.as_ref().map_or(Strategy::default(), |kind| self.strategy(kind));
-        if let Some(block) = &entry.least_request
-            && strategy != Strategy::LeastRequest
-        {
-            let message = format!("`leastRequest` says nothing of a load balancer of the type {}", strategy.as_str());
-            self.report.error(block.span, message).expected("`type: LeastRequest`, or no `leastRequest`");
+        for (field, of, given) in [
+            ("leastRequest", Strategy::LeastRequest, place(&entry.least_request)),
+            ("ringHash", Strategy::RingHash, place(&entry.ring_hash)),
+            ("maglev", Strategy::Maglev, place(&entry.maglev)),
+            ("custom", Strategy::Custom, place(&entry.custom)),
+        ] {
+            if let Some(block) = given.filter(|_| of != strategy) {
+                let message = format!("`{field}` says nothing of a load balancer of the type {}", strategy.as_str());
+                self.report.error(block, message).expected(format!("`type: {}`, or no `{field}`", of.as_str()));
+            }
         }
         if let Some(warmup) = &entry.warmup
             && !strategy.warms_up()
         {
             let message = format!("no client warms endpoints up under {}", strategy.as_str());
             self.report.error(warmup.span, message).expected("`LeastRequest` or `RoundRobin`, or no `warmup`");
-        }
-        if let Some(count) = entry.least_request.as_ref().and_then(|block| block.choice_count)
-            && count.value != 2
-        {
-            let message = format!("`spec.loadBalancer.leastRequest.choiceCount: {}` is not supported yet", count.value);
-            self.report.error(count.span, message).expected("2");
         }
         for (field, given) in [
             ("roundRobin", &entry.round_robin),
@@ -354,27 +348,45 @@ impl Checks<'_> {
             ("hotCold", &entry.hot_cold),
             ("requestCost", &entry.request_cost),
             ("prefixAffinity", &entry.prefix_affinity),
-            ("custom", &entry.custom),
         ] {
             self.not_yet(&format!("loadBalancer.{field}"), place(given));
         }
-        let hash_header = self.hash_header(entry, strategy);
-        LoadBalancer { strategy, hash_header, warmup: entry.warmup.as_ref().map(|warmup| self.warmup(warmup)) }
+        let choice_count = entry.least_request.as_ref().and_then(|block| block.choice_count);
+        LoadBalancer {
+            strategy,
+            hash_header: self.hash_header(entry, strategy),
+            choice_count: choice_count.map(|given| self.range("leastRequest.choiceCount", given, 2, MOST_CHOICES)),
+            custom_name: self.custom_name(entry, strategy),
+            warmup: entry.warmup.as_ref().map(|warmup| self.warmup(warmup)),
+        }
+    }
+
+    /// A name with its package, as protobuf has them. Those without one are the gRPC libraries' own policies, which they
+    /// refuse without settings.
+    fn custom_name(&mut self, entry: &LoadBalancerEntry, strategy: Strategy) -> Option<String> {
+        let kind = entry.kind.as_ref().filter(|_| strategy == Strategy::Custom)?;
+        let Some(name) = entry.custom.as_ref().map(|block| &block.name) else {
+            self.report.error(kind.span, "Custom does not say which").expected("`custom: {name: NAME}` beside it");
+            return None;
+        };
+        let is_word = |word: &str| !word.is_empty() && word.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_');
+        if !name.contains('.') || !name.split('.').all(is_word) {
+            let message = format!("`{}` is no name of a strategy", name.value);
+            self.report.error(name.span, message).expected("a package and a name, such as `shop.LeastWork`");
+        } else if name.starts_with("portolan.") {
+            let message = "the package `portolan` holds the strategies that `type` names";
+            self.report.error(name.span, message).expected("a package of your own");
+        }
+        Some(name.value.clone())
     }
 
     fn hash_header(&mut self, entry: &LoadBalancerEntry, strategy: Strategy) -> Option<String> {
-        let mut named = None;
-        for (of, block) in [(Strategy::RingHash, &entry.ring_hash), (Strategy::Maglev, &entry.maglev)] {
-            let Some(block) = block else { continue };
-            if of == strategy {
-                named = Some(self.header_name(&block.header));
-            } else {
-                let field = of.keyed_by().unwrap_or_default();
-                let message = format!("`{field}` says nothing of a load balancer of the type {}", strategy.as_str());
-                let expected = format!("`type: {}`, or no `{field}`", of.as_str());
-                self.report.error(block.span, message).expected(expected);
-            }
-        }
+        let block = match strategy {
+            Strategy::RingHash => entry.ring_hash.as_ref(),
+            Strategy::Maglev => entry.maglev.as_ref(),
+            _ => None,
+        };
+        let named = block.map(|block| self.header_name(&block.header));
         if let (None, Some(field), Some(kind)) = (&named, strategy.keyed_by(), &entry.kind) {
             let message = format!("{} has no key to go by", strategy.as_str());
             self.report.error(kind.span, message).expected(format!("`{field}: {{header: NAME}}` beside it"));
@@ -398,14 +410,12 @@ impl Checks<'_> {
 
     fn strategy(&mut self, kind: &Spanned<String>) -> Strategy {
         let known = Strategy::ALL.into_iter().find(|strategy| strategy.as_str() == kind.value);
-        if known.is_none() && LOAD_BALANCERS.contains(&kind.as_str()) {
-            let message = format!("`spec.loadBalancer.type: {}` is not supported yet", kind.value);
-            self.report.error(kind.span, message).expected(one_of(Strategy::ALL.map(Strategy::as_str)));
-        } else if known.is_none() {
+        if known.is_none() {
+            let names = Strategy::ALL.map(Strategy::as_str);
             self.report
                 .error(kind.span, format!("unknown load balancer `{}`", kind.value))
-                .expected(one_of(LOAD_BALANCERS))
-                .nearest(kind, LOAD_BALANCERS);
+                .expected(one_of(names))
+                .nearest(kind, names);
         }
         known.unwrap_or_default()
     }

@@ -100,11 +100,26 @@ struct LoadBalancer<'a> {
     #[serde(rename = "type")]
     strategy: policy::Strategy,
     #[serde(skip_serializing_if = "Option::is_none")]
+    least_request: Option<LeastRequest>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     ring_hash: Option<Hashing<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     maglev: Option<Hashing<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    custom: Option<Custom<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     warmup: Option<Warmup>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct LeastRequest {
+    choice_count: u32,
+}
+
+#[derive(Serialize)]
+struct Custom<'a> {
+    name: &'a str,
 }
 
 #[derive(Serialize)]
@@ -227,7 +242,9 @@ impl<'a> LoadBalancer<'a> {
         let header = balancer.hash_header.as_deref();
         let of = |strategy| header.filter(|_| balancer.strategy == strategy).map(|header| Hashing { header });
         let (ring_hash, maglev) = (of(policy::Strategy::RingHash), of(policy::Strategy::Maglev));
-        Self { strategy: balancer.strategy, ring_hash, maglev, warmup }
+        let least_request = balancer.choice_count.map(|choice_count| LeastRequest { choice_count });
+        let custom = balancer.custom_name.as_deref().map(|name| Custom { name });
+        Self { strategy: balancer.strategy, least_request, ring_hash, maglev, custom, warmup }
     }
 }
 
