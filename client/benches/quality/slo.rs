@@ -10,8 +10,6 @@ pub(crate) const P99_MS: f64 = 350.0;
 pub(crate) const LOAD: f64 = 1.03;
 const FEWEST: usize = 40;
 const MOST: usize = 640;
-/// To so many servers exactly.
-const STEP: usize = 4;
 
 /// By strategy; `None`: more than the most that were tried.
 pub(crate) fn pods(seed: u64) -> Vec<(Strategy, Option<usize>)> {
@@ -29,9 +27,9 @@ fn fewest(strategy: Strategy, seed: u64) -> Option<usize> {
     if !holds(strategy, seed, MOST) {
         return None;
     }
-    let (mut too_few, mut enough) = (FEWEST - STEP, MOST);
-    while enough - too_few > STEP {
-        let middle = too_few + (enough - too_few) / 2 / STEP * STEP;
+    let (mut too_few, mut enough) = (FEWEST - 1, MOST);
+    while enough - too_few > 1 {
+        let middle = too_few + (enough - too_few) / 2;
         if holds(strategy, seed, middle) { enough = middle } else { too_few = middle }
     }
     Some(enough)

@@ -13,11 +13,14 @@ use crate::xds::model::Assignment;
 
 /// Picks that look for an endpoint that was not tried yet give up after so many draws.
 const DRAWS: usize = 8;
+/// Where the last share ends.
+const ALL: u64 = 1 << 32;
 
 /// Who takes which share, and how many requests may be open.
 #[derive(Debug)]
 pub(super) struct Snapshot<T> {
-    /// The localities with a share, and where each one's part of 0..2³² ends; the last ends at 2³².
+    /// The localities with a share, and where each one's part of 0..2³² ends. Behind the one that ends at 2³² stand those
+    /// without a share, by priority: for requests that failed at every endpoint of the others.
     pub(super) routes: Vec<Route<T>>,
     /// `max_requests`; no limit is `u32::MAX`.
     pub(super) limit: u32,
@@ -83,24 +86,30 @@ impl<T> Locality<T> {
     }
 }
 
-/// A locality that takes a share.
+/// A usable locality, and its share, which may be none.
 pub(super) struct Taker<T> {
     pub(super) share: f64,
     pub(super) priority: u32,
     pub(super) locality: Locality<T>,
 }
 
-/// Lays localities' shares out over 0..2³²; those without a share are left out.
+/// Lays localities' shares out over 0..2³²; empty if none has any.
 pub(super) fn routes<T>(takers: impl Iterator<Item = Taker<T>>) -> Vec<Route<T>> {
+    let (takers, standing_by): (Vec<_>, Vec<_>) = takers.partition(|taker| taker.share > 0.0);
     let mut sum = 0.0;
     let mut routes = Vec::new();
-    for Taker { share, priority, locality } in takers.filter(|taker| taker.share > 0.0) {
+    for Taker { share, priority, locality } in takers {
         sum += share;
-        let until = (sum * (1u64 << 32) as f64) as u64;
+        let until = (sum * ALL as f64) as u64;
         routes.push(Route { until, priority, locality });
     }
     if let Some(last) = routes.last_mut() {
-        last.until = 1 << 32;
+        last.until = ALL;
+        routes.extend(standing_by.into_iter().map(|Taker { priority, locality, .. }| Route {
+            until: ALL,
+            priority,
+            locality,
+        }));
     }
     routes
 }
@@ -166,7 +175,7 @@ impl<T> Snapshot<T> {
     fn draw(&self, draws: Draws<'_>, request: &RequestInfo<'_>) -> Option<Drawn> {
         let route = match self.routes.as_slice() {
             [] => return None,
-            [_] => 0,
+            [Route { until: ALL, .. }, ..] => 0,
             _ => self.route(draws, request),
         };
         let locality = &self.routes[route].locality;
@@ -210,10 +219,12 @@ impl<T> Snapshot<T> {
             other.hash = other.hash.map(Rng::after);
             drawn = self.draw(draws, &other)?;
         }
-        // Chance did not find one: look for any, near the shares' order.
+        // Chance did not find one: look for any, nearest first.
         let fresh = (0..).zip(&self.routes).find_map(|(route, Route { locality, .. })| {
             let admits = |it: &Endpoint<T>| it.seat.cell().admission().admits(it.seat.cell().in_flight());
-            let at = locality.endpoints.iter().position(|endpoint| !tried(endpoint) && admits(endpoint))?;
+            let first = locality.chooser.choose(&locality.slots, draws, &other).at;
+            let mut all = (first..locality.endpoints.len()).chain(0..first);
+            let at = all.find(|at| !tried(&locality.endpoints[*at]) && admits(&locality.endpoints[*at]))?;
             Some(self.drawn(route, at, at))
         });
         Some(fresh.unwrap_or(drawn))

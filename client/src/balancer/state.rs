@@ -57,6 +57,8 @@ pub(super) struct State<T> {
     looked: Option<Instant>,
     /// For how long they have not been compared with their peers, in whole looks.
     uncompared: Duration,
+    /// Whether a connected endpoint may be ejected: so that thousands that are down are not searched at each report.
+    has_ejected: bool,
     /// Snapshots that were replaced while picks read them: so that none of these has to free ten thousand endpoints' tables.
     retired: Vec<Arc<Snapshot<T>>>,
 }
@@ -88,6 +90,12 @@ impl<T> Entry<T> {
             dead: matches!(self.status, Status::Down(_)) || closed,
             laid: self.laid,
         }
+    }
+
+    /// It has to show again that it answers. Streams may outlive an ejection, or a connection that is replaced.
+    fn begin_anew(&mut self) {
+        self.health = self.health.reconnected(self.endpoint.in_flight() > 0);
+        self.endpoint.forget(None);
     }
 
     /// Tells picks.
@@ -122,6 +130,7 @@ impl<T: Default> State<T> {
             warmup: Warmup::default(),
             looked: None,
             uncompared: Duration::ZERO,
+            has_ejected: false,
             retired: Vec::new(),
         }
     }
@@ -230,9 +239,8 @@ impl<T> State<T> {
             let back = status == Status::Ready && std::mem::take(&mut entry.lost);
             entry.status = status;
             if back {
-                // It was away for long enough to be another process, and cold. Streams may outlive a connection that is replaced.
-                entry.health = entry.health.reconnected(entry.endpoint.in_flight() > 0);
-                entry.endpoint.forget(None);
+                // It was away for long enough to be another process, and cold.
+                entry.begin_anew();
             }
         });
     }
@@ -323,7 +331,8 @@ impl<T> State<T> {
                 let vitals = &it.endpoint.vitals;
                 let interval = vitals.take(it.endpoint.in_flight() > 0);
                 let compared = if compare { vitals.take_uncompared() } else { health::Counts::default() };
-                health::Member { interval, compared, ejected: it.health.is_ejected() }
+                let failed_its_probe = it.health.failed_its_probe(&interval);
+                health::Member { interval, compared, ejected: it.health.is_ejected(), failed_its_probe }
             })
             .collect();
         let latency = |(entry, member): (&Entry<T>, &health::Member)| entry.endpoint.latency(member.interval.latency);
@@ -350,6 +359,7 @@ impl<T> State<T> {
                 entry.endpoint.forget(peers.typical);
             }
             changed |= entry.health.is_ejected() != member.ejected;
+            self.has_ejected |= entry.health.is_ejected();
             entry.settle(&self.warmup);
             self.areas[entry.area].change(before, entry.standing());
         }
@@ -376,6 +386,9 @@ impl<T> State<T> {
             (self.due, self.batch) = (None, None);
             return Some(self.nothing());
         };
+        if self.areas.iter().all(Area::is_dead) && std::mem::take(&mut self.has_ejected) {
+            self.end_ejections();
+        }
         let relaid = self.lay_out(&assignment, now);
         let failback = assignment.failback;
         let mut tiers = self.tiers(&assignment);
@@ -402,6 +415,15 @@ impl<T> State<T> {
         snapshot.dropping = assignment.drops.iter().any(|drops| !drops.is_empty()).then_some(assignment);
         self.published = shares;
         Some(snapshot)
+    }
+
+    /// Those who took the part of the ejected are gone: a poor answer is better than none.
+    fn end_ejections(&mut self) {
+        let ejected = self.entries.values().filter(|entry| entry.health.is_ejected());
+        let ejected: Vec<_> = ejected.map(|entry| Arc::clone(&entry.endpoint)).collect();
+        for endpoint in &ejected {
+            self.update(endpoint, Entry::begin_anew);
+        }
     }
 
     /// Takes the snapshot that picks read until now.

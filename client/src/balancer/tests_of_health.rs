@@ -1,5 +1,6 @@
 //! What becomes of requests changes who is picked: the balancer as a whole.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -173,12 +174,8 @@ async fn peers_are_compared_over_the_interval_that_the_assignment_names() {
     let mut assignment = assignment(five);
     assignment.outlier_detection.interval = Duration::from_secs(10);
     balancer.assign(Arc::new(assignment), Instant::now());
-    let ejected = || -> Vec<u16> {
-        let states = balancer.endpoints();
-        states.iter().filter(|state| state.ejected).map(|state| state.endpoint.address().port()).collect()
-    };
     for _ in 0..10 {
-        assert!(ejected().is_empty());
+        assert!(ejected(&balancer).is_empty());
         // Three requests to each: too few in a second, and enough in ten.
         for port in 1..=5 {
             let others: Vec<_> = (1..=5).filter(|other| *other != port).map(address).collect();
@@ -191,7 +188,7 @@ async fn peers_are_compared_over_the_interval_that_the_assignment_names() {
         tokio::time::advance(Duration::from_secs(1)).await;
         balancer.tick(Instant::now());
     }
-    assert_eq!(ejected(), [2]);
+    assert_eq!(ejected(&balancer), [2]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -338,4 +335,85 @@ async fn a_server_that_says_how_warm_it_is_gets_as_much() {
         balancer.tick(Instant::now());
         assert!((got() - factor).abs() < 1e-3, "{warmth}: {}", got());
     }
+}
+
+/// One request to one of three endpoints ends so.
+fn end_at(balancer: &Balancer, port: u16, outcome: Outcome, report: Option<&OrcaReport>) {
+    let others: Vec<_> = (1..=3).filter(|other| *other != port).map(address).collect();
+    let pick = balancer.pick(&RequestInfo { avoid: &others, ..RequestInfo::default() }).unwrap();
+    assert_eq!(pick.endpoint().address(), address(port));
+    pick.finish(outcome, Some(Duration::from_millis(10)), report);
+}
+
+fn ejected(balancer: &Balancer) -> Vec<u16> {
+    balancer.endpoints().iter().filter(|state| state.ejected).map(|state| state.endpoint.address().port()).collect()
+}
+
+fn restart(balancer: &Balancer, port: u16) {
+    report(balancer, port, &down());
+    report(balancer, port, &Status::Ready);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_probes_eject_no_more_than_the_most() {
+    let balancer = ready(THREE);
+    for port in 1..=3 {
+        restart(&balancer, port);
+        end_at(&balancer, port, Outcome::Failure, None);
+    }
+    idle(&balancer, 3).await;
+    assert_eq!(ejected(&balancer).len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_failure_behind_a_good_answer_is_no_failed_probe() {
+    let balancer = ready(THREE);
+    restart(&balancer, 2);
+    end_at(&balancer, 2, Outcome::Success, None);
+    end_at(&balancer, 2, Outcome::Failure, None);
+    idle(&balancer, 3).await;
+    assert!(ejected(&balancer).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_was_ejected_is_tried_at_once_when_nobody_else_is_left() {
+    let losses: [fn(&Balancer); 2] = [
+        |balancer| (2..=3).for_each(|port| report(balancer, port, &down())),
+        |balancer| balancer.assign(Arc::new(assignment(&[&[("a", 1, &[(1, 1, OK)])]])), Instant::now()),
+    ];
+    for lose_the_others in losses {
+        let balancer = ready(THREE);
+        (0..5).for_each(|_| end_at(&balancer, 1, Outcome::Failure, None));
+        idle(&balancer, 1).await;
+        assert_eq!(ejected(&balancer), [1]);
+        lose_the_others(&balancer);
+        assert_eq!(held_at(&balancer, 1, 10), 10);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_says_it_is_cold_is_believed_by_a_client_that_has_just_begun() {
+    let balancer = ready(THREE);
+    let cold = OrcaReport { named_metrics: [("warmth".into(), 0.2)].into(), ..OrcaReport::default() };
+    end_at(&balancer, 3, Outcome::Success, Some(&cold));
+    idle(&balancer, 1).await;
+    let share = shares_of(&balancer, &[3, 1, 2], 3000)[0];
+    assert!((0.06..0.12).contains(&share), "a fifth of what each of the others gets: {share}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_failed_everywhere_near_goes_to_the_next_priority() {
+    let balancer =
+        ready(&[&[("a", 1, &[(1, 1, OK)])], &[("b", 1, &[(2, 1, OK), (3, 1, OK)])], &[("c", 1, &[(4, 1, OK)])]]);
+    let after = |tried: &[u16]| -> Vec<u16> {
+        let avoid: Vec<_> = tried.iter().copied().map(address).collect();
+        let request = RequestInfo { avoid: &avoid, ..RequestInfo::default() };
+        let ports: BTreeSet<_> =
+            (0..50).map(|_| balancer.pick(&request).unwrap().endpoint().address().port()).collect();
+        ports.into_iter().collect()
+    };
+    assert_eq!(after(&[]), [1]);
+    assert_eq!(after(&[1]), [2, 3]);
+    assert_eq!(after(&[1, 2, 3]), [4]);
+    assert_eq!(after(&[1, 2, 3, 4]), [1]);
 }

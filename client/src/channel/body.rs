@@ -10,8 +10,8 @@ use http_body::{Body, Frame, SizeHint};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tonic::{Code, Status};
 
-use super::error;
 use super::exchange::Attempt;
+use super::{error, status};
 use crate::balancer::Outcome;
 use crate::orca::OrcaReport;
 
@@ -104,11 +104,11 @@ impl Body for ResponseBody {
             Some(Ok(frame)) if frame.is_data() && open.is_late() => {
                 this.open.take().map(|open| Err(open.attempt.read_too_late()))
             }
-            Some(Ok(frame)) => {
-                match frame.trailers_ref() {
+            Some(Ok(mut frame)) => {
+                match frame.trailers_mut() {
                     Some(trailers) => {
-                        let code = Status::from_header_map(trailers).map_or(Code::Unknown, |status| status.code());
-                        this.finish(code, trailers);
+                        status::drop_bad_details(trailers);
+                        this.finish(status::code(trailers).unwrap_or(Code::Unknown), trailers);
                     }
                     None => {
                         open.begun = true;

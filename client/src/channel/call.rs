@@ -202,8 +202,8 @@ impl Call {
             let status = Status::internal("the request's body is gone");
             return Err(Failed { status, untouched: None, repeatable: false, too_slow: false });
         };
-        let balancer = &*self.routed.cluster.balancer;
-        let terms = Terms { service: &self.core.upstream.service, balancer, deadline: self.deadline, limit };
+        let cluster = &*self.routed.cluster;
+        let terms = Terms { service: &self.core.upstream.service, cluster, deadline: self.deadline, limit };
         let answered = exchange(attempt, request, upload, terms).instrument(span).await?;
         Ok(answered.sending(self.upload.take_if(|upload| !upload.is_done())))
     }

@@ -1,6 +1,6 @@
 //! One attempt: the request goes to its endpoint, and the head of a response comes back, or does not.
 
-use std::future::{Future as _, poll_fn};
+use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
@@ -9,17 +9,18 @@ use bytes::Bytes;
 use h2::{RecvStream, SendStream};
 use http::{HeaderMap, Request, Response, StatusCode};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
 use super::reason::Reason;
 use super::upload::Upload;
-use super::{Failure, Picked, error};
-use crate::balancer::{Balancer, Outcome, Pick};
+use super::{Failure, Picked, error, status};
+use crate::balancer::{Outcome, Pick};
 use crate::connection::{Owed, Slot};
 use crate::in_flight::InFlight;
 use crate::orca::OrcaReport;
 use crate::retries::{Untouched, is_unprocessed};
+use crate::routing::Cluster;
 
 /// One attempt at its endpoint: counts as in flight until it is finished or dropped.
 #[derive(Debug)]
@@ -59,6 +60,20 @@ impl Attempt {
         self.finish(status.code(), &HeaderMap::new());
         Failed { status, untouched, repeatable, too_slow: false }
     }
+
+    /// The time of one try has passed without this.
+    fn too_slow(self, awaited: &str, terms: Terms<'_>) -> Failed {
+        let (address, limit) = (self.picked.address, terms.limit.unwrap_or_default());
+        let what = format!("{address}: no {awaited} within {limit:?}, the limit of one try");
+        let status = error::status(Code::DeadlineExceeded, Failure::Deadline, Some(self.picked.clone()), what);
+        Failed { too_slow: true, ..self.failed(status, None, true) }
+    }
+
+    /// No endpoint is to blame, and it would come again.
+    fn given_up(self, status: Status) -> Failed {
+        self.request.forget();
+        Failed { status, untouched: None, repeatable: false, too_slow: false }
+    }
 }
 
 /// The head of a response, and what is still to be done.
@@ -93,7 +108,7 @@ pub(super) struct Failed {
 #[derive(Clone, Copy)]
 pub(super) struct Terms<'a> {
     pub(super) service: &'a str,
-    pub(super) balancer: &'a Balancer<Slot>,
+    pub(super) cluster: &'a Cluster<Slot>,
     /// The call's. Its timer is the caller's.
     pub(super) deadline: Option<Instant>,
     /// How long one attempt may take.
@@ -107,7 +122,7 @@ impl Terms<'_> {
 
     /// Nobody else shall pick an endpoint whose connection is gone, though its keeper may not have run yet.
     fn withdraw(&self, attempt: &Attempt) {
-        self.balancer.withdraw(attempt.request.endpoint(), Instant::now(), Slot::is_connected);
+        self.cluster.balancer.withdraw(attempt.request.endpoint(), Instant::now(), Slot::is_connected);
     }
 }
 
@@ -118,15 +133,25 @@ pub(super) async fn exchange(
     upload: &mut Upload,
     terms: Terms<'_>,
 ) -> Result<Answered, Failed> {
+    let until = terms.limit.and_then(|limit| Instant::now().checked_add(limit));
     let claimed = {
         let mut claim = pin!(attempt.request.endpoint().transport().claim());
+        let mut pending = None;
         // The call's timer has this polled once more before it gives up: so the endpoint's health hears of it.
-        poll_fn(|cx| match claim.as_mut().poll(cx) {
-            Poll::Ready(claimed) => Poll::Ready(Some(claimed)),
-            Poll::Pending if terms.is_late() => Poll::Ready(None),
-            Poll::Pending => Poll::Pending,
-        })
-        .await
+        let claimed = poll_fn(|cx| match claim.as_mut().poll(cx) {
+            Poll::Ready(claimed) => Poll::Ready(Ok(Some(claimed))),
+            Poll::Pending if terms.is_late() => Poll::Ready(Ok(None)),
+            Poll::Pending => match pending.get_or_insert_with(|| terms.cluster.wait()) {
+                Ok(_) => Poll::Pending,
+                Err(limit) => Poll::Ready(Err(*limit)),
+            },
+        });
+        before(until, claimed).await
+    };
+    let claimed = match claimed {
+        Some(Ok(claimed)) => claimed,
+        Some(Err(limit)) => return Err(attempt.given_up(error::too_many_wait(terms.service, limit))),
+        None => return Err(attempt.too_slow("room for another stream", terms)),
     };
     let (connection, owed) = match claimed {
         Some(Some(claimed)) => claimed,
@@ -163,24 +188,15 @@ pub(super) async fn exchange(
             Poll::Pending => Poll::Pending,
         }
     });
-    let answer = match terms.limit {
-        None => answer.await,
-        Some(limit) => match timeout(limit, answer).await {
-            Ok(answered) => answered,
-            Err(_) => {
-                let what = format!("{}: no answer within {limit:?}, the limit of one try", attempt.picked.address);
-                let picked = Some(attempt.picked.clone());
-                let status = error::status(Code::DeadlineExceeded, Failure::Deadline, picked, what);
-                return Err(Failed { too_slow: true, ..attempt.failed(status, None, true) });
-            }
-        },
-    };
+    let Some(answer) = before(until, answer).await else { return Err(attempt.too_slow("answer", terms)) };
     match answer {
         Ok(None) => {
             let status = error::no_answer(terms.service, &attempt.picked);
             Err(attempt.failed(status, None, false))
         }
-        Ok(Some(Ok(response))) => {
+        Ok(Some(Ok(mut response))) => {
+            status::translate(&mut response);
+            status::drop_bad_details(response.headers_mut());
             attempt.request.head(begins_well(&response));
             Ok(Answered { response, attempt, stream })
         }
@@ -192,11 +208,16 @@ pub(super) async fn exchange(
             let status = error::broken(&error, &attempt.picked);
             Err(attempt.failed(status, untouched, true))
         }
-        // The caller's own error: no endpoint is to blame, and it would come again.
-        Err(status) => {
-            attempt.request.forget();
-            Err(Failed { status, untouched: None, repeatable: false, too_slow: false })
-        }
+        // The caller's own error.
+        Err(status) => Err(attempt.given_up(status)),
+    }
+}
+
+/// What `future` comes to; `None`: not before that time.
+async fn before<T>(until: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
+    match until {
+        None => Some(future.await),
+        Some(until) => timeout_at(until, future).await.ok(),
     }
 }
 
@@ -205,8 +226,8 @@ fn begins_well(response: &Response<RecvStream>) -> bool {
     response.status() == StatusCode::OK && !response.headers().contains_key("grpc-status")
 }
 
-/// The status of a response that has no body; `None` if more is to come.
+/// The status of a response that has no body, or only a proxy's page about an error; `None` if more is to come.
 pub(super) fn trailers_only(response: &Response<RecvStream>) -> Option<Code> {
-    let status = Status::from_header_map(response.headers()).map(|status| status.code());
-    if response.body().is_end_stream() { Some(status.unwrap_or(Code::Unknown)) } else { None }
+    let is_all = response.body().is_end_stream() || response.status() != StatusCode::OK;
+    is_all.then(|| status::code(response.headers()).unwrap_or(Code::Unknown))
 }

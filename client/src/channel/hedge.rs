@@ -54,8 +54,8 @@ impl Call {
 
     async fn hedged(&mut self, first: Attempt, delay: Duration, body: Vec<Bytes>) -> Done {
         let (core, cluster) = (Arc::clone(&self.core), Arc::clone(&self.routed.cluster));
-        let (service, balancer) = (&*core.upstream.service, &*cluster.balancer);
-        let terms = Terms { service, balancer, deadline: self.deadline, limit: self.limit() };
+        let (service, cluster) = (&*core.upstream.service, &*cluster);
+        let terms = Terms { service, cluster, deadline: self.deadline, limit: self.limit() };
         let span = self.span(&first);
         let mut first = pin!(alone(first, self.request(), body.clone(), terms).instrument(span));
         let failed = tokio::select! {

@@ -17,6 +17,7 @@ mod metrics;
 mod options;
 mod picked;
 mod reason;
+mod status;
 mod upload;
 
 use std::collections::BTreeMap;

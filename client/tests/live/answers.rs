@@ -12,7 +12,7 @@ use http::{HeaderMap, Response};
 use http_body_util::BodyExt;
 use portolan_client::Channel;
 use portolan_client::balancer::{Cost, Member, RequestInfo, Strategy};
-use portolan_client::channel::{Options, Picked};
+use portolan_client::channel::{Options, Picked, RequestHints};
 use portolan_client::load::{LoadRecorder, MetricSum};
 use portolan_client::orca::OrcaReport;
 use portolan_client::xds::model::{Assignment, Resolution};
@@ -230,4 +230,49 @@ async fn a_call_whose_first_attempt_was_refused_still_gets_a_second_one_beside_a
     connected(&channel, 3).await;
     let picked = soon("the third answers", hedged(&channel, 10)).await.unwrap();
     assert_eq!(picked.attempts, 3);
+}
+
+#[tokio::test]
+async fn details_that_are_no_base64_leave_a_call_its_status() {
+    for in_the_head in [true, false] {
+        let address = server(move |_, mut respond| async move {
+            let status = Response::builder().header("grpc-status", "5").header("grpc-status-details-bin", "!!!");
+            let status = status.body(()).unwrap();
+            if in_the_head {
+                respond.send_response(status, true).unwrap();
+            } else {
+                let mut answer = respond.send_response(Response::new(()), false).unwrap();
+                answer.send_trailers(status.headers().clone()).unwrap();
+            }
+        });
+        let (channel, _source) = channel(over(&[address.await]), 1).await;
+        assert_eq!(call(&channel).await.unwrap_err().code(), tonic::Code::NotFound);
+    }
+}
+
+/// Keeps the cost and the prompt of the last request.
+#[derive(Debug)]
+struct Told(watch::Sender<(Cost, Vec<u64>)>);
+
+impl Strategy for Told {
+    type Node = ();
+    type Table = ();
+
+    fn node(&self, _: SocketAddr) {}
+    fn table(&self, _: &[Member<()>]) {}
+    fn started(&self, _: &(), request: &RequestInfo<'_>) {
+        self.0.send_replace((request.cost, request.prefix.to_vec()));
+    }
+}
+
+#[tokio::test]
+async fn what_a_caller_says_of_cost_and_prompt_reaches_the_strategy() {
+    let (backend, told) = (Backend::start().await, watch::Sender::default());
+    let (_source, resolutions) = watch::channel(Resolution::from(over(&[backend.address])));
+    let options = Options { strategies: Told(told.clone()).into(), ..Options::new(1) };
+    let cost = Cost { first: 900, rest: 40 };
+    let mut request = Request::new(HealthCheckRequest::default());
+    request.extensions_mut().insert(RequestHints { cost, prefix: Some([7, 8].into()), ..RequestHints::default() });
+    HealthClient::new(Channel::over("checkout.shop", resolutions, options)).check(request).await.unwrap();
+    assert_eq!(*told.borrow(), (cost, vec![7, 8]));
 }

@@ -202,3 +202,21 @@ async fn the_routes_timeout_ends_a_call_and_says_who_did_not_answer() {
     assert_eq!(endpoint.in_flight(), 0, "nothing stays in flight");
     assert_eq!(endpoint.outcomes(), (0, 1), "who does not answer in time has failed");
 }
+
+#[tokio::test]
+async fn a_proxy_s_503_is_unavailable_and_tried_again_with_or_without_a_page() {
+    for page in [None, Some("<html>no upstream</html>")] {
+        let proxy = server(move |_, mut respond| async move {
+            let head = http::Response::builder().status(503).body(()).unwrap();
+            let mut answer = respond.send_response(head, page.is_none()).unwrap();
+            if let Some(page) = page {
+                answer.send_data(page.into(), true).unwrap();
+            }
+        });
+        let (channel, _load) = reported(assignment(vec![vec![locality("a", 1, &[proxy.await])]]));
+        let status = call(&channel).await.unwrap_err();
+        assert_eq!(balancer(&channel).wanted()[0].outcomes(), (0, 4), "{page:?}");
+        assert_eq!(status.code(), tonic::Code::Unavailable, "{page:?}");
+        assert!(status.message().contains("503"), "{status}");
+    }
+}

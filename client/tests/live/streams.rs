@@ -5,16 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use portolan_client::channel::Channel;
+use portolan_client::channel::{CallError, Channel, Failure};
 use portolan_client::connection::Slot;
+use portolan_client::xds::model::Retry;
+use portolan_client::xds::routing::Routing;
 use tokio::runtime::Runtime;
 use tokio::sync::{oneshot, watch};
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
+use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-use crate::support::{any_port, assignment, balancer, call, channel, connected, listen, locality};
+use crate::support::{any_port, assignment, balancer, call, channel, connected, listen, locality, soon};
 
 /// Answers no call before so many have been begun.
 struct Together {
@@ -202,4 +205,21 @@ async fn what_is_not_needed_for_a_while_is_closed() {
     assert!(begun.elapsed() >= Duration::from_secs(6 * 30), "one at a time");
     tokio::time::resume();
     assert!(call(&channel).await.is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_waits_for_a_stream_is_a_pending_request_and_has_the_time_of_one_try() {
+    let server = Narrow::start(1, usize::MAX).await;
+    let mut narrow = assignment(vec![vec![locality("a", 1, &[server.address])]]);
+    narrow.max_pending_requests = Some(16);
+    let retry = Retry { per_try_timeout: Some(Duration::from_secs(2)), ..Retry::new(0) };
+    let (channel, _source) = channel(Routing::with(narrow, |forward| forward.retry = Some(retry)), 1).await;
+    let mut streams = Vec::new();
+    for _ in 0..16 {
+        streams.push(HealthClient::new(channel.clone()).watch(HealthCheckRequest::default()).await.unwrap());
+    }
+    let ended = soon("none waits for ever", calls(&channel, 17)).await.unwrap();
+    let failures: Vec<_> = ended.into_iter().map(|it| CallError::of(&it.unwrap_err()).unwrap().failure).collect();
+    let count = |failure| failures.iter().filter(|it| **it == failure).count();
+    assert_eq!((count(Failure::Deadline), count(Failure::Pending)), (16, 1));
 }

@@ -59,6 +59,11 @@ impl State {
     const fn unproven(busy: bool) -> Self {
         Self::Proving { waited: Duration::ZERO, beside: busy }
     }
+
+    /// It has been well for so long.
+    fn warm_for(well: Duration, warmup: &Warmup) -> Self {
+        if well >= warmup.window { Self::Whole } else { Self::Warming(well) }
+    }
 }
 
 impl Standing {
@@ -81,6 +86,11 @@ impl Standing {
 
     pub(super) fn is_ejected(self) -> bool {
         matches!(self.now, State::Ejected(_))
+    }
+
+    /// It had to show that it answers, and has only failed. Whether it is ejected for that is for [`judge`] to say.
+    pub(super) fn failed_its_probe(self, interval: &Interval) -> bool {
+        matches!(self.now, State::Proving { .. }) && interval.consecutive > 0 && !interval.has_answer()
     }
 
     /// Ejected: for the base time at first, longer each time it comes to that again.
@@ -118,30 +128,23 @@ impl Standing {
         } else {
             self
         };
-        // An answer counts from its beginning: a stream may have no end.
-        let answered = interval.accepted || interval.succeeded > 0;
         let state = match self.now {
             // What has been open all the while may be a stream, or hang.
             State::Ejected(until) if now >= until => State::unproven(interval.busy),
-            // The probe failed: it stays out, for longer if it was ejected before. Of several requests one may fail.
-            State::Proving { beside, .. } if interval.failed > 0 && !(beside && answered) => {
-                return calmed.eject(now, limits);
-            }
-            State::Proving { .. } if answered => State::Warming(Duration::ZERO),
+            State::Proving { .. } if interval.has_answer() => State::Warming(Duration::ZERO),
             // Once it has a request it is its turn.
             State::Proving { waited, .. } if !interval.busy => {
                 State::Proving { waited: waited + newcomers.slowed(passed), beside: false }
             }
             // A head alone is no answer, but what follows may be long in coming.
             State::Proving { waited, .. } if interval.opened => State::Proving { waited, beside: true },
-            State::Warming(well) => {
-                let well = match interval.warmth {
-                    Some(warmth) => warmup.window.mul_f64(warmup.time_of(warmth)),
-                    // One that errs or is slower than its peers does not get on.
-                    None if interval.failed > 0 || warmup.is_slow(interval.latency, typical) => well,
-                    None => well + passed,
-                };
-                if well >= warmup.window { State::Whole } else { State::Warming(well) }
+            // The server knows best, also one that was there before this client.
+            State::Whole | State::Warming(_) if let Some(warmth) = interval.warmth => {
+                State::warm_for(warmup.window.mul_f64(warmup.time_of(warmth)), warmup)
+            }
+            // One that errs or is slower than its peers does not get on.
+            State::Warming(well) if interval.failed == 0 && !warmup.is_slow(interval.latency, typical) => {
+                State::warm_for(well + passed, warmup)
             }
             as_it_was => as_it_was,
         };
@@ -177,7 +180,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn answered(succeeded: u32, failed: u32) -> Interval {
-        Interval { succeeded, failed, latency: Some(0.01), ..Interval::default() }
+        Interval { succeeded, failed, consecutive: failed, latency: Some(0.01), ..Interval::default() }
     }
 
     fn step(standing: Standing, interval: Interval, now: Instant) -> Standing {
@@ -227,10 +230,11 @@ mod tests {
         let back = start + limits.base_ejection_time;
         let proving = step(out, answered(0, 0), back);
         assert_eq!(proving.admission(&warmup), Admission::probing(0.01));
-        let again = step(proving, answered(0, 1), back);
+        assert!(proving.failed_its_probe(&answered(0, 1)));
+        let again = proving.eject(back, &limits);
         assert!(step(again, answered(0, 0), back + limits.base_ejection_time).is_ejected());
         assert!(!step(again, answered(0, 0), back + 2 * limits.base_ejection_time).is_ejected());
-        assert!(!step(proving, answered(1, 0), back).is_ejected());
+        assert!(!proving.failed_its_probe(&answered(1, 0)));
     }
 
     #[tokio::test(start_paused = true)]
@@ -243,7 +247,7 @@ mod tests {
         let back = step(out, open, end);
         assert_eq!(back.admission(&warmup), Admission::beside(warmup.least));
         assert_eq!((0..99).fold(back, |back, _| step(back, open, end)), back, "it may hang");
-        assert!(step(back, Interval { busy: true, ..answered(0, 1) }, end).is_ejected());
+        assert!(back.failed_its_probe(&Interval { busy: true, ..answered(0, 1) }));
         for answer in [Interval { accepted: true, ..open }, Interval { busy: true, ..answered(1, 1) }] {
             assert_eq!(step(back, answer, end).admission(&warmup), Admission::fraction(warmup.least));
         }
@@ -279,7 +283,7 @@ mod tests {
         let (now, limits, warmup) = (Instant::now(), OutlierDetection::default(), Warmup::default());
         let back = Standing::WHOLE.eject(now, &limits).reconnected(false);
         assert_eq!(back.admission(&warmup), Admission::probing(0.01));
-        assert!(step(back, answered(0, 1), now).is_ejected());
+        assert!(back.failed_its_probe(&answered(0, 1)));
     }
 
     #[tokio::test(start_paused = true)]

@@ -21,6 +21,8 @@ pub(in crate::balancer) struct Member {
     /// By what it is compared with its peers: nothing, unless it is time for that.
     pub(in crate::balancer) compared: Counts,
     pub(in crate::balancer) ejected: bool,
+    /// It is new or back, and has only failed since: that counts as a whole row of failures.
+    pub(in crate::balancer) failed_its_probe: bool,
 }
 
 /// Which endpoints of a locality are to be ejected now. `others`: whether another locality could serve instead; `chance`:
@@ -32,7 +34,10 @@ pub(in crate::balancer) fn judge(
     chance: impl Fn(u32) -> bool,
 ) -> Vec<bool> {
     let mut out = vec![false; members.len()];
-    let in_a_row = |member: &Member| member.interval.consecutive >= limits.consecutive_errors;
+    let rows_count = limits.consecutive_errors != u32::MAX;
+    let in_a_row = |member: &Member| {
+        member.interval.consecutive >= limits.consecutive_errors || rows_count && member.failed_its_probe
+    };
     if limits.eject_whole_locality && others && members.iter().all(|member| member.ejected || in_a_row(member)) {
         return members.iter().map(|member| !member.ejected).collect();
     }
@@ -126,7 +131,7 @@ mod tests {
 
     fn member(succeeded: u32, failed: u32, consecutive: u32) -> Member {
         let interval = Interval { succeeded, failed, consecutive, latency: Some(0.01), ..Interval::default() };
-        Member { interval, compared: Counts { succeeded, failed }, ejected: false }
+        Member { interval, compared: Counts { succeeded, failed }, ejected: false, failed_its_probe: false }
     }
 
     fn ejected(members: &[Member], others: bool) -> Vec<usize> {

@@ -22,6 +22,13 @@ pub(in crate::balancer) struct Interval {
     pub(in crate::balancer) busy: bool,
 }
 
+impl Interval {
+    /// An answer counts from its beginning: a stream may have no end.
+    pub(super) fn has_answer(&self) -> bool {
+        self.accepted || self.succeeded > 0
+    }
+}
+
 /// How many requests ended well and badly.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub(in crate::balancer) struct Counts {

@@ -18,6 +18,9 @@ const IN_FLIGHT: &str = "in_flight";
 const HOT: f64 = 0.840_9;
 /// Candidates for each request.
 const DRAWS: usize = 4;
+/// One in so many requests that are drawn for an idle server stays there, whatever it said last: only its answers can say
+/// that it is well again.
+const ASK_AGAIN: u64 = 16;
 /// The weight of a latency in the mean.
 const WEIGHT: f32 = 0.2;
 
@@ -62,6 +65,9 @@ impl Strategy for HotCold {
             if in_flight > hot { (true, in_flight as f32) } else { (false, latency) }
         };
         let first = candidates.draw();
+        if candidates.in_flight(first) == 0 && candidates.random().is_multiple_of(ASK_AGAIN) {
+            return Choice { at: first, over: None };
+        }
         let mut best = (first, rank(first));
         let mut over = None;
         for _ in 1..DRAWS.min(candidates.len()) {

@@ -218,6 +218,55 @@ async fn hot_servers_are_left_alone() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_server_that_was_hot_once_is_asked_again() {
+    let balancer = over(HotCold, &[1; 10]);
+    let mut seen = 0;
+    for _ in 0..5000 {
+        let pick = balancer.pick(&RequestInfo::default()).unwrap();
+        let in_flight = if port(&pick) == 3 && seen == 0 { 1000.0 } else { 1.0 };
+        seen += u32::from(port(&pick) == 3);
+        let report =
+            OrcaReport { named_metrics: [("in_flight".to_owned(), in_flight)].into(), ..OrcaReport::default() };
+        pick.finish(Outcome::Success, Some(Duration::from_millis(10)), Some(&report));
+    }
+    assert!(seen > 300, "{seen} of 5000");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_reports_an_absurd_rate_does_not_get_everything() {
+    for (absurd, its_part) in [(1e30, 1000), (1e300, 400)] {
+        let balancer = over(WeightedRoundRobin::default(), &[1; 3]);
+        let at_the_first = |_: &u32| {
+            let pick = balancer.pick(&RequestInfo::default()).unwrap();
+            let first = port(&pick) == 1;
+            let rps_fractional = if first { absurd } else { 100.0 };
+            let report = OrcaReport { application_utilization: 0.5, rps_fractional, ..OrcaReport::default() };
+            pick.finish(Outcome::Success, None, Some(&report));
+            first
+        };
+        assert_eq!((0..3).filter(at_the_first).count(), 1);
+        tokio::time::advance(Duration::from_secs(11)).await;
+        let seen = (0..1200).filter(at_the_first).count();
+        assert!(seen.abs_diff(its_part) < 5, "{absurd}: {seen} of 1200");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_strategy_allocates_for_a_pick_among_few_or_many() {
+    for endpoints in [1, 2, 10, 10_000] {
+        // Rings and tables of thousands take seconds to lay out.
+        let strategies = if endpoints > 10 { vec![("least request", LeastRequest.into())] } else { all() };
+        for (name, strategy) in strategies {
+            let balancer = over(strategy, &(0..endpoints).map(|at| 1 + at % 4).collect::<Vec<_>>());
+            let pick = |hash| drop(balancer.pick(&RequestInfo { prefix: &[hash], ..key(hash) }).unwrap());
+            pick(0);
+            let counted = allocation_counter::measure(|| (0..1000).for_each(pick));
+            assert_eq!(counted.count_total, 0, "{name} among {endpoints}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn all_go_to_the_first_until_it_is_gone() {
     let served = |balancer: &Balancer| -> Vec<u16> {
         let held: Vec<_> = (0..50).map(|_| balancer.pick(&RequestInfo::default()).unwrap().hold()).collect();

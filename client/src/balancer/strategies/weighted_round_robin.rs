@@ -17,6 +17,8 @@ use crate::xds::balancing::Weighting;
 
 /// A turn in which an endpoint is not taken is followed by the next one's, at most so often for each endpoint.
 const TURNS: usize = 8;
+/// No weight counts for less than this part of the largest: one server that reports nonsense must not get everything.
+const LEAST: f32 = 0.1;
 /// Nobody had a turn yet.
 const NOBODY: u64 = u64::MAX;
 
@@ -85,7 +87,7 @@ impl WeightedRoundRobin {
         for (at, weight) in turns.weights.iter().enumerate() {
             // With fewer than two weights it is plain round robin.
             let part = if n < 2 || largest <= 0.0 { 1.0 } else { usable(at).unwrap_or(mean) / largest };
-            weight.store(part.to_bits(), Relaxed);
+            weight.store(part.max(LEAST).to_bits(), Relaxed);
         }
     }
 }
@@ -142,9 +144,12 @@ impl Strategy for WeightedRoundRobin {
         let Some(report) = end.report else { return };
         let Some(utilization) = report.utilization().filter(|_| report.rps_fractional > 0.0) else { return };
         let rps = report.rps_fractional;
-        let weight = rps / (utilization + report.eps / rps * self.weighting.error_penalty);
+        let weight = (rps / (utilization + report.eps / rps * self.weighting.error_penalty)) as f32;
+        if !weight.is_finite() {
+            return;
+        }
         let now = self.now();
-        reported.weight.store((weight as f32).to_bits(), Relaxed);
+        reported.weight.store(weight.to_bits(), Relaxed);
         if reported.first.load(Relaxed) == 0 || self.is_over(reported.last.load(Relaxed), now) {
             reported.first.store(now, Relaxed);
         }
