@@ -3,7 +3,7 @@
 //! A file that does not parse keeps its last good content. A file that is gone takes its objects with it, and a folder
 //! that cannot be listed changes nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use portolan_topology::service::LocalServices;
@@ -29,6 +29,8 @@ pub(super) enum Content {
 
 #[derive(Debug, Default)]
 struct File {
+    /// Whether the listing that is being taken over has it.
+    listed: bool,
     /// The hash of what was last looked at, good or bad.
     seen: Option<u64>,
     good: Option<Manifest>,
@@ -77,20 +79,19 @@ impl Folder {
         };
         self.error = None;
         self.listed = true;
-        let mut gone: BTreeSet<String> = self.files.keys().cloned().collect();
         let (mut changed, mut refused) = (0, Vec::new());
         for (name, content) in listing {
-            gone.remove(&name);
             let path = format!("{}/{name}", self.name);
             let file = self.files.entry(name).or_default();
+            file.listed = true;
             let error_before = file.error.clone();
             changed += usize::from(file.look(&path, content));
             if file.error != error_before {
                 refused.extend(file.error.clone());
             }
         }
-        self.files.retain(|name, _| !gone.contains(name));
-        if changed + gone.len() > 0 || !self.services.synced {
+        let gone = self.files.extract_if(.., |_, file| !std::mem::take(&mut file.listed)).count();
+        if changed + gone > 0 || !self.services.synced {
             self.rejoin();
         }
         refused

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -58,23 +58,26 @@ impl Lister {
     /// The folder's manifests, sorted; each is read when its turn comes, so that they are never all in memory. Subfolders
     /// are left out.
     pub(super) fn list(&mut self, folder: &Path) -> io::Result<Listing<'_>> {
-        let mut names = BTreeMap::new();
+        let mut names = Vec::new();
         for entry in std::fs::read_dir(folder)? {
             let path = entry?.path();
             if let Some(name) = path.file_name().and_then(|name| name.to_str()).filter(|_| is_manifest(&path)) {
-                names.insert(name.to_owned(), path);
+                names.push(name.to_owned());
             }
         }
-        self.known.retain(|name, _| names.contains_key(name));
-        let now = Instant::now();
-        Ok(Box::new(names.into_iter().filter_map(move |(name, path)| {
-            let content = self.read(&name, &path, now)?;
+        names.sort_unstable();
+        // One that is replaced meanwhile may be listed twice.
+        names.dedup();
+        self.known.retain(|name, _| names.binary_search(name).is_ok());
+        let (now, folder) = (Instant::now(), folder.to_owned());
+        Ok(Box::new(names.into_iter().filter_map(move |name| {
+            let content = self.read(&name, &folder.join(&name), now)?;
             Some((name, content))
         })))
     }
 
     /// `None`: gone since it was listed, or a folder with a file's name.
-    fn read(&mut self, name: &str, path: &PathBuf, now: Instant) -> Option<Content> {
+    fn read(&mut self, name: &str, path: &Path, now: Instant) -> Option<Content> {
         // Before it is read: what is written meanwhile shows the next time.
         let stamp = Stamp::of(path);
         let known = self.known.get(name).filter(|known| Some(known.stamp) == stamp).copied();

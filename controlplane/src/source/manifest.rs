@@ -119,7 +119,7 @@ pub fn join<'a>(
     let mut owners: BTreeMap<(&str, &str, &str), &str> = BTreeMap::new();
     let mut repeated = Vec::new();
     let mut services = BTreeMap::new();
-    let mut slices: BTreeMap<&ServiceId, Vec<&Slice>> = BTreeMap::new();
+    let mut slices: Vec<&Slice> = Vec::new();
     let mut around = Surroundings::default();
     for (file, manifest) in manifests {
         let mut is_first = |kind: &'a str, namespace: &'a str, name: &'a str| {
@@ -137,7 +137,7 @@ pub fn join<'a>(
         }
         for (name, slice) in &manifest.slices {
             if is_first("EndpointSlice", slice.service.namespace(), name) {
-                slices.entry(&slice.service).or_default().push(slice);
+                slices.push(slice);
             }
         }
         for (ObjectName { namespace, name }, settings) in &manifest.pods {
@@ -151,8 +151,12 @@ pub fn join<'a>(
             }
         }
     }
+    // What stays can have its memory.
+    drop(owners);
+    slices.sort_by_key(|slice| &slice.service);
     let local = |(id, service): (ServiceId, &Service)| {
-        let slices = slices.get(&id).map_or(&[][..], Vec::as_slice);
+        let slices =
+            &slices[slices.partition_point(|it| it.service < id)..slices.partition_point(|it| it.service <= id)];
         let service = around.local_service(service, slices);
         let same = before.get(&id).filter(|before| ***before == service).cloned();
         (id, same.unwrap_or_else(|| Arc::new(service)))

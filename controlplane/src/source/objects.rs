@@ -294,8 +294,9 @@ impl Surroundings {
             let listed = Endpoint { address, weight, health: endpoint.health, shard };
             zones.entry(self.zone(endpoint)).or_default().push(listed);
         }
-        // They stay for as long as nothing changes.
-        zones.values_mut().for_each(Vec::shrink_to_fit);
+        // They stay for as long as nothing changes. A copy has no room to spare; asked to shrink a block by less than
+        // half, the allocator leaves it as it is.
+        zones.values_mut().for_each(|endpoints| *endpoints = endpoints.clone());
         zones.into()
     }
 }
