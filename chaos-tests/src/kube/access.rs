@@ -145,8 +145,11 @@ async fn serve(lab: &Lab) -> anyhow::Result<(Process, SocketAddr)> {
 
 async fn by_port_forward(lab: Lab) -> anyhow::Result<()> {
     let site = Site::new(&lab).await?;
-    let kubeconfig = site.kubeconfig();
-    let there = ["-n", "portolan", "--kubeconfig", &kubeconfig];
+    // The cluster is not that of the current context.
+    let mut config = kube::config::Kubeconfig::read_from(site.kubeconfig())?;
+    let context = config.current_context.replace("elsewhere".to_owned()).context("no current context")?;
+    std::fs::write(lab.folder.join("contexts"), serde_json::to_vec(&config)?)?;
+    let there = ["--context", &context, "-n", "portolan", "--kubeconfig", "contexts"];
     let ask = async |command: &[&str]| lab.portolan(&[command, &there].concat()).await;
     let status = ask(&["status"]).await?.done()?;
     ensure!(status.contains("\neast-a *  east    fresh"), "status: {status}");

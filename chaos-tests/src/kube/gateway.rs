@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use envoy_types::pb::envoy::config::core::v3::data_source::Specifier;
 use envoy_types::pb::envoy::config::core::v3::{Locality, Node};
+use envoy_types::pb::envoy::config::route::v3::{RouteConfiguration, route::Action, route_action::ClusterSpecifier};
 use envoy_types::pb::envoy::extensions::transport_sockets::tls::v3::Secret;
 use envoy_types::pb::envoy::extensions::transport_sockets::tls::v3::secret::Type as SecretType;
 use envoy_types::pb::envoy::service::discovery::v3::DiscoveryRequest;
@@ -310,6 +311,15 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
     let after = objects.routes.get("web").await?.metadata.resource_version;
     ensure!(after == of_web, "the route `web` was written and nothing of it had changed");
 
+    let mut calls = canary("shop");
+    (calls["parentRefs"], calls["hostnames"]) = (json!([{"name": "edge"}]), json!(["calls.test"]));
+    objects.put(&objects.grpc_routes, "GRPCRoute", "calls", calls).await?;
+    objects.says(&objects.grpc_routes, "calls", of_route, &good).await?;
+    eventually("a GRPCRoute of the Gateway reaches the Envoy", SOON, || async {
+        Ok(contains(&envoy.has(ROUTES, "shop/edge/8080").unwrap_or_default(), b"calls.test").then_some(()))
+    })
+    .await?;
+
     // A rotated certificate.
     let second = pair()?;
     put_secret(&lab, &kubeconfig, &second).await?;
@@ -381,7 +391,27 @@ async fn of_services(lab: Lab) -> anyhow::Result<()> {
     eventually("the route goes", SOON, || async {
         Ok((!contains(&client.has(ROUTES, "a.shop:80").unwrap_or_default(), b"lane")).then_some(()))
     })
+    .await?;
+    shop.service("b", json!({"ports": [{"port": 80, "targetPort": 8080}]}), json!({})).await?;
+    shop.slice("b-1", "b", json!([{"port": 8080}]), &[endpoint("10.1.0.2", "here-a")]).await?;
+    let mut split = canary("shop");
+    split["rules"][0]["backendRefs"] =
+        json!([{"name": "a", "port": 80, "weight": 90}, {"name": "b", "port": 80, "weight": 10}]);
+    objects.put(&objects.routes, "HTTPRoute", "split", split).await?;
+    objects.says(&objects.routes, "split", of_route, &good).await?;
+    eventually("the client gets an HTTPRoute's weights", SOON, || async {
+        let routes = RouteConfiguration::decode(&*client.has(ROUTES, "a.shop:80").unwrap_or_default())?;
+        ensure!(first_split(&routes) == Some(vec![90, 10]), "it has {routes:?}");
+        Ok(Some(()))
+    })
     .await
+}
+
+/// The weights of the first route, if that leads to several clusters.
+fn first_split(routes: &RouteConfiguration) -> Option<Vec<u32>> {
+    let Action::Route(action) = routes.virtual_hosts.first()?.routes.first()?.action.as_ref()? else { return None };
+    let ClusterSpecifier::WeightedClusters(split) = action.cluster_specifier.as_ref()? else { return None };
+    split.clusters.iter().map(|cluster| Some(cluster.weight?.value)).collect()
 }
 
 fn contains(bytes: &[u8], part: &[u8]) -> bool {

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use jiff::Timestamp;
 use kube::Client;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::apiserver::{ApiServer, HEARD_AGAIN};
 use super::commands::Said;
-use super::objects::Writer;
+use super::objects::{Writer, endpoint};
 use super::plane::{Plane, Serve};
 use super::policy::{install, object, objects};
 use super::suite::{Check, Lab, eventually};
@@ -28,6 +29,7 @@ pub(super) fn checks() -> Vec<Check> {
         ),
         Check::new("policy: what people wrote stays theirs, and an object of that name says Conflicted", owned),
         Check::new("policy: a cluster that is no config cluster says so, and takes its Drains once it is one", config),
+        Check::new("policy: of objects taken together the older wins, and a refused Drain stays refused", later),
     ]
 }
 
@@ -196,4 +198,42 @@ async fn config(lab: Lab) -> anyhow::Result<()> {
     let (status, _) = site.says("Drain", "maintenance", &drained).await?;
     ensure!(status["phase"] == "Complete" && status["percent"] == 100, "{status}");
     Ok(())
+}
+
+async fn later(lab: Lab) -> anyhow::Result<()> {
+    let site = Site::new(lab, false).await?;
+    site.create("TrafficPolicy", "z-older", &timeout("1s")).await?;
+    let made = Timestamp::now().as_second();
+    eventually("the next second begins: an API server tells ages no finer", SOON, || async {
+        Ok((Timestamp::now().as_second() > made).then_some(()))
+    })
+    .await?;
+    site.create("TrafficPolicy", "a-younger", &timeout("2s")).await?;
+    site.says("TrafficPolicy", "a-younger", &[("Accepted", "False", "NotAConfigCluster")]).await?;
+    make_config(&site.lab)?;
+    site.says("TrafficPolicy", "a-younger", &[("Accepted", "False", "Conflicted")]).await?;
+    site.says("TrafficPolicy", "z-older", &PROGRAMMED).await?;
+
+    let shop = Writer::new(site.client.clone(), "shop").await?;
+    shop.service("a", json!({"ports": [{"port": 80}]}), json!({})).await?;
+    let mut only = endpoint("10.1.0.1", "here-a");
+    shop.slice("a-1", "a", json!([{"port": 80}]), std::slice::from_ref(&only)).await?;
+    site.plane.shows("a.shop", &["10.1.0.1:80 ready 1 here-a"], SOON).await?;
+    let drain = json!({"scope": {"zone": "here-a"}, "reason": "a check"});
+    let refused = [("Accepted", "False", "LeavesNothing")];
+    site.create("Drain", "forgotten", &drain).await?;
+    site.says("Drain", "forgotten", &refused).await?;
+    // For a moment the service has nothing to lose. A new Drain is taken, in a look at all of them.
+    only["conditions"] = json!({"ready": false});
+    shop.slice("a-1", "a", json!([{"port": 80}]), &[only]).await?;
+    eventually("the endpoint is not ready", SOON, || async {
+        Ok((site.plane.endpoints("a.shop").await? != ["10.1.0.1:80 ready 1 here-a"]).then_some(()))
+    })
+    .await?;
+    site.create("Drain", "new", &drain).await?;
+    site.says("Drain", "new", &PROGRAMMED).await?;
+    site.says("Drain", "forgotten", &refused).await?;
+    let force = Patch::Merge(json!({"spec": {"force": true}}));
+    objects(&site.client, "Drain").patch("forgotten", &PatchParams::default(), &force).await?;
+    site.says("Drain", "forgotten", &PROGRAMMED).await.map(drop)
 }

@@ -386,6 +386,7 @@ async fn faults(lab: Lab) -> anyhow::Result<()> {
     let server = lab.api_server("one").await?;
     let shop = Writer::new(server.client().await?, "shop").await?;
     one_service(&shop).await?;
+    shop.service("b", port_80(), json!({})).await?;
     // Two pages and a bit of them.
     let more = (0..1_050_u16).map(|index| {
         let shop = &shop;
@@ -403,6 +404,8 @@ async fn faults(lab: Lab) -> anyhow::Result<()> {
     let (refused, expired, pages) = proxy.left();
     ensure!((refused, expired) == (0, 0) && pages >= 3, "no fault came: {refused} and {expired} left, {pages} pages");
     plane.shows("a.shop", &["10.1.0.1:8080 ready 1 here-a"], SOON).await?;
+    let of_all_pages = plane.endpoints("b.shop").await?.len();
+    ensure!(of_all_pages == 1_050, "{of_all_pages} of 1,050 slices were read");
     proxy.truncate();
     shop.slice("a-1", "a", json!([{"port": 8080}]), &[endpoint("10.1.0.2", "here-b")]).await?;
     plane.shows("a.shop", &["10.1.0.2:8080 ready 1 here-b"], Duration::from_secs(30)).await?;

@@ -183,7 +183,9 @@ fn conflict(exported: &[Exported<'_>]) -> Option<Conflict> {
         }
         for port in &export.ports {
             let older = exported.iter().take_while(|it| it.cluster != *cluster).flat_map(|it| &it.export.ports);
-            if let Some(other) = older.into_iter().find(|other| is_same(other, port) && *other != port) {
+            // A port without a name stands alone in a Service.
+            let excludes = |other: &ExportedPort| is_same(other, port) || other.name.is_some() != port.name.is_some();
+            if let Some(other) = older.into_iter().find(|other| excludes(other) && *other != port) {
                 let (theirs, first) = (written(port), written(other));
                 let differs = format!("cluster {cluster} has the port {theirs}, and an older export {first}");
                 said.push(("PortConflict", differs));

@@ -277,6 +277,7 @@ fn a_service_with_several_ports_names_each() {
     let numbers = |world: &World| -> Vec<Value> {
         let plan = world.plan();
         assert_eq!(checkout_import(&plan)["spec"]["ports"].as_array().unwrap().len(), 3);
+        assert_eq!(world.conflicts()[&checkout()].reason, "PortConflict", "what is left out is told");
         let (_, service) = plan.services.values().next().unwrap();
         service["spec"]["ports"].as_array().unwrap().iter().map(|port| port["port"].clone()).collect()
     };

@@ -7,6 +7,9 @@ use portolan_topology::topology::Topology;
 /// The object as the policy's reader took it, or why it did not.
 pub(super) type Read = Result<PolicyObject, Verdict>;
 
+/// Why a Drain is refused that would leave a service no endpoint.
+pub(super) const LEAVES_NOTHING: &str = "LeavesNothing";
+
 /// What an object's owner is told.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -23,9 +26,13 @@ pub(super) enum Verdict {
 
 impl Verdict {
     pub(super) fn refused(reason: &'static str, message: impl Into<String>) -> Self {
-        // What another owns is a conflict, in the words of the objects' own API.
-        let reason = if reason == "Owned" { "Conflicted" } else { reason };
-        Self::Refused { reason, message: message.into() }
+        let message = message.into();
+        match reason {
+            // What another owns is a conflict, in the words of the objects' own API.
+            "Owned" => Self::Refused { reason: "Conflicted", message },
+            LEAVES_NOTHING => Self::Refused { reason, message: message + "; it is tried again when its spec changes" },
+            _ => Self::Refused { reason, message },
+        }
     }
 
     /// Whether policy takes no writes now, this one or another.

@@ -41,6 +41,7 @@ pub(super) struct Object {
     name: String,
     uid: Option<String>,
     generation: Option<i64>,
+    created: Option<Timestamp>,
     /// `apiVersion`, `kind`, `metadata` and `spec`, as the policy's reader takes them.
     document: Value,
     status: Value,
@@ -128,12 +129,18 @@ impl Writer {
         let cluster = &self.admin.cluster;
         let mut verdicts = BTreeMap::new();
         let mut writes = Writes::default();
-        for (key, object) in &objects {
+        // Of two policies on one target the one that was written first wins.
+        let mut oldest_first: Vec<_> = objects.iter().collect();
+        oldest_first.sort_by_key(|(_, object)| object.created);
+        for (key, object) in oldest_first {
             let read = self.admin.read_object(key, &object.document);
             let read: Read = read.map_err(|refusal| Verdict::refused(refusal.reason(), refusal.to_string()));
             let verdict = match judge(key, read, &set, &topology, cluster) {
                 Judged::Holds => Verdict::Accepted,
                 Judged::Not(verdict) => verdict,
+                Judged::ToWrite(_) if let Some(refusal) = status::final_refusal(&object.status, object.generation) => {
+                    refusal
+                }
                 Judged::ToWrite(object) => writes.next(self.write(PolicyChange::Apply(vec![*object]))).await,
             };
             verdicts.insert(*key, verdict);
@@ -203,7 +210,8 @@ impl Object {
         let document = serde_json::json!({"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec});
         let status = object.data.get("status").cloned().unwrap_or_default();
         let (uid, generation) = (object.metadata.uid, object.metadata.generation);
-        Some(Self { key, kind, namespace, name, uid, generation, document, status })
+        let created = object.metadata.creation_timestamp.map(|time| time.0);
+        Some(Self { key, kind, namespace, name, uid, generation, created, document, status })
     }
 
     fn resource(&self) -> ApiResource {

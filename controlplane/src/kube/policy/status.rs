@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
 use super::super::conditions::dated;
-use super::judge::Verdict;
+use super::judge::{LEAVES_NOTHING, Verdict};
 
 /// What only people who ask a control plane are told: it is in no status.
 const NOT_TOLD: [&str; 4] = ["createdRevision", "by", "at", "owner"];
@@ -37,6 +37,14 @@ pub(super) fn of(
     status.insert("clusters".to_owned(), clusters);
     let status = Value::Object(status);
     (status != *before).then_some(status)
+}
+
+/// The refusal in `status` that holds for as long as the object is of this generation. A Drain that would have left a service
+/// nothing must not begin by itself days later, in a moment in which that service has no ready endpoint to lose.
+pub(super) fn final_refusal(status: &Value, generation: Option<i64>) -> Option<Verdict> {
+    let is_final = |it: &&Value| it["reason"] == LEAVES_NOTHING && it["observedGeneration"].as_i64() == generation;
+    let message = status["conditions"].as_array()?.iter().find(is_final)?["message"].as_str()?;
+    Some(Verdict::Refused { reason: LEAVES_NOTHING, message: message.to_owned() })
 }
 
 /// A cluster that has the object's revision has it, however many revisions of other objects it has applied since: the
