@@ -129,9 +129,9 @@ impl LoadSnapshot {
             let sum = clusters.entry(key.upstream.cluster.clone()).or_default();
             sum.issued_per_second += load.issued_per_second;
             sum.wanted_per_second += load.wanted_per_second;
-            sum.succeeded += load.succeeded;
-            sum.failed += load.failed;
-            sum.in_progress += load.in_progress;
+            sum.succeeded = sum.succeeded.saturating_add(load.succeeded);
+            sum.failed = sum.failed.saturating_add(load.failed);
+            sum.in_progress = sum.in_progress.saturating_add(load.in_progress);
         }
         clusters
     }
@@ -476,6 +476,15 @@ mod tests {
         let snapshot = store.snapshot();
         assert_eq!(snapshot.demand().into_values().collect::<Vec<_>>(), [10.0]);
         assert_eq!(snapshot.loads[&key("a", "b")].issued_per_second, 30.0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn absurd_counts_do_not_overflow_a_cluster_s_sum() {
+        let store = Arc::new(LoadStore::default());
+        let mut client = store.reporter();
+        advance(EVERY).await;
+        client.report(["a", "b"].map(|zone| (key("a", zone), issued(u64::MAX), EVERY)));
+        assert_eq!(store.snapshot().by_cluster().into_values().next().unwrap().succeeded, u64::MAX);
     }
 
     #[tokio::test(start_paused = true)]

@@ -69,6 +69,8 @@ pub(super) fn present(
             thresholds: vec![Thresholds {
                 // Said outright, because gRPC enforces 1024 where nothing is said.
                 max_requests: u32_value(connection.max_requests),
+                // In HTTP/1.1 each request has a connection, of which Envoy would open 1024.
+                max_connections: u32_value(connection.max_requests).filter(|_| class.may_be_envoy()),
                 max_pending_requests: u32_value(connection.max_pending_requests),
                 retry_budget: retries.map(|retry| RetryBudget {
                     budget_percent: Some(Percent { value: retry.budget_percent.into() }),

@@ -130,6 +130,7 @@ fn a_policy_s_limits_of_connections_reach_the_cluster() {
         assert_eq!((timeout.seconds, timeout.nanos), (2, 500_000_000), "{class:?}");
         let limits = &cluster.circuit_breakers.unwrap().thresholds[0];
         assert_eq!(limits.max_pending_requests.as_ref().unwrap().value, 3, "{class:?}");
+        assert_eq!(limits.max_connections.map(|it| it.value), class.may_be_envoy().then_some(7), "{class:?}");
     }
 }
 

@@ -17,6 +17,9 @@ pub(super) const SHARD_POD: &str = "echo-use1-us-east-1a-1";
 /// Services of one place each; no route leads to the last at first.
 const BACKENDS: [(&str, &str); 3] = [("near", OWN_ZONE), ("far", WEST), ("next", OTHER_ZONE)];
 
+/// An everyday expression that is too large for Envoy's defaults: it would refuse all routes for it.
+const ORDER: &str = r"orders/\w{32}/items/\w{32}";
+
 /// Where the route `echo` leads.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Echo<'a> {
@@ -100,7 +103,10 @@ metadata: {{name: {name}, namespace: {NAMESPACE}}}
 spec:
   parentRefs: [{parents}]
   hostnames: [{name}.test]
-  rules: [{{backendRefs: [{backends}]}}]
+  rules:
+  - backendRefs: [{backends}]
+  - matches: [{{headers: [{{name: order, type: RegularExpression, value: '{ORDER}'}}]}}]
+    backendRefs: [{backends}]
 "
     )
 }

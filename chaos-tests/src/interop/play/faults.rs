@@ -152,7 +152,9 @@ impl Play<'_> {
                 Some(took) => format!("moved after {}, {west:.0}/{:.0} over {since}", seconds(took), 100.0 - west),
                 None => format!("calls still fail; {since}"),
             };
-            player.found("its region lost, 70/30 elsewhere", in_time(moved) && (west - 70.0).abs() <= 6.0, detail);
+            let served = since.answers() >= CALLS_AT_LEAST && since.failures() == 0;
+            let passed = in_time(moved) && served && (west - 70.0).abs() <= 6.0;
+            player.found("its region lost, 70/30 elsewhere", passed, detail);
         }
         self.tell();
         Ok(())

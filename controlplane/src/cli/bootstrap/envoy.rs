@@ -34,6 +34,12 @@ pub(super) fn bootstrap(client: &Client, gateway: Option<&ObjectName>, admin: So
             "lds_config": over_ads,
         },
         "cluster_manager": {"load_stats_config": stream("GRPC")},
+        "layered_runtime": {"layers": [
+            // By its default of 100, one route that matches a UUID would have Envoy refuse all routes of the listener.
+            {"name": "portolan", "static_layer": {"re2.max_program_size.error_level": 1_000_000}},
+            // What it has when no layer is named.
+            {"name": "admin", "admin_layer": {}},
+        ]},
         "static_resources": {"clusters": [control_plane_cluster(client)]},
     })
 }

@@ -117,6 +117,10 @@ fn an_envoy_bootstrap_has_one_delta_stream_for_everything() {
         "admin": {"address": {"socket_address": {"address": "127.0.0.1", "port_value": 9901}}},
         "dynamic_resources": {"ads_config": stream("DELTA_GRPC"), "cds_config": over_ads, "lds_config": over_ads},
         "cluster_manager": {"load_stats_config": stream("GRPC")},
+        "layered_runtime": {"layers": [
+            {"name": "portolan", "static_layer": {"re2.max_program_size.error_level": 1_000_000}},
+            {"name": "admin", "admin_layer": {}},
+        ]},
         "static_resources": {"clusters": [{
             "name": "portolan",
             "type": "STATIC",

@@ -58,6 +58,11 @@ fn a_route_that_is_not_accepted_takes_nothing_with_it() {
             "`(` is not a regular expression of RE2",
         ),
         (
+            "{parentRefs: [{name: edge}], rules: [{matches: [{path: {type: RegularExpression, value: '(a{40}){1,30}'}}]}]}",
+            "UnsupportedValue",
+            "`(a{40}){1,30}` repeats something more than 1000 times, which RE2 refuses",
+        ),
+        (
             "{parentRefs: [{name: edge}], rules: [{matches: [{path: {value: a}}]}]}",
             "UnsupportedValue",
             "`a` is not a path",

@@ -81,6 +81,7 @@ impl Variant for Delta {
 
     fn request(&mut self, request: Request<'_>, now: Instant) -> Result<(Meaning, Changes), RequestError> {
         let Request { kind, subscribe, unsubscribe, initial_versions, nonce, error } = request;
+        protocol::check_lengths(kind, subscribe.iter().chain(initial_versions.keys()))?;
         let ledger = &mut self.subscription.ledger;
         if !subscribe.is_empty() || !initial_versions.is_empty() {
             let new = subscribe.iter().filter(|name| !ledger.is_named(name)).count();

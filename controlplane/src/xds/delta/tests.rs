@@ -315,7 +315,13 @@ fn a_cluster_that_an_envoy_came_back_with_goes_after_its_old_routes() {
     peer.come_back(Kind::Rds, &["r"], &[held(Kind::Rds, "r")]);
     assert_eq!(peer.flush(), NOTHING, "nothing is known of them");
     peer.set(Kind::Rds, "r", "2");
-    assert_eq!(peer.flush(), ["RDS r=2", "CDS -a"]);
+    assert_eq!(peer.flush(), ["RDS r=2"]);
+    peer.answer(Kind::Rds, Some("no"));
+    assert_eq!(peer.flush(), NOTHING, "it goes on with the old ones");
+    peer.set(Kind::Rds, "r", "3");
+    assert_eq!(peer.flush(), ["RDS r=3"]);
+    peer.answer(Kind::Rds, None);
+    assert_eq!(peer.flush(), ["CDS -a"]);
 }
 
 #[test]

@@ -14,12 +14,16 @@ const CLUSTERS: [&str; 4] = ["a", "b", "http1/a", "http1/b"];
 const ASSIGNMENTS: [&str; 2] = ["a", "b"];
 const LISTENER: &str = "l";
 const ROUTES: &str = "r";
+/// What the Envoy refuses routes for.
+const SPOILED: &str = "!";
 
 /// What happens next.
 #[derive(Debug, Clone)]
 enum Step {
     /// The gateway's routes lead to exactly these clusters.
     Lead(BTreeSet<usize>),
+    /// Its routes come to hold something that the Envoy refuses, or no longer do.
+    Spoil(bool),
     /// A cluster changes, and its endpoints do not.
     Change(usize),
     /// These endpoints become known, or others.
@@ -44,6 +48,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         3 => leads().prop_map(Step::Lead),
         1 => (0..CLUSTERS.len()).prop_map(Step::Change),
         2 => (0..ASSIGNMENTS.len()).prop_map(Step::Endpoints),
+        1 => any::<bool>().prop_map(Step::Spoil),
         6 => Just(Step::Flush),
         8 => Just(Step::Deliver),
         8 => Just(Step::Hear),
@@ -67,6 +72,7 @@ struct Asked {
     held: HashMap<String, String>,
     version: String,
     nonce: String,
+    error: Option<&'static str>,
 }
 
 trait Spoken: Variant {
@@ -81,7 +87,7 @@ impl Spoken for StateOfTheWorld {
 
     fn hear(stream: &mut Stream<Self>, asked: &Asked) -> Changes {
         let Asked { kind, names, version, nonce, .. } = asked;
-        let request = sotw::Request { kind: *kind, version_info: version, names, nonce, error: None };
+        let request = sotw::Request { kind: *kind, version_info: version, names, nonce, error: asked.error };
         stream.request(request, Instant::now()).unwrap().1
     }
 }
@@ -92,7 +98,8 @@ impl Spoken for Delta {
     fn hear(stream: &mut Stream<Self>, asked: &Asked) -> Changes {
         let Asked { kind, new, gone, held, nonce, .. } = asked;
         let (kind, initial_versions) = (*kind, held);
-        let request = delta::Request { kind, subscribe: new, unsubscribe: gone, initial_versions, nonce, error: None };
+        let request =
+            delta::Request { kind, subscribe: new, unsubscribe: gone, initial_versions, nonce, error: asked.error };
         stream.request(request, Instant::now()).unwrap().1
     }
 }
@@ -120,6 +127,7 @@ struct World<V> {
     server: Stream<V>,
     /// `None`: it is not known yet where the gateway's routes lead.
     leads: Option<BTreeSet<usize>>,
+    spoiled: bool,
     /// How often each resource changed; endpoints of which nothing is known are not in it.
     contents: BTreeMap<(Kind, &'static str), u32>,
     under_way: VecDeque<Response>,
@@ -132,6 +140,7 @@ impl<V: Spoken> World<V> {
         let mut world = Self {
             server: Stream::default(),
             leads: None,
+            spoiled: false,
             contents: BTreeMap::new(),
             under_way: VecDeque::new(),
             requests: VecDeque::new(),
@@ -143,7 +152,10 @@ impl<V: Spoken> World<V> {
 
     fn lookup(&self, kind: Kind, name: &Arc<str>) -> Lookup {
         let content = match kind {
-            Kind::Rds => self.leads.iter().flatten().map(|at| CLUSTERS[*at]).collect::<Vec<_>>().join(" "),
+            Kind::Rds => {
+                let leads = self.leads.iter().flatten().map(|at| CLUSTERS[*at]);
+                leads.chain(self.spoiled.then_some(SPOILED)).collect::<Vec<_>>().join(" ")
+            }
             _ => match self.contents.get(&(kind, &**name)) {
                 None if kind == Kind::Eds => return Lookup::Unknown,
                 changes => format!("{changes:?}"),
@@ -178,7 +190,16 @@ impl<V: Spoken> World<V> {
         has.retain(|name, _| !gone.contains(name));
         let held = has.iter().map(|(name, encoded)| (name.clone(), encoded.version().to_string())).collect();
         let (version, nonce) = if V::WHOLE { self.envoy.last[kind as usize].clone() } else { Default::default() };
-        self.requests.push_back(Asked { kind, names: names.into_iter().collect(), new, gone, held, version, nonce });
+        self.requests.push_back(Asked {
+            kind,
+            names: names.into_iter().collect(),
+            new,
+            gone,
+            held,
+            version,
+            nonce,
+            error: None,
+        });
     }
 
     fn deliver(&mut self) -> bool {
@@ -188,7 +209,11 @@ impl<V: Spoken> World<V> {
         self.envoy.last[kind as usize] = (version.clone(), nonce.clone());
         let names = self.envoy.names[kind as usize].iter().cloned().collect();
         let (new, gone, held) = (Vec::new(), Vec::new(), HashMap::new());
-        let answer = Asked { kind, names, new, gone, held, version, nonce };
+        let answer = Asked { kind, names, new, gone, held, version, nonce, error: None };
+        if kind == Kind::Rds && response.resources.iter().any(|routes| routes.bytes().ends_with(SPOILED.as_bytes())) {
+            self.requests.push_back(Asked { error: Some("no"), ..answer });
+            return true;
+        }
         if kind == Kind::Cds {
             self.envoy.kept_back.push(answer);
             self.take_clusters(&response);
@@ -212,6 +237,8 @@ impl<V: Spoken> World<V> {
                     self.ask(Kind::Rds, [ROUTES.to_owned()].into());
                 }
             }
+            // It keeps routes that a response leaves out or removes.
+            _ if response.resources.is_empty() => {}
             _ => {
                 let text = String::from_utf8(response.resources[0].bytes().to_vec()).unwrap();
                 self.envoy.routes = text.split_whitespace().map(str::to_owned).collect();
@@ -271,6 +298,10 @@ impl<V: Spoken> World<V> {
                 self.follow(Kind::Lds, changes);
                 let routes = self.lookup(Kind::Rds, &ROUTES.into());
                 self.server.update(Kind::Rds, ROUTES, routes);
+            }
+            Step::Spoil(spoiled) => {
+                self.spoiled = spoiled;
+                self.step(Step::Lead(self.leads.clone().unwrap_or_default()));
             }
             Step::Change(at) => self.changed(Kind::Cds, CLUSTERS[at]),
             Step::Endpoints(at) => self.changed(Kind::Eds, ASSIGNMENTS[at]),
@@ -345,7 +376,7 @@ fn play<V: Spoken>(steps: Vec<Step>) {
     for step in steps {
         world.step(step);
     }
-    world.step(Step::Lead(world.leads.clone().unwrap_or_default()));
+    world.step(Step::Spoil(false));
     for (at, name) in ASSIGNMENTS.into_iter().enumerate() {
         // What is known stays as it is: no change of its own brings it to an Envoy that waits for it.
         if !world.contents.contains_key(&(Kind::Eds, name)) {

@@ -25,6 +25,8 @@ use subscription::Subscription;
 
 /// How many names one type of one stream may subscribe to.
 pub const MAX_NAMES: usize = 10_000;
+/// How many bytes a name may have. Each is kept, whether or not anything is called so.
+const MAX_NAME_BYTES: usize = 1024;
 
 /// What a request came to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +70,20 @@ pub enum RequestError {
         /// How many were asked for.
         names: usize,
     },
+    /// A name that no resource can have.
+    #[error("the name of a {kind} resource has {bytes} bytes: none has more than {MAX_NAME_BYTES}")]
+    NameTooLong {
+        /// The type.
+        kind: Kind,
+        /// Its length.
+        bytes: usize,
+    },
+}
+
+/// Refuses names that are too long to keep.
+pub(super) fn check_lengths<'a>(kind: Kind, names: impl Iterator<Item = &'a String>) -> Result<(), RequestError> {
+    let too_long = names.map(String::len).find(|bytes| *bytes > MAX_NAME_BYTES);
+    too_long.map_or(Ok(()), |bytes| Err(RequestError::NameTooLong { kind, bytes }))
 }
 
 /// A response to send.
@@ -275,14 +291,20 @@ impl<V: Variant> Stream<V> {
         clusters.is_wildcard() && (clusters.is_owed() || !clusters.ledger.offered().all(is_warm))
     }
 
-    /// Whether the client may go by routes from before that lead to clusters which are gone: nothing is known of some that it
-    /// asks for, or it came back and has yet to ask. An Envoy does so for all types before it answers anything.
+    /// Whether the client may go by routes from before that lead to clusters which are gone: it has not taken the new ones, or
+    /// refused them, nothing is known of some that it asks for, or it came back and has yet to ask.
+    /// An Envoy does so for all types before it answers anything.
     fn may_have_old_routes(&self) -> bool {
         let clusters = self.kinds[Kind::Cds as usize].subscription();
         let routes = self.kinds[Kind::Rds as usize].subscription();
         let has_yet_to_ask = !routes.has_begun() && clusters.has_returned() && clusters.ledger.awaits_answer();
+        let has_not_taken = |kind| {
+            let standing = self.standing(kind);
+            !standing.answered || standing.nack.is_some()
+        };
         // Who names clusters gives them up by itself.
-        clusters.is_wildcard() && (has_yet_to_ask || routes.ledger.awaits_news())
+        clusters.is_wildcard()
+            && (has_yet_to_ask || routes.ledger.awaits_news() || has_not_taken(Kind::Lds) || has_not_taken(Kind::Rds))
     }
 
     /// The names of `kind` that are followed, sorted.

@@ -57,6 +57,7 @@ impl Variant for StateOfTheWorld {
 
     fn request(&mut self, request: Request<'_>, now: Instant) -> Result<(Meaning, Changes), RequestError> {
         let Request { kind, version_info, names, nonce, .. } = request;
+        protocol::check_lengths(kind, names.iter())?;
         if names.len() > MAX_NAMES {
             return Err(RequestError::TooManyNames { kind, names: names.len() });
         }

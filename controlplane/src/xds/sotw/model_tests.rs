@@ -258,6 +258,16 @@ impl World {
         }
     }
 
+    /// Replaces refused listeners and routes by what never was: until then clusters stay, for the old ones may lead there.
+    fn mend_routes(&mut self) {
+        for kind in [Kind::Lds, Kind::Rds] {
+            if self.server.standing(kind).nack.is_some() {
+                (0..NAMES.len()).for_each(|name| self.step(Step::Set(kind, name, 99)));
+            }
+        }
+        self.settle();
+    }
+
     /// Lets everything that is under way arrive. Fails if that never ends.
     fn settle(&mut self) {
         for _ in 0..100 {
@@ -293,7 +303,10 @@ proptest! {
             }
         }
         world.settle();
-        for kind in Kind::ALL {
+        for kind in [Kind::Lds, Kind::Rds, Kind::Eds, Kind::Sds, Kind::Cds] {
+            if kind == Kind::Cds {
+                world.mend_routes();
+            }
             let client = &world.client[kind as usize];
             for (name, text) in NAMES.into_iter().enumerate() {
                 let wanted = client.named.contains(&name) || client.wildcard && world.members[&kind].contains(&name);

@@ -262,7 +262,9 @@ fn an_envoy_that_comes_back_keeps_its_clusters_until_it_has_its_new_routes() {
     peer.subscribe(Kind::Rds, &["r"]);
     assert_eq!(peer.flush(), NOTHING, "nothing is known of them");
     peer.set(Kind::Rds, "r", "to-b");
-    assert_eq!(peer.flush(), ["RDS r=to-b", "CDS b=1"]);
+    assert_eq!(peer.flush(), ["RDS r=to-b"], "it may refuse them");
+    peer.ack(Kind::Rds, &["r"]);
+    assert_eq!(peer.flush(), ["CDS b=1"]);
 }
 
 #[test]

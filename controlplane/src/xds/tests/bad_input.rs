@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use bytes::{Buf, BufMut};
-use envoy_types::pb::envoy::service::discovery::v3::DiscoveryRequest;
+use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryRequest, DiscoveryRequest};
 use envoy_types::pb::google::rpc::Status as RpcStatus;
+use prost::Message;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Status};
@@ -65,6 +66,26 @@ async fn more_names_than_are_served_are_refused() {
     ads.subscribe(Kind::Lds, &names).await;
     assert_eq!(ads.next().await.unwrap_err().code(), Code::ResourceExhausted);
     assert_eq!(plane.server.counts().refused_streams, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_longer_than_any_resource_s_is_refused() {
+    let plane = Plane::start();
+    let mut ads = plane.open().await;
+    ads.subscribe(Kind::Lds, &[&"a".repeat(1025)]).await;
+    assert_eq!(ads.next().await.unwrap_err().code(), Code::ResourceExhausted);
+    let delta = DeltaDiscoveryRequest {
+        node: Some(Default::default()),
+        type_url: Kind::Cds.type_url().to_owned(),
+        ..DeltaDiscoveryRequest::default()
+    };
+    for request in [
+        DeltaDiscoveryRequest { resource_names_subscribe: vec!["a".repeat(1025)], ..delta.clone() },
+        DeltaDiscoveryRequest { initial_resource_versions: [("a".repeat(1025), "1".to_owned())].into(), ..delta },
+    ] {
+        assert_eq!(send_raw(&plane, METHODS[1], request.encode_to_vec()).await.code(), Code::ResourceExhausted);
+    }
+    assert_eq!(plane.server.counts().refused_streams, 3);
 }
 
 #[tokio::test(start_paused = true)]
@@ -157,6 +178,12 @@ async fn a_client_that_takes_nothing_is_cut_off() {
     assert_eq!(plane.server.clients().len(), 1);
     until("it is cut off", || plane.server.clients().is_empty()).await;
     assert_eq!(plane.server.counts().stalled_streams, 1);
+    let end = loop {
+        if let Err(status) = slow.next().await {
+            break status;
+        }
+    };
+    assert_eq!(end.code(), Code::ResourceExhausted);
 }
 
 /// Sends bytes as they are.
