@@ -162,9 +162,11 @@ impl<'a, N> Candidates<'a, N> {
 
     /// An idle one that is a little slow keeps a part of its requests. Whoever is hardly asked answers slower for just that
     /// reason (its caches are cold): avoided altogether, it would look slow for ever, and its peers would bear its load.
+    /// Among many each bears little of that, so that the part is the smaller the more there are beyond sixteen.
     #[inline(never)]
     fn when_not_free(&self, first: usize) -> Choice {
-        let kept = || f64::from(self.cell(first).slowness().powi(-AVOIDANCE));
+        let few = || (CHOICES as f64 / self.len() as f64).min(1.0);
+        let kept = || f64::from(self.cell(first).slowness().powi(-AVOIDANCE)) * few();
         if self.in_flight(first) == 0 && self.draws.rng.fraction_of(self.draws.stripe) < kept() {
             Choice { at: first, over: None }
         } else {
