@@ -1,7 +1,6 @@
 //! Lists a folder's manifests, and reads those that may have changed: so that one change among thousands of files costs
 //! no more than one file.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -51,52 +50,56 @@ struct Known {
 /// Lists one folder again and again.
 #[derive(Debug, Default)]
 pub(super) struct Lister {
-    known: BTreeMap<String, Known>,
+    /// The last listing, sorted, and what was read of each file.
+    files: Vec<(Box<str>, Option<Known>)>,
 }
 
 impl Lister {
     /// The folder's manifests, sorted; each is read when its turn comes, so that they are never all in memory. Subfolders
     /// are left out.
     pub(super) fn list(&mut self, folder: &Path) -> io::Result<Listing<'_>> {
-        let mut names = Vec::new();
+        let mut is_there = vec![false; self.files.len()];
+        let mut new = Vec::new();
         for entry in std::fs::read_dir(folder)? {
             let path = entry?.path();
             if let Some(name) = path.file_name().and_then(|name| name.to_str()).filter(|_| is_manifest(&path)) {
-                names.push(name.to_owned());
+                match self.files.binary_search_by_key(&name, |(known, _)| known) {
+                    Ok(at) => is_there[at] = true,
+                    Err(_) => new.push(Box::from(name)),
+                }
             }
         }
-        names.sort_unstable();
+        let mut is_there = is_there.into_iter();
+        self.files.retain(|_| is_there.next() == Some(true));
+        self.files.extend(new.into_iter().map(|name| (name, None)));
+        self.files.sort_unstable_by(|one, other| one.0.cmp(&other.0));
         // One that is replaced meanwhile may be listed twice.
-        names.dedup();
-        self.known.retain(|name, _| names.binary_search(name).is_ok());
+        self.files.dedup_by(|one, other| one.0 == other.0);
         let (now, folder) = (Instant::now(), folder.to_owned());
-        Ok(Box::new(names.into_iter().filter_map(move |name| {
-            let content = self.read(&name, &folder.join(&name), now)?;
-            Some((name, content))
-        })))
+        Ok(Box::new(
+            self.files
+                .iter_mut()
+                .filter_map(move |(name, known)| Some((name.to_string(), read(&folder.join(&**name), known, now)?))),
+        ))
     }
+}
 
-    /// `None`: gone since it was listed, or a folder with a file's name.
-    fn read(&mut self, name: &str, path: &Path, now: Instant) -> Option<Content> {
-        // Before it is read: what is written meanwhile shows the next time.
-        let stamp = Stamp::of(path);
-        let known = self.known.get(name).filter(|known| Some(known.stamp) == stamp).copied();
-        if known.is_some_and(|known| known.since.is_none()) {
-            return Some(Content::Same);
-        }
-        let content = match std::fs::read(path) {
-            Ok(bytes) => Content::Bytes(bytes),
-            Err(error) => {
-                self.known.remove(name);
-                let gone = matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::IsADirectory);
-                return (!gone).then(|| Content::Unreadable(format!("{}: {error}", path.display())));
-            }
-        };
-        if let Some(stamp) = stamp {
-            let since = known.and_then(|known| known.since).unwrap_or(now);
-            self.known.insert(name.to_owned(), Known { stamp, since: Some(since).filter(|at| now < *at + SETTLED) });
-        }
-        Some(content)
+/// `None`: gone since it was listed, or a folder with a file's name.
+fn read(path: &Path, known: &mut Option<Known>, now: Instant) -> Option<Content> {
+    // Before it is read: what is written meanwhile shows the next time.
+    let stamp = Stamp::of(path);
+    let since = match known.filter(|known| Some(known.stamp) == stamp) {
+        Some(Known { since: None, .. }) => return Some(Content::Same),
+        Some(Known { since: Some(since), .. }) => since,
+        None => now,
+    };
+    let read = std::fs::read(path);
+    *known =
+        stamp.filter(|_| read.is_ok()).map(|stamp| Known { stamp, since: (now < since + SETTLED).then_some(since) });
+    match read {
+        Ok(bytes) => Some(Content::Bytes(bytes)),
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::IsADirectory) => None,
+        Err(error) => Some(Content::Unreadable(format!("{}: {error}", path.display()))),
     }
 }
 

@@ -116,52 +116,51 @@ pub fn join<'a>(
     manifests: impl IntoIterator<Item = (&'a str, &'a Manifest)>,
     before: &Services,
 ) -> (Services, Vec<(String, String)>) {
-    let mut owners: BTreeMap<(&str, &str, &str), &str> = BTreeMap::new();
-    let mut repeated = Vec::new();
-    let mut services = BTreeMap::new();
-    let mut slices: Vec<&Slice> = Vec::new();
-    let mut around = Surroundings::default();
-    for (file, manifest) in manifests {
-        let mut is_first = |kind: &'a str, namespace: &'a str, name: &'a str| {
-            let owner = *owners.entry((kind, namespace, name)).or_insert(file);
-            if owner != file {
-                let told = format!("{kind} {namespace}/{name} stands in {owner} too, which counts");
-                repeated.push((file.to_owned(), told));
-            }
-            owner == file
-        };
-        for service in &manifest.services {
-            if is_first("Service", service.id.namespace(), service.id.name()) {
-                services.insert(service.id.clone(), service);
-            }
-        }
-        for (name, slice) in &manifest.slices {
-            if is_first("EndpointSlice", slice.service.namespace(), name) {
-                slices.push(slice);
-            }
-        }
-        for (ObjectName { namespace, name }, settings) in &manifest.pods {
-            if is_first("Pod", namespace, name) {
-                around.pods.insert((namespace.to_string(), name.to_string()), settings.clone());
-            }
-        }
-        for (ObjectName { namespace, name }, zone) in &manifest.nodes {
-            if is_first("Node", namespace, name) {
-                around.nodes.insert(name.to_string(), zone.clone());
-            }
-        }
-    }
-    // What stays can have its memory.
-    drop(owners);
-    slices.sort_by_key(|slice| &slice.service);
-    let local = |(id, service): (ServiceId, &Service)| {
-        let slices =
-            &slices[slices.partition_point(|it| it.service < id)..slices.partition_point(|it| it.service <= id)];
-        let service = around.local_service(service, slices);
-        let same = before.get(&id).filter(|before| ***before == service).cloned();
-        (id, same.unwrap_or_else(|| Arc::new(service)))
+    let mut files = Files { manifests: manifests.into_iter().collect(), repeated: Vec::new() };
+    let services = files.distinct("Service", |file| &file.services, |it| (it.id.namespace(), it.id.name()));
+    let slices = files.distinct("EndpointSlice", |file| &file.slices, |(name, it)| (it.service.namespace(), name));
+    let pods = files.distinct("Pod", |file| &file.pods, |(it, _)| (&it.namespace, &it.name));
+    let nodes = files.distinct("Node", |file| &file.nodes, |(it, _)| (&it.namespace, &it.name));
+    let around = Surroundings {
+        pods: pods.iter().map(|(it, said)| ((it.namespace.to_string(), it.name.to_string()), said.clone())).collect(),
+        nodes: nodes.iter().map(|(it, zone)| (it.name.to_string(), zone.clone())).collect(),
     };
-    (services.into_iter().map(local).collect(), repeated)
+    let mut slices: Vec<&Slice> = slices.into_iter().map(|(_, slice)| slice).collect();
+    slices.sort_by_key(|slice| &slice.service);
+    let local = |service: &Service| {
+        let id = &service.id;
+        let its = slices.partition_point(|it| it.service < *id)..slices.partition_point(|it| it.service <= *id);
+        let service = around.local_service(service, &slices[its]);
+        let same = before.get(id).filter(|before| ***before == service).cloned();
+        (id.clone(), same.unwrap_or_else(|| Arc::new(service)))
+    };
+    (services.into_iter().map(local).collect(), files.repeated)
+}
+
+/// Files that are joined, and what there is to tell of each.
+struct Files<'a> {
+    manifests: Vec<(&'a str, &'a Manifest)>,
+    repeated: Vec<(String, String)>,
+}
+
+impl<'a> Files<'a> {
+    /// The objects of one kind by namespace and name, each from the first file that has it.
+    fn distinct<T>(&mut self, kind: &str, of: fn(&Manifest) -> &[T], key: fn(&T) -> (&str, &str)) -> Vec<&'a T> {
+        let numbered = self.manifests.iter().enumerate();
+        let mut all: Vec<_> =
+            numbered.flat_map(|(file, (_, read))| of(read).iter().map(move |it| (file, it))).collect();
+        all.sort_unstable_by_key(|(file, object)| (key(object), *file));
+        all.dedup_by(|(file, object), (owner, first)| {
+            let is_repeated = key(object) == key(first);
+            if is_repeated {
+                let ((namespace, name), owner) = (key(object), self.manifests[*owner].0);
+                let told = format!("{kind} {namespace}/{name} stands in {owner} too, which counts");
+                self.repeated.push((self.manifests[*file].0.to_owned(), told));
+            }
+            is_repeated
+        });
+        all.into_iter().map(|(_, object)| object).collect()
+    }
 }
 
 #[derive(Deserialize)]
