@@ -224,7 +224,9 @@ impl Serve {
         self.check_flags().map_err(Failure::Usage)?;
         start_log(self.log);
         open_many_files();
-        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+        // When thousands of streams are woken, a worker's queue overflows into the shared one. By default that is looked at
+        // once in up to 127 turns: whoever landed there, the next change among them, waited for several rounds of all others.
+        let runtime = tokio::runtime::Builder::new_multi_thread().global_queue_interval(2).enable_all().build()?;
         let done = runtime.block_on(self.serve());
         // A task that hangs must not keep the process.
         runtime.shutdown_timeout(std::time::Duration::from_secs(1));

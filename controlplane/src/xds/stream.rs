@@ -374,13 +374,16 @@ impl<V: Wire> State<V> {
         self.timer = None;
         let now = Instant::now();
         // Of some there may be nothing to send: the client came back with it, or once refused what is current again.
-        let mut kinds: BTreeSet<Kind> = self.protocol.dirty().collect();
+        let dirty = self.protocol.dirty();
         self.waiting = self.protocol.flush().into_iter();
         if self.waiting.len() > 0 {
             self.last_flush = Some(now);
         }
-        kinds.extend(self.waiting.as_slice().iter().map(|response| response.kind));
-        for kind in kinds {
+        let mut concerned = [false; Kind::ALL.len()];
+        dirty
+            .chain(self.waiting.as_slice().iter().map(|response| response.kind))
+            .for_each(|kind| concerned[kind as usize] = true);
+        for kind in Kind::ALL.into_iter().filter(|kind| concerned[*kind as usize]) {
             self.note(kind, now);
         }
     }

@@ -73,6 +73,11 @@ impl Variant for StateOfTheWorld {
         };
         let holds_something = !version_info.is_empty();
         let comes_back = self.subscription.begin(holds_something) && holds_something;
+        // Most requests answer a response, and name what the last one did.
+        let as_before = self.subscription.ledger.named().map(|name| &**name).eq(names);
+        if self.named && !self.subscription.is_wildcard() && as_before {
+            return Ok((meaning, Changes::default()));
+        }
         let mut wanted: BTreeSet<&str> = names.iter().map(String::as_str).collect();
         self.named |= !names.is_empty();
         let wildcard = kind.is_complete() && (wanted.remove("*") || !self.named);
@@ -113,7 +118,9 @@ impl Variant for StateOfTheWorld {
         if !owed && due.is_empty() && again.is_empty() {
             return None;
         }
-        changed.extend(due.iter().filter_map(|due| Some(due.now.as_ref()?.assignment().clone())));
+        if kind == Kind::Cds {
+            changed.extend(due.iter().filter_map(|due| Some(due.now.as_ref()?.assignment().clone())));
+        }
         let doubt = ledger.take_doubtful().is_some();
         let resources = if kind.is_complete() {
             ledger.whole()
