@@ -207,7 +207,7 @@ fn is_path(text: &str) -> bool {
 fn regex(text: &str) -> Result<String, Fault> {
     let foreign = ["(?x", "(?u", "(?R", "(?-", "&&", "--", "~~", "\\u", "\\U", "\\b{", "\\<", "\\>", "(?<"];
     let may_be = text.len() <= 1024 && !foreign.iter().any(|part| text.contains(part));
-    let Some(Ok(parsed)) = may_be.then(|| regex_syntax::Parser::new().parse(text)) else {
+    let Some(parsed) = may_be.then(|| regex_syntax::Parser::new().parse(text).ok()).flatten() else {
         return Err(wrong(format!("`{text}` is not a regular expression of RE2")));
     };
     if repeats(&parsed) > MOST_REPEATS {
