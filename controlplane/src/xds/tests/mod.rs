@@ -300,7 +300,8 @@ async fn endpoints_alone_for_whoever_wants_just_those() {
 async fn a_wildcard_is_answered_with_nothing() {
     let plane = Plane::start();
     plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
-    let kinds: [(Kind, &str, fn(&[u8]) -> String); 2] = [
+    type Read = fn(&[u8]) -> String;
+    let kinds: [(Kind, &str, Read); 2] = [
         (Kind::Cds, SHOP, |bytes| Cluster::decode(bytes).unwrap().name),
         (Kind::Lds, "checkout.shop", |bytes| Listener::decode(bytes).unwrap().name),
     ];
