@@ -43,11 +43,9 @@ pub(super) struct Past {
 
 /// An answer that takes so many times as long as it usually did is slow.
 const SLOW: f32 = 2.0;
-/// One that is back counts as so many times as slow as it was until its answers show what it is: processes that have just
-/// begun are slow more often than not, and one quick answer says little.
-const UNPROVEN: f32 = 3.0;
 /// No answer counts as slower than so many times: one cold connection would else keep the share at the ramp's foot, and
-/// nearly all of it would come in the ramp's last step.
+/// nearly all of it would come in the ramp's last step. One that is back counts as that slow until its answers show what
+/// it is: processes that have just begun are slow more often than not, and one quick answer says little.
 const SLOWEST: f32 = 4.0;
 
 impl Past {
@@ -56,7 +54,7 @@ impl Past {
         match (self.presence, self.usual) {
             (Presence::Whole, usual) => (self.usual, self.since_back) = (follow(usual, typical, 10.0), None),
             (Presence::Returning { .. }, Some(usual)) => {
-                let since = self.since_back.unwrap_or(usual * UNPROVEN);
+                let since = self.since_back.unwrap_or(usual * SLOWEST);
                 self.since_back = follow(Some(since), typical.map(|typical| typical.min(usual * SLOWEST)), 4.0);
                 // Where nobody answered what is known counts.
                 if typical.unwrap_or(since) > usual * SLOW {
