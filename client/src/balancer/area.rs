@@ -38,6 +38,9 @@ pub(super) struct Past {
     usual: Option<f32>,
     /// What they took since it is back, in seconds: a mean over four looks or so.
     since_back: Option<f32>,
+    /// Its part of the highest priority by the assignment's weights, 0 to 1; and what that was while it had its whole share.
+    pub(super) part: f64,
+    usual_part: f64,
     pub(super) newcomers: Newcomers,
 }
 
@@ -52,7 +55,9 @@ impl Past {
     /// An interval of `passed` has gone by, in which its endpoints typically took so many seconds; `None`: nobody answered.
     pub(super) fn saw(&mut self, typical: Option<f32>, now: Instant, passed: Duration, failback: Failback) {
         match (self.presence, self.usual) {
-            (Presence::Whole, usual) => (self.usual, self.since_back) = (follow(usual, typical, 10.0), None),
+            (Presence::Whole, usual) => {
+                (self.usual, self.usual_part, self.since_back) = (follow(usual, typical, 10.0), self.part, None);
+            }
             (Presence::Returning { .. }, Some(usual)) => {
                 let since = self.since_back.unwrap_or(usual * SLOWEST);
                 self.since_back = follow(Some(since), typical.map(|typical| typical.min(usual * SLOWEST)), 4.0);
@@ -70,15 +75,20 @@ impl Past {
     /// One that is twice as slow has half the room, and a request that goes there takes twice as long. So its share is
     /// divided by the square of how many times slower it is, the less the further it has climbed: at the end of the ramp
     /// it is what its weight says, however slow it is then. Where latencies are not measured it is what it has climbed.
+    ///
+    /// That is of the part that it had. A control plane may give that back as a ramp, too: then the slower of the two holds.
+    /// Their product would leave it too few requests to show that it is well, and end in a jump.
     pub(super) fn fraction(&self, now: Instant, failback: Failback) -> f64 {
         let climbed = self.presence.fraction(now, failback);
-        match (self.presence, self.usual.zip(self.since_back)) {
+        let of_usual = match (self.presence, self.usual.zip(self.since_back)) {
             (Presence::Returning { .. }, Some((usual, since))) if climbed > FLOOR && since > usual => {
                 let slower = f64::from(since / usual);
                 (climbed / (1.0 + (slower * slower - 1.0) * (1.0 - climbed))).max(FLOOR)
             }
             _ => climbed,
-        }
+        };
+        let is_held_back = self.part > 0.0 && self.part < self.usual_part;
+        if is_held_back { (of_usual * self.usual_part / self.part).min(1.0) } else { of_usual }
     }
 }
 

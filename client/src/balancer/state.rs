@@ -154,11 +154,13 @@ impl<T: Default> State<T> {
         let health = if serves { health::Standing::NEW } else { health::Standing::WHOLE };
         let past: HashMap<_, _> = self.areas.drain(..).map(|area| ((area.cluster, area.name), area.past)).collect();
         for (priority, localities) in (0u32..).zip(&assignment.priorities) {
+            let weights: f64 = localities.iter().map(|locality| f64::from(locality.weight)).sum();
             for locality in localities {
                 let name = &locality.locality;
                 let cluster = Arc::clone(assignment.cluster_of(priority));
                 let key = (cluster, name.clone());
-                let past = past.get(&key).copied().unwrap_or_default();
+                let mut past = past.get(&key).copied().unwrap_or_default();
+                past.part = if priority == 0 { f64::from(locality.weight) / weights } else { 0.0 };
                 let mut area = Area::new(key.0, key.1, priority, (locality.weight, locality.endpoints.len()), past);
                 let reported = assignment.reported(priority);
                 let load = reported.map(|(cluster, service)| self.load.locality(cluster, service, name));

@@ -417,3 +417,18 @@ async fn a_request_that_failed_everywhere_near_goes_to_the_next_priority() {
     assert_eq!(after(&[1, 2, 3]), [4]);
     assert_eq!(after(&[1, 2, 3, 4]), [1]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn of_the_control_plane_s_ramp_and_the_client_s_own_the_slower_holds() {
+    let balancer = ready(&[&[("a", 1, &[(1, 1, OK)])], &[("b", 1, &[(2, 1, OK)])]]);
+    idle(&balancer, 2).await;
+    restart(&balancer, 1);
+    // Three seconds of hold-down, and half of the ramp.
+    idle(&balancer, 8).await;
+    for (planned, expected) in [(20, 0.2), (50, 0.5), (80, 0.5)] {
+        let plan = assignment(&[&[("a", planned, &[(1, 1, OK)]), ("b", 100 - planned, &[(2, 1, OK)])]]);
+        balancer.assign(Arc::new(plan), Instant::now());
+        let share = balancer.explain(Instant::now())[0].share;
+        assert!((share - expected).abs() < 1e-9, "{planned}% are planned: {share}");
+    }
+}
