@@ -1,7 +1,9 @@
 //! Light ADS clients, which ask for one service as gRPC does: Listener, routes, cluster, endpoints, each acknowledged.
 
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,22 +11,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use envoy_types::pb::envoy::config::core::v3::node::UserAgentVersionType;
 use envoy_types::pb::envoy::config::core::v3::{Locality, Node};
-use h2::client::SendRequest;
-use http::Request;
 use prost::Message;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
-use tokio::task::spawn_local;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
 use crate::frames::{Framer, Response, request};
+use crate::http2::{Connection, Outgoing};
 use crate::server::{Server, Site};
 
-const PATH: &str = "http://bench/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources";
+const PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources";
 pub(crate) const LDS: &[u8] = b"type.googleapis.com/envoy.config.listener.v3.Listener";
 pub(crate) const RDS: &[u8] = b"type.googleapis.com/envoy.config.route.v3.RouteConfiguration";
 pub(crate) const CDS: &[u8] = b"type.googleapis.com/envoy.config.cluster.v3.Cluster";
@@ -36,6 +36,11 @@ const ORDER: [(&[u8], &[u8]); 4] = [(LDS, LISTENER), (RDS, CANONICAL), (CDS, CAN
 
 /// What takes longer has failed.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+thread_local! {
+    /// What all connections are read into: a buffer for each would never be in the processor's cache.
+    static READ: RefCell<Vec<u8>> = RefCell::new(vec![0; 64 << 10]);
+}
 
 /// What all clients saw.
 #[derive(Default)]
@@ -132,19 +137,32 @@ impl Dial {
             None => speak(tcp, streams, seen).await,
             Some(tls) => {
                 let name = ServerName::try_from("localhost").unwrap();
-                speak(tls.connect(name, tcp).await.unwrap(), streams, seen).await;
+                speak(Box::pin(tls.connect(name, tcp)).await.unwrap(), streams, seen).await;
             }
         }
     }
 }
 
-async fn speak<T: AsyncRead + AsyncWrite + Unpin + 'static>(io: T, streams: usize, seen: Rc<Seen>) {
-    let mut settings = h2::client::Builder::new();
-    settings.initial_window_size(1 << 20).initial_connection_window_size(16 << 20);
-    let (sender, connection) = settings.handshake(io).await.unwrap();
-    spawn_local(async move { connection.await.unwrap() });
-    for _ in 0..streams {
-        spawn_local(follow(sender.clone(), seen.clone()));
+async fn speak(mut io: impl AsyncRead + AsyncWrite + Unpin, streams: usize, seen: Rc<Seen>) {
+    let mut out = Outgoing::default();
+    let (type_url, name) = ORDER[0];
+    let mut connection = Connection::open(PATH, streams, &request(Some(&node()), type_url, name, b"", b""), &mut out);
+    let mut clients: Vec<_> = (0..streams).map(|_| Client::default()).collect();
+    loop {
+        io.write_all(&std::mem::take(&mut out.0)).await.unwrap();
+        io.flush().await.unwrap();
+        let reading = poll_fn(|cx| {
+            READ.with_borrow_mut(|buffer| {
+                let mut read = ReadBuf::new(buffer);
+                Pin::new(&mut io).poll_read(cx, &mut read).map_ok(|()| {
+                    assert!(!read.filled().is_empty(), "the server closed a connection");
+                    connection.receive(read.filled(), &mut out, |stream, piece, out| {
+                        clients[stream].take(piece, &seen, |request| out.data(stream, &request));
+                    });
+                })
+            })
+        });
+        reading.await.unwrap();
     }
 }
 
@@ -163,31 +181,28 @@ fn node() -> Vec<u8> {
     node.encode_to_vec()
 }
 
-async fn follow(sender: SendRequest<Bytes>, seen: Rc<Seen>) {
-    let head = Request::post(PATH).header("content-type", "application/grpc").header("te", "trailers").body(());
-    let mut sender = sender.ready().await.unwrap();
-    let (response, mut requests) = sender.send_request(head.unwrap(), false).unwrap();
-    drop(sender);
-    let (type_url, name) = ORDER[0];
-    requests.send_data(request(Some(&node()), type_url, name, b"", b""), false).unwrap();
-    let mut responses = response.await.unwrap().into_body();
-    let mut framer = Framer::default();
-    let (mut have, mut holds) = (0, 0);
-    while let Some(piece) = responses.data().await {
-        let piece = piece.unwrap();
-        responses.flow_control().release_capacity(piece.len()).unwrap();
-        framer.push(&piece);
-        while let Some(message) = framer.next() {
+/// One stream's client.
+#[derive(Default)]
+struct Client {
+    framer: Framer,
+    /// How many of [`ORDER`] it has.
+    has: usize,
+    /// The change that it holds.
+    holds: usize,
+}
+
+impl Client {
+    fn take(&mut self, piece: &[u8], seen: &Seen, mut send: impl FnMut(Bytes)) {
+        self.framer.push(piece);
+        while let Some(message) = self.framer.next() {
             let response = Response::read(message);
             let position = ORDER.iter().position(|(type_url, _)| *type_url == response.type_url).unwrap();
             let (type_url, name) = ORDER[position];
-            requests.send_data(request(None, type_url, name, &response.version, &response.nonce), false).unwrap();
-            if position == have {
-                have += 1;
-                match ORDER.get(have) {
-                    Some((type_url, name)) => {
-                        requests.send_data(request(None, type_url, name, b"", b""), false).unwrap();
-                    }
+            send(request(None, type_url, name, &response.version, &response.nonce));
+            if position == self.has {
+                self.has += 1;
+                match ORDER.get(self.has) {
+                    Some((type_url, name)) => send(request(None, type_url, name, b"", b"")),
                     None => {
                         seen.synced.set(seen.synced.get() + 1);
                         seen.news.notify_waiters();
@@ -196,12 +211,10 @@ async fn follow(sender: SendRequest<Bytes>, seen: Rc<Seen>) {
             }
             if type_url == EDS {
                 let change = marker::read(&response.resource);
-                seen.holds(holds, change);
-                holds = change;
+                seen.holds(std::mem::replace(&mut self.holds, change), change);
             }
         }
     }
-    panic!("the server ended a stream");
 }
 
 /// The endpoint whose address says which change it is of.

@@ -14,6 +14,7 @@
 mod bare;
 mod client;
 mod frames;
+mod http2;
 mod server;
 mod start;
 mod streams;
