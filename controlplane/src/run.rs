@@ -24,7 +24,6 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tonic::service::Routes;
 
 use crate::admin::model::XdsSecurity;
 use crate::admin::{self, Admin};
@@ -47,8 +46,8 @@ use crate::source::files::{FilesError, FilesSource};
 use crate::source::kube::KubeSource;
 use crate::telling::{self, Telling};
 use crate::topology_file::{TopologyError, TopologyFile, TopologyStatus};
-use crate::xds::csds::ClientStatus;
-use crate::xds::server::{XdsServer, transport};
+use crate::xds::port::Port;
+use crate::xds::server::XdsServer;
 use crate::{grpc_health, grpc_reflection};
 
 /// How long open streams may go on after the end was asked for.
@@ -319,13 +318,12 @@ pub async fn start(
     stages.push(Box::new(gateways));
     let (known, counters) = (known::to(catalog.clone()), server.counters().clone());
     let load_reports = LoadReports::new(loads, known, counters, admin.topology.clone(), admin.cluster.clone());
-    let xds_services = Routes::new(server.aggregated())
-        .add_service(server.endpoints())
-        .add_service(ClientStatus::new(server).service())
-        .add_service(load_reports.service())
-        .add_service(grpc_health::follow(readiness.clone()).await)
-        .add_service(grpc_reflection::service()?)
-        .add_service(grpc_reflection::old_service()?);
+    let xds_services = server
+        .port()
+        .with(load_reports.service())
+        .with(grpc_health::follow(readiness.clone()).await)
+        .with(grpc_reflection::service()?)
+        .with(grpc_reflection::old_service()?);
     let mut servers = vec![
         serve_xds(&xds_services, xds_listener, rule, refusals.clone(), &shutdown),
         serve_http(admin_listener, admin::router(admin.clone()), &shutdown),
@@ -351,20 +349,14 @@ pub async fn start(
 }
 
 fn serve_xds(
-    services: &Routes,
+    services: &Port,
     listener: Box<dyn Listener>,
     rule: Rule,
     refusals: Arc<Refusals>,
     shutdown: &CancellationToken,
 ) -> AbortOnDropHandle<()> {
     let incoming = Incoming::new(listener, rule, refusals);
-    let router = transport().add_routes(services.clone());
-    let served = router.serve_with_incoming_shutdown(incoming, shutdown.clone().cancelled_owned());
-    AbortOnDropHandle::new(tokio::spawn(async move {
-        if let Err(error) = served.await {
-            tracing::error!(%error, "the xDS port is closed");
-        }
-    }))
+    AbortOnDropHandle::new(tokio::spawn(services.clone().serve(incoming, shutdown.clone())))
 }
 
 fn serve_http(

@@ -31,8 +31,6 @@ use crate::xds::counters::Counters;
 use crate::xds::misuse::ANONYMOUS;
 use crate::xds::place::Place;
 
-/// The largest report.
-const MAX_REQUEST_BYTES: usize = 4 << 20;
 /// A longer name of a metric is nonsense.
 const MAX_METRIC_NAME: usize = 200;
 /// The metric in which Portolan's client tells how many of a locality's requests repeat another one.
@@ -65,7 +63,7 @@ impl LoadReports {
     /// It as a gRPC service.
     #[must_use]
     pub fn service(self) -> LoadReportingServiceServer<Self> {
-        LoadReportingServiceServer::new(self).max_decoding_message_size(MAX_REQUEST_BYTES)
+        LoadReportingServiceServer::new(self)
     }
 
     fn take(&self, place: &Place, reporter: &mut Reporter, request: &LoadStatsRequest) {
@@ -225,7 +223,7 @@ type Begun = (LoadReports, Place, Reporter, Streaming<LoadStatsRequest>);
 async fn begin(reports: LoadReports, mut requests: Streaming<LoadStatsRequest>) -> Result<Begun, Option<Status>> {
     let counters = &reports.counters;
     let first = timeout(ANONYMOUS, requests.message()).await.map_err(|_| Some(counters.refuse_silent()))?;
-    let first = first.map_err(|status| counters.bad_frame(status))?.ok_or(None)?;
+    let first = first?.ok_or(None)?;
     let place = Place::of(first.node.as_ref().ok_or_else(|| Some(counters.refuse_nameless()))?);
     let mut reporter = reports.store.reporter();
     reports.take(&place, &mut reporter, &first);
@@ -244,7 +242,7 @@ fn listen(
             match requests.message().await {
                 Ok(Some(request)) => reports.take(&place, &mut reporter, &request),
                 Ok(None) => return None,
-                Err(status) => return reports.counters.bad_frame(status).map(Err),
+                Err(status) => return Some(Err(status)),
             }
         }
     })

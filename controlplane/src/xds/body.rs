@@ -13,14 +13,13 @@ use hyper::body::{Body, Frame};
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 
+use super::port::messages::HEAD;
 use super::protocol::Response;
 use super::stream::ClientStream;
 use super::wire::{self, Wire};
 
 /// Responses up to this size that are ready together go into one piece.
 const TOGETHER: usize = 16 << 10;
-/// What stands before each message: that it is not compressed, and its length.
-const HEAD: usize = 5;
 
 /// The body of the answer to a client that opened a stream.
 pub(super) struct Responses<V: Wire> {

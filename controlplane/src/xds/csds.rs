@@ -226,12 +226,7 @@ impl ClientStatusDiscoveryService for ClientStatus {
         requests: Request<Streaming<ClientStatusRequest>>,
     ) -> Result<Response<Self::StreamClientStatusStream>, Status> {
         let this = self.clone();
-        let answers = requests.into_inner().filter_map(move |request| {
-            std::future::ready(match request {
-                Ok(request) => Some(this.answer(&request)),
-                Err(status) => this.server.counters().bad_frame(status).map(Err),
-            })
-        });
+        let answers = requests.into_inner().map(move |request| this.answer(&request?));
         Ok(Response::new(answers.boxed()))
     }
 

@@ -20,6 +20,7 @@ use super::clients::{Identity, Peer};
 use super::delta::{self, Delta};
 use super::membership::Membership;
 use super::place::Place;
+use super::port::messages::Messages;
 use super::protocol::{Response, Stream};
 use super::sotw::{self, StateOfTheWorld};
 use super::wire::{self, Wire};
@@ -45,15 +46,32 @@ spec:
     Arc::new(Topology::parse("topology", text).expect("it is one").0)
 });
 
-/// Drives one stream with `bytes`: the first chooses which, the others are steps, or a load report. Panics where the stream
+/// Drives one stream with `bytes`: the first chooses which, the others are steps, a load report, or frames. Panics where the stream
 /// breaks its word: it must take anything, answer in what reads back as it was meant, and have an end of what it says.
 pub fn drive(bytes: &[u8]) {
     let Some((stream, rest)) = bytes.split_first() else { return };
-    match stream % 3 {
+    match stream % 4 {
         0 => run::<StateOfTheWorld>(rest),
         1 => run::<Delta>(rest),
-        _ => report(rest),
+        2 => report(rest),
+        _ => frames(rest),
     }
+}
+
+/// Has the port read `bytes` at once, and one by one: it must make the same of them.
+fn frames(bytes: &[u8]) {
+    let read = |size: usize| {
+        let (mut messages, mut taken) = (Messages::default(), Vec::new());
+        let ended = bytes.chunks(size).try_for_each(|piece| {
+            messages.push(Bytes::copy_from_slice(piece));
+            while let Some(message) = messages.next()? {
+                taken.push(message);
+            }
+            Ok(())
+        });
+        (taken, ended.and_then(|()| messages.end()))
+    };
+    assert_eq!(read(usize::MAX), read(1));
 }
 
 /// Sends a load report twice: as the first request, which says who the client is, and as a later one.

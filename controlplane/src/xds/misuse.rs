@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::counters::{Counters, count};
 
@@ -27,17 +27,5 @@ impl Counters {
     /// Refuses a stream that began without a node.
     pub(crate) fn refuse_nameless(&self) -> Status {
         self.refuse(Status::invalid_argument("the first message of a stream must carry a node"))
-    }
-
-    /// The status for a frame that the transport could not read; `None`: there was no frame, the connection broke.
-    pub(crate) fn bad_frame(&self, status: Status) -> Option<Status> {
-        let status = match status.code() {
-            Code::Internal | Code::ResourceExhausted => status,
-            // tonic's word for one that is too large; gRPC has another.
-            Code::OutOfRange => Status::resource_exhausted(status.message()),
-            _ => return None,
-        };
-        count(&self.bad_frames);
-        Some(status)
     }
 }

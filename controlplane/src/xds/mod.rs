@@ -1,7 +1,7 @@
 //! The xDS server: the aggregated discovery service, and who is connected to it.
 //!
 //! [`protocol`] is the server's end of a stream, without I/O or time, with its two variants [`sotw`] and [`delta`];
-//! [`stream`] drives it for one client; [`server`] has the gRPC services.
+//! [`stream`] drives it for one client; [`server`] has the gRPC services, and [`port`] their connections.
 
 mod body;
 pub mod clients;
@@ -15,6 +15,7 @@ mod membership;
 pub(crate) mod misuse;
 mod open;
 pub(crate) mod place;
+pub mod port;
 pub mod protocol;
 pub mod server;
 pub mod sotw;

@@ -4,8 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures::future::BoxFuture;
-use portolan_federation::tls::{KEEPALIVE, KEEPALIVE_TIMEOUT, PeerIdentity};
+use portolan_federation::tls::PeerIdentity;
 use portolan_topology::names::ClusterName;
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
@@ -13,15 +12,16 @@ use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::metadata::MetadataValue;
 use tonic::server::NamedService;
-use tonic::transport::Server;
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Extensions, Status, Streaming};
 
 use super::body::Responses;
 use super::clients::{ClientsRegistry, Peer};
 use super::counters::{Counters, Counts};
+use super::csds::ClientStatus;
 use super::delta::Delta;
 use super::open;
+use super::port::{Answer, Port};
 use super::protocol::holding::Holding;
 use super::sotw::StateOfTheWorld;
 use super::stream::ClientStream;
@@ -31,16 +31,6 @@ use crate::resources::Kind;
 use crate::resources::cache::ResourceCache;
 use crate::resources::gateway::book::GatewayBook;
 
-/// The largest request: room for [`super::protocol::MAX_NAMES`] names and an Envoy's node.
-const MAX_REQUEST_BYTES: usize = 4 << 20;
-/// Streams on one connection; a client that multiplexes many channels uses one or two each.
-const MAX_STREAMS: u32 = 10_000;
-/// What a client may send on one connection before it is read, in bytes. h2 bounds by it what waits in small frames,
-/// too: each counts as what it lacks of 256 bytes, and at more than half the window the connection is closed with all
-/// its streams. With HTTP/2's own 65,535 some 240 acknowledgements did that to a busy server; now it takes 3,700.
-const CONNECTION_WINDOW: u32 = 1 << 20;
-/// The same for one stream, so that one that is not read leaves room for the others.
-const STREAM_WINDOW: u32 = 16 << 10;
 /// The header that says how messages are compressed.
 const ENCODING: &str = "grpc-encoding";
 
@@ -83,16 +73,13 @@ impl XdsServer {
         Self { shared }
     }
 
-    /// The aggregated discovery service.
+    /// A port with its services: aggregated discovery, endpoints alone, and client status.
     #[must_use]
-    pub fn aggregated(&self) -> Aggregated {
-        Aggregated(self.shared.clone())
-    }
-
-    /// The endpoint discovery service, for clients that want just endpoints.
-    #[must_use]
-    pub fn endpoints(&self) -> Endpoints {
-        Endpoints(self.shared.clone())
+    pub fn port(&self) -> Port {
+        Port::new(self.shared.counters.clone())
+            .with(Aggregated(self.shared.clone()))
+            .with(Endpoints(self.shared.clone()))
+            .with(ClientStatus::new(self.clone()).service())
     }
 
     /// Who is connected.
@@ -138,18 +125,6 @@ impl XdsServer {
     }
 }
 
-/// A gRPC server with the limits that a port for xDS clients needs; add the services and serve.
-#[must_use]
-pub fn transport() -> Server {
-    Server::builder()
-        .max_concurrent_streams(MAX_STREAMS)
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .initial_stream_window_size(STREAM_WINDOW)
-        .http2_keepalive_interval(Some(KEEPALIVE))
-        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-        .tcp_nodelay(true)
-}
-
 /// Who is at the other end, from what the listener left with the request.
 fn peer(extensions: &Extensions) -> Peer {
     if let Some(peer) = extensions.get::<Arc<PeerIdentity>>() {
@@ -162,7 +137,7 @@ fn peer(extensions: &Extensions) -> Peer {
 
 /// The aggregated discovery service: all types on one stream.
 #[derive(Clone)]
-pub struct Aggregated(Arc<Shared>);
+struct Aggregated(Arc<Shared>);
 
 impl NamedService for Aggregated {
     const NAME: &'static str = "envoy.service.discovery.v3.AggregatedDiscoveryService";
@@ -170,13 +145,11 @@ impl NamedService for Aggregated {
 
 /// The endpoint discovery service: endpoints alone.
 #[derive(Clone)]
-pub struct Endpoints(Arc<Shared>);
+struct Endpoints(Arc<Shared>);
 
 impl NamedService for Endpoints {
     const NAME: &'static str = "envoy.service.endpoint.v3.EndpointDiscoveryService";
 }
-
-type Answer = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
 
 impl tower::Service<http::Request<Body>> for Aggregated {
     type Response = http::Response<Body>;
@@ -232,7 +205,7 @@ fn answer<V: Wire>(shared: &Arc<Shared>, only: Option<Kind>, request: http::Requ
         status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static("identity"));
         return refuse(shared, status);
     }
-    let requests = Streaming::new_request(Requests::<V>::default(), body, None, Some(MAX_REQUEST_BYTES));
+    let requests = Streaming::new_request(Requests::<V>::default(), body, None, None);
     let stream = ClientStream::<V>::new(shared.clone(), requests, peer(&head.extensions), only);
     let mut response = http::Response::new(Body::new(Responses::new(stream)));
     response.headers_mut().insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static("application/grpc"));

@@ -105,7 +105,7 @@ impl<V: Wire> ClientStream<V> {
     fn poll_begin(&mut self, cx: &mut Context<'_>) -> Poll<Result<Arc<Session<V>>, End>> {
         let shared = &self.shared;
         let counters = &shared.counters;
-        let Poll::Ready(first) = poll_request(shared, &mut self.requests, cx)? else {
+        let Poll::Ready(first) = poll_request(&mut self.requests, cx)? else {
             if let Phase::Unknown(limit) = &mut self.phase {
                 ready!(limit.get_or_insert_with(|| Box::pin(sleep(ANONYMOUS))).as_mut().poll(cx));
             }
@@ -175,11 +175,11 @@ impl<V: Wire> ClientStream<V> {
 }
 
 /// The next request. A frame that is none ends the stream with the transport's status.
-fn poll_request<M>(shared: &Shared, requests: &mut Streaming<M>, cx: &mut Context<'_>) -> Poll<Result<M, End>> {
+fn poll_request<M>(requests: &mut Streaming<M>, cx: &mut Context<'_>) -> Poll<Result<M, End>> {
     requests.poll_next_unpin(cx).map(|next| match next {
         Some(Ok(request)) => Ok(request),
         None => Err(End::Gone),
-        Some(Err(status)) => Err(shared.counters.bad_frame(status).map_or(End::Gone, End::Status)),
+        Some(Err(status)) => Err(End::Status(status)),
     })
 }
 
@@ -246,7 +246,7 @@ impl<V: Wire> State<V> {
                 self.inbox.handed_over();
                 return Poll::Ready(Ok(response));
             }
-            while let Poll::Ready(request) = poll_request(&self.shared, requests, cx) {
+            while let Poll::Ready(request) = poll_request(requests, cx) {
                 self.request(&request?)?;
             }
             self.hear(cx)?;

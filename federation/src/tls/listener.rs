@@ -21,7 +21,7 @@ use tonic::transport::server::Connected;
 
 use super::{PREFACE, Refusal, Refusals};
 use crate::identity::{IdentityError, SpiffeId};
-use crate::net::{BoxStream, Gathered, Listener};
+use crate::net::{BoxStream, Listener};
 
 /// A connection that is silent for so long is asked by its server whether it lives. It is one whose client has begun
 /// with HTTP/2: the port hands on no other.
@@ -99,7 +99,7 @@ impl Rule {
 pub struct Accepted {
     /// What is left to read again of what was read to let it in.
     preface: &'static [u8],
-    io: Gathered<BoxStream>,
+    io: BoxStream,
     peer: Arc<PeerIdentity>,
 }
 
@@ -279,7 +279,7 @@ async fn admit(stream: BoxStream, remote: SocketAddr, rule: &Rule) -> Result<Opt
             return Err((Refusal::Malformed, "it does not speak HTTP/2".to_owned()));
         }
     }
-    Ok(Some(Accepted { preface: PREFACE, io: Gathered::new(stream), peer: Arc::new(peer) }))
+    Ok(Some(Accepted { preface: PREFACE, io: stream, peer: Arc::new(peer) }))
 }
 
 /// Shakes hands, where the port has TLS: what is to be spoken over, and with whom.

@@ -225,13 +225,15 @@ impl Decoder for Raw {
 }
 
 /// What streams of a client may call.
-const METHODS: [&str; 6] = [
+const METHODS: [&str; 8] = [
     "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources",
     "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources",
     "/envoy.service.endpoint.v3.EndpointDiscoveryService/StreamEndpoints",
     "/envoy.service.endpoint.v3.EndpointDiscoveryService/DeltaEndpoints",
     "/envoy.service.load_stats.v3.LoadReportingService/StreamLoadStats",
     "/envoy.service.status.v3.ClientStatusDiscoveryService/StreamClientStatus",
+    "/envoy.service.status.v3.ClientStatusDiscoveryService/FetchClientStatus",
+    "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
 ];
 
 /// Sends one frame with these bytes, and says how the stream ended.
@@ -255,10 +257,11 @@ async fn a_method_that_there_is_not_is_refused() {
     for method in [
         "/envoy.service.discovery.v3.AggregatedDiscoveryService/Nothing",
         "/envoy.service.endpoint.v3.EndpointDiscoveryService/Nothing",
+        "/nobody.Serves/This",
     ] {
         assert_eq!(send_raw(&plane, method, Vec::new()).await.code(), Code::Unimplemented, "{method}");
     }
-    assert_eq!(plane.server.counts().refused_streams, 2);
+    assert_eq!(plane.server.counts().refused_streams, 3);
 }
 
 #[tokio::test(start_paused = true)]
@@ -273,7 +276,17 @@ async fn frames_that_are_no_requests_end_their_own_stream_alone() {
             assert_eq!(send_raw(&plane, method, bytes).await.code(), code, "{method}");
         }
     }
-    assert_eq!(plane.server.counts().bad_frames, 18);
+    assert_eq!(plane.server.counts().bad_frames, 24);
     plane.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
     assert_eq!(addresses(&good.take(Kind::Eds, &[SHOP]).await), ["10.0.0.2"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn protobuf_that_is_no_request_is_counted_once() {
+    let plane = Plane::start();
+    // Its first field is neither text nor a message. Reflection keeps to itself what it makes of that.
+    for method in METHODS.into_iter().filter(|method| method.starts_with("/envoy")) {
+        assert_eq!(send_raw(&plane, method, vec![0x0a, 1, 0xff]).await.code(), Code::Internal, "{method}");
+    }
+    assert_eq!(plane.server.counts().bad_frames, 7);
 }

@@ -17,18 +17,19 @@ use portolan_topology::topology::Topology;
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Status, Streaming};
 use tower::service_fn;
 
 use super::SHOP;
+use crate::grpc_reflection;
 use crate::lrs::known::IsKnown;
 use crate::lrs::service::LoadReports;
 use crate::lrs::store::LoadStore;
 use crate::resources::Kind;
 use crate::resources::fixtures::{Told, served, topology};
-use crate::xds::csds::ClientStatus;
-use crate::xds::server::{XdsServer, transport};
+use crate::xds::server::XdsServer;
 
 pub(super) struct Plane {
     pub(super) catalog: Arc<Told>,
@@ -64,9 +65,8 @@ impl Plane {
         let reports =
             LoadReports::new(loads.clone(), is_known, counters, topology.subscribe(), cluster.parse().unwrap());
         let (dialled, connections) = mpsc::channel::<std::io::Result<DuplexStream>>(16);
-        let routes = transport().add_service(server.aggregated()).add_service(server.endpoints());
-        let routes = routes.add_service(reports.service()).add_service(ClientStatus::new(server.clone()).service());
-        tokio::spawn(routes.serve_with_incoming(ReceiverStream::new(connections)));
+        let port = server.port().with(reports.service()).with(grpc_reflection::service().unwrap());
+        tokio::spawn(port.serve(ReceiverStream::new(connections), CancellationToken::new()));
         let dial = service_fn(move |_: Uri| {
             let dialled = dialled.clone();
             async move {

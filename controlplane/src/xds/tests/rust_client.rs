@@ -10,6 +10,7 @@ use portolan_client::channel::Picked;
 use portolan_client::xds::bootstrap::{Bootstrap, Origin};
 use portolan_topology::policy::{EffectivePolicy, Strategy};
 use tokio_stream::wrappers::TcpListenerStream;
+use tokio_util::sync::CancellationToken;
 use tonic::Request;
 use tonic::transport::Server;
 use tonic_health::pb::HealthCheckRequest;
@@ -18,7 +19,6 @@ use tonic_health::pb::health_client::HealthClient;
 use super::harness::Plane;
 use crate::catalog::served::Served;
 use crate::resources::fixtures::served;
-use crate::xds::server::transport;
 
 #[expect(clippy::disallowed_methods, reason = "the test's own servers listen on real loopback sockets")]
 async fn listen() -> (SocketAddr, TcpListenerStream) {
@@ -56,7 +56,7 @@ async fn places(channel: &Channel) -> BTreeMap<String, BTreeSet<SocketAddr>> {
 async fn it_goes_by_sessions_or_by_a_registered_strategy_as_soon_as_a_policy_says_so() {
     let plane = Plane::start();
     let (address, incoming) = listen().await;
-    tokio::spawn(transport().add_service(plane.server.aggregated()).serve_with_incoming(incoming));
+    tokio::spawn(plane.server.port().serve(incoming, CancellationToken::new()));
     let backends = [backend().await, backend().await, backend().await];
     let backends: Vec<&str> = backends.iter().map(String::as_str).collect();
     let under = |strategy: Strategy| {

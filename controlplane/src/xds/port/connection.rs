@@ -1,0 +1,127 @@
+//! One client's connection and all its calls, in one task. A turn reads what came, lets the calls answer, and writes once.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+
+use futures::stream::FuturesUnordered;
+use futures::task::AtomicWaker;
+use futures::{FutureExt, StreamExt};
+use h2::server::Builder;
+use h2::{Ping, PingPong};
+use portolan_federation::net::Stream;
+use portolan_federation::tls::{KEEPALIVE, KEEPALIVE_TIMEOUT};
+use tokio::time::{sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+use tonic::transport::server::Connected;
+
+use super::corked::Corked;
+use super::wakeup::Wakeup;
+use super::{Port, call};
+
+/// Streams on one connection; a client that multiplexes many channels uses one or two each.
+pub(super) const MAX_STREAMS: u32 = 10_000;
+/// What a client may send on one connection before it is read, in bytes.
+const CONNECTION_WINDOW: u32 = 1 << 20;
+/// The same for one stream, so that one that is not read leaves room for the others.
+const STREAM_WINDOW: u32 = 16 << 10;
+/// What may wait in small frames before h2 takes them for a flood and closes the connection. Each counts as what it lacks of
+/// 256 bytes, and every stream may have an acknowledgement and its next request under way.
+const SMALL_FRAMES: usize = MAX_STREAMS as usize * 2 * 256;
+/// The headers of a call, in bytes.
+const MAX_HEADERS: u32 = 16 << 10;
+/// How often frames and calls may hand over to each other in one turn; then other connections have theirs.
+const ROUNDS: usize = 4;
+
+/// Why a connection ended before its client closed it.
+#[derive(Debug, thiserror::Error)]
+enum Broken {
+    #[error(transparent)]
+    Http2(#[from] h2::Error),
+    #[error(transparent)]
+    Socket(#[from] std::io::Error),
+    #[error("the client did not answer a ping within {KEEPALIVE_TIMEOUT:?}")]
+    Silent,
+}
+
+/// Serves a connection to its end. At `shutdown` its client is told to begin no further call.
+pub(super) async fn serve<T: Stream + Connected>(io: T, port: Arc<Port>, shutdown: CancellationToken) {
+    let peer = io.connect_info();
+    if let Err(error) = run(&Corked::new(io), peer, &port, &shutdown).await {
+        tracing::debug!(%error, "an xDS connection ended");
+    }
+}
+
+async fn run<T: Stream + Connected>(
+    socket: &Corked<T>,
+    peer: T::ConnectInfo,
+    port: &Port,
+    shutdown: &CancellationToken,
+) -> Result<(), Broken> {
+    let handshake = Box::pin(settings().handshake(socket));
+    let mut http2 = handshake.await?;
+    let mut calls = FuturesUnordered::new();
+    let mut silent = pin!(falls_silent(socket, http2.ping_pong().expect("nobody has taken it")));
+    let mut closing = pin!(shutdown.cancelled().fuse());
+    let task = Arc::new(AtomicWaker::new());
+    let wakeups = [(); 3].map(|()| Wakeup::new(&task));
+    let [of_frames, of_calls, of_end] = &wakeups;
+    poll_fn(|cx| {
+        task.take();
+        for _ in 0..ROUNDS {
+            if let Some(cx) = &mut of_frames.take() {
+                while let Poll::Ready(accepted) = http2.poll_accept(cx)? {
+                    let Some((mut request, respond)) = accepted else { return Poll::Ready(Ok(())) };
+                    request.extensions_mut().insert(peer.clone());
+                    calls.push(call::begin(port, request, respond));
+                    of_calls.wake();
+                }
+            }
+            if let Some(cx) = &mut of_calls.take() {
+                while let Poll::Ready(Some(())) = calls.poll_next_unpin(cx) {}
+            }
+        }
+        // A socket that is full wakes the frames when it has room: they may wait for that, too.
+        let _ = socket.poll_uncork(&mut of_frames.context())?;
+        // After the frames: an answer to a ping counts, however late we come to read it.
+        if let Some(cx) = &mut of_end.take() {
+            if silent.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(Err(Broken::Silent));
+            }
+            if closing.as_mut().poll(cx).is_ready() {
+                http2.graceful_shutdown();
+                of_frames.wake();
+            }
+        }
+        task.register(cx.waker());
+        if wakeups.iter().any(Wakeup::is_woken) {
+            task.wake();
+        }
+        Poll::Pending
+    })
+    .await
+}
+
+fn settings() -> Builder {
+    let mut settings = Builder::new();
+    settings
+        .max_concurrent_streams(MAX_STREAMS)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_window_size(STREAM_WINDOW)
+        .data_frame_budget(SMALL_FRAMES)
+        .max_header_list_size(MAX_HEADERS);
+    settings
+}
+
+/// Returns when the client has said nothing for a while, and does not answer when it is asked.
+async fn falls_silent<T: Stream>(socket: &Corked<T>, mut pings: PingPong) {
+    loop {
+        let heard = socket.heard();
+        sleep_until(heard + KEEPALIVE).await;
+        if socket.heard() == heard && !matches!(timeout(KEEPALIVE_TIMEOUT, pings.ping(Ping::opaque())).await, Ok(Ok(_)))
+        {
+            return;
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! gRPC's messages, put together from the pieces in which they come, and checked before anybody decodes them. Pure.
+
+use bytes::{Bytes, BytesMut};
+use prost::Message;
+use tonic::Status;
+
+/// What stands before each message: whether it is compressed, and its length.
+pub(in crate::xds) const HEAD: usize = 5;
+/// The largest message, in bytes: room for all the names that a stream may have, and an Envoy's node.
+const MAX_BYTES: usize = 4 << 20;
+
+/// Why a message is not handed on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(in crate::xds) enum BadMessage {
+    #[error("a message of {0} bytes: at most {MAX_BYTES} are taken")]
+    TooLarge(usize),
+    #[error("the frame is no uncompressed protobuf message")]
+    Malformed,
+    #[error("the stream ended within a message")]
+    Truncated,
+}
+
+impl BadMessage {
+    /// What its client is told.
+    pub(super) fn status(self) -> Status {
+        match self {
+            Self::TooLarge(_) => Status::resource_exhausted(self.to_string()),
+            Self::Malformed | Self::Truncated => Status::internal(self.to_string()),
+        }
+    }
+}
+
+/// What has come of one stream, and was not taken yet.
+#[derive(Debug, Default)]
+pub(in crate::xds) struct Messages {
+    unread: Bytes,
+}
+
+impl Messages {
+    /// Takes the next piece.
+    pub(in crate::xds) fn push(&mut self, piece: Bytes) {
+        if self.unread.is_empty() {
+            self.unread = piece;
+        } else {
+            // Copied once; from then on the buffer is ours alone, and grows in place.
+            let mut joined = BytesMut::from(std::mem::take(&mut self.unread));
+            joined.extend_from_slice(&piece);
+            self.unread = joined.freeze();
+        }
+    }
+
+    /// The next message with its head, if all of it has come. One that is too large is refused by its head.
+    pub(in crate::xds) fn next(&mut self) -> Result<Option<Bytes>, BadMessage> {
+        let Some((&[compressed, ref length @ ..], rest)) = self.unread.split_first_chunk::<HEAD>() else {
+            return Ok(None);
+        };
+        let length = u32::from_be_bytes(*length) as usize;
+        if compressed != 0 {
+            return Err(BadMessage::Malformed);
+        }
+        if length > MAX_BYTES {
+            return Err(BadMessage::TooLarge(length));
+        }
+        let Some(message) = rest.get(..length) else { return Ok(None) };
+        // As a message without fields: all of them are skipped.
+        <()>::decode(message).map_err(|_| BadMessage::Malformed)?;
+        Ok(Some(self.unread.split_to(HEAD + length)))
+    }
+
+    /// Nothing more comes.
+    pub(in crate::xds) fn end(&self) -> Result<(), BadMessage> {
+        if self.unread.is_empty() { Ok(()) } else { Err(BadMessage::Truncated) }
+    }
+}

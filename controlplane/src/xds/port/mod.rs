@@ -1,0 +1,100 @@
+//! The port that xDS clients connect to: tonic's services over HTTP/2, with one task for each connection.
+//!
+//! It stands in for tonic's own `Server`, which has a task for each call, too, and writes each frame by itself: a change to
+//! thousands of streams spent more on going from task to task than on xDS (docs/performance.md). HTTP/2 is h2's, here as
+//! there. Nothing here knows what a message means.
+
+mod call;
+mod connection;
+mod corked;
+pub(super) mod messages;
+#[cfg(test)]
+mod tests;
+mod wakeup;
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use futures::{Stream, StreamExt};
+use http::{Request, Response};
+use portolan_federation::net;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::server::NamedService;
+use tonic::transport::server::Connected;
+use tower::util::BoxCloneSyncService;
+use tower::{Service, ServiceExt};
+
+use super::counters::Counters;
+
+/// The gRPC services of a port.
+#[derive(Debug, Clone)]
+pub struct Port {
+    services: Vec<(&'static str, AnyService)>,
+    counters: Arc<Counters>,
+}
+
+type AnyService = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
+/// The head of a response, and its body to come.
+pub(super) type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+impl Port {
+    /// One without services. What its clients do wrong is counted in `counters`.
+    #[must_use]
+    pub fn new(counters: Arc<Counters>) -> Self {
+        Self { services: Vec::new(), counters }
+    }
+
+    /// With one more service.
+    #[must_use]
+    pub fn with<S>(mut self, service: S) -> Self
+    where
+        S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send>,
+        S: NamedService + Clone + Send + Sync + 'static,
+    {
+        self.services.push((S::NAME, BoxCloneSyncService::new(service)));
+        self
+    }
+
+    /// Serves the connections of `incoming`. At `shutdown` their clients are told to go, and it returns when all have gone.
+    /// Dropping it cuts them off.
+    pub async fn serve<T>(self, incoming: impl Stream<Item = std::io::Result<T>>, shutdown: CancellationToken)
+    where
+        T: net::Stream + Connected,
+    {
+        let port = Arc::new(self);
+        let mut connections = JoinSet::new();
+        let accepting = async {
+            let mut incoming = pin!(incoming);
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(_) = connections.join_next() => {}
+                    accepted = incoming.next() => match accepted {
+                        Some(Ok(io)) => drop(connections.spawn(connection::serve(io, port.clone(), shutdown.clone()))),
+                        Some(Err(error)) => tracing::warn!(%error, "cannot accept a connection"),
+                        None => return,
+                    },
+                }
+            }
+        };
+        shutdown.run_until_cancelled(accepting).await;
+        while connections.join_next().await.is_some() {}
+    }
+
+    /// Hands a request to its service. Its path is `/SERVICE/METHOD`.
+    fn route(&self, request: Request<Body>) -> Answer {
+        let wanted = request.uri().path().split('/').nth(1);
+        match self.services.iter().find(|(name, _)| wanted == Some(name)) {
+            Some((_, service)) => Box::pin(service.clone().oneshot(request)),
+            None => {
+                let status = self.counters.refuse(Status::unimplemented("no such service"));
+                Box::pin(std::future::ready(Ok(status.into_http())))
+            }
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! The port against h2's client, over in-memory pipes so that time can be paused. Its service is gRPC's health.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::client::{ResponseFuture, SendRequest};
+use h2::{Reason, SendStream};
+use portolan_federation::tls::{KEEPALIVE, KEEPALIVE_TIMEOUT};
+use proptest::prelude::*;
+use prost::Message;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+use tonic_health::ServingStatus;
+use tonic_health::server::{HealthReporter, health_reporter};
+
+use super::connection::MAX_STREAMS;
+use super::messages::Messages;
+use super::*;
+
+/// A request for the health of the whole server.
+const EMPTY: &[u8] = &[0; 5];
+
+/// A port with one connection.
+struct Served {
+    counters: Arc<Counters>,
+    health: HealthReporter,
+    shutdown: CancellationToken,
+    task: JoinHandle<()>,
+}
+
+fn serve() -> (Served, DuplexStream) {
+    let (near, far) = duplex(16 << 20);
+    let (health, service) = health_reporter();
+    let (counters, shutdown) = (Arc::<Counters>::default(), CancellationToken::new());
+    let incoming = futures::stream::iter([Ok(far)]).chain(futures::stream::pending());
+    let task = tokio::spawn(Port::new(counters.clone()).with(service).serve(incoming, shutdown.clone()));
+    (Served { counters, health, shutdown, task }, near)
+}
+
+async fn connect() -> (Served, SendRequest<Bytes>) {
+    let (served, io) = serve();
+    // All answers may come at once, and they are small.
+    let (client, connection) = h2::client::Builder::new().data_frame_budget(16 << 20).handshake(io).await.unwrap();
+    // Without a pause: all that it has to say is there when the port begins to read.
+    tokio::spawn(tokio::task::unconstrained(connection));
+    (served, client)
+}
+
+fn call(
+    client: &SendRequest<Bytes>,
+    method: &str,
+    bytes: &'static [u8],
+    end: bool,
+) -> (ResponseFuture, SendStream<Bytes>) {
+    let request = Request::post(format!("http://port/grpc.health.v1.Health/{method}")).body(()).unwrap();
+    let (response, mut requests) = client.clone().send_request(request, false).unwrap();
+    requests.send_data(Bytes::from_static(bytes), end).unwrap();
+    (response, requests)
+}
+
+/// Paused time goes on only when nobody has anything left to do.
+async fn settle() {
+    sleep(Duration::from_millis(1)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_answers_no_ping_is_cut_off() {
+    let (_served, mut io) = serve();
+    io.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+    sleep(KEEPALIVE / 2).await;
+    let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+    io.write_all(&settings).await.unwrap();
+    let spoke = Instant::now();
+    io.read_to_end(&mut Vec::new()).await.unwrap();
+    assert_eq!(spoke.elapsed().as_secs(), (KEEPALIVE + KEEPALIVE_TIMEOUT).as_secs());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_answers_pings_may_be_quiet_for_ever() {
+    let (served, client) = connect().await;
+    let mut watch = call(&client, "Watch", EMPTY, true).0.await.unwrap().into_body();
+    let serving = watch.data().await.unwrap().unwrap();
+    sleep(KEEPALIVE * 100).await;
+    served.health.set_service_status("", ServingStatus::NotServing).await;
+    assert_ne!(watch.data().await.unwrap().unwrap(), serving);
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_a_shutdown_no_call_begins_and_the_port_ends_with_the_last() {
+    let (served, client) = connect().await;
+    let (watch, mut requests) = call(&client, "Watch", EMPTY, true);
+    let _watch = watch.await.unwrap();
+    served.shutdown.cancel();
+    settle().await;
+    assert!(client.clone().ready().await.unwrap_err().is_go_away());
+    assert!(!served.task.is_finished());
+    requests.send_reset(Reason::CANCEL);
+    settle().await;
+    assert!(served.task.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_port_that_is_dropped_takes_its_connections_with_it() {
+    let (served, client) = connect().await;
+    let mut watch = call(&client, "Watch", EMPTY, true).0.await.unwrap().into_body();
+    watch.data().await.unwrap().unwrap();
+    served.task.abort();
+    assert!(watch.data().await.unwrap().is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn half_a_message_is_a_bad_frame_unless_its_client_gave_up_the_call() {
+    let (served, client) = connect().await;
+    let half = &[0, 0, 0, 0, 9, 1];
+    let (_response, mut requests) = call(&client, "Check", half, false);
+    settle().await;
+    requests.send_reset(Reason::CANCEL);
+    settle().await;
+    assert_eq!(served.counters.read().bad_frames, 0);
+    let response = call(&client, "Check", half, true).0.await.unwrap();
+    assert_eq!(Status::from_header_map(response.headers()).unwrap().message(), "the stream ended within a message");
+    assert_eq!(served.counters.read().bad_frames, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_streams_of_a_connection_may_speak_at_once() {
+    let (_served, client) = connect().await;
+    settle().await;
+    let mut calls: Vec<_> = (0..MAX_STREAMS).map(|_| call(&client, "Check", EMPTY, false)).collect();
+    settle().await;
+    for (_, requests) in &mut calls {
+        requests.send_trailers(http::HeaderMap::new()).unwrap();
+    }
+    for (response, _) in calls {
+        assert_eq!(response.await.unwrap().headers().get(Status::GRPC_STATUS), None);
+    }
+}
+
+proptest! {
+    #[test]
+    fn messages_come_out_whole_however_they_were_cut(
+        texts in prop::collection::vec(".{0,40}", 0..8),
+        size in 1..300_usize,
+    ) {
+        let framed = |text: &String| {
+            let length = u32::try_from(text.encoded_len()).unwrap().to_be_bytes();
+            [&[0][..], &length, &text.encode_to_vec()].concat()
+        };
+        let sent: Vec<_> = texts.iter().map(framed).collect();
+        let (mut messages, mut taken) = (Messages::default(), Vec::new());
+        for piece in sent.concat().chunks(size) {
+            messages.push(Bytes::copy_from_slice(piece));
+            taken.extend(std::iter::from_fn(|| messages.next().unwrap()));
+        }
+        prop_assert_eq!(taken, sent);
+        prop_assert_eq!(messages.end(), Ok(()));
+    }
+}
