@@ -106,6 +106,8 @@ fn common_lb_config(class: ClientClass) -> CommonLbConfig {
     let weighted = LocalityConfigSpecifier::LocalityWeightedLbConfig(LocalityWeightedLbConfig {});
     CommonLbConfig {
         healthy_panic_threshold: Some(Percent { value: 0.0 }),
+        // Its workers would hear of an ejection, or of an endpoint that turned unhealthy, up to a second later.
+        update_merge_window: Some(duration(std::time::Duration::ZERO)),
         locality_config_specifier: (class == ClientClass::Unknown).then_some(weighted),
         ..CommonLbConfig::default()
     }

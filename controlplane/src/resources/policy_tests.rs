@@ -197,7 +197,7 @@ fn envoy_is_told_to_try_elsewhere_what_never_reached_a_server_as_grpc_does_by_it
     let asked = Retry { attempts: 2, on: vec![RetryOn::Unavailable], ..Retry::default() };
     for class in CLASSES {
         for (retry, reasons, tries) in [
-            (None, "connect-failure,refused-stream,reset-before-request", 6),
+            (None, "connect-failure,refused-stream,reset-before-request", 10),
             (Some(asked.clone()), "unavailable,connect-failure,refused-stream,reset-before-request", 2),
         ] {
             let policy = EffectivePolicy { retry: retry.clone(), ..EffectivePolicy::default() };

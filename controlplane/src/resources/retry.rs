@@ -19,11 +19,12 @@ use super::route::duration;
 
 /// What never reached a server, in Envoy's words.
 const NEVER_SENT: [&str; 3] = ["connect-failure", "refused-stream", "reset-before-request"];
-/// How often Envoy tries that again where no policy says how often: twice in each of the own zone, the own region and
-/// the others, which may all be dead before anybody has said so.
-const NEVER_SENT_RETRIES: u32 = 6;
-/// How many tries may go to one priority before the next is taken.
-const TRIES_PER_PRIORITY: i32 = 2;
+/// How often Envoy tries that again where no policy says how often: twice through the five tiers, which may be dead in any part
+/// before anybody has said so.
+const NEVER_SENT_RETRIES: u32 = 10;
+/// How many tries may go to one priority before the next is taken. Envoy would send a second one there without looking, and
+/// fail the call for good if the priority's last endpoint was ejected since the first.
+const TRIES_PER_PRIORITY: i32 = 1;
 /// How often another endpoint is drawn when it is one that was tried.
 const DRAWS: i64 = 5;
 const NEVER_SENT_BASE: Duration = Duration::from_millis(5);

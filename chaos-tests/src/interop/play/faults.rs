@@ -152,8 +152,7 @@ impl Play<'_> {
                 Some(took) => format!("moved after {}, {west:.0}/{:.0} over {since}", seconds(took), 100.0 - west),
                 None => format!("calls still fail; {since}"),
             };
-            // An Envoy without its control plane has to find the dead by itself, and may still fail a call.
-            let served = since.answers() >= CALLS_AT_LEAST && since.failures() * 100 <= since.answers();
+            let served = since.answers() >= CALLS_AT_LEAST && since.failures() == 0;
             let passed = in_time(moved) && served && (west - 70.0).abs() <= 6.0;
             player.found("its region lost, 70/30 elsewhere", passed, detail);
         }
