@@ -17,9 +17,9 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::bootstrap::{Connection, Names};
-use super::policies;
 use super::security::Security;
 use super::subject::{NAMESPACE, Subject};
+use super::{faulty, policies};
 use crate::runner::addresses::Addresses;
 use crate::runner::fleet::Fleet;
 use crate::runner::manifests::{self, Pod, Readiness};
@@ -60,6 +60,8 @@ pub(super) struct Federation {
     parts: BTreeMap<ServiceId, &'static str>,
     /// Services that are an xDS server each.
     servers: BTreeMap<ServiceId, SocketAddr>,
+    /// By service: one more pod of it, in the clients' zone.
+    faulty: BTreeMap<ServiceId, SocketAddr>,
     /// More manifests of the clients' cluster, by file name.
     published: BTreeMap<String, String>,
     written: BTreeMap<ClusterName, BTreeMap<String, String>>,
@@ -167,6 +169,7 @@ impl Federation {
             offered: true,
             parts: BTreeMap::new(),
             servers,
+            faulty: BTreeMap::new(),
             published: BTreeMap::new(),
             written: BTreeMap::new(),
         })
@@ -197,6 +200,12 @@ impl Federation {
         for (_, now) in self.readiness.iter_mut().filter(|(name, _)| name.starts_with(prefix)) {
             *now = readiness;
         }
+        self.write()
+    }
+
+    /// Says which services have a faulty backend in the clients' zone from now on, and where. It is listed as ready.
+    pub(super) fn list_faulty(&mut self, backends: BTreeMap<ServiceId, SocketAddr>) -> anyhow::Result<()> {
+        self.faulty = backends;
         self.write()
     }
 
@@ -330,6 +339,12 @@ impl Federation {
             if plane.cluster.as_str() == HOME
                 && let Some(zone) = &plane.locality.zone
             {
+                for (service, address) in &self.faulty {
+                    let (name, zone) = (faulty::NAME.to_owned(), zone.clone());
+                    let mut pods = pods.clone();
+                    pods.push(Pod { name, address: *address, zone, readiness: Readiness::Ready });
+                    files.extend(manifests::of_service(service, PORT, &pods));
+                }
                 for (service, address) in &self.servers {
                     let (name, zone) = (service.name().to_owned(), zone.clone());
                     let pod = Pod { name, address: *address, zone, readiness: Readiness::Ready };

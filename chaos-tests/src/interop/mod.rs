@@ -4,6 +4,7 @@
 //! cannot be had fails; nothing is skipped.
 
 mod bootstrap;
+mod faulty;
 mod federation;
 mod gateway;
 mod install;
@@ -19,6 +20,7 @@ mod security;
 mod status_tool;
 mod subject;
 mod tally;
+mod trials;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

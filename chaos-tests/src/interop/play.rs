@@ -1,5 +1,6 @@
 //! What happens to the clients, and what must hold: the same steps for all at once, each client judged by itself.
 
+mod effects;
 mod endpoints;
 mod faults;
 mod policy;
@@ -73,6 +74,8 @@ impl Play<'_> {
         self.fail_over_and_back().await?;
         self.weigh_clusters().await?;
         self.take_every_policy().await?;
+        self.fail_over_in_part().await?;
+        self.obey_policies().await?;
         // Long after the last change of them: endpoints that come and go too often are held back for a while.
         self.lose_every_endpoint().await?;
         self.show_status(grpcurl).await?;

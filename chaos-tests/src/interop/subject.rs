@@ -43,6 +43,8 @@ pub(super) enum Lack {
     Authorities,
     /// Its load reports have nothing of what servers say of themselves (ORCA).
     ServerMetrics,
+    /// Its cluster stands in its bootstrap: a policy's load balancer, limits and outlier detection do not reach it.
+    ServedCluster,
 }
 
 /// A client, or an xDS server.
@@ -112,7 +114,7 @@ pub(super) static ALL: &[Subject] = &[
         kind: Kind::Envoy { delta: false },
         recipe: &recipe::ENVOY,
         security: &[Mtls, Tls, Plain],
-        lacks: &[],
+        lacks: &[Lack::ServedCluster],
     },
     Subject {
         client: "envoy",

@@ -1,5 +1,7 @@
 //! What clients make of a policy.
 
+use std::time::Duration;
+
 use portolan_topology::policy::Strategy;
 
 use super::{FEW_CALLS, FOLLOWS_WITHIN, OWN_ZONE, Play, first_words};
@@ -8,23 +10,26 @@ use crate::interop::policies;
 
 /// The shortest timeout that a policy gives calls, in seconds.
 const TIMEOUT: usize = 20;
+/// The `locality` part of each.
+const FAILBACK: &str = "{failback: {ramp: 1s, holdDown: 1s}}";
 
 impl Play<'_> {
-    /// One load balancer after the other, each with all else that a policy can say: every client takes it, and goes on calling.
+    /// Applies a policy with these lines, which must change the routes; how long each client took to acknowledge it.
+    pub(super) async fn give_policy(&mut self, lines: &str) -> anyhow::Result<Vec<Option<Duration>>> {
+        let earlier = self.federation.clients().await?;
+        self.federation.apply_with(FAILBACK, lines).await?;
+        let is_new = |seen: &Seen| earlier.iter().all(|it| it.node != seen.node || it.routes() != seen.routes());
+        self.until_seen(FOLLOWS_WITHIN, |player, seen| player.subject.is_server() || (seen.is_synced() && is_new(seen)))
+            .await
+    }
+
+    /// One load balancer after the other, each with all else that a policy can say: every client takes it, and no call fails.
     pub(super) async fn take_every_policy(&mut self) -> anyhow::Result<()> {
-        let failback = "{failback: {ramp: 1s, holdDown: 1s}}";
         let before = self.mark();
         let mut missed = vec![Vec::new(); self.players.len()];
         for (place, strategy) in Strategy::ALL.into_iter().enumerate() {
-            let earlier = self.federation.clients().await?;
             // Another timeout each time, which stands in the routes: every client has new ones, whatever its balancer becomes.
-            self.federation.apply_with(failback, &policies::everything(strategy, TIMEOUT + place)).await?;
-            let is_new = |seen: &Seen| earlier.iter().all(|it| it.node != seen.node || it.routes() != seen.routes());
-            let taken = self
-                .until_seen(FOLLOWS_WITHIN, |player, seen| {
-                    player.subject.is_server() || (seen.is_synced() && is_new(seen))
-                })
-                .await?;
+            let taken = self.give_policy(&policies::everything(strategy, TIMEOUT + place)).await?;
             let taken_at = self.mark();
             let called = self.until_since(&taken_at, FOLLOWS_WITHIN, |since| since.answers() >= FEW_CALLS).await?;
             let seen = self.federation.clients().await?;
@@ -39,7 +44,7 @@ impl Play<'_> {
                 missed[place].push(format!("{}: {why}", strategy.as_str()));
             }
         }
-        self.federation.apply(failback).await?;
+        self.federation.apply(FAILBACK).await?;
         self.until_clients(|now| now.percent_from(OWN_ZONE) >= 95.0).await?;
         for ((player, before), missed) in self.players.iter_mut().zip(&before).zip(missed) {
             if player.subject.is_server() {
@@ -50,7 +55,8 @@ impl Play<'_> {
                 [] => format!("SYNCED with each of {}; {since}", Strategy::ALL.len()),
                 missed => format!("{}; {since}", missed.join("; ")),
             };
-            player.found("takes every load balancer, with limits, retries and ejection", missed.is_empty(), detail);
+            let passed = missed.is_empty() && since.failures() == 0;
+            player.found("takes every load balancer, with limits, retries and ejection", passed, detail);
         }
         self.tell();
         Ok(())

@@ -1,20 +1,23 @@
-//! Which calls go where: by the weights of a policy, as clients then report it, and by routes.
+//! Which calls go where: by the weights of a policy, as clients then report it, by what is ready, and by routes.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{OWN_ZONE, Play, SHARE_CALLS, WEST, WITHIN};
+use super::{OTHER_ZONE, OWN_ZONE, Play, SHARE_CALLS, WEST, WITHIN, in_time};
 use crate::interop::load_reports::{self, Called};
 use crate::interop::outcome::seconds;
 use crate::interop::subject::Kind;
 use crate::interop::tally::Counts;
 use crate::interop::{gateway, routes};
+use crate::runner::manifests::Readiness;
 
 /// What a client does in the 10 s of which control planes sum up its reports.
 const REPORTED_CALLS: u64 = 1_000;
 /// After so many calls none ends any more that began before them: a client has a few open at once.
 const STRAGGLERS: u64 = 100;
+/// Of so many calls, 6 points are four standard deviations of a 70/30 split.
+const SPILL_CALLS: u64 = 1_000;
 
 impl Play<'_> {
     /// A policy splits a service 80/20 over two clusters.
@@ -41,6 +44,37 @@ impl Play<'_> {
         self.read_load_reports().await?;
         self.federation.apply(&format!("{{{failback}}}")).await?;
         self.until_clients(|now| now.percent_from(OWN_ZONE) >= 95.0).await?;
+        self.tell();
+        Ok(())
+    }
+
+    /// One of the own zone's two pods turns unready. Overprovisioned by 140%, the other carries 70%, and the next zone the rest.
+    /// gRPC does not spill by itself, and Envoy must not do it a second time.
+    pub(super) async fn fail_over_in_part(&mut self) -> anyhow::Result<()> {
+        let [stays, goes] = [0, 1].map(|pod| format!("{OWN_ZONE}-{pod}"));
+        let whole = self.mark();
+        self.federation.set(&goes, Some(Readiness::Unready))?;
+        let spilled =
+            self.until_clients(|now| now.percent_from(&goes) == 0.0 && now.percent_from(OTHER_ZONE) > 0.0).await?;
+        let before = self.mark();
+        let enough = self.until_since(&before, WITHIN, |since| since.answers() >= SPILL_CALLS).await?;
+        let after = self.mark();
+        self.federation.set(&goes, Some(Readiness::Ready))?;
+        let back =
+            self.until_clients(|now| now.percent_from(&goes) > 0.0 && now.percent_from(OWN_ZONE) >= 95.0).await?;
+        for (place, player) in self.players.iter_mut().enumerate().filter(|(_, player)| !player.subject.is_server()) {
+            let (split, all) = (after[place].since(&before[place]), player.tally.total().since(&whole[place]));
+            let (own, other) = (split.percent_from(&stays), split.percent_from(OTHER_ZONE));
+            let times = match (spilled[place], back[place]) {
+                (Some(spilled), Some(back)) => format!("after {}, back after {}", seconds(spilled), seconds(back)),
+                (None, _) => "calls do not spill".to_owned(),
+                (_, None) => "calls do not come back".to_owned(),
+            };
+            let as_planned = enough[place] && (own - 70.0).abs() <= 6.0 && (other - 30.0).abs() <= 6.0;
+            let passed = as_planned && in_time(spilled[place]) && back[place].is_some() && all.failures() == 0;
+            let detail = format!("{own:.1}/{other:.1} over {} calls; {times}; {all}", split.answers());
+            player.found("half its zone unready, 70/30 within 6 points", passed, detail);
+        }
         self.tell();
         Ok(())
     }

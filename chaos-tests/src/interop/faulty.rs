@@ -1,0 +1,111 @@
+//! A backend that fails or is slow when it is told to. Each client gets its own, so that what arrives there is that client's.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use parking_lot::Mutex;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
+use tonic::{Request, Response, Status};
+
+use crate::echo::echo_server::{Echo, EchoServer};
+use crate::echo::{CallReply, CallRequest};
+use crate::sockets;
+
+/// Its name, and the one in its slow answers.
+pub(super) const NAME: &str = "faulty";
+pub(super) const LATE: &str = "late";
+/// Well within a caller's own deadline: only a policy ends such a call.
+const SLOW: Duration = Duration::from_secs(2);
+
+/// What is wrong with it.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Fault {
+    /// It answers UNAVAILABLE.
+    Fails,
+    /// The same to every second call, for which nobody ejects it.
+    FailsByTurns,
+    /// It answers after [`SLOW`].
+    Slow,
+}
+
+/// It listens until it is dropped.
+pub(super) struct Faulty {
+    state: Arc<Mutex<State>>,
+    _server: AbortOnDropHandle<()>,
+}
+
+/// Since the fault was set.
+#[derive(Default)]
+struct State {
+    fault: Option<Fault>,
+    calls: u64,
+    hit: u64,
+    /// Each open call holds one more of it.
+    open: Arc<()>,
+}
+
+impl Faulty {
+    /// Nothing is wrong with it yet.
+    pub(super) fn start(address: SocketAddr) -> anyhow::Result<Self> {
+        let listener = sockets::listen(address).with_context(|| format!("cannot listen at {address}"))?;
+        let state = Arc::new(Mutex::new(State::default()));
+        let served = Server::builder()
+            .add_service(EchoServer::new(Answering(Arc::clone(&state))))
+            .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true)));
+        let server = AbortOnDropHandle::new(tokio::spawn(async move {
+            if let Err(error) = served.await {
+                tracing::error!(%error, "a faulty backend ended");
+            }
+        }));
+        Ok(Self { state, _server: server })
+    }
+
+    /// Says what is wrong from now on; calls are counted anew.
+    pub(super) fn set(&self, fault: Option<Fault>) {
+        *self.state.lock() = State { fault, ..State::default() };
+    }
+
+    /// How many calls the fault has hit.
+    pub(super) fn hit(&self) -> u64 {
+        self.state.lock().hit
+    }
+
+    /// How many calls wait for their answer.
+    pub(super) fn open(&self) -> usize {
+        Arc::strong_count(&self.state.lock().open) - 1
+    }
+}
+
+struct Answering(Arc<Mutex<State>>);
+
+impl Answering {
+    /// Counts a call: the fault that hits it, and what it holds while it is open.
+    fn begin(&self) -> (Option<Fault>, Arc<()>) {
+        let mut state = self.0.lock();
+        state.calls += 1;
+        let spared = matches!(state.fault, Some(Fault::FailsByTurns)) && state.calls.is_multiple_of(2);
+        let fault = state.fault.filter(|_| !spared);
+        state.hit += u64::from(fault.is_some());
+        (fault, Arc::clone(&state.open))
+    }
+}
+
+#[tonic::async_trait]
+impl Echo for Answering {
+    async fn call(&self, _: Request<CallRequest>) -> Result<Response<CallReply>, Status> {
+        let (fault, _open) = self.begin();
+        let name = match fault {
+            None => NAME,
+            Some(Fault::Fails | Fault::FailsByTurns) => return Err(Status::unavailable("told to fail")),
+            Some(Fault::Slow) => {
+                tokio::time::sleep(SLOW).await;
+                LATE
+            }
+        };
+        Ok(Response::new(CallReply { backend: name.to_owned(), callee: String::new() }))
+    }
+}
