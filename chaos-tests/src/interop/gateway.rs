@@ -4,6 +4,7 @@
 
 mod connection;
 mod objects;
+mod rules;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -37,6 +38,8 @@ struct Gateway {
     name: &'static str,
     delta: bool,
     listen: SocketAddr,
+    /// Where it listens without TLS.
+    plain: SocketAddr,
     process: Option<Process>,
     checks: Vec<Check>,
     echo: Tally,
@@ -76,6 +79,7 @@ pub(super) async fn play(
     move_a_route(federation, &mut gateways).await?;
     move_it_back_unseen(federation, &mut gateways, service).await?;
     renew_the_certificate(federation, &mut gateways, open).await?;
+    rules::play(federation, &mut gateways).await?;
     for gateway in &mut gateways {
         gateway.stop().await?;
     }
@@ -234,6 +238,7 @@ impl Gateway {
             name: if delta { "edge" } else { "edge-sotw" },
             delta,
             listen: federation.addresses.port(host, None)?,
+            plain: federation.addresses.port(host, None)?,
             process: None,
             checks: Vec::new(),
             echo: Tally::default(),

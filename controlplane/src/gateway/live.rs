@@ -1,6 +1,9 @@
 //! Keeps the plans of gateways and the routes of services current: follows their objects and the catalog's word on each
 //! backend, and hands what comes of it to those who serve it.
 
+#[cfg(test)]
+mod fault_tests;
+
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;

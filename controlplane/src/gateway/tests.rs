@@ -214,3 +214,22 @@ shop/edge
     assert_eq!(attached, [("secure", 2), ("web", 1)].into());
     assert_eq!(format!("{planned:?}").matches("a2V5").count(), 0, "keys are shown nowhere");
 }
+
+#[test]
+fn anchors_of_a_grpc_route_are_those_of_its_service_and_method() {
+    for (method, expected) in
+        [("^Get.*$", "Get.*"), (r"^Get$|(\APut\z)", "Get|(Put)"), ("(?i)^get", "(?i)get"), (r"[^a]\$", r"[^a]\$")]
+    {
+        let served = shown(&planned(&format!(
+            "{GATEWAY}---
+apiVersion: gateway.networking.k8s.io/v1
+kind: GRPCRoute
+metadata: {{name: r, namespace: shop}}
+spec:
+  parentRefs: [{{name: edge}}]
+  rules: [{{matches: [{{method: {{type: RegularExpression, service: '^Pay$', method: '{method}'}}}}]}}]
+"
+        )));
+        assert!(served.contains(&format!("~/(?:Pay)/(?:{expected}) ")), "{served}");
+    }
+}

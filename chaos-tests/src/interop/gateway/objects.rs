@@ -43,7 +43,7 @@ pub(super) async fn publish(
     }
     // A route refuses the part of a service that is not there.
     federation.until_heard().await?;
-    let web = web_server(federation.home()?.metrics);
+    let web = web_server("hello", federation.home()?.metrics);
     let edges: String = gateways.iter().map(gateway).collect();
     let hello = route("HTTPRoute", "hello", "{name: hello, port: 80}", gateways);
     let split = format!("{{name: near, port: {PORT}, weight: 80}}, {{{}, weight: 20}}", import("far"));
@@ -68,6 +68,7 @@ pub(super) fn forget_the_shard(federation: &mut Federation) -> anyhow::Result<()
 
 fn gateway(gateway: &Gateway) -> String {
     let (name, host, port) = (gateway.name, gateway.listen.ip(), gateway.listen.port());
+    let plain = gateway.plain.port();
     format!(
         "---
 apiVersion: gateway.networking.k8s.io/v1
@@ -77,6 +78,7 @@ spec:
   gatewayClassName: portolan
   addresses: [{{type: IPAddress, value: {host}}}]
   listeners:
+  - {{name: plain, port: {plain}, protocol: HTTP}}
   - name: secure
     hostname: '*.test'
     port: {port}
@@ -91,8 +93,19 @@ fn import(service: &str) -> String {
     format!("group: multicluster.x-k8s.io, kind: ServiceImport, name: {service}, port: {PORT}")
 }
 
-/// A route for the host of its own name.
+/// A route that leads everything to `backends`.
 fn route(kind: &str, name: &str, backends: &str, gateways: &[Gateway]) -> String {
+    let rules = format!(
+        "
+  - backendRefs: [{backends}]
+  - matches: [{{headers: [{{name: order, type: RegularExpression, value: '{ORDER}'}}]}}]
+    backendRefs: [{backends}]"
+    );
+    route_with(kind, name, &rules, gateways)
+}
+
+/// A route for the host of its own name.
+pub(super) fn route_with(kind: &str, name: &str, rules: &str, gateways: &[Gateway]) -> String {
     let parents: Vec<String> = gateways.iter().map(|gateway| format!("{{name: {}}}", gateway.name)).collect();
     let parents = parents.join(", ");
     format!(
@@ -103,10 +116,7 @@ metadata: {{name: {name}, namespace: {NAMESPACE}}}
 spec:
   parentRefs: [{parents}]
   hostnames: [{name}.test]
-  rules:
-  - backendRefs: [{backends}]
-  - matches: [{{headers: [{{name: order, type: RegularExpression, value: '{ORDER}'}}]}}]
-    backendRefs: [{backends}]
+  rules:{rules}
 "
     )
 }
@@ -125,17 +135,18 @@ fn pod_of_a_shard() -> String {
     .to_string()
 }
 
-fn web_server(at: SocketAddr) -> String {
+/// A Service whose port 80 leads to `at`.
+pub(super) fn web_server(name: &str, at: SocketAddr) -> String {
     let (host, port) = (at.ip(), at.port());
     format!(
         "apiVersion: v1
 kind: Service
-metadata: {{name: hello, namespace: {NAMESPACE}}}
+metadata: {{name: {name}, namespace: {NAMESPACE}}}
 spec: {{ports: [{{port: 80}}]}}
 ---
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
-metadata: {{name: hello-1, namespace: {NAMESPACE}, labels: {{kubernetes.io/service-name: hello}}}}
+metadata: {{name: {name}-1, namespace: {NAMESPACE}, labels: {{kubernetes.io/service-name: {name}}}}}
 addressType: IPv4
 ports: [{{port: {port}}}]
 endpoints: [{{addresses: [{host}], zone: {ZONE}, conditions: {{ready: true}}}}]

@@ -213,3 +213,23 @@ fn a_gateway_with_an_unknown_field_of_weight_is_refused() {
         assert!(troubles(&planned)[0].contains(&expected), "{:?}", troubles(&planned));
     }
 }
+
+#[test]
+fn regular_expressions_are_those_that_envoy_takes() {
+    let is_taken = |pattern: &str| {
+        let path = format!("{{type: RegularExpression, value: '{pattern}'}}");
+        let spec = format!("{{parentRefs: [{{name: edge}}], rules: [{{matches: [{{path: {path}}}]}}]}}");
+        troubles(&planned(&route(&spec))).is_empty()
+    };
+    let taken =
+        r"/a--b a&&b~~ (?i)a(?-i:b) (?P<n_1>a) a*? (a*)+ \x41\/ [[:^alpha:]\d_-] [a-z0-9-_] \pL\p{Lu} ^a{1000}$";
+    for pattern in taken.split(' ') {
+        assert!(is_taken(pattern), "{pattern}");
+    }
+    let refused =
+        r"/static/** .*+ \d++ a{2}{3} \p{Letter} \x{100} (?P<a.b>c) (?:){1001} [--!] [a&&b] [a[b]] (?ix)a \<a";
+    let huge = format!("(?:{}){{1000}}", ".".repeat(900));
+    for pattern in refused.split(' ').chain(["", huge.as_str()]) {
+        assert!(!is_taken(pattern), "{pattern}");
+    }
+}

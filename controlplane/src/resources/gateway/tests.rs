@@ -271,3 +271,28 @@ spec: {{parentRefs: [{{name: edge}}], rules: [{{backendRefs: [{{name: c, port: 1
     // One backend is not known yet, and its cluster must not go from an Envoy that has it.
     assert_eq!(resources.lookup(Kind::Rds, &"shop/edge/8080".into()), Lookup::Unknown);
 }
+
+#[test]
+fn silence_cuts_no_grpc_call_and_no_request_before_its_timeout() {
+    for (kind, timeouts, idle) in [
+        ("GRPCRoute", "", Some(0)),
+        ("HTTPRoute", "", None),
+        ("HTTPRoute", "timeouts: {request: 2s}, ", None),
+        ("HTTPRoute", "timeouts: {request: 0s}, ", Some(0)),
+        ("HTTPRoute", "timeouts: {request: 10m}, ", Some(900)),
+        ("HTTPRoute", "timeouts: {backendRequest: 10m}, ", Some(900)),
+    ] {
+        let resources = resources(&format!(
+            "{GATEWAY}---
+apiVersion: gateway.networking.k8s.io/v1
+kind: {kind}
+metadata: {{name: r, namespace: shop}}
+spec: {{parentRefs: [{{name: edge}}], rules: [{{{timeouts}backendRefs: [{{name: a, port: 1}}]}}]}}
+"
+        ));
+        let configuration: RouteConfiguration = read(&resources, Kind::Rds, "shop/edge/8080");
+        let action = forwarded(&configuration.virtual_hosts[0].routes[0]);
+        assert_eq!(action.idle_timeout.map(|it| it.seconds), idle, "{kind} {timeouts}");
+        assert_eq!(action.flush_timeout.map(|it| it.seconds), idle.and(Some(300)), "{kind} {timeouts}");
+    }
+}

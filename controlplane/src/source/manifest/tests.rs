@@ -359,3 +359,49 @@ fn a_shard_is_a_label_of_the_object_s_own() {
     assert!(parse("test.yaml", &pod("data: eu")).is_ok());
     refused(&pod("date: eu"), "test.yaml:1:126: portolan.dev/shard-label: it has no label `data`");
 }
+
+/// An object of the Gateway API with what `kubectl` prints around its `spec`, which is on line 4.
+fn of_the_gateway_api(kind: &str, spec: &str) -> String {
+    format!(
+        "apiVersion: gateway.networking.k8s.io/v1
+kind: {kind}
+metadata: {{name: a, uid: b, labels: {{c: d}}, creationTimestamp: null}}
+spec: {spec}
+status: {{conditions: []}}
+"
+    )
+}
+
+#[test]
+fn a_misspelt_field_of_the_gateway_api_is_a_mistake() {
+    for (kind, spec, given, meant) in [
+        ("HTTPRoute", "{rules: [{match: []}]}", "match", "matches"),
+        ("HTTPRoute", "{parentRefs: [{name: a, sectioName: b}]}", "sectioName", "sectionName"),
+        ("GRPCRoute", "{rules: [{backendRefs: [{name: a, wieght: 1}]}]}", "wieght", "weight"),
+        ("Gateway", "{gatewayClassName: portolan, listeners: [], adresses: []}", "adresses", "addresses"),
+        ("ReferenceGrant", "{from: [], to: [{kind: Secret, names: a}]}", "names", "name"),
+    ] {
+        let refused = parse("m.yaml", &of_the_gateway_api(kind, spec)).unwrap_err().to_string();
+        let column = "spec: ".len() + spec.find(given).unwrap() + 1;
+        assert!(refused.starts_with(&format!("m.yaml:4:{column}: unknown field `{given}`")), "{refused}");
+        assert!(refused.contains(&format!("did you mean `{meant}`?")), "{refused}");
+    }
+}
+
+#[test]
+fn no_field_that_the_gateway_api_has_is_a_mistake() {
+    for (kind, spec) in [
+        ("HTTPRoute", "{useDefaultGateways: None, hostnames: null, rules: [{name: a, retry: {attempts: 2}}]}"),
+        (
+            "HTTPRoute",
+            "{rules: [{filters: [{type: CORS, cors: {maxAge: 1}}, {type: ExternalAuth, externalAuth: {}}]}]}",
+        ),
+        ("GRPCRoute", "{rules: [{name: a, filters: [{type: RequestMirror, requestMirror: {}, extensionRef: {}}]}]}"),
+        (
+            "Gateway",
+            "{gatewayClassName: a, defaultScope: None, listeners: [{name: a, port: 1, protocol: HTTP, allowedRoutes: {namespaces: {selector: {matchLabels: {}}}}}]}",
+        ),
+    ] {
+        check(&of_the_gateway_api(kind, spec), &[]);
+    }
+}

@@ -1,0 +1,86 @@
+//! What is served of a gateway that has a fault, with and without a memory of better times.
+
+use parking_lot::Mutex;
+
+use super::*;
+use crate::gateway::tests::{GATEWAY, objects, usable};
+use crate::resources::fixtures::{Told, place};
+use crate::resources::gateway::book::GatewayWatcher;
+use crate::resources::{Kind, Lookup};
+
+const REFUSED: &str = "  infrastructure: {}\n";
+const SECRET: &str = "---
+{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: c, namespace: vault}, stringData: {tls.crt: chain, tls.key: key}}
+";
+const GRANT: &str = "---
+apiVersion: gateway.networking.k8s.io/v1beta1
+kind: ReferenceGrant
+metadata: {name: g, namespace: vault}
+spec: {from: [{group: gateway.networking.k8s.io, kind: Gateway, namespace: shop}], to: [{kind: Secret}]}
+";
+
+fn https() -> String {
+    GATEWAY.replace("protocol: HTTP}", "protocol: HTTPS, tls: {certificateRefs: [{name: c, namespace: vault}]}}")
+}
+
+/// How many listeners an Envoy was told of, each time.
+#[derive(Default)]
+struct Heard(Mutex<Vec<usize>>);
+
+impl GatewayWatcher for Heard {
+    fn gateway_changed(&self, resources: Arc<GatewayResources>) {
+        self.0.lock().push(resources.members(Kind::Lds).len());
+    }
+}
+
+/// A control plane that has just started.
+#[derive(Default)]
+struct Plane {
+    stage: Stage,
+    book: Arc<GatewayBook>,
+}
+
+impl Plane {
+    /// What an Envoy is served that comes after `text` was read.
+    fn serves(&mut self, text: &str) -> Option<Arc<GatewayResources>> {
+        let planned = self.stage.plan(&objects(text), &Told::default(), &place("a"));
+        self.book.replace(self.stage.serve(planned));
+        let watcher: Arc<dyn GatewayWatcher> = Arc::new(Heard::default());
+        self.book.watch(&ObjectName::new("shop", "edge"), &watcher).0
+    }
+}
+
+#[tokio::test]
+async fn of_a_refused_gateway_that_was_never_served_nothing_is_said() {
+    for refused in [format!("{GATEWAY}{REFUSED}"), GATEWAY.replace("protocol: HTTP", "protocol: HTPP")] {
+        for (then, listeners) in [(GATEWAY, 1), (SECRET, 0)] {
+            let (mut plane, heard) = (Plane::default(), Arc::new(Heard::default()));
+            let watcher: Arc<dyn GatewayWatcher> = heard.clone();
+            let _watch = plane.book.watch(&ObjectName::new("shop", "edge"), &watcher);
+            assert_eq!(plane.serves(&refused), None);
+            plane.serves(then);
+            assert_eq!(*heard.0.lock(), [listeners], "once it is mended or gone");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_that_was_never_good_leaves_an_envoy_its_own() {
+    let served = Plane::default().serves(&format!("{}{SECRET}{GRANT}", https())).unwrap();
+    assert_eq!(served.members(Kind::Lds).len(), 1);
+    assert_eq!(served.lookup(Kind::Sds, &"vault/c".into()), Lookup::Unknown);
+}
+
+#[tokio::test]
+async fn a_key_goes_with_its_secret_or_its_grant() {
+    let gateway = https();
+    for (fault, left) in [("", SECRET), ("", GRANT), (REFUSED, SECRET), (REFUSED, GRANT)] {
+        let mut plane = Plane::default();
+        plane.stage.certificates = usable(&objects(SECRET));
+        let before = plane.serves(&format!("{gateway}{SECRET}{GRANT}")).unwrap();
+        assert!(matches!(before.lookup(Kind::Sds, &"vault/c".into()), Lookup::Present(_)));
+        assert_eq!(plane.serves(&format!("{gateway}{fault}{SECRET}{GRANT}")), Some(before));
+        let after = plane.serves(&format!("{gateway}{fault}{left}")).unwrap();
+        assert_eq!(*after, GatewayResources::default(), "{fault}{left}");
+    }
+}
