@@ -31,6 +31,8 @@ pub(super) struct Judged<'a> {
     /// Whether routes of other namespaces may attach.
     pub(super) from_all: bool,
     pub(super) certificates: BTreeMap<ObjectName, Arc<Certificate>>,
+    /// Secrets that it may use, and of which no good certificate is known.
+    broken: BTreeSet<ObjectName>,
     /// Of how many routes.
     pub(super) attached: u32,
     accepted: Option<Fault>,
@@ -44,7 +46,21 @@ impl Judged<'_> {
         self.accepted.is_none() && self.conflict.is_none()
     }
 
-    /// Whether it is served.
+    /// Whether Envoys are told of it: they may hold a good certificate from before this control plane started.
+    pub(super) fn is_served(&self) -> bool {
+        self.is_programmed() || (self.has_place() && !self.broken.is_empty())
+    }
+
+    /// The Secrets that Envoys are to ask for. They wait for all of them, so broken ones are named only for want of others.
+    pub(super) fn secrets(&self) -> Vec<ObjectName> {
+        if self.certificates.is_empty() {
+            self.broken.iter().cloned().collect()
+        } else {
+            self.certificates.keys().cloned().collect()
+        }
+    }
+
+    /// Whether it has all that it needs.
     pub(super) fn is_programmed(&self) -> bool {
         self.has_place() && (!self.tls || !self.certificates.is_empty())
     }
@@ -146,6 +162,7 @@ fn alone<'a>(
         kinds: BTreeSet::new(),
         from_all: false,
         certificates: BTreeMap::new(),
+        broken: BTreeSet::new(),
         attached: 0,
         accepted: None,
         resolved: None,
@@ -231,7 +248,10 @@ fn judge_tls(gateway: &ObjectName, judged: &mut Judged<'_>, certificates: &Certi
                 }
                 Some(CertificateState::Broken(why, last)) => {
                     let fault = invalid(format!("the Secret {name}: {why}"));
-                    judged.certificates.extend(last.clone().map(|last| (name, last)));
+                    match last {
+                        Some(last) => drop(judged.certificates.insert(name, last.clone())),
+                        None => drop(judged.broken.insert(name)),
+                    }
                     Some(fault)
                 }
             }

@@ -25,7 +25,7 @@ use super::planner::{Planned, plan};
 use crate::catalog::served::{Catalog, Query, Served};
 use crate::resources::cache::ResourceCache;
 use crate::resources::gateway::GatewayResources;
-use crate::resources::gateway::book::GatewayBook;
+use crate::resources::gateway::book::{GatewayBook, ServedGateways};
 use crate::slots::changed;
 
 /// The longest wait for the first complete listing before services are served as if none had routes.
@@ -214,7 +214,7 @@ impl Stage {
 
     /// What is served from now on. A gateway that cannot be served as it is now written is served as it was, and what is made
     /// from the same as before is not made again.
-    fn serve(&mut self, planned: Planned) -> BTreeMap<ObjectName, Arc<GatewayResources>> {
+    fn serve(&mut self, planned: Planned) -> ServedGateways {
         let Planned { gateways, refused, pending, .. } = planned;
         self.served.retain(|name, _| refused.contains(name) || gateways.contains_key(name));
         for (name, plan) in gateways {
@@ -231,7 +231,10 @@ impl Stage {
             let resources = Arc::new(GatewayResources::new(&plan, &pending, &policy_of));
             self.served.insert(name, Made { plan, policies, resources });
         }
-        self.served.iter().map(|(name, made)| (name.clone(), made.resources.clone())).collect()
+        // How a refused one was is not known after a restart, but its Envoys may still have that.
+        let mut all: ServedGateways = refused.into_iter().map(|name| (name, None)).collect();
+        all.extend(self.served.iter().map(|(name, made)| (name.clone(), Some(made.resources.clone()))));
+        all
     }
 }
 

@@ -76,7 +76,7 @@ pub struct TlsSite {
     pub listener: String,
     /// The names that clients ask for.
     pub hostname: Hostname,
-    /// The Secrets with its certificates.
+    /// The Secrets with its certificates. Of one that the gateway's plan lacks nothing can be said.
     pub certificates: Vec<ObjectName>,
     /// What is served.
     pub site: Site,

@@ -129,7 +129,7 @@ impl<'a> Gateway<'a> {
         let address = *self.address.as_ref().ok()?;
         let mut ports: BTreeMap<u16, PortPlan> = BTreeMap::new();
         let mut certificates = BTreeMap::new();
-        let served = self.listeners.iter().zip(&self.entries).filter(|(judged, _)| judged.is_programmed());
+        let served = self.listeners.iter().zip(&self.entries).filter(|(judged, _)| judged.is_served());
         for (judged, entries) in served {
             let port = judged.listener.port;
             certificates.extend(judged.certificates.clone());
@@ -137,7 +137,7 @@ impl<'a> Gateway<'a> {
                 let site = TlsSite {
                     listener: judged.listener.name.clone(),
                     hostname: judged.hostname.clone(),
-                    certificates: judged.certificates.keys().cloned().collect(),
+                    certificates: judged.secrets(),
                     site: site(&judged.hostname, entries, &[]),
                 };
                 match ports.entry(port).or_insert_with(|| PortPlan::Https(Vec::new())) {
@@ -147,7 +147,7 @@ impl<'a> Gateway<'a> {
                 }
             } else {
                 let narrower = self.listeners.iter().filter(|other| {
-                    other.is_programmed()
+                    other.is_served()
                         && other.listener.port == port
                         && other.hostname != judged.hostname
                         && judged.hostname.covers(&other.hostname)

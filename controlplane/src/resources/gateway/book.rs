@@ -14,6 +14,14 @@ pub trait GatewayWatcher: Send + Sync + 'static {
     fn gateway_changed(&self, resources: Arc<GatewayResources>);
 }
 
+/// What each gateway is served; `None`: nothing can be said of it, so that its Envoys keep what they have.
+pub type ServedGateways = BTreeMap<ObjectName, Option<Arc<GatewayResources>>>;
+
+/// One that is not there is known to have no resources.
+fn resources_of(all: &ServedGateways, gateway: &ObjectName) -> Option<Arc<GatewayResources>> {
+    all.get(gateway).cloned().unwrap_or_else(|| Some(Arc::default()))
+}
+
 /// The gateways' resources.
 #[derive(Default)]
 pub struct GatewayBook {
@@ -23,7 +31,7 @@ pub struct GatewayBook {
 #[derive(Default)]
 struct State {
     /// `None`: it is not known yet what gateways there are.
-    current: Option<BTreeMap<ObjectName, Arc<GatewayResources>>>,
+    current: Option<ServedGateways>,
     watchers: HashMap<ObjectName, HashMap<u64, Arc<dyn GatewayWatcher>>>,
     last: u64,
     encodes: u64,
@@ -48,7 +56,7 @@ impl GatewayBook {
         state.last += 1;
         let number = state.last;
         state.watchers.entry(gateway.clone()).or_default().insert(number, watcher.clone());
-        let now = state.current.as_ref().map(|current| current.get(gateway).cloned().unwrap_or_default());
+        let now = state.current.as_ref().and_then(|current| resources_of(current, gateway));
         (now, GatewayWatch { book: self.clone(), gateway: gateway.clone(), number })
     }
 
@@ -59,26 +67,24 @@ impl GatewayBook {
     }
 
     /// Takes over what all gateways are served from now on, and tells those whose gateway differs.
-    pub fn replace(&self, now: BTreeMap<ObjectName, Arc<GatewayResources>>) {
+    pub fn replace(&self, now: ServedGateways) {
         let mut news = Vec::new();
         {
             let mut state = self.state.lock();
             let before = state.current.replace(now);
             let State { current: Some(now), watchers, encodes, .. } = &mut *state else { return };
             for (gateway, resources) in &*now {
+                let Some(resources) = resources else { continue };
                 // What was not made again is the same allocation.
-                let old = before.as_ref().and_then(|before| before.get(gateway));
+                let old = before.as_ref().and_then(|before| before.get(gateway)?.as_ref());
                 if old.is_none_or(|old| !Arc::ptr_eq(old, resources)) {
                     *encodes += resources.encodes();
                 }
             }
             for (gateway, watchers) in &*watchers {
-                let resources = now.get(gateway).cloned().unwrap_or_default();
-                let same = before.as_ref().is_some_and(|before| match before.get(gateway) {
-                    Some(before) => *before == resources,
-                    None => !now.contains_key(gateway),
-                });
-                if !same {
+                let Some(resources) = resources_of(now, gateway) else { continue };
+                let old = before.as_ref().and_then(|before| resources_of(before, gateway));
+                if old.as_ref() != Some(&resources) {
                     news.extend(watchers.values().map(|watcher| (watcher.clone(), resources.clone())));
                 }
             }

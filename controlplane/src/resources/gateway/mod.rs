@@ -47,6 +47,10 @@ impl GatewayResources {
                     for tls in sites {
                         let name = tls_routes_name(&name, &tls.listener);
                         resources.add_site(&name, &tls.site, pending, policy_of);
+                        for secret in tls.certificates.iter().filter(|it| !plan.certificates.contains_key(*it)) {
+                            // An Envoy keeps the certificate that it has.
+                            resources.own.insert((Kind::Sds, secret_name(secret).into()), Lookup::Unknown);
+                        }
                     }
                 }
             }

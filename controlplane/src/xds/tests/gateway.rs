@@ -40,7 +40,8 @@ spec: {{parentRefs: [{{name: edge}}], rules: [{{backendRefs: [{backend}]}}]}}
 "
     ));
     let resources = |plan| Arc::new(GatewayResources::new(plan, &planned.pending, &|_| Arc::default()));
-    let all: BTreeMap<_, _> = planned.gateways.iter().map(|(name, plan)| (name.clone(), resources(plan))).collect();
+    let all: BTreeMap<_, _> =
+        planned.gateways.iter().map(|(name, plan)| (name.clone(), Some(resources(plan)))).collect();
     plane.server.gateways().replace(all);
 }
 
