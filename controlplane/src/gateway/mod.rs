@@ -14,6 +14,7 @@ mod mesh;
 pub mod objects;
 pub mod plan;
 pub mod planner;
+mod re2;
 mod route;
 mod rules;
 #[cfg(test)]

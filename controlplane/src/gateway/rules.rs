@@ -6,7 +6,6 @@ use std::collections::HashSet;
 
 use http::{HeaderName, HeaderValue, Method};
 use portolan_topology::duration::DurationText;
-use regex_syntax::hir::{Hir, HirKind};
 
 use super::conditions::Fault;
 use super::hostname::Hostname;
@@ -15,6 +14,7 @@ use super::objects::{
     Redirect, Rewrite, RouteKind, Timeouts, ValueMatch,
 };
 use super::plan::{Action, Forward, Limit, Matching, PathChange, PathMatch, RedirectPlan, TextMatch};
+use super::re2::regex;
 
 /// Where a match stands among others for the same host: the least is tried first.
 ///
@@ -200,32 +200,6 @@ fn is_path(text: &str) -> bool {
         && !text.ends_with("/..")
         && !text.ends_with("/.")
         && text.bytes().all(|b| b.is_ascii_graphic())
-}
-
-/// A regular expression that Envoy takes, too: one that it refuses would cost it the whole configuration. What its syntax
-/// (RE2's) does not have is refused.
-fn regex(text: &str) -> Result<String, Fault> {
-    let foreign = ["(?x", "(?u", "(?R", "(?-", "&&", "--", "~~", "\\u", "\\U", "\\b{", "\\<", "\\>", "(?<"];
-    let may_be = text.len() <= 1024 && !foreign.iter().any(|part| text.contains(part));
-    let Some(parsed) = may_be.then(|| regex_syntax::Parser::new().parse(text).ok()).flatten() else {
-        return Err(wrong(format!("`{text}` is not a regular expression of RE2")));
-    };
-    if repeats(&parsed) > MOST_REPEATS {
-        return Err(wrong(format!("`{text}` repeats something more than {MOST_REPEATS} times, which RE2 refuses")));
-    }
-    Ok(text.to_owned())
-}
-
-/// RE2's limit for a count in braces.
-const MOST_REPEATS: u32 = 1000;
-
-/// The greatest count in an expression; those within each other multiply.
-fn repeats(expression: &Hir) -> u32 {
-    let within = expression.kind().subs().iter().map(repeats).max().unwrap_or(1);
-    match expression.kind() {
-        HirKind::Repetition(count) => within.saturating_mul(count.max.unwrap_or(count.min).max(1)),
-        _ => within,
-    }
 }
 
 fn headers(given: &[NamedMatch]) -> Result<Vec<TextMatch>, Fault> {
