@@ -42,7 +42,7 @@ pub(super) struct Judged<'a> {
 
 impl Judged<'_> {
     /// Whether its port and its host name are its own, also while its certificate is missing.
-    fn has_place(&self) -> bool {
+    pub(super) fn has_place(&self) -> bool {
         self.accepted.is_none() && self.conflict.is_none()
     }
 

@@ -18,8 +18,9 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::conditions::Statuses;
+use super::grants::Grants;
 use super::listeners::{CertificateState, Certificates};
-use super::objects::{Certificate, GatewayObjects, ObjectName};
+use super::objects::{Certificate, GROUP, GatewayObjects, ObjectName};
 use super::plan::{Backend, GatewayPlan, Known};
 use super::planner::{Planned, plan};
 use crate::catalog::served::{Catalog, Query, Served};
@@ -123,6 +124,13 @@ struct Made {
     resources: Arc<GatewayResources>,
 }
 
+/// The resources of a plan, by [`Made::policies`].
+fn encode(plan: &GatewayPlan, policies: &BTreeMap<Backend, Option<Arc<EffectivePolicy>>>) -> Arc<GatewayResources> {
+    let pending = policies.iter().filter(|(_, policy)| policy.is_none()).map(|(backend, _)| backend.clone());
+    let policy_of = |backend: &Backend| policies.get(backend).cloned().flatten().unwrap_or_default();
+    Arc::new(GatewayResources::new(plan, &pending.collect(), &policy_of))
+}
+
 /// The policy in force for what is served.
 fn policy(served: &Served) -> Arc<EffectivePolicy> {
     match served {
@@ -170,6 +178,7 @@ fn known(served: &Served) -> Known {
 impl Stage {
     fn plan(&mut self, objects: &GatewayObjects, catalog: &dyn Catalog, place: &Locality) -> Planned {
         self.look_at_certificates(objects);
+        self.withdraw_secrets(objects);
         if self.place.as_ref() != Some(place) {
             self.backends.clear();
             self.place = Some(place.clone());
@@ -212,6 +221,19 @@ impl Stage {
         }
     }
 
+    /// A key goes with its Secret or its grant, also from a gateway that is served as it was.
+    fn withdraw_secrets(&mut self, objects: &GatewayObjects) {
+        for (name, made) in &mut self.served {
+            let allowed = |secret: &ObjectName| {
+                objects.certificates.contains_key(secret)
+                    && Grants(objects).allow((GROUP, "Gateway", &*name.namespace), ("", "Secret", secret))
+            };
+            if made.plan.withdraw_secrets(allowed) {
+                made.resources = encode(&made.plan, &made.policies);
+            }
+        }
+    }
+
     /// What is served from now on. A gateway that cannot be served as it is now written is served as it was, and what is made
     /// from the same as before is not made again.
     fn serve(&mut self, planned: Planned) -> ServedGateways {
@@ -227,8 +249,7 @@ impl Stage {
             if self.served.get(&name).is_some_and(|made| made.plan == plan && made.policies == policies) {
                 continue;
             }
-            let policy_of = |backend: &Backend| policies.get(backend).cloned().flatten().unwrap_or_default();
-            let resources = Arc::new(GatewayResources::new(&plan, &pending, &policy_of));
+            let resources = encode(&plan, &policies);
             self.served.insert(name, Made { plan, policies, resources });
         }
         // How a refused one was is not known after a restart, but its Envoys may still have that.

@@ -104,6 +104,22 @@ impl Site {
 }
 
 impl GatewayPlan {
+    /// Takes out the Secrets that are not `allowed`, and the listeners that have no other. Whether there were any.
+    pub(super) fn withdraw_secrets(&mut self, allowed: impl Fn(&ObjectName) -> bool) -> bool {
+        let mut any = false;
+        self.certificates.retain(|secret, _| allowed(secret));
+        self.ports.retain(|_, port| {
+            let PortPlan::Https(sites) = port else { return true };
+            sites.retain_mut(|site| {
+                any |= !site.certificates.iter().all(&allowed);
+                site.certificates.retain(&allowed);
+                !site.certificates.is_empty()
+            });
+            !sites.is_empty()
+        });
+        any
+    }
+
     /// The backends that its routes lead to.
     #[must_use]
     pub fn upstreams(&self) -> BTreeSet<&Upstream> {

@@ -166,7 +166,9 @@ impl<'a> Gateway<'a> {
                 });
             }
         }
-        (!ports.is_empty()).then(|| GatewayPlan { name: self.name.clone(), address, ports, certificates })
+        // A listener that lacks only its Secret, or the right to it, is written well: it goes, also if it is the last.
+        let sound = self.listeners.iter().any(Judged::has_place);
+        sound.then(|| GatewayPlan { name: self.name.clone(), address, ports, certificates })
     }
 }
 
