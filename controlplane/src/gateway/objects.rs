@@ -148,6 +148,9 @@ pub struct GatewaySpec {
     /// Not supported: whoever runs the Envoys gives them their labels and parameters.
     #[serde(default)]
     pub infrastructure: Option<IgnoredAny>,
+    /// Without effect: routes attach by `parentRefs` alone.
+    #[serde(default)]
+    pub default_scope: Option<IgnoredAny>,
 }
 
 /// An address that a Gateway asks for.
@@ -217,6 +220,9 @@ pub struct RouteNamespaces {
     /// `Same` unless said otherwise, `All`; `Selector` is not supported.
     #[serde(default)]
     pub from: Option<String>,
+    /// Not supported.
+    #[serde(default)]
+    pub selector: Option<IgnoredAny>,
 }
 
 /// A kind of route.

@@ -263,7 +263,7 @@ fn filtered(
     let (mut request_headers, mut response_headers) = (HeaderModifier::default(), HeaderModifier::default());
     let (mut redirect, mut rewrite) = (None, None);
     for filter in filters {
-        let Filter { r#type, request_header_modifier, response_header_modifier, request_redirect, url_rewrite } =
+        let Filter { r#type, request_header_modifier, response_header_modifier, request_redirect, url_rewrite, .. } =
             filter;
         let missing = || wrong(format!("the filter `{type}` lacks its own field"));
         match r#type.as_str() {

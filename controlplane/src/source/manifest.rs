@@ -1,8 +1,8 @@
 //! Kubernetes manifests: `Service`, `EndpointSlice`, what counts of `Pod` and `Node`, and lists of them, as
 //! `kubectl get -o yaml` prints them; the Gateway API's are in [`gateway`]. Pure.
 //!
-//! Other kinds and unknown fields are ignored. A known object that is malformed is a mistake, and its file is refused
-//! whole.
+//! Other kinds and unknown fields are ignored, but for those in a `spec` of the Gateway API. A known object that is malformed
+//! is a mistake, and its file is refused whole.
 
 pub mod gateway;
 

@@ -97,6 +97,8 @@ impl de::Error for Mistake {
 /// What is shared while one document is read.
 pub(super) struct Reading<'a> {
     pub(super) fields: Fields,
+    /// Whether unknown fields are mistakes in this part of it.
+    pub(super) strict: bool,
     pub(super) report: &'a RefCell<Report>,
 }
 
@@ -275,7 +277,7 @@ impl<'de> Deserializer<'de> for NodeReader<'_> {
             return visitor.visit_seq(SpannedParts { value: Some(self), place: [line, column, length].into_iter() });
         }
         let entries = self.entries(|| format!("a mapping with the fields {}", one_of(known.iter().copied())))?;
-        if self.reading.fields == Fields::Known {
+        if self.reading.strict {
             for (key, _) in entries.iter().filter(|(key, _)| !known.contains(&key.name())) {
                 let unknown = Mistake::new(format!("unknown field `{}`", key.name()));
                 let expected = Some(one_of(known.iter().copied()));
@@ -347,7 +349,7 @@ impl<'de> MapAccess<'de> for Entries<'_> {
     type Error = Mistake;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Mistake> {
-        let lenient = self.reader.reading.fields == Fields::Any;
+        let lenient = self.reader.reading.fields != Fields::Known;
         for (key, value) in self.entries.by_ref() {
             let skipped = self.known.is_some_and(|known| {
                 // Kubernetes prints an empty list as `null`: there it means that the field is absent.
@@ -363,7 +365,10 @@ impl<'de> MapAccess<'de> for Entries<'_> {
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Mistake> {
         let (key, value) = self.value.take().ok_or_else(|| Mistake::new("a value was read before its key"))?;
-        seed.deserialize(self.reader.of(value)).map_err(|mistake| match mistake.span {
+        let outer = self.reader.reading;
+        let strict = outer.strict || matches!(outer.fields, Fields::KnownWithin(name) if name == key.name());
+        let reading = Reading { strict, ..*outer };
+        seed.deserialize(NodeReader { node: value, reading: &reading }).map_err(|mistake| match mistake.span {
             // A mistake further inside has a field of its own.
             Some(span) if span != value.span => mistake,
             _ => mistake.at(value.span).in_field(key),

@@ -60,6 +60,8 @@ pub enum Fields {
     Known,
     /// They are ignored, and a field that is `null` counts as absent: for Kubernetes' objects, as `kubectl` prints them.
     Any,
+    /// As [`Fields::Any`], but within the field of this name each is a mistake: for Kubernetes' objects that people write.
+    KnownWithin(&'static str),
 }
 
 /// One document of a file, or one item of a `List`.
@@ -156,7 +158,7 @@ impl Document {
     /// the report may hold mistakes (unknown fields), so that it must be finished before the value is used.
     pub fn read_into<T: DeserializeOwned>(&self, fields: Fields, report: &mut Report) -> Option<T> {
         let shared = RefCell::new(std::mem::replace(report, self.report()));
-        let reading = Reading { fields, report: &shared };
+        let reading = Reading { fields, strict: fields == Fields::Known, report: &shared };
         let result = T::deserialize(NodeReader { node: &self.root, reading: &reading });
         *report = shared.into_inner();
         result.map_err(|mistake| mistake.tell(report)).ok()

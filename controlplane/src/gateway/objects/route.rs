@@ -7,17 +7,33 @@ use super::Reference;
 
 /// A reference of a route to what it wants to attach to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(from = "WrittenParentRef")]
 pub struct ParentRef {
     /// Which object; a Gateway unless said otherwise.
-    #[serde(flatten)]
     pub object: Reference,
     /// Which listener by name; all without one.
-    #[serde(default)]
     pub section_name: Option<String>,
     /// Which listeners by port; all without one.
-    #[serde(default)]
     pub port: Option<u16>,
+}
+
+/// A [`ParentRef`] as it is written. With `flatten`, nobody could tell which fields are unknown.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct WrittenParentRef {
+    group: Option<String>,
+    kind: Option<String>,
+    namespace: Option<String>,
+    name: String,
+    section_name: Option<String>,
+    port: Option<u16>,
+}
+
+impl From<WrittenParentRef> for ParentRef {
+    fn from(written: WrittenParentRef) -> Self {
+        let WrittenParentRef { group, kind, namespace, name, section_name, port } = written;
+        Self { object: Reference { group, kind, namespace, name }, section_name, port }
+    }
 }
 
 /// The two kinds of route.
@@ -53,12 +69,17 @@ pub struct RouteSpec<R> {
     /// What it does.
     #[serde(default = "Vec::new")]
     pub rules: Vec<R>,
+    /// Without effect: routes attach by `parentRefs` alone.
+    #[serde(default)]
+    pub use_default_gateways: Option<IgnoredAny>,
 }
 
 /// A rule of an HTTPRoute.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HttpRule {
+    /// What people call it.
+    pub name: Option<String>,
     /// Requests that one of these matches; all without any.
     pub matches: Vec<HttpMatch>,
     /// What is changed.
@@ -77,6 +98,8 @@ pub struct HttpRule {
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GrpcRule {
+    /// What people call it.
+    pub name: Option<String>,
     /// Calls that one of these matches; all without any.
     pub matches: Vec<GrpcMatch>,
     /// What is changed.
@@ -173,6 +196,18 @@ pub struct Filter {
     /// Changes host or path.
     #[serde(default)]
     pub url_rewrite: Option<Rewrite>,
+    /// Not supported.
+    #[serde(default)]
+    pub request_mirror: Option<IgnoredAny>,
+    /// Not supported.
+    #[serde(default)]
+    pub cors: Option<IgnoredAny>,
+    /// Not supported.
+    #[serde(default)]
+    pub external_auth: Option<IgnoredAny>,
+    /// Not supported.
+    #[serde(default)]
+    pub extension_ref: Option<IgnoredAny>,
 }
 
 /// Changes of headers.
@@ -238,17 +273,35 @@ pub struct PathModifier {
 
 /// Where requests go, and which part of them.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(from = "WrittenBackendRef")]
 pub struct BackendRef {
     /// Which object; a Service unless said otherwise.
-    #[serde(flatten)]
     pub object: Reference,
     /// Its port.
-    #[serde(default)]
     pub port: Option<u16>,
     /// Its part, against the other weights of the rule; 1 without one.
-    #[serde(default)]
     pub weight: Option<u32>,
     /// Not supported.
-    #[serde(default)]
     pub filters: Vec<IgnoredAny>,
+}
+
+/// A [`BackendRef`] as it is written. With `flatten`, nobody could tell which fields are unknown.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct WrittenBackendRef {
+    group: Option<String>,
+    kind: Option<String>,
+    namespace: Option<String>,
+    name: String,
+    port: Option<u16>,
+    weight: Option<u32>,
+    #[serde(default)]
+    filters: Vec<IgnoredAny>,
+}
+
+impl From<WrittenBackendRef> for BackendRef {
+    fn from(written: WrittenBackendRef) -> Self {
+        let WrittenBackendRef { group, kind, namespace, name, port, weight, filters } = written;
+        Self { object: Reference { group, kind, namespace, name }, port, weight, filters }
+    }
 }

@@ -80,7 +80,8 @@ fn insert<S: DeserializeOwned>(
     document: &Document,
     report: &mut Report,
 ) {
-    let Some(object) = document.read_into::<Object<S>>(Fields::Any, report) else { return };
+    // No API server has looked at a file, and a rule whose `matches` is misspelt would take every request.
+    let Some(object) = document.read_into::<Object<S>>(Fields::KnownWithin("spec"), report) else { return };
     let name = object.metadata.object_name();
     if into.insert(name.clone(), Arc::new(object)).is_some() {
         twice(kind, &name, document, report);
