@@ -1,5 +1,7 @@
 //! The RouteConfiguration of a site: a virtual host for each host, with its routes in the order in which they are tried.
 
+use std::time::Duration;
+
 use envoy_types::pb::envoy::config::core::v3::header_value_option::HeaderAppendAction;
 use envoy_types::pb::envoy::config::core::v3::{HeaderValue, HeaderValueOption};
 use envoy_types::pb::envoy::config::route::v3::redirect_action::{
@@ -26,8 +28,12 @@ use super::{PolicyOf, cluster_name};
 use crate::gateway::hostname::Hostname;
 use crate::gateway::objects::Header;
 use crate::gateway::plan::{
-    Action, Forward, Matching, PathChange, PathMatch, RedirectPlan, RoutePlan, Share, Site, TextMatch,
+    Action, Forward, Limit, Matching, PathChange, PathMatch, RedirectPlan, RoutePlan, Share, Site, TextMatch,
 };
+
+/// After so long a silence Envoy ends a request, unless its route says otherwise. Listeners leave it so: it is what ends
+/// a request whose headers never come.
+const IDLE: Duration = Duration::from_secs(300);
 
 /// The RouteConfiguration `name`. `policy_of` a backend holds where a rule says nothing.
 pub(super) fn configuration(name: &str, site: &Site, policy_of: PolicyOf<'_>) -> RouteConfiguration {
@@ -95,6 +101,18 @@ fn forwarding(forward: &Forward, matching: &Matching, policy_of: PolicyOf<'_>) -
     let policy = shares.iter().find_map(|share| share.upstream.as_ref()).map(|upstream| policy_of(&upstream.backend));
     let policy = policy.unwrap_or_default();
     let (timeout, retry_policy) = limits(forward, &policy, ClientClass::Envoy);
+    let attempt = match forward.attempt_timeout {
+        Limit::After(limit) => Some(limit),
+        Limit::Never => None,
+        Limit::Unsaid => policy.retry.as_ref().and_then(|retry| retry.per_try_timeout),
+    };
+    let idle = if timeout.is_none() && (matching.grpc || forward.timeout == Limit::Never) {
+        // A watch may be quiet for as long as it likes.
+        Some(Duration::ZERO)
+    } else {
+        // Later than the timeout, but not never: that begins only when the whole request has come.
+        timeout.or(attempt).filter(|limit| *limit >= IDLE).map(|limit| limit.saturating_add(IDLE))
+    };
     let cluster = |share: &Share| share.upstream.as_ref().map_or_else(|| NOWHERE.to_owned(), cluster_name);
     let specifier = match shares.as_slice() {
         [only] => ClusterSpecifier::Cluster(cluster(only)),
@@ -129,6 +147,9 @@ fn forwarding(forward: &Forward, matching: &Matching, policy_of: PolicyOf<'_>) -
         regex_rewrite,
         // Envoy ends requests after 15 s unless it is told not to.
         timeout: Some(timeout.map(duration).unwrap_or_default()),
+        idle_timeout: idle.map(duration),
+        // How long a client may leave the end of an answer unread would follow the idle timeout.
+        flush_timeout: idle.and(Some(IDLE)).map(duration),
         retry_policy,
         hash_policy: hash_policy(&policy),
         ..RouteAction::default()
