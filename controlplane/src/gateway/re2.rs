@@ -4,7 +4,7 @@
 use regex_syntax::ast::parse::Parser;
 use regex_syntax::ast::{
     AssertionKind, Ast, ClassSet, ClassSetItem, ClassSetRange, ClassUnicode, ClassUnicodeKind, Flag, Flags,
-    FlagsItemKind, GroupKind, HexLiteralKind, Literal, LiteralKind, RepetitionKind, RepetitionRange,
+    FlagsItemKind, GroupKind, HexLiteralKind, Literal, LiteralKind, RepetitionKind, RepetitionRange, Span,
 };
 
 use super::conditions::Fault;
@@ -20,6 +20,33 @@ const UNICODE_CLASSES: &str = "Any C Cc Cf Co L Ll Lm Lo Lt Lu M Mc Me Mn N Nd N
 /// `text`, if it is one.
 pub(super) fn regex(text: &str) -> Result<String, Fault> {
     parse(text).map(|_| text.to_owned())
+}
+
+/// `text` as a group within a longer expression. Anchors at its ends would never match there, and are left out.
+pub(super) fn embedded(text: &str) -> Result<String, Fault> {
+    let parsed = parse(text)?;
+    let spans = [anchors(&parsed, true), anchors(&parsed, false)].concat();
+    let is_anchor = |at: usize| spans.iter().any(|span| (span.start.offset..span.end.offset).contains(&at));
+    let rest: String = text.char_indices().filter(|(at, _)| !is_anchor(*at)).map(|(_, c)| c).collect();
+    Ok(format!("(?:{rest})"))
+}
+
+/// Where the anchors stand at its `start`, or else at its end.
+fn anchors(expression: &Ast, start: bool) -> Vec<Span> {
+    let mut within = parts(expression).iter().filter(|part| !matches!(part, Ast::Flags(_)));
+    match expression {
+        Ast::Assertion(assertion) => match assertion.kind {
+            AssertionKind::StartLine | AssertionKind::StartText if start => vec![assertion.span],
+            AssertionKind::EndLine | AssertionKind::EndText if !start => vec![assertion.span],
+            _ => Vec::new(),
+        },
+        Ast::Group(_) | Ast::Alternation(_) => within.flat_map(|part| anchors(part, start)).collect(),
+        Ast::Concat(_) => {
+            let outermost = if start { within.next() } else { within.next_back() };
+            outermost.map(|part| anchors(part, start)).unwrap_or_default()
+        }
+        _ => Vec::new(),
+    }
 }
 
 fn parse(text: &str) -> Result<Ast, Fault> {

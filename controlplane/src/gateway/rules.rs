@@ -14,7 +14,7 @@ use super::objects::{
     Redirect, Rewrite, RouteKind, Timeouts, ValueMatch,
 };
 use super::plan::{Action, Forward, Limit, Matching, PathChange, PathMatch, RedirectPlan, TextMatch};
-use super::re2::regex;
+use super::re2::{embedded, regex};
 
 /// Where a match stands among others for the same host: the least is tried first.
 ///
@@ -159,7 +159,7 @@ fn grpc_match(given: &GrpcMatch) -> Result<(Rank, Matching), Fault> {
         }
         "RegularExpression" => {
             let part = |text: Option<String>| match text {
-                Some(text) => regex(&text).map(|text| format!("(?:{text})")),
+                Some(text) => embedded(&text),
                 None => Ok("[^/]+".to_owned()),
             };
             (shape + 1, PathMatch::Regex(format!("/{}/{}", part(service)?, part(name)?)))
