@@ -3,6 +3,8 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 
 use futures::stream::FuturesUnordered;
@@ -12,7 +14,8 @@ use h2::server::Builder;
 use h2::{Ping, PingPong};
 use portolan_federation::net::Stream;
 use portolan_federation::tls::{KEEPALIVE, KEEPALIVE_TIMEOUT};
-use tokio::time::{sleep_until, timeout};
+use tokio::task::coop::unconstrained;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
@@ -33,6 +36,8 @@ const SMALL_FRAMES: usize = MAX_STREAMS as usize * 2 * 256;
 const MAX_HEADERS: u32 = 16 << 10;
 /// How often frames and calls may hand over to each other in one turn; then other connections have theirs.
 const ROUNDS: usize = 4;
+/// How many calls may run in one turn.
+pub(super) const CALLS_A_TURN: usize = 256;
 
 /// Why a connection ended before its client closed it.
 #[derive(Debug, thiserror::Error)]
@@ -61,20 +66,24 @@ async fn run<T: Stream + Connected>(
 ) -> Result<(), Broken> {
     let handshake = Box::pin(settings().handshake(socket));
     let mut http2 = handshake.await?;
+    let left = AtomicUsize::new(0);
     let mut calls = FuturesUnordered::new();
-    let mut silent = pin!(falls_silent(socket, http2.ping_pong().expect("nobody has taken it")));
+    let mut silent = pin!(falls_silent(http2.ping_pong().expect("nobody has taken it")));
     let mut closing = pin!(shutdown.cancelled().fuse());
     let task = Arc::new(AtomicWaker::new());
     let wakeups = [(); 3].map(|()| Wakeup::new(&task));
     let [of_frames, of_calls, of_end] = &wakeups;
     poll_fn(|cx| {
         task.take();
+        left.store(CALLS_A_TURN, Relaxed);
         for _ in 0..ROUNDS {
-            if let Some(cx) = &mut of_frames.take() {
+            // h2 forgets a call that is reset at once, and we when it has run.
+            let crowded = calls.len() > MAX_STREAMS as usize && of_calls.is_woken();
+            if !crowded && let Some(cx) = &mut of_frames.take() {
                 while let Poll::Ready(accepted) = http2.poll_accept(cx)? {
                     let Some((mut request, respond)) = accepted else { return Poll::Ready(Ok(())) };
                     request.extensions_mut().insert(peer.clone());
-                    calls.push(call::begin(port, request, respond));
+                    calls.push(within_turn(call::begin(port, request, respond), &left));
                     of_calls.wake();
                 }
             }
@@ -114,14 +123,25 @@ fn settings() -> Builder {
     settings
 }
 
-/// Returns when the client has said nothing for a while, and does not answer when it is asked.
-async fn falls_silent<T: Stream>(socket: &Corked<T>, mut pings: PingPong) {
+/// Runs a call as long as the turn has polls `left`. tokio's own budget would not do: h2 spends none of it, and what timers spend
+/// the socket would lack.
+async fn within_turn(call: impl Future<Output = ()>, left: &AtomicUsize) {
+    let mut call = pin!(unconstrained(call));
+    poll_fn(|cx| {
+        let Some(fewer) = left.load(Relaxed).checked_sub(1) else {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        };
+        left.store(fewer, Relaxed);
+        call.as_mut().poll(cx)
+    })
+    .await;
+}
+
+/// Returns when the client does not answer a ping. One that speaks is asked, too: it may have stopped reading.
+async fn falls_silent(mut pings: PingPong) {
     loop {
-        let heard = socket.heard();
-        sleep_until(heard + KEEPALIVE).await;
-        if socket.heard() == heard && !matches!(timeout(KEEPALIVE_TIMEOUT, pings.ping(Ping::opaque())).await, Ok(Ok(_)))
-        {
-            return;
-        }
+        sleep(KEEPALIVE).await;
+        let Ok(Ok(_)) = timeout(KEEPALIVE_TIMEOUT, pings.ping(Ping::opaque())).await else { return };
     }
 }

@@ -10,7 +10,6 @@ use bytes::{Buf, BytesMut};
 use parking_lot::Mutex;
 use portolan_federation::net::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::Instant;
 
 /// With so many bytes held back, they go before more are taken.
 const ENOUGH: usize = 60 << 10;
@@ -22,12 +21,11 @@ struct Socket<T> {
     io: T,
     held: BytesMut,
     unflushed: bool,
-    heard: Instant,
 }
 
 impl<T: Stream> Corked<T> {
     pub(super) fn new(io: T) -> Self {
-        Self(Mutex::new(Socket { io, held: BytesMut::new(), unflushed: false, heard: Instant::now() }))
+        Self(Mutex::new(Socket { io, held: BytesMut::new(), unflushed: false }))
     }
 
     /// Sends what is held back.
@@ -41,11 +39,6 @@ impl<T: Stream> Corked<T> {
             socket.unflushed = false;
         }
         Poll::Ready(Ok(()))
-    }
-
-    /// When something was read last.
-    pub(super) fn heard(&self) -> Instant {
-        self.0.lock().heard
     }
 }
 
@@ -63,10 +56,7 @@ impl<T: Stream> Socket<T> {
 
 impl<T: Stream> AsyncRead for &Corked<T> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let mut socket = self.0.lock();
-        ready!(Pin::new(&mut socket.io).poll_read(cx, buf))?;
-        socket.heard = Instant::now();
-        Poll::Ready(Ok(()))
+        Pin::new(&mut self.0.lock().io).poll_read(cx, buf)
     }
 }
 

@@ -1,5 +1,7 @@
 //! The port against h2's client, over in-memory pipes so that time can be paused. Its service is gRPC's health.
 
+use std::future::poll_fn;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use tonic_health::ServingStatus;
 use tonic_health::server::{HealthReporter, health_reporter};
 
-use super::connection::MAX_STREAMS;
+use super::connection::{CALLS_A_TURN, MAX_STREAMS};
 use super::messages::Messages;
 use super::*;
 
@@ -65,15 +67,15 @@ async fn settle() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_answers_no_ping_is_cut_off() {
+async fn a_client_that_answers_no_ping_is_cut_off_whatever_else_it_says() {
     let (_served, mut io) = serve();
     io.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+    let began = Instant::now();
     sleep(KEEPALIVE / 2).await;
     let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
     io.write_all(&settings).await.unwrap();
-    let spoke = Instant::now();
     io.read_to_end(&mut Vec::new()).await.unwrap();
-    assert_eq!(spoke.elapsed().as_secs(), (KEEPALIVE + KEEPALIVE_TIMEOUT).as_secs());
+    assert_eq!(began.elapsed().as_secs(), (KEEPALIVE + KEEPALIVE_TIMEOUT).as_secs());
 }
 
 #[tokio::test(start_paused = true)]
@@ -135,6 +137,22 @@ async fn all_streams_of_a_connection_may_speak_at_once() {
     for (response, _) in calls {
         assert_eq!(response.await.unwrap().headers().get(Status::GRPC_STATUS), None);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn others_run_between_the_calls_of_a_busy_connection() {
+    let (served, client) = connect().await;
+    settle().await;
+    // Bad ones, since those are counted.
+    let _calls: Vec<_> = (0..2_000).map(|_| call(&client, "Check", &[1; 5], true)).collect();
+    let mut seen = 0;
+    let other = poll_fn(move |cx| {
+        let before = std::mem::replace(&mut seen, served.counters.read().bad_frames);
+        assert!(seen - before <= CALLS_A_TURN as u64, "from {before} to {seen} without a pause");
+        cx.waker().wake_by_ref();
+        if seen < 2_000 { Poll::Pending } else { Poll::Ready(()) }
+    });
+    tokio::spawn(other).await.unwrap();
 }
 
 proptest! {

@@ -10,7 +10,7 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Status};
 
-use super::harness::{Plane, until};
+use super::harness::{Plane, STREAM_WINDOW, until};
 use super::{SHOP, addresses};
 use crate::catalog::served::Served;
 use crate::resources::Kind;
@@ -134,7 +134,7 @@ async fn a_client_that_refuses_for_ever_is_sent_each_content_once() {
     assert_eq!(plane.server.counts().responses, 9);
 }
 
-/// Some 100 KB of endpoints: a few of these fill every buffer on the way.
+/// Nearly 60 KB of endpoints: forty of these are more than a stream's window.
 fn many(second: usize) -> Served {
     let addresses: Vec<String> = (0..2_000).map(|n| format!("10.{second}.{}.{}:80", n / 250, n % 250)).collect();
     served(&addresses.iter().map(String::as_str).collect::<Vec<_>>())
@@ -149,19 +149,18 @@ async fn a_client_that_does_not_read_holds_up_nobody_and_skips_to_the_newest() {
     let mut quick = plane.open().await;
     quick.subscribe(Kind::Eds, &[SHOP]).await;
     quick.take(Kind::Eds, &[SHOP]).await;
-    for second in 1..=40 {
+    for second in 1..=80 {
         plane.catalog.say("checkout.shop", &many(second));
         let response = quick.take(Kind::Eds, &[SHOP]).await;
         assert_eq!(addresses(&response)[0], format!("10.{second}.0.0"));
     }
     let mut taken = 0;
-    loop {
-        taken += 1;
-        if addresses(&slow.next().await.unwrap())[0] == "10.40.0.0" {
-            break;
-        }
+    while taken < STREAM_WINDOW as usize {
+        taken += slow.next().await.unwrap().encoded_len();
     }
-    assert!(taken < 30, "{taken} of 41");
+    // Beyond what it had made room for, one response waited.
+    slow.next().await.unwrap();
+    assert_eq!(addresses(&slow.next().await.unwrap())[0], "10.80.0.0");
 }
 
 #[tokio::test(start_paused = true)]

@@ -31,6 +31,9 @@ use crate::resources::Kind;
 use crate::resources::fixtures::{Told, served, topology};
 use crate::xds::server::XdsServer;
 
+/// How many bytes a client takes of a stream without reading them.
+pub(super) const STREAM_WINDOW: u32 = 2 << 20;
+
 pub(super) struct Plane {
     pub(super) catalog: Arc<Told>,
     pub(super) topology: watch::Sender<Arc<Topology>>,
@@ -75,7 +78,9 @@ impl Plane {
                 Ok::<_, std::io::Error>(TokioIo::new(near))
             }
         });
-        let channel = Endpoint::from_static("http://plane").connect_with_connector_lazy(dial);
+        let channel = Endpoint::from_static("http://plane")
+            .initial_stream_window_size(STREAM_WINDOW)
+            .connect_with_connector_lazy(dial);
         Self { catalog, topology, server, loads, known, channel }
     }
 
