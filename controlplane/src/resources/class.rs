@@ -1,6 +1,8 @@
 //! Which client it is, as far as that decides what it can take. Its version is shown and decides nothing: no two versions of
 //! a client are known that need different answers.
 
+use std::time::Duration;
+
 use envoy_types::pb::envoy::config::core::v3::Node;
 use envoy_types::pb::envoy::config::core::v3::node::UserAgentVersionType;
 use serde::Serialize;
@@ -68,6 +70,13 @@ impl ClientClass {
     #[must_use]
     pub fn loses_what_returns(self) -> bool {
         matches!(self, Self::GrpcJs | Self::Unknown)
+    }
+
+    /// By how much it may end a call before a timeout that it was served. C-core takes a call's start from a clock that is one to
+    /// two seconds behind its other one (grpc/grpc#34547): served a second, it fails nearly every call before it is sent.
+    #[must_use]
+    pub fn times_out_early_by(self) -> Duration {
+        if self == Self::GrpcCore { Duration::from_secs(2) } else { Duration::ZERO }
     }
 
     /// Whether it may be an Envoy: it needs to be told what a gRPC client does by itself.

@@ -46,7 +46,9 @@ fn a_policy_s_timeout_and_retries_are_what_clients_read() {
     let policy = EffectivePolicy { timeout, retry: Some(retry), ..EffectivePolicy::default() };
     for class in CLASSES {
         let route = route(policy.clone(), class);
-        assert_eq!(route.timeout, timeout, "{class:?}");
+        // C-core ends a call up to two seconds early.
+        let told = if class == ClientClass::GrpcCore { Some(Duration::from_millis(4500)) } else { timeout };
+        assert_eq!(route.timeout, told, "{class:?}");
         let read = client_model::Retry {
             attempts: 3,
             on: vec![8, 14],

@@ -36,7 +36,9 @@ pub(super) fn forwarding(
     retry_policy: Option<RetryPolicy>,
     class: ClientClass,
 ) -> RouteAction {
-    let timeout = timeout.map(duration);
+    // Zero stands for none.
+    let timeout =
+        timeout.map(|limit| duration(if limit.is_zero() { limit } else { limit + class.times_out_early_by() }));
     RouteAction {
         cluster_specifier: Some(to),
         // gRPC reads nothing but `max_stream_duration`; the caller's deadline holds beside it. In Envoy that would be
