@@ -23,7 +23,7 @@ use super::{PREFACE, Refusal, Refusals};
 use crate::identity::{IdentityError, SpiffeId};
 use crate::net::{BoxStream, Listener};
 
-/// A connection that is silent for so long is asked by its server whether it lives. It is one whose client has begun
+/// After so long at most, a silent connection is asked by its server whether it lives. It is one whose client has begun
 /// with HTTP/2: the port hands on no other.
 pub const KEEPALIVE: Duration = Duration::from_secs(30);
 /// And given so long for its answer.
