@@ -247,7 +247,8 @@ impl Site {
         eventually("the import has the addresses of west's Pods", SOON, || async {
             let pods = addresses(&self.west_api, "kubernetes.io/service-name=checkout").await?;
             let import = addresses(&self.east, "multicluster.kubernetes.io/source-cluster=west").await?;
-            Ok((!pods.is_empty() && import == pods).then_some(()))
+            ensure!(!pods.is_empty() && import == pods, "the import has {import:?}, and west's Pods are {pods:?}");
+            Ok(Some(()))
         })
         .await
     }
