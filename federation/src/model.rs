@@ -1,6 +1,7 @@
 //! What a federation hands to the rest of its control plane and takes from it: immutable snapshots, nothing else.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use portolan_topology::names::{ClusterName, NodeName, ServiceId, ServicePort, ZoneName};
@@ -114,6 +115,8 @@ pub struct RemoteList {
     pub version: (u64, u64),
     /// The endpoints by zone.
     pub endpoints: EndpointsByZone,
+    /// Those of them that the cluster has no more: this node saw them go in bulk, and keeps them for a while, not ready.
+    pub last_resort: BTreeSet<(Option<ZoneName>, SocketAddr)>,
 }
 
 /// Another cluster that this node calls and that does not answer, whether it reaches us or not.

@@ -312,7 +312,7 @@ spec:
             services.flat_map(|service| service.zones.values_mut()).for_each(|fact| fact.endpoints.ready = told);
             let listed = vec![ready("10.1.0.1:8090"), ready("10.1.0.2:8090")];
             let endpoints = [(Some("e1".parse().unwrap()), listed)].into();
-            let list = RemoteList { synced, version: (1, 1), endpoints };
+            let list = RemoteList { synced, version: (1, 1), endpoints, last_resort: [].into() };
             let lists = [(("near".parse().unwrap(), key(port).service_port()), Arc::new(list))].into();
             inputs.remote = Arc::new(Remote { clusters, lists });
             let assembled = assemble(&inputs, &key(port), Waiting::LeftOut);

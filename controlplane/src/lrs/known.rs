@@ -68,7 +68,7 @@ mod tests {
             nacked: None,
         };
         let port = ServicePort { service: service("listed.shop"), port: 8080 };
-        let list = RemoteList { synced: true, version: (1, 1), endpoints: Default::default() };
+        let list = RemoteList { synced: true, version: (1, 1), endpoints: Default::default(), last_resort: [].into() };
         let remote = Remote {
             clusters: [(name.clone(), Arc::new(other))].into(),
             lists: [((name, port), Arc::new(list))].into(),

@@ -147,7 +147,12 @@ impl HeldList {
             zone.insert(at, Endpoint { health: Health::NotReady, ..endpoint.clone() });
         }
         let version = self.list.stamp.version;
-        RemoteList { synced: self.list.synced, version: (version.epoch, version.sequence), endpoints: endpoints.into() }
+        RemoteList {
+            synced: self.list.synced,
+            version: (version.epoch, version.sequence),
+            endpoints: endpoints.into(),
+            last_resort: self.leaving.keys().map(|(zone, endpoint)| (zone.clone(), endpoint.address)).collect(),
+        }
     }
 
     /// More than half removed at once: perhaps not what was meant.
@@ -280,6 +285,19 @@ mod tests {
         assert_eq!(held.next(), Some(now + LAST_RESORT));
         assert!(held.judge(facts(3, 1), now + LAST_RESORT));
         assert_eq!(hosts(&held), (vec![2], vec![]));
+    }
+
+    #[tokio::test]
+    async fn what_was_replaced_while_the_node_was_away_is_named_as_a_last_resort() {
+        let now = Instant::now();
+        let mut held = HeldList::stored(list(true, 1, &[1]));
+        held.receive(list(true, 9, &[2]));
+        assert!(held.judge(facts(9, 1), now));
+        assert_eq!(hosts(&held), (vec![2], vec![1]));
+        let gone = std::net::SocketAddr::from(([10, 0, 0, 1], 80));
+        assert_eq!(Vec::from_iter(held.snapshot().last_resort), [(None, gone)]);
+        assert!(held.judge(facts(9, 1), now + LAST_RESORT));
+        assert!(held.snapshot().last_resort.is_empty());
     }
 
     #[tokio::test]

@@ -110,7 +110,7 @@ pub(in crate::catalog) fn facts(endpoints: &EndpointsByZone) -> RemoteService {
 }
 
 pub(in crate::catalog) fn list(endpoints: EndpointsByZone) -> RemoteList {
-    RemoteList { synced: true, version: (1, 1), endpoints }
+    RemoteList { synced: true, version: (1, 1), endpoints, last_resort: [].into() }
 }
 
 pub(in crate::catalog) fn port(name: &str) -> ServicePort {

@@ -100,7 +100,8 @@ impl World {
             return;
         }
         for port in &ports {
-            let list = RemoteList { synced: true, version: (1, 1), endpoints: zones.clone().into() };
+            let list =
+                RemoteList { synced: true, version: (1, 1), endpoints: zones.clone().into(), last_resort: [].into() };
             let key = (cluster.parse().unwrap(), ServicePort { service: checkout(), port: port.number });
             self.remote.lists.insert(key, Arc::new(list));
         }
