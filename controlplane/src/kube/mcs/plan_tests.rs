@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use portolan_federation::model::{Remote, RemoteCluster, RemoteList, RemoteService};
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
-use portolan_topology::service::{Export, ExportedPort, LocalService, LocalServices, Port};
+use portolan_topology::service::{Endpoint, Export, ExportedPort, Health, LocalService, LocalServices, Port};
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 use proptest::prelude::*;
@@ -160,6 +160,21 @@ fn every_cluster_s_endpoints_are_there_under_its_name() {
     assert_eq!(import["spec"]["ports"], json!([{"name": "grpc", "port": 80, "protocol": "TCP"}]));
     assert_eq!(plan.clusters.values().next().unwrap().len(), 2);
     assert!(world.conflicts().is_empty() && plan.unknown.is_empty());
+}
+
+#[test]
+fn a_last_resort_is_in_no_slice_and_a_pod_that_is_not_ready_is() {
+    let mut world = World::new();
+    world.exports("use1-b", export(5, 80), &[]);
+    let not_ready = |address: &str| Endpoint { health: Health::NotReady, ..fixtures::ready(address) };
+    let (gone, starting) = (not_ready("10.0.1.1:8080"), not_ready("10.0.1.2:8080"));
+    let list = Arc::make_mut(world.remote.lists.values_mut().next().unwrap());
+    list.last_resort.insert((None, gone.address));
+    list.endpoints = [(None, vec![gone, starting, fixtures::ready("10.0.1.3:8080")])].into();
+    let plan = world.plan();
+    let endpoints = plan.slices.values().flat_map(|slice| slice["endpoints"].as_array().unwrap());
+    let addresses: Vec<_> = endpoints.map(|endpoint| endpoint["addresses"][0].as_str().unwrap()).collect();
+    assert_eq!(addresses, ["10.0.1.2", "10.0.1.3"]);
 }
 
 #[test]

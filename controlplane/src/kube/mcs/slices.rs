@@ -1,9 +1,10 @@
 //! The EndpointSlices of an imported service: each of one cluster, one port and one address family, and at most 100
 //! endpoints. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
-use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
+use portolan_topology::names::{ClusterName, ServiceId, ServicePort, ZoneName};
 use portolan_topology::service::{Endpoint, EndpointsByZone, ExportedPort, Health};
 use serde_json::{Value, json};
 
@@ -44,17 +45,19 @@ pub(super) fn add(seen: &Seen<'_>, plan: &mut Plan, of: &Of<'_>, exported: &Expo
         let same = own().find(|own| own.name == port.name);
         let same = same.or_else(|| own().find(|own| own.number == port.number && !is_another(own)));
         let Some(own) = same else { continue };
-        let endpoints = if cluster == seen.cluster {
-            seen.local.services.get(of.id).and_then(|service| service.endpoints.get(&own.number))
+        let grouped = if cluster == seen.cluster {
+            let endpoints = seen.local.services.get(of.id).and_then(|service| service.endpoints.get(&own.number));
+            endpoints.map(|endpoints| groups(endpoints, &BTreeSet::new()))
         } else {
             let key = (cluster.clone(), ServicePort { service: of.id.clone(), port: own.number });
-            seen.remote.lists.get(&key).map(|list| &list.endpoints)
+            // A last resort is for clients of xDS. In a slice it would take no traffic, and name a Pod that is gone.
+            seen.remote.lists.get(&key).map(|list| groups(&list.endpoints, &list.last_resort))
         };
-        let Some(endpoints) = endpoints else {
+        let Some(grouped) = grouped else {
             plan.waiting.insert((cluster.clone(), of.id.clone()));
             continue;
         };
-        for (group, members) in groups(endpoints) {
+        for (group, members) in grouped {
             for (number, members) in members.chunks(PER_SLICE).enumerate() {
                 let name = name(of.id, cluster, own.number, &group, number);
                 let slice = slice(&name, of, cluster, port, &group, members);
@@ -66,11 +69,15 @@ pub(super) fn add(seen: &Seen<'_>, plan: &mut Plan, of: &Of<'_>, exported: &Expo
 
 type Member<'a> = (&'a Endpoint, Option<&'a str>);
 
-/// Endpoints that may share a slice: of one address family and one target port. Sorted by address.
-fn groups(endpoints: &EndpointsByZone) -> BTreeMap<(bool, u16), Vec<Member<'_>>> {
+/// Endpoints that may share a slice: of one address family and one target port. Sorted by address, and without those that
+/// are `gone`.
+fn groups<'a>(
+    endpoints: &'a EndpointsByZone,
+    gone: &BTreeSet<(Option<ZoneName>, SocketAddr)>,
+) -> BTreeMap<(bool, u16), Vec<Member<'a>>> {
     let mut groups: BTreeMap<(bool, u16), Vec<Member<'_>>> = BTreeMap::new();
     for (zone, endpoints) in endpoints {
-        for endpoint in endpoints {
+        for endpoint in endpoints.iter().filter(|endpoint| !gone.contains(&(zone.clone(), endpoint.address))) {
             let group = (endpoint.address.is_ipv6(), endpoint.address.port());
             groups.entry(group).or_default().push((endpoint, zone.as_ref().map(|zone| zone.as_str())));
         }
