@@ -34,7 +34,7 @@ struct File {
     /// The hash of what was last looked at, good or bad.
     seen: Option<u64>,
     good: Option<Manifest>,
-    error: Option<String>,
+    error: Option<Box<str>>,
     warnings: Box<[String]>,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct Folder {
     /// The folder as the operator gave it.
     name: String,
     /// Boxed, since half of a growing tree is room to spare.
-    files: BTreeMap<String, Box<File>>,
+    files: BTreeMap<Box<str>, Box<File>>,
     listed: bool,
     /// Why the folder cannot be listed now.
     error: Option<String>,
@@ -82,12 +82,12 @@ impl Folder {
         let (mut changed, mut refused) = (0, Vec::new());
         for (name, content) in listing {
             let path = format!("{}/{name}", self.name);
-            let file = self.files.entry(name).or_default();
+            let file = self.files.entry(name.into()).or_default();
             file.listed = true;
             let error_before = file.error.clone();
             changed += usize::from(file.look(&path, content));
             if file.error != error_before {
-                refused.extend(file.error.clone());
+                refused.extend(file.error.clone().map(String::from));
             }
         }
         let gone = self.files.extract_if(.., |_, file| !std::mem::take(&mut file.listed)).count();
@@ -98,7 +98,7 @@ impl Folder {
     }
 
     fn rejoin(&mut self) {
-        let good = self.files.iter().filter_map(|(name, file)| Some((name.as_str(), file.good.as_ref()?)));
+        let good = self.files.iter().filter_map(|(name, file)| Some((&**name, file.good.as_ref()?)));
         let (services, repeated) = manifest::join(good, &self.services.services);
         self.repeated = repeated;
         // What a file that never parsed would have held is not known: until then absence means nothing.
@@ -107,7 +107,7 @@ impl Folder {
         if *self.services != services {
             self.services = Arc::new(services);
         }
-        let good = self.files.iter().filter_map(|(name, file)| Some((name.as_str(), file.good.as_ref()?.gateways()?)));
+        let good = self.files.iter().filter_map(|(name, file)| Some((&**name, file.good.as_ref()?.gateways()?)));
         let (gateways, repeated) = manifest::gateway::join(good, synced);
         self.repeated.extend(repeated);
         if *self.gateways != gateways {
@@ -126,11 +126,11 @@ impl Folder {
     pub(super) fn status(&self) -> SourceStatus {
         let path = |name: &str| format!("{}/{name}", self.name);
         let mut errors: BTreeMap<_, _> =
-            self.files.iter().filter_map(|(name, file)| Some((path(name), file.error.clone()?))).collect();
+            self.files.iter().filter_map(|(name, file)| Some((path(name), file.error.clone()?.into()))).collect();
         errors.extend(self.error.clone().map(|error| (self.name.clone(), error)));
         let mut warnings: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        let of_files = self.files.iter().flat_map(|(name, file)| file.warnings.iter().map(move |text| (name, text)));
-        let repeated = self.repeated.iter().map(|(name, text)| (name, text));
+        let of_files = self.files.iter().flat_map(|(name, file)| file.warnings.iter().map(move |text| (&**name, text)));
+        let repeated = self.repeated.iter().map(|(name, text)| (&**name, text));
         for (name, text) in of_files.chain(repeated) {
             warnings.entry(path(name)).or_default().push(text.clone());
         }
@@ -153,7 +153,7 @@ impl File {
             Content::Bytes(bytes) => bytes,
             Content::Unreadable(error) => {
                 self.seen = None;
-                self.error = Some(error);
+                self.error = Some(error.into());
                 return false;
             }
         };
@@ -171,7 +171,7 @@ impl File {
                 changed
             }
             Err(error) => {
-                self.error = Some(error);
+                self.error = Some(error.into());
                 false
             }
         }
