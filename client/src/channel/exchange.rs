@@ -201,7 +201,8 @@ pub(super) async fn exchange(
             Ok(Answered { response, attempt, stream })
         }
         Ok(Some(Err(error))) => {
-            let untouched = match owed.nothing_left() {
+            // A connection that h2 itself gives up may yet write what it has in its buffer.
+            let untouched = match !error.is_library() && owed.is_unsent(stream.stream_id()) {
                 true => Some(Untouched::Unsent),
                 false => is_unprocessed(&error).then_some(Untouched::Refused),
             };

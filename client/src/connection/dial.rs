@@ -1,7 +1,6 @@
 //! Where connections come from: handed in, so that a whole fleet can run in one process.
 
 use std::io;
-use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -24,7 +23,7 @@ pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin + 'static {
     ///
     /// A runtime learns of a FIN or RST some time after the kernel does. What is written in between is lost, and whoever
     /// wrote it cannot know whether it was acted upon. This asks the kernel itself, so that such a request is known not
-    /// to have reached anybody, and may be sent elsewhere.
+    /// to have reached anybody, and may be sent elsewhere. What the peer said before is still read, and reading must end then.
     fn hung_up(&self) -> bool;
 
     /// Sent bytes that nobody acknowledges for so long end the connection from now on, where the system can do that. Where it
@@ -36,8 +35,17 @@ pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin + 'static {
 }
 
 impl Transport for TcpStream {
+    #[cfg(target_os = "linux")]
     fn hung_up(&self) -> bool {
-        let mut byte = [MaybeUninit::uninit()];
+        use rustix::event::{PollFd, PollFlags, Timespec, poll};
+        let mut socket = [PollFd::new(self, PollFlags::RDHUP)];
+        poll(&mut socket, Some(&Timespec::default())).is_ok() && socket[0].revents().contains(PollFlags::RDHUP)
+    }
+
+    /// Blind to an end that waits behind unread bytes.
+    #[cfg(not(target_os = "linux"))]
+    fn hung_up(&self) -> bool {
+        let mut byte = [std::mem::MaybeUninit::uninit()];
         match socket2::SockRef::from(self).peek(&mut byte) {
             Ok(n) => n == 0,
             Err(error) => !matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted),

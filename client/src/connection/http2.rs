@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
-use h2::{Ping, PingPong, SendStream};
+use h2::{Ping, PingPong, SendStream, StreamId};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::dial::Transport;
@@ -41,13 +41,12 @@ impl std::fmt::Debug for Connection {
 #[derive(Debug)]
 pub(crate) struct Owed {
     traffic: Arc<Traffic>,
-    written_before: u64,
 }
 
 impl Owed {
-    /// Whether nothing has left since just before this request was opened: then no byte of it reached anybody.
-    pub(crate) fn nothing_left(&self) -> bool {
-        self.traffic.written() == self.written_before
+    /// Whether nothing of the request on this stream has left for a peer that may live.
+    pub(crate) fn is_unsent(&self, stream: StreamId) -> bool {
+        stream.as_u32() > self.traffic.last_stream()
     }
 }
 
@@ -61,7 +60,7 @@ impl Connection {
     /// Room for one more request, if the peer leaves any.
     pub(super) fn claim(&self) -> Option<Owed> {
         let traffic = Arc::clone(&self.traffic);
-        traffic.ask().then(|| Owed { written_before: traffic.written(), traffic })
+        traffic.ask().then(|| Owed { traffic })
     }
 
     /// How many requests are open, and how many may be.
@@ -246,6 +245,54 @@ mod tests {
         let connected = begin(address, Box::new(near), SILENCE, Arc::default()).await.unwrap();
         settle().await;
         connected
+    }
+
+    async fn open(connection: &Connection) -> (ResponseFuture, SendStream<Bytes>) {
+        connection.open(http::Request::post("http://a/").body(()).unwrap()).await.unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_is_unsent_though_another_left_after_its_claim() {
+        let (connection, mut driver) = connected().await;
+        let [first, second] = [(); 2].map(|()| connection.claim().unwrap());
+        let (_answer, sent) = open(&connection).await;
+        assert!(driver.run().now_or_never().is_none());
+        let (_answer, unsent) = open(&connection).await;
+        assert!(!first.is_unsent(sent.stream_id()));
+        assert!(second.is_unsent(unsent.stream_id()));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn who_answers_and_hangs_up_is_heard_out_and_sent_nothing_more() {
+        use std::io::Write as _;
+
+        use rustix::event::{PollFd, PollFlags, poll};
+
+        const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
+        const OK_TO_THE_FIRST: &[u8] = &[0, 0, 1, 1, 5, 0, 0, 0, 1, 0x88];
+
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let near = std::net::TcpStream::connect(address).unwrap();
+        near.set_nonblocking(true).unwrap();
+        let (mut peer, _) = listener.accept().unwrap();
+        peer.write_all(SETTINGS).unwrap();
+        let transport = Box::new(tokio::net::TcpStream::from_std(near.try_clone().unwrap()).unwrap());
+        let (connection, mut driver) = begin(address, transport, SILENCE, Arc::default()).await.unwrap();
+        let (answered, _stream) = open(&connection).await;
+        assert!(driver.run().now_or_never().is_none());
+
+        // The kernel knows of both. The runtime does not, since this thread never lets it look.
+        peer.write_all(OK_TO_THE_FIRST).unwrap();
+        peer.shutdown(std::net::Shutdown::Write).unwrap();
+        poll(&mut [PollFd::new(&near, PollFlags::RDHUP)], None).unwrap();
+        let owed = connection.claim().unwrap();
+        let (unanswered, stream) = open(&connection).await;
+        assert!(matches!(driver.run().await, Ended::Over(_)));
+        assert_eq!(answered.await.unwrap().status(), 200);
+        assert!(unanswered.await.unwrap_err().is_io());
+        assert!(owed.is_unsent(stream.stream_id()));
     }
 
     #[tokio::test(start_paused = true)]

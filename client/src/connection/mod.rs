@@ -15,6 +15,7 @@ mod liveness;
 pub(crate) mod memory;
 mod pem;
 mod pool;
+mod sent;
 mod slot;
 mod tls;
 mod wire;

@@ -1,9 +1,9 @@
-//! The byte stream under HTTP/2, watched: when the peer was last heard, and how much was ever written.
+//! The byte stream under HTTP/2, watched: when the peer was last heard, and which requests have left for it.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::dial::Transport;
 use super::liveness::Seen;
+use super::sent::Sent;
 use super::slot::Crowd;
 
 /// What passes over one connection. Times are microseconds since `start`.
@@ -21,6 +22,8 @@ pub(crate) struct Traffic {
     heard: AtomicU64,
     asked: AtomicU64,
     last_asked: AtomicU64,
+    last_stream: AtomicU32,
+    #[cfg(test)]
     written: AtomicU64,
     open: AtomicUsize,
     /// How many streams the peer lets be open.
@@ -41,6 +44,8 @@ impl Traffic {
             heard: AtomicU64::new(0),
             asked: AtomicU64::new(0),
             last_asked: AtomicU64::new(0),
+            last_stream: AtomicU32::new(0),
+            #[cfg(test)]
             written: AtomicU64::new(0),
             open: AtomicUsize::new(0),
             limit: AtomicUsize::new(usize::MAX),
@@ -112,7 +117,13 @@ impl Traffic {
         }
     }
 
+    /// The highest stream of which anything has left. Who has heard from h2 that the connection ended sees the final one.
+    pub(crate) fn last_stream(&self) -> u32 {
+        self.last_stream.load(Relaxed)
+    }
+
     /// How many bytes have ever left.
+    #[cfg(test)]
     pub(crate) fn written(&self) -> u64 {
         self.written.load(Relaxed)
     }
@@ -122,25 +133,24 @@ impl Traffic {
 pub(crate) struct Wire {
     transport: Box<dyn Transport>,
     traffic: Arc<Traffic>,
+    sent: Sent,
 }
 
 impl Wire {
     pub(crate) fn new(transport: Box<dyn Transport>, traffic: Arc<Traffic>) -> Self {
-        Self { transport, traffic }
+        Self { transport, traffic, sent: Sent::new() }
     }
 
-    fn check(&self) -> io::Result<()> {
-        if self.transport.hung_up() {
-            return Err(io::Error::new(io::ErrorKind::ConnectionReset, "the peer has closed the connection"));
+    /// So many `bytes` from the start of `bufs` have left.
+    fn wrote(&mut self, bufs: &[IoSlice<'_>], mut bytes: usize) {
+        #[cfg(test)]
+        self.traffic.written.fetch_add(bytes as u64, Relaxed);
+        for buf in bufs {
+            let part = &buf[..bytes.min(buf.len())];
+            self.sent.push(part);
+            bytes -= part.len();
         }
-        Ok(())
-    }
-
-    fn wrote(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        if let Poll::Ready(Ok(n)) = written {
-            self.traffic.written.fetch_add(n as u64, Relaxed);
-        }
-        written
+        self.traffic.last_stream.store(self.sent.last_stream(), Relaxed);
     }
 }
 
@@ -156,10 +166,8 @@ impl AsyncRead for Wire {
 }
 
 impl AsyncWrite for Wire {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        self.check()?;
-        let written = Pin::new(&mut self.transport).poll_write(cx, buf);
-        self.wrote(written)
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(buf)])
     }
 
     fn poll_write_vectored(
@@ -167,9 +175,13 @@ impl AsyncWrite for Wire {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.check()?;
-        let written = Pin::new(&mut self.transport).poll_write_vectored(cx, bufs);
-        self.wrote(written)
+        if self.transport.hung_up() {
+            // Dropped, not refused: at an error h2 would give up the answers that came before the end, and are yet to be read.
+            return Poll::Ready(Ok(bufs.iter().map(|buf| buf.len()).sum()));
+        }
+        let written = ready!(Pin::new(&mut self.transport).poll_write_vectored(cx, bufs))?;
+        self.wrote(bufs, written);
+        Poll::Ready(Ok(written))
     }
 
     fn is_write_vectored(&self) -> bool {
