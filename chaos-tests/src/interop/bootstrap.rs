@@ -29,6 +29,8 @@ pub(super) struct Connection {
     pub service: Option<ServiceId>,
     /// How the client says what it wants.
     pub names: Names,
+    /// Whether an Envoy asks for nothing but endpoints, and not over ADS.
+    pub endpoints_alone: bool,
 }
 
 /// How a client names a service.
@@ -112,14 +114,39 @@ pub(super) async fn envoy(
     let service = format!("{service}:{PORT}");
     let mut bootstrap =
         for_client(federation, "envoy", connection, &["--admin-listen", &ports.admin.to_string()]).await?;
+    if connection.endpoints_alone {
+        return without_ads(bootstrap, ports.listen, &service, delta);
+    }
     let own = &mut bootstrap["static_resources"];
-    own["listeners"] = json!([listener(ports.listen, &service, delta)]);
+    let routes = json!({"route_config_name": service, "config_source": over_ads()});
+    own["listeners"] = json!([listener(ports.listen, ("rds", routes), delta)]);
     if !delta {
         let routed = routes::BACKENDS.map(routes::cluster);
         let clusters = std::iter::once(&service).chain(&routed).map(|name| cluster(name));
         own["clusters"].as_array_mut().context("a bootstrap without clusters")?.extend(clusters);
         speak_the_state_of_the_world(&mut bootstrap);
     }
+    Ok(bootstrap)
+}
+
+/// Route and cluster are its own, and the endpoints come from `EndpointDiscoveryService`, as `docs/clients.md` shows it.
+fn without_ads(mut bootstrap: Value, listen: SocketAddr, service: &str, delta: bool) -> anyhow::Result<Value> {
+    bootstrap.as_object_mut().context("a bootstrap that is no object")?.remove("dynamic_resources");
+    let api_type = if delta { "DELTA_GRPC" } else { "GRPC" };
+    let mut cluster = cluster(service);
+    cluster["eds_cluster_config"]["eds_config"] = json!({
+        "resource_api_version": "V3",
+        "api_config_source": {
+            "api_type": api_type,
+            "transport_api_version": "V3",
+            "grpc_services": [{"envoy_grpc": {"cluster_name": "portolan"}}],
+        },
+    });
+    let route = json!({"match": {"prefix": "/"}, "route": {"cluster": service}});
+    let routes = json!({"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": [route]}]});
+    let own = &mut bootstrap["static_resources"];
+    own["listeners"] = json!([listener(listen, ("route_config", routes), false)]);
+    own["clusters"].as_array_mut().context("a bootstrap without clusters")?.push(cluster);
     Ok(bootstrap)
 }
 
@@ -132,7 +159,8 @@ fn over_ads() -> Value {
     json!({"ads": {}, "resource_api_version": "V3"})
 }
 
-fn listener(at: SocketAddr, service: &str, delta: bool) -> Value {
+/// `routes` stand in that `field` of its connection manager.
+fn listener(at: SocketAddr, (field, routes): (&str, Value), fetches_clusters: bool) -> Value {
     let on_demand = json!({
         "name": "envoy.filters.http.on_demand",
         "typed_config": {
@@ -144,13 +172,13 @@ fn listener(at: SocketAddr, service: &str, delta: bool) -> Value {
         "name": "envoy.filters.http.router",
         "typed_config": {"@type": type_url("envoy.extensions.filters.http.router.v3.Router")},
     });
-    let manager = json!({
+    let mut manager = json!({
         "@type": type_url("envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"),
         "stat_prefix": "egress",
         "codec_type": "HTTP2",
-        "rds": {"route_config_name": service, "config_source": over_ads()},
-        "http_filters": if delta { vec![on_demand, router] } else { vec![router] },
+        "http_filters": if fetches_clusters { vec![on_demand, router] } else { vec![router] },
     });
+    manager[field] = routes;
     json!({
         "name": "egress",
         "address": {"socket_address": {"address": at.ip().to_string(), "port_value": at.port()}},

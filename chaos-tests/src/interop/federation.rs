@@ -303,7 +303,7 @@ impl Federation {
             Security::Plain => home.plaintext.context("no plain-text port")?,
             Security::Mtls | Security::Tls => home.xds,
         };
-        Ok(Connection { node, server, security, service: None, names: Names::Short })
+        Ok(Connection { node, server, security, service: None, names: Names::Short, endpoints_alone: false })
     }
 
     /// Where the clients' control plane serves xDS over TLS.

@@ -1,5 +1,6 @@
 //! What happens to the clients, and what must hold: the same steps for all at once, each client judged by itself.
 
+mod eds_alone;
 mod effects;
 mod endpoints;
 mod faults;
@@ -79,6 +80,7 @@ impl Play<'_> {
         // Long after the last change of them: endpoints that come and go too often are held back for a while.
         self.lose_every_endpoint().await?;
         self.show_status(grpcurl).await?;
+        self.ask_for_endpoints_alone().await?;
         self.serve_gateways().await?;
         self.delete_the_services().await?;
         self.follow_routes().await?;

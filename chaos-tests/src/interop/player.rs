@@ -85,6 +85,11 @@ impl Running {
         }
     }
 
+    /// What became of its calls.
+    pub(super) fn tally(&self) -> &Tally {
+        &self.tally
+    }
+
     /// How many calls were answered.
     pub(super) fn answers(&self) -> u64 {
         self.tally.total().answers()

@@ -1,0 +1,76 @@
+//! Envoys that want nothing but endpoints: `EndpointDiscoveryService` in each variant, and no ADS.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use portolan_topology::names::ServiceId;
+
+use super::{HOME, NOW, OTHER_ZONE, OWN_ZONE, Play, WITHIN, in_time};
+use crate::interop::federation::Seen;
+use crate::interop::outcome::seconds;
+use crate::interop::player::Running;
+use crate::interop::subject::{Kind, NAMESPACE, Subject};
+use crate::interop::tally::Counts;
+
+/// Nobody else calls it.
+const SERVICE: &str = "alone";
+
+impl Play<'_> {
+    /// A second process of each Envoy calls its own zone, and the other one when its own has no pods any more.
+    pub(super) async fn ask_for_endpoints_alone(&mut self) -> anyhow::Result<()> {
+        self.federation.offer_part(SERVICE, HOME)?;
+        self.federation.until_heard().await?;
+        let mut probes = BTreeMap::new();
+        for (place, player) in self.players.iter().enumerate() {
+            if matches!(player.subject.kind, Kind::Envoy { .. }) {
+                let mut connection =
+                    self.federation.connection(node_of(player.subject), player.subject.best_security())?;
+                connection.service = Some(ServiceId::new(SERVICE, NAMESPACE)?);
+                connection.endpoints_alone = true;
+                probes.insert(place, player.probe(self.federation, connection).await?);
+            }
+        }
+        let served = self.until_probes_call(&probes, OWN_ZONE).await?;
+        let before: Vec<Counts> = probes.values().map(|probe| probe.tally().total()).collect();
+        self.federation.offer_part(SERVICE, OTHER_ZONE)?;
+        let moved = self.until_probes_call(&probes, OTHER_ZONE).await?;
+        let streams = self.federation.clients().await?;
+        for ((place, probe), before) in probes.into_iter().zip(before) {
+            let types = types_of(&streams, &node_of(self.players[place].subject));
+            let since = probe.tally().total().since(&before);
+            let detail = match (served[place], moved[place]) {
+                (None, _) => format!("its own zone does not answer all calls; {before}"),
+                (_, None) => format!("calls do not follow; {since}"),
+                (_, Some(took)) => format!("asks for {types}; in the other zone after {}, {since}", seconds(took)),
+            };
+            let passed = served[place].is_some() && in_time(moved[place]) && since.failures() == 0 && types == "EDS";
+            self.players[place].found("takes endpoints by EDS alone, and follows them", passed, detail);
+            probe.stop().await?;
+        }
+        self.tell();
+        self.federation.withdraw_part(SERVICE)
+    }
+
+    /// Waits until `backends` answer all calls of `probes`, which are by their players' places.
+    async fn until_probes_call(
+        &mut self,
+        probes: &BTreeMap<usize, Running>,
+        backends: &str,
+    ) -> anyhow::Result<Vec<Option<Duration>>> {
+        let calls = |place: usize| {
+            let now = probes.get(&place).map(|probe| probe.tally().recent(NOW));
+            now.is_none_or(|now| now.failures() == 0 && now.percent_from(backends) >= 100.0)
+        };
+        self.until_looked(WITHIN, async |play| Ok((0..play.players.len()).map(calls).collect())).await
+    }
+}
+
+fn node_of(subject: &Subject) -> String {
+    format!("{}-{SERVICE}", subject.slug())
+}
+
+/// What `node` has subscribed to, on all of its streams.
+fn types_of(streams: &[Seen], node: &str) -> String {
+    let types = streams.iter().filter(|seen| seen.node == node).flat_map(|seen| seen.subscriptions.keys());
+    types.map(String::as_str).collect::<Vec<_>>().join(", ")
+}
