@@ -18,10 +18,11 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig};
 
 use super::bootstrap::{printed, speak_the_state_of_the_world};
+use super::envoy;
 use super::federation::Federation;
 use super::outcome::{Check, seconds};
 use super::play::{NOW, OTHER_ZONE, OWN_ZONE, SHARE_CALLS, WEST, WITHIN, in_time};
-use super::player::{call_over, supervised};
+use super::player::call_over;
 use super::security::Security;
 use super::subject::NAMESPACE;
 use super::tally::{Counts, Tally};
@@ -259,10 +260,7 @@ impl Gateway {
         }
         let config = federation.paths.bootstrap(self.name);
         std::fs::write(&config, serde_json::to_vec_pretty(&bootstrap)?).context("cannot write a bootstrap")?;
-        let file = config.display().to_string();
-        let arguments = ["-c", &file, "--concurrency", "1", "--use-dynamic-base-id", "--log-level", "warning"];
-        let (program, arguments) = (folder.join("venv/bin/envoy"), arguments.map(str::to_owned).to_vec());
-        let launch = supervised(&federation.portolan, program, arguments, self.name, &federation.paths, &config);
+        let launch = envoy::launch(&federation.portolan, folder, self.name, federation.paths.log(self.name), &config);
         self.process = Some(launch.start()?);
         Ok(())
     }

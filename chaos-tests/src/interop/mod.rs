@@ -4,6 +4,7 @@
 //! cannot be had fails; nothing is skipped.
 
 mod bootstrap;
+pub(crate) mod envoy;
 mod faulty;
 mod federation;
 mod gateway;

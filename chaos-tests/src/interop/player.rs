@@ -16,6 +16,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 
 use super::bootstrap::{self, Connection, EnvoyPorts};
+use super::envoy;
 use super::federation::Federation;
 use super::outcome::{Check, Outcome};
 use super::subject::{self, Kind, Role, Subject};
@@ -23,7 +24,6 @@ use super::tally::{Counts, Tally};
 use crate::caller::Caller;
 use crate::echo::CallRequest;
 use crate::echo::echo_client::EchoClient;
-use crate::runner::RunPaths;
 use crate::runner::portolan::Portolan;
 use crate::runner::process::{Launch, Process};
 
@@ -220,10 +220,7 @@ impl Player {
                 };
                 tasks.push(call_plainly(tally.clone(), ports.listen)?);
                 let text = bootstrap::envoy(federation, &connection, ports, &service, delta).await?;
-                let config = config.display().to_string();
-                let arguments =
-                    ["-c", &config, "--concurrency", "1", "--use-dynamic-base-id", "--log-level", "warning"];
-                (text, self.folder.join("venv/bin/envoy"), arguments.map(str::to_owned).to_vec())
+                (text, self.folder.join(envoy::PROGRAM), envoy::arguments(&config))
             }
             Kind::Caller(language) => {
                 let target = connection.target(&service);
@@ -240,7 +237,7 @@ impl Player {
             }
         };
         std::fs::write(&config, serde_json::to_vec_pretty(&text)?).context("cannot write a bootstrap")?;
-        let launch = supervised(&federation.portolan, program, arguments, &name, &paths, &config);
+        let launch = supervised(&federation.portolan, program, arguments, &name, paths.log(&name), &config);
         let (process, stdout) = launch.start_reading()?;
         let (serving, introduced) = (Arc::<AtomicBool>::default(), Arc::default());
         tasks.push(read(stdout, tally.clone(), Arc::clone(&serving), Arc::clone(&introduced)));
@@ -254,7 +251,7 @@ pub(super) fn supervised(
     program: PathBuf,
     arguments: Vec<String>,
     name: &str,
-    paths: &RunPaths,
+    log: PathBuf,
     bootstrap: &Path,
 ) -> Launch {
     let first = [crate::runner::SUPERVISE.to_owned(), program.display().to_string()];
@@ -263,7 +260,7 @@ pub(super) fn supervised(
         program: portolan.ours().to_owned(),
         arguments: first.into_iter().chain(arguments).collect(),
         environment: vec![("GRPC_XDS_BOOTSTRAP".to_owned(), bootstrap.display().to_string())],
-        log: paths.log(name),
+        log,
         killed_by_pipe: true,
     }
 }
@@ -339,7 +336,7 @@ pub(super) fn call_over(
 
 /// As Envoy says it: `envoy  version: HASH/1.40.0/Clean/RELEASE/BoringSSL`.
 async fn envoy_version(folder: &Path) -> anyhow::Result<String> {
-    let output = Command::new(folder.join("venv/bin/envoy")).arg("--version").output().await;
+    let output = Command::new(folder.join(envoy::PROGRAM)).arg("--version").output().await;
     let output = output.context("cannot run Envoy")?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let version = said.rsplit_once(' ').and_then(|(_, build)| build.split('/').nth(1));

@@ -1,6 +1,8 @@
 //! Gateways from the API server, with the rights that the chart gives: what an Envoy of the gateway is sent, and what the
 //! objects' owners are told; and routes of Services, which need less. The Gateway API's definitions are its authors', and are installed while the control plane runs.
 
+mod traffic;
+
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -42,7 +44,7 @@ pub(super) fn checks() -> Vec<Check> {
     let within = Duration::from_secs(180);
     vec![
         Check::lasting(
-            "gateway: objects of the API server reach its Envoys, and conditions say what is amiss",
+            "gateway: objects of the API server are served by a real Envoy, and conditions say what is amiss",
             within,
             served,
         ),
@@ -221,8 +223,9 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
     let (admin, kubeconfig) = (server.client().await?, server.kubeconfig().to_owned());
     chart::put(&lab, &kubeconfig, "install", &["source.watchGateways=true"]).await?;
     let shop = Writer::new(admin.clone(), "shop").await?;
-    shop.service("a", json!({"ports": [{"port": 80, "targetPort": 8080}]}), json!({})).await?;
-    shop.slice("a-1", "a", json!([{"port": 8080}]), &[endpoint("10.1.0.1", "here-a")]).await?;
+    let (host, port) = (traffic::BACKEND.ip().to_string(), traffic::BACKEND.port());
+    shop.service("a", json!({"ports": [{"port": 80, "targetPort": port}]}), json!({})).await?;
+    shop.slice("a-1", "a", json!([{"port": port}]), &[endpoint(&host, "here-a")]).await?;
     let serve = Serve::alone(&lab.folder, &chart::as_installed(&server)?, &["--watch-gateways"])?;
     let plane = Plane::start(&lab.folder, &serve).await?;
     // Its definitions come while it runs.
@@ -326,7 +329,9 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
     eventually("the new certificate reaches the Envoy", SOON, || async {
         Ok((envoy.chain("shop/edge-cert").as_deref() == Some(second.0.as_bytes())).then_some(()))
     })
-    .await
+    .await?;
+
+    traffic::through_envoy(&lab, &plane, &objects).await
 }
 
 /// A route for the clients of the Service `a` of a namespace.

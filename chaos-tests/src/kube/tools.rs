@@ -5,6 +5,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 
+use crate::interop;
+
 /// Where the recipe is: a folder of the clone that this program was built in.
 const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/apiserver");
 /// The modules of the definitions that clusters install apart from Kubernetes, and the files or folders in them.
@@ -41,6 +43,9 @@ pub(super) struct Tools {
     /// A Python with grpcio.
     #[arg(long)]
     pub python: PathBuf,
+    /// The folder in which Envoy is installed.
+    #[arg(long)]
+    pub envoy: PathBuf,
     /// An optimised build of `portolan`, to be measured.
     #[arg(long)]
     pub portolan: Option<PathBuf>,
@@ -52,12 +57,24 @@ impl Tools {
     pub(super) fn find(measured: bool) -> anyhow::Result<Self> {
         // The quick ones first: what is missing is told before minutes of building.
         let (kubectl_helm, python) = (script("kubectl-helm.sh", &[])?, script("grpc-python.sh", &[])?);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let envoy = runtime.block_on(interop::envoy::installed()).context("Envoy cannot be had")?;
         let definitions = |at: &[&str]| script("definitions.sh", at);
         let (gateway_api, mcs_api) = (definitions(&GATEWAY_API)?, definitions(&MCS_API)?);
         let (certificates, service_monitors) = (definitions(&CERTIFICATES)?, definitions(&SERVICE_MONITORS)?);
         let apiserver = script("build.sh", &[])?;
         let portolan = if measured && cfg!(debug_assertions) { Some(optimised()?) } else { None };
-        Ok(Self { apiserver, kubectl_helm, gateway_api, mcs_api, certificates, service_monitors, python, portolan })
+        Ok(Self {
+            apiserver,
+            kubectl_helm,
+            gateway_api,
+            mcs_api,
+            certificates,
+            service_monitors,
+            python,
+            envoy,
+            portolan,
+        })
     }
 
     /// As [`Tools`] parses them.
@@ -70,6 +87,7 @@ impl Tools {
             ("certificates", &self.certificates),
             ("service-monitors", &self.service_monitors),
             ("python", &self.python),
+            ("envoy", &self.envoy),
         ];
         let all = programs.into_iter().chain(self.portolan.as_ref().map(|path| ("portolan", path)));
         all.map(|(flag, path)| format!("--{flag}={}", path.display())).collect()
