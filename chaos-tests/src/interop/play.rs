@@ -6,6 +6,7 @@ mod endpoints;
 mod faults;
 mod policy;
 mod shares;
+mod slow_start;
 mod start;
 mod status;
 mod until;

@@ -45,6 +45,8 @@ pub(super) enum Lack {
     ServerMetrics,
     /// Its cluster stands in its bootstrap: a policy's load balancer, limits and outlier detection do not reach it.
     ServedCluster,
+    /// It has no `least_request`, and takes round robin for it.
+    TwoChoices,
 }
 
 /// A client, or an xDS server.
@@ -74,7 +76,7 @@ pub(super) static ALL: &[Subject] = &[
         kind: Kind::Caller(Language::Python),
         recipe: &recipe::GRPCIO,
         security: &[Mtls, Tls, Plain],
-        lacks: &[],
+        lacks: &[Lack::TwoChoices],
     },
     Subject {
         client: "grpcio",
@@ -82,7 +84,7 @@ pub(super) static ALL: &[Subject] = &[
         kind: Kind::Caller(Language::Python),
         recipe: &recipe::GRPCIO_OLD,
         security: &[Plain],
-        lacks: &[Lack::Authorities],
+        lacks: &[Lack::Authorities, Lack::TwoChoices],
     },
     Subject {
         client: "grpc-js",
@@ -90,7 +92,7 @@ pub(super) static ALL: &[Subject] = &[
         kind: Kind::Caller(Language::Node),
         recipe: &recipe::GRPC_JS,
         security: &[Plain],
-        lacks: &[Lack::ServerMetrics],
+        lacks: &[Lack::ServerMetrics, Lack::TwoChoices],
     },
     Subject {
         client: "grpc-go",

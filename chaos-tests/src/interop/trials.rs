@@ -15,6 +15,8 @@ const NO_EJECTION: &str = "  outlierDetection: {consecutiveErrors: 1000000}\n";
 const MANY: u64 = 40;
 /// After so many timeouts an Envoy with a cluster of its own ejects the backend.
 const TIMEOUTS: u64 = 5;
+/// Among so many calls a third does not look like a fifth by chance.
+const DRAWS: u64 = 250;
 
 /// One part of a policy against one fault.
 pub(super) struct Trial {
@@ -24,8 +26,8 @@ pub(super) struct Trial {
     pub policy: String,
     /// What is wrong with the backend.
     pub fault: Fault,
-    /// It is not for clients that lack this.
-    pub unless: Option<Lack>,
+    /// It is not for clients that lack one of these.
+    pub unless: &'static [Lack],
     /// What must come to hold.
     pub holds: fn(&Effect) -> bool,
 }
@@ -43,8 +45,8 @@ pub(super) struct Effect {
 }
 
 /// All of them, in an order in which no client needs a backend that it has ejected.
-pub(super) fn all() -> [Trial; 4] {
-    [retry(), timeout(), limit(), ejection()]
+pub(super) fn all() -> [Trial; 5] {
+    [retry(), timeout(), two_choices(), limit(), ejection()]
 }
 
 fn retry() -> Trial {
@@ -53,7 +55,7 @@ fn retry() -> Trial {
         check: "a policy's retries hide a failing backend",
         policy: format!("  timeout: 10s\n  retry: {retry}\n{NO_EJECTION}"),
         fault: Fault::FailsByTurns,
-        unless: None,
+        unless: &[],
         // Without retries each would fail. With them a few may: gRPC can draw the same backend every time, and a burst can be
         // beyond Envoy's budget. The answers make sure that the client has told of those calls.
         holds: |it| it.hit >= MANY && it.since.answers() >= 3 * it.hit && it.since.failures() * 20 <= it.hit,
@@ -65,11 +67,26 @@ fn timeout() -> Trial {
         check: "a policy's timeout ends calls to a slow backend",
         policy: format!("  timeout: 500ms\n{NO_EJECTION}"),
         fault: Fault::Slow,
-        unless: None,
+        unless: &[],
         holds: |it| {
             // Envoy speaks of a timeout, and so does the backend if it is the first to see the deadline pass.
             let ended = failed_with(&it.since, &["deadline", "timeout"]);
             it.hit >= TIMEOUTS && ended >= TIMEOUTS && !it.since.answered.contains_key(LATE)
+        },
+    }
+}
+
+fn two_choices() -> Trial {
+    Trial {
+        check: "two choices spare a backend that holds its calls",
+        policy: format!("  timeout: 13s\n  loadBalancer: {{type: LeastRequest}}\n{NO_EJECTION}"),
+        fault: Fault::Slow,
+        unless: &[Lack::ServedCluster, Lack::TwoChoices],
+        // Round robin gives it a third; two choices a ninth, when both fall on it. A late answer shows that it is in use.
+        holds: |it| {
+            let late = it.since.answered.get(LATE).copied().unwrap_or_default();
+            let calls = it.since.answers() - late + it.hit;
+            late > 0 && calls >= DRAWS && it.hit * 5 <= calls
         },
     }
 }
@@ -79,7 +96,7 @@ fn limit() -> Trial {
         check: "a policy's maxRequests bounds open calls",
         policy: format!("  timeout: 11s\n  connection: {{maxRequests: {MAX_REQUESTS}}}\n{NO_EJECTION}"),
         fault: Fault::Slow,
-        unless: Some(Lack::ServedCluster),
+        unless: &[Lack::ServedCluster],
         // Not the most that were ever open: gRPC lets calls that begin together pass the limit.
         holds: |it| it.open == MAX_REQUESTS && failed_with(&it.since, &["unavailable"]) >= MANY,
     }
@@ -91,7 +108,7 @@ fn ejection() -> Trial {
         check: "a policy's outlier detection ejects a failing backend",
         policy: format!("  timeout: 12s\n  outlierDetection: {detection}\n"),
         fault: Fault::Fails,
-        unless: Some(Lack::ServedCluster),
+        unless: &[Lack::ServedCluster],
         holds: |it| it.hit.min(it.since.failures()) >= ERRORS && it.now.failures() == 0 && it.now.answers() >= MANY,
     }
 }
@@ -110,6 +127,16 @@ mod tests {
 
     use super::*;
     use crate::interop::policies::document;
+
+    #[test]
+    fn neither_round_robin_nor_an_unused_backend_passes_for_two_choices() {
+        let holds = |hit: u64| {
+            let answered = [("other".to_owned(), 900 - hit), (LATE.to_owned(), hit / 2)].into();
+            let since = Counts { answered, ..Counts::default() };
+            (two_choices().holds)(&Effect { since, now: Counts::default(), hit, open: 0 })
+        };
+        assert_eq!([0, 100, 300].map(holds), [false, true, false]);
+    }
 
     #[test]
     fn every_trial_has_a_policy_with_a_timeout_of_its_own() {

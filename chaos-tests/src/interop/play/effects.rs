@@ -17,7 +17,7 @@ impl Play<'_> {
             backends.insert(place, Faulty::start(address)?);
             pods.insert(player.subject.service()?, address);
         }
-        self.federation.list_faulty(pods)?;
+        self.start_slowly(pods).await?;
         self.until_clients(|now| now.percent_from(faulty::NAME) > 0.0).await?;
         for trial in trials::all() {
             self.try_out(&trial, &backends).await?;
@@ -37,7 +37,7 @@ impl Play<'_> {
         let before = self.mark();
         let mut tried = Vec::new();
         for (place, backend) in backends {
-            if trial.unless.is_none_or(|lack| !self.players[*place].subject.lacks(lack)) {
+            if !trial.unless.iter().any(|lack| self.players[*place].subject.lacks(*lack)) {
                 backend.set(Some(trial.fault));
                 tried.push((*place, backend));
             }

@@ -1,0 +1,46 @@
+//! What Envoy makes of a policy's warm-up within a zone.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use portolan_topology::names::ServiceId;
+
+use super::{OWN_ZONE, Play, WITHIN};
+use crate::interop::faulty;
+use crate::interop::subject::{Kind, Lack, Subject};
+
+/// A new policy is a new cluster to Envoy, in which all pods start slowly: the hold puts the old ones ahead. The new one then
+/// has less than a tenth of the calls for seconds.
+const POLICY: &str =
+    "  timeout: 9s\n  loadBalancer: {warmup: {hold: 6s, window: 20s, aggression: 0.5, minPercent: 1}}\n";
+/// Calls behind its share.
+const CALLS: u64 = 200;
+
+impl Play<'_> {
+    /// Lists `pods`, each the third of its zone. From its first call on, Envoy gives it less than half of what an old one gets.
+    pub(super) async fn start_slowly(&mut self, pods: BTreeMap<ServiceId, SocketAddr>) -> anyhow::Result<()> {
+        let Some(place) = self.players.iter().position(|player| has_slow_start(player.subject)) else {
+            return self.federation.list_faulty(pods);
+        };
+        self.give_policy(POLICY).await?;
+        self.federation.list_faulty(pods)?;
+        let tally = self.players[place].tally.clone();
+        let called = self.until(WITHIN, |_| tally.total().answered.contains_key(faulty::NAME)).await?;
+        let before = tally.total();
+        self.until(WITHIN, |_| tally.total().since(&before).answers() >= CALLS).await?;
+        let since = tally.total().since(&before);
+        let (new, old) = (since.percent_from(faulty::NAME), since.percent_from(OWN_ZONE) / 2.0);
+        let detail = match called[place] {
+            Some(_) => format!("{new:.1}% to it, {old:.1}% to each old one; {since}"),
+            None => "it is never called".to_owned(),
+        };
+        let passed = since.answers() >= CALLS && new > 0.0 && new < old / 2.0 && since.failures() == 0;
+        self.players[place].found("a policy's warm-up starts a new pod slowly", passed, detail);
+        self.tell();
+        Ok(())
+    }
+}
+
+fn has_slow_start(subject: &Subject) -> bool {
+    matches!(subject.kind, Kind::Envoy { .. }) && !subject.lacks(Lack::ServedCluster)
+}
