@@ -5,6 +5,7 @@
 mod connection;
 mod objects;
 mod rules;
+mod withdrawal;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -81,6 +82,7 @@ pub(super) async fn play(
     move_it_back_unseen(federation, &mut gateways, service).await?;
     renew_the_certificate(federation, &mut gateways, open).await?;
     rules::play(federation, &mut gateways).await?;
+    withdrawal::play(federation, &mut gateways).await?;
     for gateway in &mut gateways {
         gateway.stop().await?;
     }
@@ -176,7 +178,7 @@ async fn renew_the_certificate(
 ) -> anyhow::Result<()> {
     let after = Pair::new()?;
     let marks = mark(gateways);
-    federation.publish("edge-cert.json", after.manifest())?;
+    federation.publish(objects::SECRET_FILE, after.manifest())?;
     let new = connect(gateways, &after).await;
     for (((gateway, mark), new), open) in gateways.iter_mut().zip(marks).zip(new).zip(open) {
         let old = match open {

@@ -11,6 +11,8 @@ use crate::interop::federation::{Federation, PORT};
 use crate::interop::play::{OTHER_ZONE, OWN_ZONE, WEST};
 use crate::interop::subject::NAMESPACE;
 
+/// The manifest with the gateways' certificate.
+pub(super) const SECRET_FILE: &str = "edge-cert.json";
 const SHARD_FILE: &str = "shard.json";
 /// The pod of the shard `blue`.
 pub(super) const SHARD_POD: &str = "echo-use1-us-east-1a-1";
@@ -36,7 +38,7 @@ pub(super) async fn publish(
     certificate: String,
     service: &ServiceId,
 ) -> anyhow::Result<()> {
-    federation.publish("edge-cert.json", certificate)?;
+    federation.publish(SECRET_FILE, certificate)?;
     federation.publish(SHARD_FILE, pod_of_a_shard())?;
     for (service, backends) in BACKENDS {
         federation.offer_part(service, backends)?;

@@ -1,0 +1,50 @@
+//! The gateways' Secret is deleted: the listener that has no other goes, the plain one stays, and a new Secret brings it back.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use futures::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::connection::Pair;
+use super::objects::SECRET_FILE;
+use super::{Gateway, LOOK_EVERY, connect};
+use crate::interop::federation::Federation;
+use crate::interop::outcome::seconds;
+use crate::interop::play::{WITHIN, in_time};
+use crate::sockets;
+
+/// Takes the Secret from gateways that serve with it, and gives them another.
+pub(super) async fn play(federation: &mut Federation, gateways: &mut [Gateway]) -> anyhow::Result<()> {
+    federation.unpublish(SECRET_FILE)?;
+    let closed = join_all(gateways.iter().map(until_closed)).await;
+    let pair = Pair::new()?;
+    federation.publish(SECRET_FILE, pair.manifest())?;
+    let back = connect(gateways, &pair).await;
+    for ((gateway, closed), back) in gateways.iter_mut().zip(closed).zip(back) {
+        let (passed, detail) = match (closed, back) {
+            (Ok(closed), Ok((_, back))) => {
+                let detail = format!("refuses after {}, back after {}", seconds(closed), seconds(back));
+                (in_time(Some(closed.max(back))), detail)
+            }
+            (Err(error), _) => (false, format!("{error:#}")),
+            (_, Err(error)) => (false, format!("it does not come back: {error:#}")),
+        };
+        gateway.found("a listener goes with its Secret, and comes with a new one", passed, detail);
+    }
+    Ok(())
+}
+
+/// How long it took until the HTTPS port, and that alone, refused connections.
+async fn until_closed(gateway: &Gateway) -> anyhow::Result<Duration> {
+    let began = Instant::now();
+    let is_refusal = |error: std::io::Error| error.kind() == ErrorKind::ConnectionRefused;
+    while !sockets::connect(gateway.listen, WITHIN).await.is_err_and(is_refusal) {
+        ensure!(began.elapsed() < WITHIN, "the HTTPS port still takes connections");
+        sleep(LOOK_EVERY).await;
+    }
+    let took = began.elapsed();
+    sockets::http_status(gateway.plain, "GET", "/").await.context("the plain listener answers no more")?;
+    Ok(took)
+}
