@@ -194,6 +194,19 @@ fn a_control_plane_as_a_process() {
     fails(at, &["status", "--address", admin], 1, "no control plane answers at");
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn the_table_of_open_files_has_room_for_a_storm_before_the_first_client() {
+    let folder = folder();
+    let mut serve = command(folder.path(), &serve(&[]));
+    let mut process = Process(serve.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
+    BufReader::new(process.0.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
+    let status = std::fs::read_to_string(format!("/proc/{}/status", process.0.id())).unwrap();
+    let room: u64 = status.lines().find_map(|line| line.strip_prefix("FDSize:")).unwrap().trim().parse().unwrap();
+    let allowed = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum.unwrap();
+    assert!(room >= allowed.min(50_000), "room for {room} of {allowed}");
+}
+
 /// Ends with the test, however that ends.
 struct Process(Child);
 

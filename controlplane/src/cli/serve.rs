@@ -19,6 +19,7 @@ use portolan_topology::names::{ClusterName, NodeName};
 use portolan_topology::topology::Topology;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing_subscriber::EnvFilter;
 
@@ -219,11 +220,24 @@ fn open_many_files() {
     }
 }
 
+/// Linux doubles a process's table of open files when it is full, and has whoever opens one wait for all cores (RCU) if the
+/// process has threads. In a storm of clients the listen queue overflows meanwhile. So this is for before the first thread.
+fn grow_file_table() {
+    /// Eight bytes of the kernel's memory for each.
+    const ROOM: i32 = 1 << 16;
+    let limit = getrlimit(Resource::Nofile).current.and_then(|limit| i32::try_from(limit).ok());
+    // The table does not shrink when this one is closed.
+    if let Err(error) = fcntl_dupfd_cloexec(std::io::stderr(), limit.unwrap_or(ROOM).min(ROOM) - 1) {
+        tracing::debug!(%error, "the table of open files grows as clients come");
+    }
+}
+
 impl Serve {
     pub(super) fn run(self) -> Result<(), Failure> {
         self.check_flags().map_err(Failure::Usage)?;
         start_log(self.log);
         open_many_files();
+        grow_file_table();
         // When thousands of streams are woken, a worker's queue overflows into the shared one. By default that is looked at
         // once in up to 127 turns: whoever landed there, the next change among them, waited for several rounds of all others.
         let runtime = tokio::runtime::Builder::new_multi_thread().global_queue_interval(2).enable_all().build()?;
