@@ -1,8 +1,7 @@
 //! The port that xDS clients connect to: tonic's services over HTTP/2, with one task for each connection.
 //!
 //! It stands in for tonic's own `Server`, which has a task for each call, too, and writes each frame by itself
-//! (docs/performance.md compares the two). HTTP/2 is h2's, here as
-//! there. Nothing here knows what a message means.
+//! (docs/performance.md compares the two). HTTP/2 is h2's, here as there. Nothing here knows what a message means.
 
 mod call;
 mod connection;
