@@ -8,12 +8,12 @@ use anyhow::Context;
 use clap::{Parser, Subcommand};
 use portolan_topology::diagnostic::nearest;
 use portolan_topology::topology::Topology;
-use rand::RngExt;
 
+use crate::program::{USAGE, fail, seed, verdict};
 use crate::runner::{self, AS_PORTOLAN};
 use crate::scenario::{self, Scenario, builtin};
 use crate::terminal::Terminal;
-use crate::{backend, interop, kube, lifeline, simulate};
+use crate::{backend, lifeline, simulate};
 
 /// Proves failover: runs a scenario against real control planes, backends and clients, and says what held.
 #[derive(Debug, Parser)]
@@ -29,15 +29,11 @@ enum Command {
     Run(RunArguments),
     /// List the scenarios that come with this program.
     List,
-    /// Run real Envoys and gRPC clients on a federation: exit status 0 if every check of each client held.
-    Interop(InteropArguments),
     /// Simulate the gossip of a large fleet: exit status 0 if changes spread as fast and as cheaply as they must.
     Simulate(simulate::Arguments),
-    /// Check what needs a Kubernetes API server against a real one.
-    Kube(kube::Arguments),
-    /// The same inside of the run's network.
-    #[command(hide = true)]
-    KubeInside(kube::Inside),
+    #[cfg(feature = "suites")]
+    #[command(flatten)]
+    Suite(crate::suites::Command),
     /// A scenario's backend.
     #[command(hide = true)]
     Backend(backend::Options),
@@ -69,22 +65,6 @@ struct RunArguments {
     keep: bool,
 }
 
-#[derive(Debug, clap::Args)]
-struct InteropArguments {
-    /// Only clients whose names begin so, such as `grpc-go`; all without it.
-    #[arg(value_name = "CLIENT")]
-    only: Vec<String>,
-    /// Where clients are installed; by default a folder of the user's cache.
-    #[arg(long, value_name = "DIR")]
-    cache: Option<PathBuf>,
-    /// Where report.json and the clients' logs go.
-    #[arg(long, value_name = "DIR", default_value = "report/interop")]
-    report: PathBuf,
-}
-
-/// Exit status of a wrong command line or scenario.
-const USAGE: u8 = 2;
-
 /// Runs the program.
 #[must_use]
 pub fn main() -> ExitCode {
@@ -94,14 +74,13 @@ pub fn main() -> ExitCode {
     }
     let result = match Arguments::parse().command {
         Command::Run(arguments) => return run(&arguments),
-        Command::Interop(arguments) => return run_interop(arguments),
         Command::List => {
             list();
             Ok(ExitCode::SUCCESS)
         }
         Command::Simulate(arguments) => simulate::run(&arguments, &Terminal::new()),
-        Command::Kube(arguments) => kube::run(&arguments, &Terminal::new()),
-        Command::KubeInside(inside) => kube_inside(inside),
+        #[cfg(feature = "suites")]
+        Command::Suite(suite) => suite.run(),
         Command::Backend(options) => serve_backend(options),
         Command::Supervise { program, arguments } => supervise(&program, &arguments),
     };
@@ -120,11 +99,6 @@ fn serve_backend(options: backend::Options) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(backend::run(options))?;
     Ok(ExitCode::SUCCESS)
-}
-
-fn kube_inside(inside: kube::Inside) -> anyhow::Result<ExitCode> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(kube::inside(inside, &Terminal::new()))
 }
 
 /// Ends as the program did.
@@ -158,36 +132,6 @@ fn run(arguments: &RunArguments) -> ExitCode {
         seed: seed(),
     };
     verdict(runner::run(options, &mut Terminal::new()))
-}
-
-fn run_interop(arguments: InteropArguments) -> ExitCode {
-    let cache = arguments.cache.map_or_else(interop::cache, Ok);
-    let subjects = interop::subjects(&arguments.only);
-    match (cache, subjects) {
-        (Ok(cache), Ok(subjects)) => {
-            let options = interop::Options { subjects, cache, report: arguments.report, seed: seed() };
-            verdict(interop::run(options, &Terminal::plain()))
-        }
-        (Err(error), _) | (_, Err(error)) => fail(&error, USAGE),
-    }
-}
-
-/// Two runs side by side must not meet: each draws its own addresses.
-fn seed() -> u64 {
-    #[expect(clippy::disallowed_methods, reason = "the one place where a run's randomness begins")]
-    rand::rng().random()
-}
-
-fn verdict(run: impl Future<Output = anyhow::Result<bool>>) -> ExitCode {
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => return fail(&format!("cannot start: {error}"), 1),
-    };
-    match runtime.block_on(run) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => fail(&format!("{error:#}"), 1),
-    }
 }
 
 /// Why nothing was run.
@@ -249,12 +193,6 @@ fn load(arguments: &RunArguments) -> Result<(Scenario, Topology), Refusal> {
 
 fn read(path: &Path) -> anyhow::Result<String> {
     std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
-}
-
-#[expect(clippy::print_stderr, reason = "the one place where this program says that it failed")]
-fn fail(message: &str, status: u8) -> ExitCode {
-    eprintln!("portolan-chaos: {message}");
-    ExitCode::from(status)
 }
 
 #[cfg(test)]

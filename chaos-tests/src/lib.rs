@@ -1,10 +1,14 @@
-//! Chaos failover tests: scenarios run against real control planes, backends and clients, faults put in on time, and a
-//! verdict with numbers.
+//! Chaos tests for failover: runs a scenario against real control planes, backends and clients, injects its faults on
+//! schedule, and checks the measurements against the scenario's expectations.
 //!
-//! [`scenario`] is what is to happen and what must hold, [`runner`] makes it happen with the clients of [`load`],
-//! [`measure`] says what was seen, [`verdict`] compares, and [`report`] tells. [`interop`] runs clients that nobody here
-//! wrote, and [`kube`] holds the checks against a real Kubernetes API server. [`simulate`] is for fleets that are too large
-//! for one machine: simulated time, and no processes at all.
+//! * [`scenario`] parses and validates scenario files.
+//! * [`runner`] starts the processes and injects the faults, while [`load`] generates the calls.
+//! * [`measure`] computes statistics from the recorded calls, [`verdict`] evaluates the expectations, and [`report`] writes
+//!   the JSON and HTML reports.
+//! * [`simulate`] runs gossip in simulated time, for fleets that are too large for one machine.
+//!
+//! The default feature `suites` adds Portolan's own integration test suites, such as `interop` (Envoy and the gRPC
+//! implementations) and `kube` (a real Kubernetes API server). The scenario runner does not need it.
 
 pub mod backend;
 mod caller;
@@ -12,15 +16,19 @@ pub mod cli;
 mod echo;
 #[cfg(test)]
 mod fixtures;
-pub mod interop;
-pub mod kube;
 mod lifeline;
-pub mod load;
 pub mod measure;
+mod program;
 pub mod report;
 pub mod runner;
 pub mod scenario;
 pub mod simulate;
 mod sockets;
+#[cfg(feature = "suites")]
+mod suites;
 pub mod terminal;
 pub mod verdict;
+
+pub use runner::load;
+#[cfg(feature = "suites")]
+pub use suites::{interop, kube};

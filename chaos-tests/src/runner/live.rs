@@ -6,7 +6,7 @@ use std::time::Duration;
 use portolan_topology::names::RegionName;
 
 use super::site::Site;
-use crate::load::Live;
+use crate::runner::load::Live;
 
 /// What one region's clients did since the last look.
 #[derive(Debug, Clone, PartialEq, Default)]

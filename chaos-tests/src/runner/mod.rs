@@ -6,6 +6,7 @@ pub(crate) mod fleet;
 pub(crate) mod folder;
 mod kubelet;
 mod live;
+pub mod load;
 pub(crate) mod manifests;
 pub(crate) mod policy;
 pub(crate) mod portolan;

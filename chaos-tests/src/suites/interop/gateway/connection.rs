@@ -13,8 +13,8 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use crate::interop::subject::NAMESPACE;
 use crate::sockets;
+use crate::suites::interop::subject::NAMESPACE;
 
 /// A certificate for every host of the gateways, which signs itself.
 pub(super) struct Pair {

@@ -19,10 +19,10 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig};
 
 use super::bootstrap::{printed, speak_the_state_of_the_world};
+use super::cases::{NOW, OTHER_ZONE, OWN_ZONE, SHARE_CALLS, WEST, WITHIN, in_time};
 use super::envoy;
 use super::federation::Federation;
 use super::outcome::{Check, seconds};
-use super::play::{NOW, OTHER_ZONE, OWN_ZONE, SHARE_CALLS, WEST, WITHIN, in_time};
 use super::player::call_over;
 use super::security::Security;
 use super::subject::NAMESPACE;

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use portolan_topology::names::ServiceId;
 
 use super::Gateway;
-use crate::interop::bootstrap::ZONE;
-use crate::interop::federation::{Federation, PORT};
-use crate::interop::play::{OTHER_ZONE, OWN_ZONE, WEST};
-use crate::interop::subject::NAMESPACE;
+use crate::suites::interop::bootstrap::ZONE;
+use crate::suites::interop::cases::{OTHER_ZONE, OWN_ZONE, WEST};
+use crate::suites::interop::federation::{Federation, PORT};
+use crate::suites::interop::subject::NAMESPACE;
 
 /// The manifest with the gateways' certificate.
 pub(super) const SECRET_FILE: &str = "edge-cert.json";

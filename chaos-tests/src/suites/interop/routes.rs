@@ -75,7 +75,7 @@ pub(super) fn remove(federation: &mut Federation) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::interop::subject;
+    use crate::suites::interop::subject;
 
     #[test]
     fn only_a_client_s_own_race_is_excused_and_only_a_few_times() {

@@ -5,12 +5,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{OTHER_ZONE, OWN_ZONE, Play, SHARE_CALLS, WEST, WITHIN, in_time};
-use crate::interop::load_reports::{self, Called};
-use crate::interop::outcome::seconds;
-use crate::interop::subject::Kind;
-use crate::interop::tally::Counts;
-use crate::interop::{gateway, routes};
 use crate::runner::manifests::Readiness;
+use crate::suites::interop::load_reports::{self, Called};
+use crate::suites::interop::outcome::seconds;
+use crate::suites::interop::subject::Kind;
+use crate::suites::interop::tally::Counts;
+use crate::suites::interop::{gateway, routes};
 
 /// What a client does in the 10 s of which control planes sum up its reports.
 const REPORTED_CALLS: u64 = 1_000;

@@ -5,12 +5,12 @@ use std::time::Duration;
 use portolan_topology::names::ServiceId;
 
 use super::{FOLLOWS_WITHIN, HOME, NOW, OWN_ZONE, Play, SHARE_CALLS, WITHIN, first_words, in_time};
-use crate::interop::federation::Federation;
-use crate::interop::outcome::seconds;
-use crate::interop::player::Player;
-use crate::interop::subject::{Kind, NAMESPACE};
-use crate::interop::tally::Counts;
 use crate::runner::manifests::Readiness;
+use crate::suites::interop::federation::Federation;
+use crate::suites::interop::outcome::seconds;
+use crate::suites::interop::player::Player;
+use crate::suites::interop::subject::{Kind, NAMESPACE};
+use crate::suites::interop::tally::Counts;
 
 /// For how long a new pod is held.
 const HOLD: Duration = Duration::from_secs(5);

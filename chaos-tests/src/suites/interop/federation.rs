@@ -30,7 +30,7 @@ use crate::scenario::{Scenario, Service, Target};
 
 /// The services' port.
 pub(super) const PORT: u16 = 8080;
-pub(super) const TOPOLOGY: &str = include_str!("../../interop/topology.yaml");
+pub(super) const TOPOLOGY: &str = include_str!("../../../interop/topology.yaml");
 /// The cluster that the clients live in.
 const HOME: &str = "use1";
 /// How long the policy group may take to be born.

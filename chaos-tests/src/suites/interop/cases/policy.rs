@@ -5,8 +5,8 @@ use std::time::Duration;
 use portolan_topology::policy::Strategy;
 
 use super::{FEW_CALLS, FOLLOWS_WITHIN, OWN_ZONE, Play, first_words};
-use crate::interop::federation::Seen;
-use crate::interop::policies;
+use crate::suites::interop::federation::Seen;
+use crate::suites::interop::policies;
 
 /// The shortest timeout that a policy gives calls, in seconds.
 const TIMEOUT: usize = 20;

@@ -14,9 +14,9 @@ use super::objects::{route_with, web_server};
 use super::{Gateway, LOOK_EVERY};
 use crate::echo::CallRequest;
 use crate::echo::echo_client::EchoClient;
-use crate::interop::federation::{Federation, PORT};
-use crate::interop::play::WITHIN;
 use crate::sockets;
+use crate::suites::interop::cases::WITHIN;
+use crate::suites::interop::federation::{Federation, PORT};
 
 const FILE: &str = "rules.yaml";
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);

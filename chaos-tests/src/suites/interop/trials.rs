@@ -126,7 +126,7 @@ mod tests {
     use portolan_topology::policy::{PolicyObject, document::parse};
 
     use super::*;
-    use crate::interop::policies::document;
+    use crate::suites::interop::policies::document;
 
     #[test]
     fn neither_round_robin_nor_an_unused_backend_passes_for_two_choices() {

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use super::{FEW_CALLS, HOME, NOW, OTHER_ZONE, OWN_ZONE, Play, WEST, WITHIN, first_words, in_time};
-use crate::interop::federation::Seen;
-use crate::interop::outcome::{CALLS_AT_LEAST, seconds};
-use crate::interop::player::{Player, TIMEOUT};
-use crate::interop::relay::{Relay, Spoiled};
-use crate::interop::security::Security;
-use crate::interop::tally::Counts;
 use crate::runner::manifests::Readiness;
+use crate::suites::interop::federation::Seen;
+use crate::suites::interop::outcome::{CALLS_AT_LEAST, seconds};
+use crate::suites::interop::player::{Player, TIMEOUT};
+use crate::suites::interop::relay::{Relay, Spoiled};
+use crate::suites::interop::security::Security;
+use crate::suites::interop::tally::Counts;
 
 impl Play<'_> {
     /// The control plane dies and comes back: nothing fails meanwhile, and what changes afterwards is followed.

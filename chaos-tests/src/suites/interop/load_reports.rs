@@ -58,7 +58,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::interop::subject;
+    use crate::suites::interop::subject;
 
     /// 100 calls a second over 20 s, of which `west` percent went to another cluster, reported with `metrics`.
     fn judged(client: &str, west: f64, metrics: &serde_json::Value) -> bool {

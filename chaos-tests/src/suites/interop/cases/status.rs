@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::{Play, WITHIN};
-use crate::interop::player::Player;
-use crate::interop::status_tool;
+use crate::suites::interop::player::Player;
+use crate::suites::interop::status_tool;
 
 impl Play<'_> {
     /// A public tool shows every client as synced.

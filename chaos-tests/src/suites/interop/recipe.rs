@@ -58,7 +58,7 @@ macro_rules! pip {
 
 macro_rules! files {
     ($folder:literal: $($path:literal),*) => {
-        &[$(($path, include_str!(concat!("../../interop/clients/", $folder, "/", $path)))),*]
+        &[$(($path, include_str!(concat!("../../../interop/clients/", $folder, "/", $path)))),*]
     };
 }
 
@@ -119,8 +119,8 @@ pub(super) static GRPCURL: Recipe = Recipe {
     name: "grpcurl-1.9.3",
     tools: &[GO],
     files: &[
-        ("go.mod", include_str!("../../interop/tools/grpcurl/go.mod")),
-        ("go.sum", include_str!("../../interop/tools/grpcurl/go.sum")),
+        ("go.mod", include_str!("../../../interop/tools/grpcurl/go.mod")),
+        ("go.sum", include_str!("../../../interop/tools/grpcurl/go.sum")),
     ],
     commands: &[&["go", "build", "-o", "bin/", "github.com/fullstorydev/grpcurl/cmd/grpcurl"]],
 };

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 
-use crate::interop;
+use crate::suites::interop;
 
 /// Where the recipe is: a folder of the clone that this program was built in.
 const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/apiserver");

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use portolan_topology::names::ServiceId;
 
 use super::{OWN_ZONE, Play, WITHIN};
-use crate::interop::faulty;
-use crate::interop::subject::{Kind, Lack, Subject};
+use crate::suites::interop::faulty;
+use crate::suites::interop::subject::{Kind, Lack, Subject};
 
 /// A new policy is a new cluster to Envoy, in which all pods start slowly: the hold puts the old ones ahead. The new one then
 /// has less than a tenth of the calls for seconds.

@@ -9,11 +9,11 @@ use tokio::process::Command;
 use tokio::time::Instant;
 
 use super::{FEW_CALLS, NOW, Play, WITHIN};
-use crate::interop::bootstrap::{self, Names};
-use crate::interop::outcome::seconds;
-use crate::interop::player::Player;
-use crate::interop::security::Security;
-use crate::interop::subject::{Kind, Lack, TRUST_STORE_PASSWORD};
+use crate::suites::interop::bootstrap::{self, Names};
+use crate::suites::interop::outcome::seconds;
+use crate::suites::interop::player::Player;
+use crate::suites::interop::security::Security;
+use crate::suites::interop::subject::{Kind, Lack, TRUST_STORE_PASSWORD};
 
 /// For how long a way that is not known to work is watched, at least.
 const WATCHED: Duration = Duration::from_secs(10);

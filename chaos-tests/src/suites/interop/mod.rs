@@ -4,6 +4,7 @@
 //! cannot be had fails; nothing is skipped.
 
 mod bootstrap;
+mod cases;
 pub(crate) mod envoy;
 mod faulty;
 mod federation;
@@ -11,7 +12,6 @@ mod gateway;
 mod install;
 mod load_reports;
 mod outcome;
-mod play;
 mod player;
 mod policies;
 mod recipe;
@@ -135,7 +135,7 @@ async fn install_and_play(
         }
     }
     if !players.is_empty() {
-        outcomes.extend(play::play(players, federation, had(&recipe::GRPCURL), interrupts, terminal).await);
+        outcomes.extend(cases::play(players, federation, had(&recipe::GRPCURL), interrupts, terminal).await);
     }
     outcomes.sort_by_key(|outcome| subjects.iter().position(|subject| subject.title() == outcome.title));
     outcomes

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{FEW_CALLS, FOLLOWS_WITHIN, NOW, OWN_ZONE, Play, first_words};
-use crate::interop::faulty::{self, Faulty};
-use crate::interop::outcome::seconds;
-use crate::interop::trials::{self, Effect, Trial};
+use crate::suites::interop::faulty::{self, Faulty};
+use crate::suites::interop::outcome::seconds;
+use crate::suites::interop::trials::{self, Effect, Trial};
 
 impl Play<'_> {
     /// Each client's zone has one more backend for a while, on which one part of a policy after the other is tried.

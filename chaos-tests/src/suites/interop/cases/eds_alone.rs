@@ -6,11 +6,11 @@ use std::time::Duration;
 use portolan_topology::names::ServiceId;
 
 use super::{HOME, NOW, OTHER_ZONE, OWN_ZONE, Play, WITHIN, in_time};
-use crate::interop::federation::Seen;
-use crate::interop::outcome::seconds;
-use crate::interop::player::Running;
-use crate::interop::subject::{Kind, NAMESPACE, Subject};
-use crate::interop::tally::Counts;
+use crate::suites::interop::federation::Seen;
+use crate::suites::interop::outcome::seconds;
+use crate::suites::interop::player::Running;
+use crate::suites::interop::subject::{Kind, NAMESPACE, Subject};
+use crate::suites::interop::tally::Counts;
 
 /// Nobody else calls it.
 const SERVICE: &str = "alone";

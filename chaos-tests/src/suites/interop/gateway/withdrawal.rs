@@ -10,10 +10,10 @@ use tokio::time::{Instant, sleep};
 use super::connection::Pair;
 use super::objects::SECRET_FILE;
 use super::{Gateway, LOOK_EVERY, connect};
-use crate::interop::federation::Federation;
-use crate::interop::outcome::seconds;
-use crate::interop::play::{WITHIN, in_time};
 use crate::sockets;
+use crate::suites::interop::cases::{WITHIN, in_time};
+use crate::suites::interop::federation::Federation;
+use crate::suites::interop::outcome::seconds;
 
 /// Takes the Secret from gateways that serve with it, and gives them another.
 pub(super) async fn play(federation: &mut Federation, gateways: &mut [Gateway]) -> anyhow::Result<()> {

@@ -7,11 +7,11 @@ use http::StatusCode;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Objects, SOON};
-use crate::interop::envoy;
-use crate::kube::plane::Plane;
-use crate::kube::suite::{Lab, eventually};
 use crate::runner::portolan::Portolan;
 use crate::sockets;
+use crate::suites::interop::envoy;
+use crate::suites::kube::plane::Plane;
+use crate::suites::kube::suite::{Lab, eventually};
 
 /// The Gateway's listener `web`. Envoy takes its port at every address.
 const WEB: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);

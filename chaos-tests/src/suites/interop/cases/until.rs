@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{NOW, Play, WITHIN};
-use crate::interop::federation::Seen;
-use crate::interop::player::Player;
-use crate::interop::tally::Counts;
+use crate::suites::interop::federation::Seen;
+use crate::suites::interop::player::Player;
+use crate::suites::interop::tally::Counts;
 
 /// How often it is looked whether something holds.
 const LOOK_EVERY: Duration = Duration::from_millis(200);

@@ -245,7 +245,7 @@ mod tests {
     /// The suite fails where a client does otherwise than its subject says: so what the table says was seen.
     #[test]
     fn the_documented_security_is_that_of_the_subjects() {
-        let page = include_str!("../../../docs/clients.md");
+        let page = include_str!("../../../../docs/clients.md");
         let (_, table) = page.split_once("| client | mTLS | TLS | plain text |").expect("the table's head");
         let mut told = 0;
         for row in table.lines().skip(2).take_while(|line| line.starts_with('|')) {

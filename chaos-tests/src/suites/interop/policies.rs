@@ -45,7 +45,7 @@ mod tests {
     use portolan_topology::topology::Topology;
 
     use super::*;
-    use crate::interop::federation::TOPOLOGY;
+    use crate::suites::interop::federation::TOPOLOGY;
 
     #[test]
     fn every_load_balancer_has_a_policy_that_leaves_nothing_out() {
