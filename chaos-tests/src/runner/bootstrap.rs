@@ -1,14 +1,27 @@
 //! The xDS bootstrap of a client at one place: its own cluster's control plane first, then siblings, all over mTLS.
 
+use anyhow::Context;
 use portolan_topology::names::Locality;
 use serde_json::{Value, json};
 
 use super::portolan::RunPaths;
 use super::site::{ControlPlaneSite, Site, place};
 
+/// Writes a bootstrap file for every locality that has a client or a backend.
+pub(crate) fn write_all(site: &Site, paths: &RunPaths) -> anyhow::Result<()> {
+    let mut localities: Vec<_> = site.clients.iter().map(|client| &client.locality).collect();
+    localities.extend(site.backends.iter().map(|backend| &backend.locality));
+    for locality in localities {
+        let file = paths.bootstrap(&place(locality));
+        let text = serde_json::to_vec_pretty(&bootstrap(site, locality, paths))?;
+        std::fs::write(file, text).context("cannot write an xDS bootstrap file")?;
+    }
+    Ok(())
+}
+
 /// The bootstrap as gRPC defines it.
 #[must_use]
-pub(super) fn bootstrap(site: &Site, client: &Locality, paths: &RunPaths) -> Value {
+fn bootstrap(site: &Site, client: &Locality, paths: &RunPaths) -> Value {
     let certs = paths.certs();
     let credentials = json!([{
         "type": "tls",

@@ -1,7 +1,7 @@
 //! Runs a scenario: starts everything, puts the faults in on time, and takes everything down again.
 
 pub(crate) mod addresses;
-mod bootstrap;
+pub(crate) mod bootstrap;
 pub(crate) mod fleet;
 pub(crate) mod folder;
 mod kubelet;

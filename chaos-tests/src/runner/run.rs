@@ -11,13 +11,13 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::addresses::Addresses;
-use super::bootstrap::bootstrap;
+use super::bootstrap;
 use super::fleet::Fleet;
 use super::folder::RunFolder;
 use super::live;
 use super::policy::PolicyWriter;
 use super::portolan::{Portolan, RunPaths};
-use super::site::{Site, place};
+use super::site::Site;
 use super::steps::{Stage, scope_of_interest};
 use crate::measure::{Backend, Client, Record};
 use crate::report::{self, Verdict};
@@ -135,14 +135,7 @@ impl Run {
 
     async fn prepare(&self) -> anyhow::Result<()> {
         self.site.prepare(&self.options.topology, &self.policy.portolan, &self.paths).await?;
-        let mut localities: Vec<_> = self.site.clients.iter().map(|client| &client.locality).collect();
-        localities.extend(self.site.backends.iter().map(|backend| &backend.locality));
-        for locality in localities {
-            let file = self.paths.bootstrap(&place(locality));
-            let text = serde_json::to_vec_pretty(&bootstrap(&self.site, locality, &self.paths))?;
-            std::fs::write(file, text).context("cannot write a bootstrap")?;
-        }
-        Ok(())
+        bootstrap::write_all(&self.site, &self.paths)
     }
 
     async fn apply_policies(&mut self, terminal: &Terminal) {

@@ -1,6 +1,7 @@
 //! Portolan's own integration test suites and their subcommands. They reuse the scenario runner's process management;
 //! the runner does not depend on them.
 
+mod checks;
 pub mod interop;
 pub mod kube;
 

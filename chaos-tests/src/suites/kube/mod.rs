@@ -33,6 +33,7 @@ mod whole;
 
 use std::process::ExitCode;
 
+use super::checks;
 use crate::terminal::Terminal;
 
 /// What is to be run.
@@ -84,7 +85,7 @@ pub fn run(arguments: &Arguments, terminal: &Terminal) -> anyhow::Result<ExitCod
         checks().iter().for_each(|check| terminal.say(check.name));
         return Ok(ExitCode::SUCCESS);
     }
-    suite::chosen(checks(), &arguments.names)?;
+    checks::chosen(checks(), &arguments.names)?;
     // Before the tools: they may take minutes to build.
     let network = namespace::Network::find()?;
     let tools = tools::Tools::find(arguments.bench)?;
@@ -98,12 +99,12 @@ pub fn run(arguments: &Arguments, terminal: &Terminal) -> anyhow::Result<ExitCod
 /// Runs the checks.
 pub async fn inside(inside: Inside, terminal: &Terminal) -> anyhow::Result<ExitCode> {
     if inside.arguments.bench {
-        let folder = suite::folder()?;
+        let folder = checks::folder()?;
         let lab = suite::Lab { tools: inside.tools, folder: folder.path().to_owned() };
         let missed = bench::run(&lab, terminal).await?;
         return Ok(if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
-    let checks = suite::chosen(checks(), &inside.arguments.names)?;
-    let failed = suite::run(checks, inside.tools, terminal).await?;
+    let checks = checks::chosen(checks(), &inside.arguments.names)?;
+    let failed = checks::run(checks, |folder| suite::Lab { tools: inside.tools.clone(), folder }, terminal).await?;
     Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
