@@ -9,8 +9,9 @@ pub struct Builtin {
     pub text: &'static str,
 }
 
-/// The topology that all of them name.
-pub const TOPOLOGY: &str = include_str!("../../../examples/three-regions/topology.yaml");
+/// The topology that all built-in scenarios use.
+// A symbolic link to `TOPOLOGY_FILE`: `cargo package` includes only files inside the crate.
+pub const TOPOLOGY: &str = include_str!("three-regions.yaml");
 /// Where that file is in the repository.
 pub const TOPOLOGY_FILE: &str = "examples/three-regions/topology.yaml";
 

@@ -1,0 +1,1 @@
+../../../examples/three-regions/topology.yaml
