@@ -3,7 +3,7 @@
 cluster: use1
 image: {repository: registry.example.com/portolan}
 tls:
-  # One issuer in each cluster, all of one CA.
+  # Every cluster's issuer must use the same CA.
   certManager: {enabled: true, issuerRef: {name: portolan-ca}}
   extraDnsNames: [portolan.use1.example.com]
 peers:

@@ -3,7 +3,7 @@
 cluster: usw2
 image: {repository: registry.example.com/portolan}
 tls:
-  # One issuer in each cluster, all of one CA.
+  # Every cluster's issuer must use the same CA.
   certManager: {enabled: true, issuerRef: {name: portolan-ca}}
   extraDnsNames: [portolan.usw2.example.com]
 peers:

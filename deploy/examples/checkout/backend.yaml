@@ -1,4 +1,4 @@
-# A gRPC service: the example's backend, which answers gRPC health checks. Apply it in every cluster that is to serve it.
+# An example gRPC service that answers health checks. Apply it in every cluster that should serve it.
 apiVersion: v1
 kind: Namespace
 metadata: {name: shop}
@@ -7,7 +7,7 @@ apiVersion: v1
 kind: Service
 metadata: {name: checkout, namespace: shop}
 spec:
-  # Clients go to the Pods that xDS names: no address of its own is needed.
+  # Clients get Pod addresses through xDS, so the Service can be headless.
   clusterIP: None
   selector: {app: checkout}
   ports: [{name: grpc, port: 50051}]
@@ -33,6 +33,6 @@ spec:
           imagePullPolicy: IfNotPresent
           ports: [{name: grpc, containerPort: 50051}]
           readinessProbe: {grpc: {port: 50051}, periodSeconds: 2}
-          # Clients hear that the Pod goes while it still answers.
+          # Keep serving until clients have received the endpoint removal.
           lifecycle: {preStop: {sleep: {seconds: 5}}}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}

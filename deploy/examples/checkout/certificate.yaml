@@ -1,4 +1,4 @@
-# The client's own certificate, by the CA that the control planes trust, where cert-manager makes certificates.
+# Requests the client's certificate from cert-manager. The issuer must use the CA that the control planes trust.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata: {name: checkout-client, namespace: shop}

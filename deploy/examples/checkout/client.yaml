@@ -1,10 +1,10 @@
-# A gRPC client of checkout.shop: what makes it a client of Portolan is the bootstrap file and the address xds:///….
-# Any gRPC library reads the same file. Its certificate is the Secret checkout-client-tls: certificate.yaml, or one of your own.
+# A gRPC client of checkout.shop. To use Portolan, it needs only the bootstrap file and an xds:/// target.
+# Its certificate is in the Secret checkout-client-tls: apply certificate.yaml, or create the Secret yourself.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: portolan-bootstrap, namespace: shop}
 data:
-  # POD, CLUSTER, REGION and ZONE become the Pod's own below.
+  # The init container replaces POD, CLUSTER, REGION and ZONE.
   bootstrap.json: |
     {
       "xds_servers": [{
@@ -41,7 +41,7 @@ spec:
               env:
                 - {name: CLUSTER, value: use1} # this cluster's name in the topology
                 - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-                # A Pod has its node's labels from Kubernetes 1.35 on. Before, make a copy for each zone, with a value here.
+                # Kubernetes 1.35 and later copy these labels from the node. On older versions, use one manifest per zone.
                 - {name: REGION, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/region']"}}}
                 - {name: ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
               volumeMounts:

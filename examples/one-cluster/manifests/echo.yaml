@@ -1,4 +1,4 @@
-# As `kubectl get -o yaml` prints them: one Service, and an EndpointSlice for its two endpoints.
+# One Service with two EndpointSlices, one per zone, in the format of `kubectl get -o yaml`.
 apiVersion: v1
 kind: Service
 metadata: {name: echo, namespace: demo}
