@@ -13,9 +13,10 @@ use portolan_topology::names::{ClusterName, NodeName};
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
 
+pub use crate::kube::api::config::Exporting;
+use crate::kube::api::config::KubeConfig;
 use crate::publishing::PublisherFrom;
 use crate::source::Source;
-use crate::source::kube::KubeConfig;
 
 /// Everything that a control plane must be told.
 pub struct Config {
@@ -43,16 +44,6 @@ pub struct Config {
     pub admin: SocketAddr,
     /// Where health and metrics are served.
     pub metrics: SocketAddr,
-}
-
-/// Which of a cluster's services the other clusters are told of.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Exporting {
-    /// All of them.
-    #[default]
-    All,
-    /// Those with a ServiceExport, and those in a namespace labelled `portolan.dev/export: "true"`.
-    Declared,
 }
 
 /// Where the topology comes from.

@@ -7,8 +7,26 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use portolan_federation::net::{BoxStream, Listener, Net};
 use portolan_federation::tls::{Refusal, Refusals};
+use serde::{Deserialize, Serialize};
 
 use crate::config::Network;
+
+/// Where a control plane listens.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Addresses {
+    /// Other control planes.
+    pub peers: SocketAddr,
+    /// xDS clients.
+    pub xds: SocketAddr,
+    /// xDS clients in plain text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub xds_plaintext: Option<SocketAddr>,
+    /// The admin interface.
+    pub admin: SocketAddr,
+    /// Health and metrics.
+    pub metrics: SocketAddr,
+}
 
 /// A port that cannot be opened.
 #[derive(Debug, thiserror::Error)]

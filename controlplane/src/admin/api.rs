@@ -11,8 +11,8 @@ use serde::Deserialize;
 
 use super::Admin;
 use super::model::{Clients, ClusterExplained, Endpoints, EndpointsOf, Explained, Loads, Services, Status};
-use super::refusal::Refusal;
 use crate::catalog::served::Query;
+use crate::policy::Refusal;
 use crate::resources::name::ResourceName;
 
 pub(super) fn router(admin: Arc<Admin>) -> Router {

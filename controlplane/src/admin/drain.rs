@@ -1,7 +1,6 @@
 //! Drains by what they are for: `POST /api/v1/drains?dryRun=` with a Drain's `spec`, whose name is made from its scope
 //! and services; `DELETE /api/v1/drains/SCOPE?dryRun=` ends every Drain of that scope, whatever its name.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::body::Bytes;
@@ -9,16 +8,9 @@ use axum::extract::{Path, Query, State};
 use axum::http::HeaderMap;
 use axum::routing::{delete, post};
 use axum::{Json, Router};
-use portolan_federation::policy::PolicyChange;
-use portolan_topology::policy::document::parse;
-use portolan_topology::policy::{Drain, PolicyObject, Scope};
-use portolan_topology::topology::API_VERSION;
-use serde_json::{Value, json};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::Admin;
-use super::policy::{WriteOptions, Writer, Written};
-use super::refusal::{Refusal, without_places};
+use crate::policy::{Refusal, WriteOptions, Writer, Written};
 
 pub(super) fn router(admin: Arc<Admin>) -> Router {
     Router::new().route("/api/v1/drains", post(begin)).route("/api/v1/drains/{scope}", delete(end)).with_state(admin)
@@ -30,29 +22,7 @@ async fn begin(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Json<Written>, Refusal> {
-    let spec: Value = serde_json::from_slice(&body)
-        .map_err(|error| Refusal::invalid(format!("the body is not a Drain's spec in JSON: {error}")))?;
-    // What the scope lacks is told with everything else that is wrong.
-    let metadata = json!({"name": name(&spec).unwrap_or_else(|| "drain".to_owned())});
-    let document = json!({"apiVersion": API_VERSION, "kind": "Drain", "metadata": metadata, "spec": spec});
-    let topology = admin.topology.borrow().clone();
-    let objects =
-        parse("drain", &document.to_string(), Some(&topology)).map_err(|mistakes| without_places(&mistakes))?;
-    admin.write(PolicyChange::Apply(objects), &options, Writer::of(&headers)).await.map(Json)
-}
-
-/// The name of what a Drain is for. So one for the same services of a place changes what is there, and one for others
-/// stands beside it and gives nothing back.
-fn name(spec: &Value) -> Option<String> {
-    let mut scope = spec["scope"].as_object()?.iter();
-    let name = scope.find_map(|(kind, name)| Some(format!("{kind}-{}", name.as_str()?)))?;
-    let services: BTreeSet<_> = spec["services"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    if services.is_empty() {
-        return Some(name);
-    }
-    // Their own names may be longer than an object's.
-    let hash = xxh3_64(Vec::from_iter(services).join(" ").as_bytes()) >> 32;
-    Some(format!("{name}-{hash:08x}"))
+    admin.policy.drain(&body, &options, Writer::of(&headers)).await.map(Json)
 }
 
 async fn end(
@@ -61,40 +31,5 @@ async fn end(
     Query(options): Query<WriteOptions>,
     headers: HeaderMap,
 ) -> Result<Json<Written>, Refusal> {
-    let scope: Scope = scope.parse().map_err(Refusal::invalid)?;
-    let set = admin.federation.policy().set().borrow().clone();
-    let drains = || {
-        set.objects.iter().filter_map(|(key, stored)| match &stored.object {
-            PolicyObject::Drain(drain) => Some((key, drain)),
-            PolicyObject::TrafficPolicy(_) => None,
-        })
-    };
-    let keys: Vec<String> =
-        drains().filter(|(_, drain)| drain.spec.scope == scope).map(|(key, _)| key.clone()).collect();
-    if keys.is_empty() {
-        return Err(not_drained(&scope, drains().map(|(_, drain)| drain)));
-    }
-    admin.write(PolicyChange::Delete(keys), &options, Writer::of(&headers)).await.map(Json)
-}
-
-fn not_drained<'a>(scope: &Scope, drains: impl Iterator<Item = &'a Drain>) -> Refusal {
-    let scopes: BTreeSet<String> = drains.map(|drain| drain.spec.scope.to_string()).collect();
-    let scopes = Vec::from_iter(scopes).join(", ");
-    let there = if scopes.is_empty() { "nothing is".to_owned() } else { format!("drained: {scopes}") };
-    Refusal::not_found(format!("{scope} is not drained; {there}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_drain_is_named_by_its_place_and_services() {
-        let named = |spec: Value| name(&spec).unwrap();
-        let of = |services: &[&str]| named(json!({"scope": {"zone": "a"}, "services": services}));
-        assert_eq!(named(json!({"scope": {"zone": "a"}})), "zone-a");
-        assert_eq!(of(&["cart.shop", "checkout.shop"]), of(&["checkout.shop", "cart.shop"]));
-        let names = [of(&["cart.shop"]), of(&["checkout.shop"]), of(&["cart.shop", "checkout.shop"]), of(&[])];
-        assert_eq!(BTreeSet::from(names).len(), 4);
-    }
+    admin.policy.undrain(&scope, &options, Writer::of(&headers)).await.map(Json)
 }

@@ -5,17 +5,11 @@
 
 mod api;
 mod drain;
-#[cfg(test)]
-mod drain_fixtures;
-mod drain_progress;
-mod drain_reach;
 mod health;
-mod kubernetes;
 mod loads;
 mod metrics;
 pub mod model;
 mod policy;
-mod policy_status;
 mod refusal;
 mod show;
 mod voters;
@@ -34,11 +28,11 @@ use tokio::time::Instant;
 use crate::catalog::LiveCatalog;
 use crate::config::Network;
 use crate::gateway::conditions::Statuses;
-use crate::kube::mcs::exports::Exports;
-use crate::kube::mirror::Forbidden;
+use crate::kube::api::mirror::Forbidden;
 use crate::lrs::store::LoadStore;
+use crate::policy::PolicyService;
+use crate::ports::Addresses;
 use crate::readiness::Readiness;
-use crate::run::Addresses;
 use crate::source::Source;
 use crate::topology_file::TopologyStatus;
 use crate::xds::server::XdsServer;
@@ -60,8 +54,7 @@ pub(crate) struct Admin {
     pub(crate) source: Source,
     pub(crate) catalog: Arc<LiveCatalog>,
     pub(crate) gateways: watch::Receiver<Arc<Statuses>>,
-    /// Which of the source's services the other clusters are told of.
-    pub(crate) exports: watch::Receiver<Arc<Exports>>,
+    pub(crate) policy: PolicyService,
     /// What of Kubernetes RBAC does not allow to be watched, besides what the source says.
     pub(crate) forbidden: Forbidden,
     pub(crate) federation: Arc<Federation>,

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::Duplicate;
 use crate::gateway::conditions::{GatewayStatus, Trouble};
-use crate::run::Addresses;
+use crate::ports::Addresses;
 use crate::source::SourceStatus;
 use crate::topology_file::TopologyStatus;
 

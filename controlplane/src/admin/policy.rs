@@ -16,40 +16,17 @@ use axum::extract::{DefaultBodyLimit, Path, Query, State};
 use axum::http::HeaderMap;
 use axum::routing::get;
 use axum::{Json, Router};
-use jiff::Timestamp;
-use portolan_federation::policy::{Change, Command, Outcome, PolicyChange};
+use portolan_federation::policy::{Change, PolicyChange};
 use portolan_topology::document::MAX_BYTES;
-use portolan_topology::names::ClusterName;
-use portolan_topology::policy::document::parse;
-use portolan_topology::policy::{Drain, Owner, PolicyObject, PolicySet, StoredPolicy, conflicts};
-use portolan_topology::view::Liveness;
-use serde::{Deserialize, Serialize};
+use portolan_topology::policy::Owner;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Admin;
-use super::drain_reach::{Stranded, stranded, unknown_services};
-use super::policy_status::{self, Known};
-use super::refusal::Refusal;
-use crate::catalog::Inputs;
+use crate::policy::{Refusal, WriteOptions, Writer, Written};
 
 /// The longest name of a person that is kept.
 const LONGEST_USER: usize = 100;
-
-/// The largest change, as JSON. It goes to the other voters in one message, and gRPC takes 4 MB: a larger one would never
-/// be written, and cost the leader its place.
-const LARGEST_CHANGE: usize = 2 << 20;
-
-/// How a write is to be done.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct WriteOptions {
-    /// Checks everything and writes nothing.
-    pub(super) dry_run: bool,
-    /// The revision that every object must have; 0: it must not exist.
-    pub(super) expect_revision: Option<u64>,
-    /// The body's name in messages.
-    pub(super) file: Option<String>,
-}
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -66,33 +43,6 @@ struct HistoryOptions {
     key: Option<String>,
 }
 
-/// In whose name a write is.
-pub(super) struct Writer {
-    /// Who alone may change what is written.
-    pub(super) owner: Owner,
-    /// Who asks, for the history.
-    pub(super) by: String,
-}
-
-/// What a write came to, or would.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Written {
-    /// Policy's revision after it.
-    revision: u64,
-    dry_run: bool,
-    objects: Vec<WrittenObject>,
-    /// What is odd but taken.
-    warnings: Vec<String>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct WrittenObject {
-    key: String,
-    change: &'static str,
-}
-
 pub(super) fn router(admin: Arc<Admin>) -> Router {
     // What the reader of files takes.
     let objects = get(list).post(apply).put(apply).layer(DefaultBodyLimit::max(MAX_BYTES));
@@ -104,7 +54,7 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
 }
 
 async fn list(State(admin): State<Arc<Admin>>, Query(options): Query<ReadOptions>) -> Result<Json<Value>, Refusal> {
-    let (revision, all) = admin.read(options.consistent, |known| (known.set.revision, known.all())).await?;
+    let (revision, all) = admin.policy.read(options.consistent, |known| (known.set.revision, known.all())).await?;
     let wanted = |object: &Value| {
         let is = |field: &Value, wanted: &Option<String>| wanted.as_ref().is_none_or(|wanted| field == wanted.as_str());
         is(&object["kind"], &options.kind) && is(&object["metadata"]["namespace"], &options.namespace)
@@ -118,8 +68,8 @@ async fn one(
     Path(key): Path<String>,
     Query(options): Query<ReadOptions>,
 ) -> Result<Json<Value>, Refusal> {
-    let object = admin.read(options.consistent, |known| known.one(&key)).await?;
-    object.map(Json).ok_or_else(|| admin.no_such(&key))
+    let object = admin.policy.read(options.consistent, |known| known.one(&key)).await?;
+    object.map(Json).ok_or_else(|| admin.policy.no_such(&key))
 }
 
 async fn apply(
@@ -128,14 +78,7 @@ async fn apply(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Json<Written>, Refusal> {
-    let file = options.file.as_deref().unwrap_or("body");
-    let text = std::str::from_utf8(&body).map_err(|error| Refusal::invalid(format!("{file}: not UTF-8: {error}")))?;
-    let topology = admin.topology.borrow().clone();
-    let objects = parse(file, text, Some(&topology))?;
-    if objects.is_empty() {
-        return Err(Refusal::invalid(format!("{file}: there is no object in it; expected a TrafficPolicy or a Drain")));
-    }
-    admin.write(PolicyChange::Apply(objects), &options, Writer::of(&headers)).await.map(Json)
+    admin.policy.apply(&body, &options, Writer::of(&headers)).await.map(Json)
 }
 
 async fn delete(
@@ -144,7 +87,7 @@ async fn delete(
     Query(options): Query<WriteOptions>,
     headers: HeaderMap,
 ) -> Result<Json<Written>, Refusal> {
-    admin.write(PolicyChange::Delete(vec![key]), &options, Writer::of(&headers)).await.map(Json)
+    admin.policy.write(PolicyChange::Delete(vec![key]), &options, Writer::of(&headers)).await.map(Json)
 }
 
 async fn history(State(admin): State<Arc<Admin>>, Query(options): Query<HistoryOptions>) -> Json<Value> {
@@ -153,205 +96,8 @@ async fn history(State(admin): State<Arc<Admin>>, Query(options): Query<HistoryO
         let object = object.map(|object| object.to_json());
         json!({"revision": revision, "key": key, "by": by, "at": at, "object": object})
     };
-    let changes = admin.federation.policy().history(options.key.as_deref());
+    let changes = admin.policy.raft().history(options.key.as_deref());
     Json(json!({"changes": changes.into_iter().map(shown).collect::<Vec<_>>()}))
-}
-
-impl Admin {
-    /// Reads what this node has applied.
-    pub(super) async fn read<T>(&self, consistent: bool, read: impl FnOnce(Known<'_>) -> T) -> Result<T, Refusal> {
-        let policy = self.federation.policy();
-        if consistent {
-            policy.read_barrier().await?;
-        }
-        let set = policy.set().borrow().clone();
-        let inputs = self.catalog.inputs();
-        let exported = self.exports.borrow().of(&inputs.local);
-        let history = |key: &str| policy.history(Some(key));
-        let (nacked, now) = (self.federation.nacked(), Timestamp::now());
-        Ok(read(Known { set: &set, history: &history, inputs: &inputs, exported: &exported, nacked, now }))
-    }
-
-    /// Checks a change against how things are, and writes it.
-    pub(super) async fn write(
-        &self,
-        change: PolicyChange,
-        options: &WriteOptions,
-        writer: Writer,
-    ) -> Result<Written, Refusal> {
-        let (Writer { owner, by }, at) = (writer, Timestamp::now());
-        let policy = self.federation.policy();
-        let before = policy.set().borrow().clone();
-        let after = preview(&before, &change);
-        let mut warnings = Vec::new();
-        if let PolicyChange::Apply(objects) = &change {
-            warnings = self.check_reach(&after, objects, at)?;
-            let conflicts = conflicts(&after);
-            for (key, conflict) in objects.iter().filter_map(|object| conflicts.get_key_value(&object.key())) {
-                let said = conflict.iter().map(policy_status::conflict);
-                warnings.extend(said.map(|said| format!("{key} is Conflicted: {said}")));
-            }
-        }
-        let objects = change.keys().into_iter().map(|key| {
-            let change = match (before.objects.get(&key), after.objects.get(&key)) {
-                (None, Some(_)) => "created",
-                (Some(before), Some(after)) if before.object == after.object => "unchanged",
-                (_, Some(_)) => "changed",
-                (_, None) => "deleted",
-            };
-            WrittenObject { key, change }
-        });
-        let objects = objects.collect();
-        let dry_run = options.dry_run;
-        let take_over = self.are_abandoned(&before, &change, &owner);
-        let command = Command { change, expected_revision: options.expect_revision, owner, take_over, by, at };
-        check_size(&command)?;
-        let outcome = if dry_run { foretell(&before, &command) } else { policy.write(command).await? };
-        match outcome {
-            Outcome::Applied { revision } | Outcome::Unchanged { revision } => {
-                Ok(Written { revision, dry_run, objects, warnings })
-            }
-            Outcome::NotFound { key } => Err(self.no_such(&key)),
-            Outcome::Owned { key, owner } => Err(owned(&key, &owner)),
-            Outcome::Conflict { key, found } => Err(conflict(&key, found, options.expect_revision)),
-            Outcome::Nothing => Err(Refusal::conflict("Nothing", "the leader did not take it for a change of policy")),
-        }
-    }
-
-    /// Whether what `change` names and another owns has an owner that cannot speak for it any more.
-    fn are_abandoned(&self, set: &PolicySet, change: &PolicyChange, writer: &Owner) -> bool {
-        let inputs = self.catalog.inputs();
-        let abandoned = |owner: &Owner| match owner {
-            Owner::Admin => false,
-            Owner::Kubernetes(cluster) => has_given_up(&inputs, cluster),
-        };
-        let keys = change.keys();
-        let owners = keys.iter().filter_map(|key| set.objects.get(key)).map(|stored| &stored.owner);
-        let mut others = owners.filter(|owner| *owner != writer).peekable();
-        // Nobody's to take over: then nobody's is, whoever writes it meanwhile.
-        others.peek().is_some() && others.all(abandoned)
-    }
-
-    /// Refuses Drains that would leave a service nothing, and warns of those that say that they know.
-    fn check_reach(&self, after: &PolicySet, objects: &[PolicyObject], now: Timestamp) -> Result<Vec<String>, Refusal> {
-        let inputs = self.catalog.inputs();
-        let exported = self.exports.borrow().of(&inputs.local);
-        let drains = || {
-            objects.iter().filter_map(|object| match object {
-                PolicyObject::Drain(drain) => Some(drain),
-                PolicyObject::TrafficPolicy(_) => None,
-            })
-        };
-        let (forced, careful): (Vec<&Drain>, Vec<&Drain>) = drains().partition(|drain| drain.spec.force);
-        let refused = stranded(&inputs, &exported, after, &careful, now);
-        if !refused.is_empty() {
-            let services: Vec<String> = refused.iter().map(|stranded| stranded.service.to_string()).collect();
-            let error = format!("{}; force it if that is meant", left_nothing(&refused));
-            return Err(Refusal::conflict("LeavesNothing", error).with("services", services));
-        }
-        let left = stranded(&inputs, &exported, after, &forced, now);
-        let mut warnings: Vec<String> = (!left.is_empty()).then(|| left_nothing(&left)).into_iter().collect();
-        for drain in drains() {
-            let unknown = unknown_services(&inputs, &drain.spec);
-            warnings.extend(unknown.iter().map(|service| format!("no cluster tells of a service {service}")));
-        }
-        Ok(warnings)
-    }
-
-    fn no_such(&self, key: &str) -> Refusal {
-        let set = self.federation.policy().set().borrow().clone();
-        let nearest = portolan_topology::diagnostic::nearest(key, set.objects.keys().map(String::as_str));
-        let hint = nearest.map_or(String::new(), |nearest| format!("; did you mean `{nearest}`?"));
-        Refusal::not_found(format!("there is no {key}{hint}"))
-    }
-}
-
-/// Whether the cluster is no config cluster any more, and does not take itself for one. A living one may, by another
-/// topology than ours: the two would take the objects from each other for as long as their files differ.
-fn has_given_up(inputs: &Inputs, cluster: &ClusterName) -> bool {
-    let topology = &inputs.topology;
-    let agrees = || match inputs.remote.clusters.get(cluster) {
-        _ if *cluster == inputs.cluster => true,
-        Some(other) => other.liveness == Liveness::Failed || other.topology_hash == Some(topology.hash),
-        None => false,
-    };
-    !topology.is_config(cluster) && (topology.cluster(cluster).is_none() || agrees())
-}
-
-fn left_nothing(stranded: &[Stranded]) -> String {
-    let names: Vec<String> = stranded.iter().map(ToString::to_string).collect();
-    let which = if let [only] = names.as_slice() {
-        only.clone()
-    } else {
-        format!("{} services ({})", names.len(), names.join(", "))
-    };
-    format!("this leaves {which} nothing ready that is not drained, so what is drained would serve on")
-}
-
-/// The set as it will be. A new object is younger than all others.
-fn preview(before: &PolicySet, change: &PolicyChange) -> PolicySet {
-    let mut after = before.clone();
-    match change {
-        PolicyChange::Apply(objects) => {
-            for object in objects {
-                let created = before.objects.get(&object.key()).map_or(u64::MAX, |stored| stored.created);
-                let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);
-                let (key, object, owner) = (object.key(), object.clone(), Owner::default());
-                after.objects.insert(key, StoredPolicy { object, owner, created, revision: u64::MAX, by, at });
-            }
-        }
-        PolicyChange::Delete(keys) => {
-            for key in keys {
-                after.objects.remove(key);
-            }
-        }
-    }
-    after
-}
-
-fn check_size(command: &Command) -> Result<(), Refusal> {
-    if serde_json::to_vec(command).map_err(Refusal::invalid)?.len() <= LARGEST_CHANGE {
-        return Ok(());
-    }
-    Err(Refusal::invalid(format!("the change is larger than {} MiB: split the file", LARGEST_CHANGE >> 20)))
-}
-
-/// What the group would say, as far as this node knows.
-fn foretell(set: &PolicySet, command: &Command) -> Outcome {
-    for key in command.change.keys() {
-        let stored = set.objects.get(&key);
-        let found = stored.map_or(0, |stored| stored.revision);
-        if let Some(stored) = stored.filter(|stored| stored.owner != command.owner && !command.take_over) {
-            return Outcome::Owned { key, owner: stored.owner.clone() };
-        }
-        if command.expected_revision.is_some_and(|expected| expected != found) {
-            return Outcome::Conflict { key, found };
-        }
-        if found == 0 && matches!(command.change, PolicyChange::Delete(_)) {
-            return Outcome::NotFound { key };
-        }
-    }
-    Outcome::Unchanged { revision: set.revision }
-}
-
-fn owned(key: &str, owner: &Owner) -> Refusal {
-    let mend = match owner {
-        Owner::Admin => format!("`portolan policy delete {key}` gives it up"),
-        Owner::Kubernetes(_) => "change or delete the object there, with kubectl".to_owned(),
-    };
-    let error = format!("{key} belongs to {owner}, and only there it can be changed: {mend}");
-    Refusal::conflict("Owned", error).with("key", key).with("owner", owner.to_string())
-}
-
-fn conflict(key: &str, found: u64, expected: Option<u64>) -> Refusal {
-    let is = if found == 0 { format!("{key} does not exist") } else { format!("{key} is at revision {found}") };
-    let wanted = match expected {
-        Some(0) => "it was expected not to exist".to_owned(),
-        Some(expected) => format!("revision {expected} was expected"),
-        None => "another was expected".to_owned(),
-    };
-    let error = format!("{is}, {wanted}; nothing was written: read it and try again");
-    Refusal::conflict("Conflict", error).with("key", key).with("found", found)
 }
 
 impl Writer {
@@ -385,36 +131,7 @@ fn decoded(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::drain_fixtures::inputs;
     use super::*;
-
-    #[test]
-    fn a_cluster_has_given_up_its_objects_once_it_knows_that_it_is_no_config_cluster() {
-        let mut inputs = inputs(&["use1-b/a", "usw1-a/d"], &["usw1-a"]);
-        let gave_up = |inputs: &Inputs| {
-            let names = ["use1-a", "use1-b", "euw1-a", "usw1-a", "gone"];
-            names.into_iter().filter(|name| has_given_up(inputs, &name.parse().unwrap())).collect::<Vec<_>>()
-        };
-        // Ours, one that is dead, and one that the topology does not have.
-        assert_eq!(gave_up(&inputs), ["use1-a", "usw1-a", "gone"]);
-        let hash = Some(inputs.topology.hash);
-        for other in Arc::make_mut(&mut inputs.remote).clusters.values_mut() {
-            Arc::make_mut(other).topology_hash = hash;
-        }
-        assert_eq!(gave_up(&inputs), ["use1-a", "use1-b", "usw1-a", "gone"]);
-    }
-
-    #[test]
-    fn a_change_that_does_not_fit_into_one_message_is_refused() {
-        let check = |length| {
-            let change = PolicyChange::Delete(vec!["x".repeat(length)]);
-            let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);
-            let command = Command { change, expected_revision: None, owner: Owner::Admin, take_over: false, by, at };
-            check_size(&command).map_err(|refused| refused.to_string())
-        };
-        assert_eq!(check(LARGEST_CHANGE - 1_000), Ok(()));
-        assert_eq!(check(LARGEST_CHANGE), Err("the change is larger than 2 MiB: split the file".to_owned()));
-    }
 
     #[test]
     fn people_are_named_as_they_write_themselves() {

@@ -51,7 +51,7 @@ impl Admin {
             xds_security: self.xds_security,
             plaintext_from: self.plaintext_from.iter().map(ToString::to_string).collect(),
             policy: PolicyShown {
-                trouble: super::voters::trouble(&standing, &inputs.topology),
+                trouble: crate::policy::voters::trouble(&standing, &inputs.topology),
                 revision: standing.revision,
                 group: standing.group,
                 leader: standing.leader,
@@ -299,8 +299,8 @@ mod tests {
     use std::num::NonZeroU32;
     use std::sync::Arc;
 
-    use super::super::drain_fixtures::inputs;
     use super::*;
+    use crate::policy::drain::fixtures::inputs;
 
     /// `checkout.shop` has an endpoint in each cluster, which serves 200 a second; of `cart.shop` nobody says.
     #[test]

@@ -8,7 +8,7 @@ use portolan_topology::policy::Scope;
 use serde_json::{Map, Value, json};
 
 use super::Failure;
-use super::ask::{At, Parameters};
+use super::admin_client::{At, Parameters};
 use super::format::Output;
 use super::policy::written;
 

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use portolan_topology::ladder;
 use portolan_topology::topology::Topology;
 
-use super::ask::{At, Parameters};
+use super::admin_client::{At, Parameters};
 use super::{Failure, output};
 use crate::admin::model::Status;
 use crate::kube::crd;

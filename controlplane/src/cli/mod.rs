@@ -1,6 +1,6 @@
 //! The `portolan` command line. Exit status: 0 done, 1 failed, 2 wrong usage.
 
-mod ask;
+mod admin_client;
 mod bootstrap;
 mod check;
 mod drain;

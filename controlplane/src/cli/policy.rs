@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::ask::{At, Parameters};
+use super::admin_client::{At, Parameters};
 use super::format::{Format, Output};
 use super::voters::Voters;
 use super::{Failure, format, output, policy_text};

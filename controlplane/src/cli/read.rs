@@ -6,7 +6,7 @@ use portolan_topology::names::ClusterName;
 use portolan_topology::policy::Scope;
 use serde::de::DeserializeOwned;
 
-use super::ask::{At, Parameters};
+use super::admin_client::{At, Parameters};
 use super::format::{self, Format, Output};
 use super::{Failure, output, render};
 use crate::admin::model::{Clients, ClusterExplained, Endpoints, Explained, Loads, Services, Status};

@@ -27,8 +27,8 @@ use super::{Failure, output};
 use crate::config::{Config, Exporting, Network, PlaintextPort, SourceFrom, TopologyFrom, XdsPort};
 use crate::kube::client::{self as kube_client, Access};
 use crate::kube::lease::{Claim, Timing};
+use crate::ports::Addresses;
 use crate::publishing::{self, PublisherFrom};
-use crate::run::Addresses;
 use crate::source::kube::{KubeConfig, LEASE};
 use crate::topology_file;
 

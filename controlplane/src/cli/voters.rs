@@ -3,7 +3,7 @@
 use clap::Args;
 use portolan_federation::policy::{Answers, VotersChanged};
 
-use super::ask::{At, Parameters};
+use super::admin_client::{At, Parameters};
 use super::format::{self, Format, Output, table};
 use super::{Failure, output};
 use crate::admin::model;

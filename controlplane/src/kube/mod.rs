@@ -4,20 +4,13 @@
 //! What a cluster *has* (Services, EndpointSlices, Nodes) is read by [`crate::source`]. Nothing here decides where traffic
 //! goes.
 
-pub mod client;
-mod conditions;
+pub(crate) mod api;
+pub(crate) mod controllers;
 pub mod crd;
 pub mod events;
-pub(crate) mod gateway;
 pub mod lease;
-pub(crate) mod mcs;
-pub(crate) mod mirror;
-mod notes;
-pub(crate) mod policy;
-mod proxy;
-mod stage;
 
-pub(crate) use stage::Stage;
+pub use api::client;
 
 /// Who we are to an API server that tells apart who owns which field of an object.
 pub(crate) const FIELD_MANAGER: &str = "portolan";

@@ -27,9 +27,9 @@ use tonic::{Response, Status, Streaming};
 use super::known::Known;
 use super::store::{INTERVAL, LoadKey, LoadStore, MetricSum, Report, Reporter};
 use crate::resources::name::ResourceName;
-use crate::xds::counters::Counters;
-use crate::xds::misuse::ANONYMOUS;
-use crate::xds::place::Place;
+use crate::xds_common::counters::Counters;
+use crate::xds_common::misuse::ANONYMOUS;
+use crate::xds_common::place::Place;
 
 /// A longer name of a metric is nonsense.
 const MAX_METRIC_NAME: usize = 200;

@@ -10,7 +10,7 @@ use super::class::ClientClass;
 use super::name::{ResourceName, authority_of, is_nowhere, nowhere};
 use super::{Encoded, Kind, Lookup, cluster, endpoints, listener, route, server, service_routes};
 use crate::catalog::served::{Served, ServedService};
-use crate::gateway::plan::ServiceRoutes;
+use crate::gateway_model::plan::ServiceRoutes;
 
 /// What is known of a service's routes.
 #[derive(Debug, Clone, PartialEq)]

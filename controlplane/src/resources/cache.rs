@@ -22,7 +22,7 @@ use super::class::ClientClass;
 use super::name::ResourceName;
 use super::{Kind, Lookup};
 use crate::catalog::served::{Catalog, Query, Served};
-use crate::gateway::plan::ServiceRoutes;
+use crate::gateway_model::plan::ServiceRoutes;
 
 /// Watchers that are told before those of them that were woken run: few, so that nothing waits until thousands have run,
 /// neither the next change nor whoever hears last, and what they make is sent while it is still in the processor's cache;

@@ -7,7 +7,7 @@ use envoy_types::pb::envoy::config::route::v3::{HeaderMatcher, QueryParameterMat
 use envoy_types::pb::envoy::r#type::matcher::v3::string_matcher::MatchPattern;
 use envoy_types::pb::envoy::r#type::matcher::v3::{RegexMatcher, StringMatcher};
 
-use crate::gateway::plan::{Matching, PathMatch, TextMatch};
+use crate::gateway_model::plan::{Matching, PathMatch, TextMatch};
 
 /// For an Envoy, and of HTTP requests for our own client.
 pub(super) fn proxy_match(matching: &Matching) -> RouteMatch {

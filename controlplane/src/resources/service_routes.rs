@@ -15,7 +15,7 @@ use super::class::ClientClass;
 use super::matching::{grpc_match, proxy_match};
 use super::name::{ResourceName, nowhere};
 use super::{Kind, retry, route};
-use crate::gateway::plan::{Action, Forward, Limit, ServiceRoute, Share};
+use crate::gateway_model::plan::{Action, Forward, Limit, ServiceRoute, Share};
 
 /// The service whose routes they are, as it is asked for.
 #[derive(Debug, Clone, Copy)]

@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::folder::Folder;
 use super::listing::{Lister, is_manifest};
 use super::{Source, SourceStatus};
-use crate::gateway::objects::GatewayObjects;
+use crate::gateway_model::objects::GatewayObjects;
 
 /// Events that may wait while the folder is read. One that finds no room is made up for by those before it.
 const EVENTS: usize = 64;

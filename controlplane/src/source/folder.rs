@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::SourceStatus;
 use super::manifest::{self, Manifest};
-use crate::gateway::objects::GatewayObjects;
+use crate::gateway_model::objects::GatewayObjects;
 
 /// What one listing found: each file's name once, and what it holds.
 pub(super) type Listing<'a> = Box<dyn Iterator<Item = (String, Content)> + 'a>;

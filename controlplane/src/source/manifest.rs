@@ -16,7 +16,7 @@ use portolan_topology::names::{NameError, ServiceId, ZoneName};
 use portolan_topology::service::{LocalService, Port};
 use serde::Deserialize;
 
-use crate::gateway::objects::{GatewayObjects, ObjectName};
+use crate::gateway_model::objects::{GatewayObjects, ObjectName};
 
 use super::objects::{
     Family, NODE_ZONE, Place, Places, SERVICE_NAME, Service, Settings, Slice, SliceEndpoint, SlicePort, Surroundings,

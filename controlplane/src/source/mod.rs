@@ -20,7 +20,7 @@ use portolan_topology::service::LocalServices;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::gateway::objects::GatewayObjects;
+use crate::gateway_model::objects::GatewayObjects;
 
 /// A running source.
 #[derive(Debug, Clone)]

@@ -19,7 +19,6 @@ use tower::Service as _;
 use super::clients::{Identity, Peer};
 use super::delta::{self, Delta};
 use super::membership::Membership;
-use super::place::Place;
 use super::port::messages::Messages;
 use super::protocol::{Response, Stream};
 use super::sotw::{self, StateOfTheWorld};
@@ -28,6 +27,7 @@ use crate::lrs::known::IsKnown;
 use crate::lrs::service::LoadReports;
 use crate::lrs::store::LoadStore;
 use crate::resources::{Encoded, Kind, Lookup};
+use crate::xds_common::place::Place;
 
 /// The control plane's cluster, the only one that there is.
 const CLUSTER: &str = "use1-a";

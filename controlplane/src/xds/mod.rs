@@ -5,16 +5,15 @@
 
 mod body;
 pub mod clients;
-pub mod counters;
 pub mod csds;
 pub mod delta;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
+pub(crate) mod grpc_health;
+pub(crate) mod grpc_reflection;
 mod inbox;
 mod membership;
-pub(crate) mod misuse;
 mod open;
-pub(crate) mod place;
 pub mod port;
 pub mod protocol;
 pub mod server;
@@ -24,4 +23,5 @@ mod stream;
 mod tests;
 mod wire;
 
+pub use crate::xds_common::counters;
 pub(crate) use membership::GATEWAY;

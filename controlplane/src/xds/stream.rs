@@ -20,9 +20,7 @@ use super::clients::{ClientState, Identity, Peer, Registered, Standings};
 use super::counters::count;
 use super::inbox::{Heard, Inbox};
 use super::membership::{Joined, Membership};
-use super::misuse::ANONYMOUS;
 use super::open::OpenStream;
-use super::place::Place;
 use super::protocol::holding::Holding;
 use super::protocol::{Changes, Meaning, Response, Stream as Protocol};
 use super::server::Shared;
@@ -30,6 +28,8 @@ use super::wire::Wire;
 use crate::resources::cache::{Wanted, Watch, Watcher};
 use crate::resources::gateway::is_own;
 use crate::resources::{Kind, Lookup};
+use crate::xds_common::misuse::ANONYMOUS;
+use crate::xds_common::place::Place;
 
 /// Changes that come within this time of the last response wait for its end, and go together.
 const BATCH: Duration = Duration::from_millis(20);

@@ -15,7 +15,7 @@ use portolan_topology::address::HostPort;
 use portolan_topology::names::{ClusterName, RegionName, ZoneName};
 use portolan_topology::topology::Topology;
 
-use super::ask::{At, Parameters};
+use super::admin_client::{At, Parameters};
 use super::{Failure, format, output};
 use crate::admin::model::Status;
 use crate::gateway::objects::ObjectName;

@@ -23,7 +23,7 @@ use serde_json::Value;
 
 use self::finding::{Finding, Mark};
 use self::permissions::Who;
-use super::ask::{At, Parameters, over_forward, request};
+use super::admin_client::{At, Parameters, over_forward, request};
 use super::{Failure, output};
 use crate::admin::model::Status;
 use crate::topology_file;

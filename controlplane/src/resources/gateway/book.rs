@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::GatewayResources;
-use crate::gateway::objects::ObjectName;
+use crate::gateway_model::objects::ObjectName;
 
 /// Somebody who is served a gateway's resources. It is called from the task that made the change: it must not wait.
 pub trait GatewayWatcher: Send + Sync + 'static {

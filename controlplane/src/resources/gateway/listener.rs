@@ -22,8 +22,8 @@ use super::super::listener::{manager, over_ads};
 use super::super::server::{MANAGER, socket_address};
 use super::super::shard;
 use super::{secret_name, tls_routes_name};
-use crate::gateway::hostname::Hostname;
-use crate::gateway::plan::{GatewayPlan, PortPlan, TlsSite};
+use crate::gateway_model::hostname::Hostname;
+use crate::gateway_model::plan::{GatewayPlan, PortPlan, TlsSite};
 
 /// The Listener `name`.
 pub(super) fn listener(name: &str, plan: &GatewayPlan, port: u16, served: &PortPlan) -> Listener {

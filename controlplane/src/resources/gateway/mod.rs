@@ -16,8 +16,8 @@ use prost::Message;
 
 use super::name::ResourceName;
 use super::{Encoded, Kind, Lookup};
-use crate::gateway::objects::ObjectName;
-use crate::gateway::plan::{Backend, GatewayPlan, PortPlan, Site, Upstream};
+use crate::gateway_model::objects::ObjectName;
+use crate::gateway_model::plan::{Backend, GatewayPlan, PortPlan, Site, Upstream};
 
 /// The policy in force for a backend.
 pub type PolicyOf<'a> = &'a dyn Fn(&Backend) -> Arc<EffectivePolicy>;

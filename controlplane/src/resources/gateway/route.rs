@@ -25,9 +25,9 @@ use super::super::name::NOWHERE;
 use super::super::route::{duration, hash_policy};
 use super::super::service_routes::limits;
 use super::{PolicyOf, cluster_name};
-use crate::gateway::hostname::Hostname;
-use crate::gateway::objects::Header;
-use crate::gateway::plan::{
+use crate::gateway_model::hostname::Hostname;
+use crate::gateway_model::objects::Header;
+use crate::gateway_model::plan::{
     Action, Forward, Limit, Matching, PathChange, PathMatch, RedirectPlan, RoutePlan, Share, Site, TextMatch,
 };
 

@@ -10,13 +10,13 @@ use kube::api::DynamicObject;
 use kube::runtime::watcher::Event;
 use serde::de::DeserializeOwned;
 
-use super::kind::Kind;
 use super::project::Projected;
 use super::state::{Kept, Name, Noted, Object};
-use crate::gateway::objects::{
+use crate::gateway_model::objects::{
     CONTROLLER, Certificate, Class, Classes, CleartextHttp2, GatewayObjects, GatewaySpec, GrantSpec, GrpcRule,
     HttpRule, Metadata, Object as GatewayObject, ObjectName, RouteSpec, TLS_SECRET,
 };
+use crate::kube::api::kind::Kind;
 
 /// A port that speaks HTTP/2 in plain text says so by this `appProtocol`.
 const CLEARTEXT_HTTP2: &str = "kubernetes.io/h2c";

@@ -5,20 +5,15 @@
 //! nothing goes for being absent.
 
 mod gateways;
-mod kind;
 mod project;
 mod state;
 mod strays;
 mod watch;
 
-use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 use futures::StreamExt;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::ObjectReference;
-use kube::Client;
 use portolan_topology::names::ClusterName;
 use portolan_topology::service::LocalServices;
 use portolan_topology::topology::Topology;
@@ -27,76 +22,14 @@ use rand::rngs::StdRng;
 use tokio::sync::watch as slot;
 use tokio_util::task::AbortOnDropHandle;
 
-pub(crate) use self::kind::Kind;
 use self::state::{State, Watched};
 use super::{Source, SourceStatus};
-use crate::config::Exporting;
-use crate::gateway::objects::GatewayObjects;
+use crate::gateway_model::objects::GatewayObjects;
+use crate::kube::api::Notes;
+pub use crate::kube::api::config::{KubeConfig, LEASE};
 
 /// How many changes are taken together when more are waiting: a relist is one.
 const AT_ONCE: usize = 1024;
-
-/// The Lease of the node that writes for its cluster, unless it has another name.
-pub const LEASE: &str = "portolan";
-
-/// What the source must be told.
-#[derive(Clone)]
-pub struct KubeConfig {
-    /// Who asks. Tests hand in one over whatever they like.
-    pub client: Client,
-    /// What people call the API server: `kube`, or `kube:CONTEXT`.
-    pub name: String,
-    /// The cluster of the topology whose services these are.
-    pub cluster: ClusterName,
-    /// Whether Pods are watched for their annotations. Their number makes it costly.
-    pub pods: bool,
-    /// Whether gateways are watched, with all routes and certificates, as far as the API server has them; that takes the right
-    /// to read Secrets. Routes of Services are watched in any case.
-    pub gateways: bool,
-    /// Which of the services that it shows the other clusters are told of.
-    pub exporting: Exporting,
-    /// Whether what the clusters export becomes ServiceImports here, with Services and EndpointSlices; that takes the right to
-    /// write those.
-    pub imports: bool,
-    /// The Lease, in the client's namespace, of the node that writes to this Kubernetes.
-    pub lease: String,
-}
-
-impl KubeConfig {
-    /// With what suits nearly everybody.
-    #[must_use]
-    pub fn new(client: Client, name: String, cluster: ClusterName) -> Self {
-        Self {
-            client,
-            name,
-            cluster,
-            pods: false,
-            gateways: false,
-            exporting: Exporting::All,
-            imports: false,
-            lease: LEASE.to_owned(),
-        }
-    }
-}
-
-impl fmt::Debug for KubeConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { client: _, name, cluster, pods, gateways, exporting, imports, lease } = self;
-        let mut written = f.debug_struct("KubeConfig");
-        written.field("name", name).field("cluster", cluster).field("pods", pods).field("gateways", gateways);
-        written.field("exporting", exporting).field("imports", imports);
-        written.field("lease", lease).finish()
-    }
-}
-
-/// What people should be told of what is watched.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct Notes {
-    /// Objects, and what is wrong with or odd about each.
-    pub(crate) objects: Vec<(ObjectReference, String)>,
-    /// What RBAC does not allow to be watched, by kind.
-    pub(crate) forbidden: BTreeMap<String, String>,
-}
 
 /// A running source; dropping it ends it.
 #[derive(Debug)]

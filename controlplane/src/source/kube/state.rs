@@ -11,12 +11,12 @@ use portolan_topology::names::{ServiceId, ZoneName};
 use portolan_topology::service::{LocalService, LocalServices};
 use portolan_topology::topology::Cluster;
 
-use super::Notes;
 use super::gateways::{self, Gateways, Seen};
-use super::kind::Kind;
 use super::project::{Projected, ServiceObject, SliceObject};
 use super::strays::Strays;
-use crate::gateway::objects::GatewayObjects;
+use crate::gateway_model::objects::GatewayObjects;
+use crate::kube::api::Notes;
+use crate::kube::api::kind::Kind;
 use crate::source::SourceStatus;
 use crate::source::objects::{Settings, Surroundings};
 

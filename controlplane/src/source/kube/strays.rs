@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use portolan_topology::names::ServiceId;
 
-use super::kind::Kind;
 use super::project::SliceObject;
 use super::state::{Name, Note, Noted};
+use crate::kube::api::kind::Kind;
 
 /// How long a slice may be without its Service before it is named.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(30);

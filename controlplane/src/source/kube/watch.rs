@@ -24,12 +24,12 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::KubeConfig;
 use super::gateways::{self, Seen};
-use super::kind::Kind;
 use super::project::{self, Projected};
 use super::state::{Failure, Name, Object, Update};
-use crate::gateway::objects::TLS_SECRET;
-use crate::kube::client::{RENEW_SECONDS, telling};
-use crate::kube::mcs::NOT_IMPORTED;
+use crate::gateway_model::objects::TLS_SECRET;
+use crate::kube::api::NOT_IMPORTED;
+use crate::kube::api::client::{RENEW_SECONDS, telling};
+use crate::kube::api::kind::Kind;
 
 /// How many objects a page of a listing holds: all that is held of whole objects at a time.
 const PAGE: u32 = 500;

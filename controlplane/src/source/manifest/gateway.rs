@@ -10,7 +10,9 @@ use portolan_topology::document::{Document, Fields};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::gateway::objects::{CleartextHttp2, GROUP, GatewayObjects, Metadata, Object, ObjectName, SecretObject};
+use crate::gateway_model::objects::{
+    CleartextHttp2, GROUP, GatewayObjects, Metadata, Object, ObjectName, SecretObject,
+};
 
 /// What of `appProtocol` counts.
 const CLEARTEXT_HTTP2: &str = "kubernetes.io/h2c";

@@ -23,12 +23,12 @@ use tonic::{Status, Streaming};
 use tower::service_fn;
 
 use super::SHOP;
-use crate::grpc_reflection;
 use crate::lrs::known::IsKnown;
 use crate::lrs::service::LoadReports;
 use crate::lrs::store::LoadStore;
 use crate::resources::Kind;
 use crate::resources::fixtures::{Told, served, topology};
+use crate::xds::grpc_reflection;
 use crate::xds::server::XdsServer;
 
 /// How many bytes a client takes of a stream without reading them.

@@ -1,0 +1,5 @@
+//! Gateway API data types: the objects that sources read, and the plans that [`crate::resources`] encodes.
+
+pub mod hostname;
+pub mod objects;
+pub mod plan;

@@ -1,0 +1,297 @@
+//! What the cluster exports: its ServiceExports, or all services of a namespace that is labelled for it, or everything.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Namespace, Service};
+use kube::Client;
+use kube::api::DynamicObject;
+use kube::runtime::watcher;
+use portolan_topology::names::ServiceId;
+use portolan_topology::service::{Export, ExportedPort};
+use tokio::sync::watch;
+
+use super::service_export;
+use crate::exports::{API_SERVER, Exports};
+use crate::kube::api::NOT_IMPORTED;
+use crate::kube::api::config::Exporting;
+use crate::kube::api::mirror::{Forbidden, Mirror, Mirrored};
+
+/// ServiceExports, as RBAC names them.
+const DECLARATIONS: &str = "serviceexports.multicluster.x-k8s.io";
+/// A namespace with this label exports all its services.
+const EXPORT_LABEL: &str = "portolan.dev/export";
+
+/// What a Service says that matters to other clusters.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Shape {
+    created: i64,
+    headless: bool,
+    affinity: Option<u32>,
+    ports: Vec<ExportedPort>,
+    /// Why it cannot be exported.
+    refused: Option<&'static str>,
+}
+
+/// A ServiceExport.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Declared {
+    pub(super) created: i64,
+    pub(super) uid: Option<String>,
+    pub(super) status: serde_json::Value,
+}
+
+/// Follows the cluster's exports.
+pub(crate) fn follow(client: &Client, exporting: Exporting, forbidden: &Forbidden) -> watch::Receiver<Arc<Exports>> {
+    let nothing_read = Exports { all: exporting == Exporting::All, ..Exports::default() };
+    let (slot, receiver) = watch::channel(Arc::new(nothing_read));
+    let mut services = services(client, forbidden);
+    let mut unreadable = forbidden.kinds();
+    let mut namespaces = Mirror::start(client, &(), watcher::Config::default(), forbidden, labelled);
+    let mut declared = declarations(client, forbidden);
+    tokio::spawn(async move {
+        // Others that read the same kinds come and go; what was forbidden once need not be waited for again.
+        let mut hidden = BTreeMap::new();
+        loop {
+            hidden.extend(unreadable.borrow_and_update().clone());
+            let now = exports(exporting, &services.now(), &namespaces.now(), &declared.now(), &hidden);
+            slot.send_if_modified(|before: &mut Arc<Exports>| {
+                let changed = **before != now;
+                if changed {
+                    *before = Arc::new(now);
+                }
+                changed
+            });
+            tokio::select! {
+                () = services.changed() => {}
+                () = namespaces.changed() => {}
+                () = declared.changed() => {}
+                Ok(()) = unreadable.changed() => {}
+                () = slot.closed() => return,
+            }
+        }
+    });
+    receiver
+}
+
+/// The cluster's own services.
+pub(super) fn services(client: &Client, forbidden: &Forbidden) -> Mirror<Shape> {
+    Mirror::start(client, &(), watcher::Config::default().labels(NOT_IMPORTED), forbidden, shape)
+}
+
+/// The cluster's ServiceExports.
+pub(super) fn declarations(client: &Client, forbidden: &Forbidden) -> Mirror<Declared> {
+    Mirror::start(client, &service_export(), watcher::Config::default(), forbidden, |export: DynamicObject| {
+        Some(Declared {
+            created: export.metadata.creation_timestamp.map_or(0, |time| time.0.as_second()),
+            uid: export.metadata.uid,
+            status: export.data.get("status").cloned().unwrap_or_default(),
+        })
+    })
+}
+
+/// What a Service says to others.
+fn shape(service: Service) -> Option<Shape> {
+    let name = (service.metadata.namespace.as_deref(), service.metadata.name.as_deref());
+    let api_server = name == (Some(API_SERVER.0), Some(API_SERVER.1));
+    let created = service.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second());
+    let spec = service.spec.unwrap_or_default();
+    let headless = spec.cluster_ip.as_deref() == Some("None");
+    let by_address = spec.session_affinity.as_deref() == Some("ClientIP");
+    let limit = spec.session_affinity_config.and_then(|config| config.client_ip?.timeout_seconds);
+    // Kubernetes' own default is three hours.
+    let affinity = by_address.then(|| limit.and_then(|seconds| u32::try_from(seconds).ok()).unwrap_or(10_800));
+    let external = spec.type_.as_deref() == Some("ExternalName");
+    let ports = spec.ports.unwrap_or_default();
+    let ports = ports.into_iter().filter_map(|port| {
+        Some(ExportedPort {
+            number: u16::try_from(port.port).ok().filter(|number| *number > 0)?,
+            name: port.name.filter(|name| !name.is_empty()),
+            protocol: port.protocol.unwrap_or_else(|| "TCP".to_owned()),
+            app_protocol: port.app_protocol,
+        })
+    });
+    let refused = match (external, api_server) {
+        (true, _) => Some("it is of the type ExternalName"),
+        (_, true) => Some("it is this cluster's own API server, and another in each cluster"),
+        _ => None,
+    };
+    Some(Shape { created, headless, affinity, ports: ports.collect(), refused })
+}
+
+fn labelled(namespace: Namespace) -> Option<bool> {
+    let labels = namespace.metadata.labels.unwrap_or_default();
+    Some(labels.get(EXPORT_LABEL).is_some_and(|value| value == "true"))
+}
+
+/// What is exported; `hidden` has the kinds that RBAC forbids to be read. Pure.
+fn exports(
+    exporting: Exporting,
+    services: &Mirrored<Shape>,
+    namespaces: &Mirrored<bool>,
+    declared: &Mirrored<Declared>,
+    hidden: &BTreeMap<String, String>,
+) -> Exports {
+    let all = exporting == Exporting::All;
+    let labelled: BTreeSet<&str> =
+        namespaces.objects.iter().filter(|(_, labelled)| ***labelled).map(|((_, name), _)| name.as_str()).collect();
+    let exported = services.objects.iter().filter(|(_, shape)| shape.refused.is_none()).filter_map(|(name, shape)| {
+        // A declaration adds nothing to what is exported anyway, and must not make it younger.
+        let anyway = all || labelled.contains(name.0.as_str());
+        let since = if anyway { shape.created } else { declared.objects.get(name)?.created };
+        let id: ServiceId = format!("{}.{}", name.1, name.0).parse().ok()?;
+        let (headless, affinity, ports) = (shape.headless, shape.affinity, shape.ports.clone());
+        Some((id, Export { since, headless, affinity, ports }))
+    });
+    // What was declared once must not go because the kind cannot be listed any more; where it was never installed, nothing
+    // is declared. Who tells of everything does not wait for what it may not read.
+    let declared_known = declared.synced || declared.missing || (all && hidden.contains_key(DECLARATIONS));
+    let namespaces_known = namespaces.synced || (all && hidden.contains_key("namespaces"));
+    let synced = services.synced && namespaces_known && declared_known;
+    Exports { synced, all, services: Arc::new(exported.collect()) }
+}
+
+/// Whether a declared export can be followed, in the words of its `Valid` condition.
+pub(super) fn validity(shape: Option<&Shape>) -> (bool, &'static str, String) {
+    match shape {
+        None => (false, "NoService", "there is no Service of this name in the namespace".to_owned()),
+        Some(Shape { refused: Some(why), .. }) => {
+            (false, "InvalidServiceType", format!("the Service cannot be exported: {why}"))
+        }
+        Some(_) => (true, "Valid", "the Service is exported".to_owned()),
+    }
+}
+
+/// Whether other clusters have been told of a declared export, in the words of its `Ready` condition. `published`: whether
+/// this control plane shows the Service.
+pub(super) fn readiness(valid: bool, published: bool) -> (bool, &'static str, &'static str) {
+    match (valid, published) {
+        (false, _) => (false, "Pending", "the export is not valid"),
+        (true, false) => (false, "Pending", "the Service has not been read yet, or has no port that a client can call"),
+        (true, true) => (true, "Exported", "the other clusters are told of the Service"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use portolan_topology::service::{LocalService, LocalServices};
+    use serde_json::json;
+
+    use super::*;
+
+    fn mirrored<T>(objects: Vec<(&str, &str, T)>) -> Mirrored<T> {
+        let named =
+            |(namespace, name, object): (&str, &str, T)| ((namespace.to_owned(), name.to_owned()), Arc::new(object));
+        Mirrored { synced: true, missing: false, objects: objects.into_iter().map(named).collect() }
+    }
+
+    fn service(spec: serde_json::Value) -> Shape {
+        let metadata = json!({"name": "x", "creationTimestamp": "1970-01-01T00:00:05Z"});
+        shape(serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap()).unwrap()
+    }
+
+    fn names(exports: &Exports) -> Vec<String> {
+        exports.services.keys().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn a_service_is_exported_by_its_export_its_namespace_or_for_all() {
+        let plain = || service(json!({"ports": [{"port": 80}]}));
+        let services =
+            mirrored(vec![("shop", "cart", plain()), ("shop", "checkout", plain()), ("open", "door", plain())]);
+        let namespaces = mirrored(vec![("", "shop", false), ("", "open", true)]);
+        let export = || Declared { created: 9, uid: None, status: json!(null) };
+        let declared =
+            mirrored(vec![("shop", "checkout", export()), ("shop", "none", export()), ("open", "door", export())]);
+        let nothing = BTreeMap::new();
+        // Only what its declaration alone exports is as old as that.
+        for (exporting, exported, since) in [
+            (Exporting::Declared, vec!["door.open", "checkout.shop"], 9),
+            (Exporting::All, vec!["door.open", "cart.shop", "checkout.shop"], 5),
+        ] {
+            let some = exports(exporting, &services, &namespaces, &declared, &nothing);
+            assert!(some.synced);
+            assert_eq!(names(&some), exported);
+            assert_eq!(some.services[&"checkout.shop".parse().unwrap()].since, since);
+            assert_eq!(some.services[&"door.open".parse().unwrap()].since, 5);
+        }
+    }
+
+    fn local(names: &[&str]) -> Arc<LocalServices> {
+        let service = |name: &&str| {
+            let id: ServiceId = name.parse().unwrap();
+            let service = LocalService {
+                id: id.clone(),
+                ports: Vec::new(),
+                endpoints: Default::default(),
+                capacity: None,
+                warmup: None,
+            };
+            (id, Arc::new(service))
+        };
+        Arc::new(LocalServices { synced: true, services: names.iter().map(service).collect() })
+    }
+
+    #[test]
+    fn the_others_are_told_of_all_or_of_what_is_exported_and_never_of_the_api_server() {
+        let local = local(&["checkout.shop", "kubernetes.default", "cart.shop"]);
+        let told = |exports: &Exports| -> Vec<String> {
+            exports.of(&local).services.keys().map(ToString::to_string).collect()
+        };
+        assert_eq!(told(&Exports::everything()), ["cart.shop", "checkout.shop"]);
+        let plain = service(json!({"ports": [{"port": 80}]}));
+        let services = mirrored(vec![("shop", "checkout", plain)]);
+        let labelled = mirrored(vec![("", "shop", true)]);
+        let some = exports(Exporting::Declared, &services, &labelled, &mirrored(vec![]), &BTreeMap::new());
+        assert_eq!(told(&some), ["checkout.shop"]);
+        let metadata = json!({"name": "kubernetes", "namespace": "default"});
+        let api_server = shape(serde_json::from_value(json!({"metadata": metadata})).unwrap()).unwrap();
+        assert!(!validity(Some(&api_server)).0);
+    }
+
+    #[test]
+    fn nothing_is_said_before_everything_was_read() {
+        let services = || mirrored(vec![("shop", "checkout", service(json!({"ports": [{"port": 80}]})))]);
+        let synced = |exporting, declared: Mirrored<Declared>, hidden: &[&str]| {
+            let hidden = hidden.iter().map(|kind| ((*kind).to_owned(), String::new())).collect();
+            let exports = exports(exporting, &services(), &mirrored(vec![]), &declared, &hidden);
+            exports.of(&local(&["checkout.shop"])).synced
+        };
+        let missing = || Mirrored { missing: true, ..Mirrored::default() };
+        for exporting in [Exporting::Declared, Exporting::All] {
+            assert!(!synced(exporting, Mirrored::default(), &[]), "{exporting:?}");
+            assert!(synced(exporting, missing(), &[]), "{exporting:?}");
+        }
+        // What was declared once must not go because it may not be read any more.
+        assert!(!synced(Exporting::Declared, Mirrored::default(), &[DECLARATIONS]));
+        assert!(synced(Exporting::All, Mirrored::default(), &[DECLARATIONS]));
+        assert!(Exports::everything().of(&local(&[])).synced);
+    }
+
+    #[test]
+    fn without_the_kind_the_label_of_a_namespace_exports() {
+        let services = mirrored(vec![("open", "door", service(json!({"ports": [{"port": 80}]})))]);
+        let namespaces = mirrored(vec![("", "open", true)]);
+        let missing = Mirrored { missing: true, ..Mirrored::default() };
+        let some = exports(Exporting::Declared, &services, &namespaces, &missing, &BTreeMap::new());
+        assert_eq!((names(&some), some.synced), (vec!["door.open".to_owned()], true));
+    }
+
+    #[test]
+    fn a_service_says_its_type_its_affinity_and_its_ports() {
+        let said = service(json!({
+            "clusterIP": "None", "sessionAffinity": "ClientIP",
+            "ports": [{"name": "grpc", "port": 8080, "appProtocol": "h2c"}, {"port": -1}, {"port": 70000}, {"port": 53, "protocol": "UDP", "name": ""}],
+        }));
+        assert_eq!((said.headless, said.affinity, said.ports.len()), (true, Some(10_800), 2));
+        assert_eq!((said.ports[0].protocol.as_str(), said.ports[0].app_protocol.as_deref()), ("TCP", Some("h2c")));
+        assert_eq!((said.ports[1].protocol.as_str(), said.ports[1].name.as_deref()), ("UDP", None));
+        let external = service(json!({"type": "ExternalName", "externalName": "example.com"}));
+        assert_eq!(validity(Some(&external)).1, "InvalidServiceType");
+        assert_eq!((validity(None).1, validity(Some(&said)).0), ("NoService", true));
+        assert_eq!(
+            [(false, true), (true, false), (true, true)].map(|(valid, told)| readiness(valid, told).0),
+            [false, false, true]
+        );
+    }
+}

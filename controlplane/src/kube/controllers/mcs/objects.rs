@@ -1,0 +1,206 @@
+//! Writes and removes objects for the plan, one request at a time. Fields that are somebody else's are never taken over
+//! but on objects that are ours. What fails is tried again, and what is refused later each time.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::ObjectReference;
+use kube::api::{ApiResource, DeleteParams, DynamicObject, Patch, PatchParams, Preconditions};
+use kube::{Api, Client};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::observed::Observed;
+use super::refusals::Refusals;
+use crate::kube::FIELD_MANAGER;
+use crate::kube::api::mirror::Name;
+use crate::kube::events::Events;
+
+/// What failed without being refused is tried again after this.
+const AGAIN_AFTER: Duration = Duration::from_secs(5);
+
+pub(super) struct Objects {
+    client: Client,
+    events: Events,
+    refusals: Refusals,
+    again: Option<Instant>,
+}
+
+impl Objects {
+    pub(super) fn new(client: Client, events: Events) -> Self {
+        Self { client, events, refusals: Refusals::default(), again: None }
+    }
+
+    /// When something is to be tried again of what was asked since the last call.
+    pub(super) fn again(&mut self) -> Option<Instant> {
+        self.again.take()
+    }
+
+    fn api(&self, resource: &ApiResource, name: &Name) -> Api<DynamicObject> {
+        Api::namespaced_with(self.client.clone(), &name.0, resource)
+    }
+
+    /// Makes an object as it is `wanted`, unless it is so already.
+    pub(super) async fn apply(
+        &mut self,
+        resource: &ApiResource,
+        name: &Name,
+        wanted: &Value,
+        there: Option<&Observed>,
+    ) {
+        if there.is_some_and(|there| there.is(wanted)) {
+            return;
+        }
+        // One that is not known to be ours may be somebody else's: then there is a conflict.
+        let ours = there.is_some_and(|there| there.ours);
+        let parameters = PatchParams { force: ours, ..PatchParams::apply(FIELD_MANAGER) };
+        let uid = there.and_then(|there| there.uid.as_deref());
+        self.patch(resource, "", name, uid, wanted, &parameters).await;
+    }
+
+    /// Writes an object's status; of one that is not `ours`, only what nobody else says.
+    pub(super) async fn tell(
+        &mut self,
+        resource: &ApiResource,
+        name: &Name,
+        uid: Option<&str>,
+        status: &Value,
+        ours: bool,
+    ) {
+        let metadata = json!({"name": name.1, "namespace": name.0});
+        let (version, kind) = (&resource.api_version, &resource.kind);
+        let wanted = json!({"apiVersion": version, "kind": kind, "metadata": metadata, "status": status});
+        let parameters = PatchParams { force: ours, ..PatchParams::apply(FIELD_MANAGER) };
+        self.patch(resource, "/status", name, uid, &wanted, &parameters).await;
+    }
+
+    /// `uid`: of the object, if it is there. Without it `kubectl describe` would not show the Event.
+    async fn patch(
+        &mut self,
+        resource: &ApiResource,
+        part: &str,
+        name: &Name,
+        uid: Option<&str>,
+        wanted: &Value,
+        parameters: &PatchParams,
+    ) {
+        let subject = (format!("{}{part}", resource.kind), name.clone());
+        // Who is refused a status is refused it whatever it says.
+        let asked = if part.is_empty() { wanted } else { &Value::Null };
+        if let Some(until) = self.refusals.until(&subject, asked, Instant::now()) {
+            return self.later(until);
+        }
+        let (api, patch) = (self.api(resource, name), Patch::Apply(wanted));
+        let written = match part {
+            "" => api.patch(&name.1, parameters, &patch).await,
+            _ => api.patch_status(&name.1, parameters, &patch).await,
+        };
+        let error = match written {
+            Ok(_) => return self.refusals.remove(&subject),
+            // The object is gone meanwhile.
+            Err(kube::Error::Api(status)) if status.code == 404 && !part.is_empty() => return,
+            Err(error) => error,
+        };
+        tracing::warn!(kind = subject.0, namespace = name.0, name = name.1, %error, "the object is not written");
+        if is_refusal(&error) {
+            // One that is refused (an address that no slice may have) does not hold up the others.
+            let about = reference(resource, name, uid.map(str::to_owned));
+            self.events.warn(about, "NotWritten", format!("the API server refuses it: {error}"));
+            let again = self.refusals.add(subject, asked, Instant::now());
+            self.later(again);
+        } else {
+            self.later(Instant::now() + AGAIN_AFTER);
+        }
+    }
+
+    /// Removes an object that is ours: this one, not another that took its name meanwhile.
+    pub(super) async fn remove(&mut self, resource: &ApiResource, name: &Name, there: &Observed) {
+        let subject = (format!("{}/delete", resource.kind), name.clone());
+        if let Some(until) = self.refusals.until(&subject, &Value::Null, Instant::now()) {
+            return self.later(until);
+        }
+        let this = Preconditions { uid: there.uid.clone(), resource_version: None };
+        let parameters = DeleteParams { preconditions: Some(this), ..DeleteParams::default() };
+        match self.api(resource, name).delete(&name.1, &parameters).await {
+            Ok(_) => {
+                self.refusals.remove(&subject);
+                tracing::info!(kind = resource.kind, namespace = name.0, name = name.1, "removed: nobody exports it");
+            }
+            // Somebody was faster.
+            Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => {}
+            Err(error) => {
+                tracing::warn!(kind = resource.kind, namespace = name.0, name = name.1, %error, "not removed");
+                let refused = is_refusal(&error).then(|| self.refusals.add(subject, &Value::Null, Instant::now()));
+                self.later(refused.unwrap_or_else(|| Instant::now() + AGAIN_AFTER));
+            }
+        }
+    }
+
+    fn later(&mut self, again: Instant) {
+        self.again = Some(self.again.map_or(again, |before| before.min(again)));
+    }
+}
+
+/// Whether the same would be refused again. Everything else may be tried again soon.
+fn is_refusal(error: &kube::Error) -> bool {
+    matches!(error, kube::Error::Api(status) if (400..500).contains(&status.code) && status.code != 429)
+}
+
+pub(super) fn reference(resource: &ApiResource, name: &Name, uid: Option<String>) -> ObjectReference {
+    ObjectReference {
+        api_version: Some(resource.api_version.clone()),
+        kind: Some(resource.kind.clone()),
+        namespace: Some(name.0.clone()),
+        name: Some(name.1.clone()),
+        uid,
+        ..ObjectReference::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use http::{Method, Request, Response};
+    use http_body_util::BodyExt as _;
+    use kube::client::Body;
+    use tokio::sync::mpsc;
+
+    use super::super::{MANAGED_BY, US, observed, service_import};
+    use super::*;
+
+    /// An API server that takes Events, and refuses everything else, each path in its own words.
+    async fn refusing(
+        request: Request<Body>,
+        events: mpsc::UnboundedSender<Value>,
+    ) -> Result<Response<Body>, Infallible> {
+        let (head, body) = request.into_parts();
+        let (code, answer) = if head.method == Method::POST {
+            let event: Value = serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap();
+            events.send(event.clone()).unwrap();
+            (201_u16, event)
+        } else {
+            let message = head.uri.path();
+            (422, json!({"kind": "Status", "status": "Failure", "reason": "Invalid", "message": message, "code": 422}))
+        };
+        let body = Body::from(serde_json::to_vec(&answer).unwrap());
+        Ok(Response::builder().status(code).body(body).unwrap())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_event_about_a_refused_write_names_the_object_that_is_there() {
+        let (sender, mut events) = mpsc::unbounded_channel();
+        let client = Client::new(tower::service_fn(move |request| refusing(request, sender.clone())), "default");
+        let mut objects = Objects::new(client.clone(), Events::start(client, "node".to_owned()));
+        let (resource, name) = (service_import(), ("shop".to_owned(), "checkout".to_owned()));
+        let metadata = json!({"name": "checkout", "namespace": "shop", "uid": "u1", "labels": {MANAGED_BY: US}});
+        let import = json!({"apiVersion": resource.api_version, "kind": "ServiceImport", "metadata": metadata});
+        let import = observed::import(serde_json::from_value(import).unwrap()).unwrap();
+        objects.apply(&resource, &name, &json!({"spec": {"type": "Headless"}}), Some(&import)).await;
+        objects.tell(&resource, &name, import.uid.as_deref(), &json!({"clusters": []}), true).await;
+        for part in ["checkout", "checkout/status"] {
+            let event = events.recv().await.unwrap();
+            assert_eq!(event["regarding"]["uid"], "u1", "{event}");
+            assert!(event["note"].as_str().unwrap().contains(&format!("/{part}: ")), "{event}");
+        }
+    }
+}

@@ -1,0 +1,331 @@
+//! Which ServiceImports, Services and EndpointSlices there should be, and which exports contradict each other, from what
+//! every cluster exports. Pure.
+//!
+//! Of exports that contradict each other the older holds, as KEP-1645 has it; of two equally old ones that of the cluster
+//! whose name comes first.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use portolan_federation::model::Remote;
+use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
+use portolan_topology::service::{Export, ExportedPort, LocalServices};
+use portolan_topology::topology::Topology;
+use portolan_topology::view::Liveness;
+use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::slices::{self, Of};
+use super::{GROUP, MANAGED_BY, SERVICE_NAME, US};
+use crate::exports::Exports;
+use crate::kube::api::mirror::Name;
+
+/// What the plan is made from.
+pub(super) struct Seen<'a> {
+    pub(super) cluster: &'a ClusterName,
+    pub(super) topology: &'a Topology,
+    /// The namespaces that this cluster has: services of others are not imported.
+    pub(super) namespaces: &'a BTreeSet<String>,
+    pub(super) exports: &'a Exports,
+    pub(super) local: &'a LocalServices,
+    pub(super) remote: &'a Remote,
+}
+
+/// What is there already and not ours to decide.
+#[derive(Default)]
+pub(super) struct Given {
+    /// The ServiceImports that somebody else wrote: these services are left to them.
+    pub(super) others: BTreeSet<Name>,
+    /// The uids of ours: what belongs to an import goes with it, even if nobody is there to remove it.
+    pub(super) owners: BTreeMap<Name, String>,
+    /// The addresses that the derived Services were given, by their names.
+    pub(super) addresses: BTreeMap<Name, Vec<String>>,
+}
+
+/// What there should be.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Plan {
+    /// ServiceImports, without status.
+    pub(super) imports: BTreeMap<Name, Value>,
+    /// The clusters of each import: its status.
+    pub(super) clusters: BTreeMap<Name, Vec<String>>,
+    /// The Services that are derived from imports, with the import of each: they give it its address, and kube-proxy sends on
+    /// what comes there.
+    pub(super) services: BTreeMap<Name, (Name, Value)>,
+    /// EndpointSlices.
+    pub(super) slices: BTreeMap<Name, Value>,
+    /// What is exported, and left to the import that somebody else wrote.
+    pub(super) left: BTreeSet<Name>,
+    /// Clusters of which it is not known what they have: what there is of them stays.
+    pub(super) unknown: BTreeSet<ClusterName>,
+    /// Clusters that are known to be dead: none of their slices stays, even if nothing else is known of them.
+    pub(super) dead: BTreeSet<ClusterName>,
+    /// The lists of these are not here yet, or cannot be had: what there is of them stays, until more is known.
+    pub(super) waiting: BTreeSet<(ClusterName, ServiceId)>,
+}
+
+/// What exports do not agree on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Conflict {
+    /// In the words of the API, joined by commas.
+    pub(super) reason: String,
+    /// For people: what differs, and which export holds.
+    pub(super) message: String,
+}
+
+/// One cluster's export of a service.
+pub(super) struct Exported<'a> {
+    pub(super) cluster: &'a ClusterName,
+    pub(super) export: &'a Export,
+}
+
+/// The lists that the plan needs.
+pub(super) fn wanted(remote: &Remote, namespaces: &BTreeSet<String>) -> BTreeSet<ServicePort> {
+    let services = remote.clusters.values().flat_map(|cluster| &cluster.services);
+    let exported = services.filter(|(id, _)| namespaces.contains(id.namespace()));
+    let ports = exported.filter_map(|(id, service)| Some((id, service.export.as_ref()?)));
+    let ports = ports.flat_map(|(id, export)| export.ports.iter().map(move |port| (id, port.number)));
+    ports.map(|(service, port)| ServicePort { service: service.clone(), port }).collect()
+}
+
+/// What exports contradict each other in, by service.
+pub(super) fn conflicts(seen: &Seen<'_>) -> BTreeMap<ServiceId, Conflict> {
+    let services = by_service(seen).into_iter();
+    services.filter_map(|(id, exported)| Some((id.clone(), conflict(&exported)?))).collect()
+}
+
+/// Makes the plan.
+pub(super) fn plan(seen: &Seen<'_>, given: &Given) -> Plan {
+    let mut plan = Plan { unknown: unknown(seen), dead: dead(seen), ..Plan::default() };
+    for (id, exported) in by_service(seen) {
+        let name = (id.namespace().to_owned(), id.name().to_owned());
+        if given.others.contains(&name) {
+            plan.left.insert(name);
+            continue;
+        }
+        let Some(oldest) = exported.first().map(|it| it.export) else { continue };
+        let (ports, owner) = (union(&exported), given.owners.get(&name).map(|uid| owner(id, uid)));
+        let derived = (!oldest.headless).then(|| derived_name(id));
+        let mut import = import(id, oldest, &ports);
+        if let Some(derived) = &derived {
+            let derived = (name.0.clone(), derived.clone());
+            if let Some(addresses) = given.addresses.get(&derived) {
+                import["spec"]["ips"] = addresses.as_slice().into();
+            }
+            let service = service(&derived.1, id, oldest, &ports, owner.as_ref());
+            plan.services.insert(derived, (name.clone(), service));
+        }
+        plan.imports.insert(name.clone(), import);
+        let mut clusters: Vec<_> = exported.iter().map(|it| it.cluster.to_string()).collect();
+        clusters.sort();
+        plan.clusters.insert(name, clusters);
+        let of = Of { id, ports: &ports, derived: derived.as_deref(), owner: owner.as_ref() };
+        for exported in &exported {
+            slices::add(seen, &mut plan, &of, exported);
+        }
+    }
+    plan
+}
+
+/// Of which clusters absence means nothing.
+fn unknown(seen: &Seen<'_>) -> BTreeSet<ClusterName> {
+    let known = |cluster: &ClusterName| {
+        if cluster == seen.cluster {
+            return seen.exports.synced && seen.local.synced;
+        }
+        seen.remote.clusters.get(cluster).is_some_and(|told| told.complete)
+    };
+    seen.topology.clusters().map(|cluster| &cluster.name).filter(|name| !known(name)).cloned().collect()
+}
+
+fn dead(seen: &Seen<'_>) -> BTreeSet<ClusterName> {
+    let clusters = seen.remote.clusters.iter();
+    clusters.filter(|(_, cluster)| cluster.liveness == Liveness::Failed).map(|(name, _)| name.clone()).collect()
+}
+
+/// Everybody's exports, the oldest first, but of clusters that have left the topology. Those of dead ones count: an
+/// import that went with its last cluster would come back with another address, and callers remember the old one.
+fn by_service<'a>(seen: &Seen<'a>) -> BTreeMap<&'a ServiceId, Vec<Exported<'a>>> {
+    let mut services: BTreeMap<&ServiceId, Vec<Exported<'_>>> = BTreeMap::new();
+    let mut add = |cluster: &'a ClusterName, id: &'a ServiceId, export: &'a Export| {
+        if seen.namespaces.contains(id.namespace()) {
+            services.entry(id).or_default().push(Exported { cluster, export });
+        }
+    };
+    for (id, export) in seen.exports.services.iter() {
+        add(seen.cluster, id, export);
+    }
+    for (name, cluster) in &seen.remote.clusters {
+        if name == seen.cluster || seen.topology.cluster(name).is_none() {
+            continue;
+        }
+        for (id, service) in &cluster.services {
+            if let Some(export) = &service.export {
+                add(name, id, export);
+            }
+        }
+    }
+    for exported in services.values_mut() {
+        exported.sort_by_key(|it| (it.export.since, it.cluster));
+    }
+    services
+}
+
+/// What the exports, oldest first, do not agree on.
+fn conflict(exported: &[Exported<'_>]) -> Option<Conflict> {
+    let (oldest, younger) = exported.split_first()?;
+    let mut said: Vec<(&str, String)> = Vec::new();
+    for Exported { cluster, export } in younger {
+        if export.headless != oldest.export.headless {
+            said.push(("TypeConflict", format!("cluster {cluster} exports it as {}", kind(export))));
+        }
+        if export.affinity != oldest.export.affinity {
+            said.push(("SessionAffinityConflict", format!("cluster {cluster} has another session affinity")));
+        }
+        for port in &export.ports {
+            let older = exported.iter().take_while(|it| it.cluster != *cluster).flat_map(|it| &it.export.ports);
+            // A port without a name stands alone in a Service.
+            let excludes = |other: &ExportedPort| is_same(other, port) || other.name.is_some() != port.name.is_some();
+            if let Some(other) = older.into_iter().find(|other| excludes(other) && *other != port) {
+                let (theirs, first) = (written(port), written(other));
+                let differs = format!("cluster {cluster} has the port {theirs}, and an older export {first}");
+                said.push(("PortConflict", differs));
+            }
+        }
+    }
+    let holds = format!("the export of cluster {} is the oldest and holds ({})", oldest.cluster, kind(oldest.export));
+    let reasons: BTreeSet<&str> = said.iter().map(|(reason, _)| *reason).collect();
+    let said: Vec<String> = said.into_iter().map(|(_, said)| said).collect();
+    (!said.is_empty()).then(|| Conflict {
+        reason: reasons.into_iter().collect::<Vec<_>>().join(","),
+        message: format!("{}; {holds}", said.join("; ")),
+    })
+}
+
+fn kind(export: &Export) -> &'static str {
+    if export.headless { "Headless" } else { "ClusterSetIP" }
+}
+
+fn written(port: &ExportedPort) -> String {
+    let name = port.name.as_ref().map_or(String::new(), |name| format!("{name} "));
+    let app = port.app_protocol.as_ref().map_or(String::new(), |app| format!(" ({app})"));
+    format!("{name}{}/{}{app}", port.number, port.protocol)
+}
+
+/// Whether a Service can have only one of two ports.
+fn is_same(one: &ExportedPort, other: &ExportedPort) -> bool {
+    one.name == other.name || (one.number, &one.protocol) == (other.number, &other.protocol)
+}
+
+/// All ports, of those that are the same that of the oldest export.
+fn union(exported: &[Exported<'_>]) -> Vec<ExportedPort> {
+    let mut ports: Vec<ExportedPort> = Vec::new();
+    for port in exported.iter().flat_map(|it| &it.export.ports) {
+        if !ports.iter().any(|known| is_same(known, port)) {
+            ports.push(port.clone());
+        }
+    }
+    ports
+}
+
+fn import(id: &ServiceId, oldest: &Export, ports: &[ExportedPort]) -> Value {
+    let mut spec = affinity(oldest);
+    spec["type"] = kind(oldest).into();
+    spec["ports"] = ports.iter().map(port_of).collect();
+    json!({
+        "apiVersion": format!("{GROUP}/v1alpha1"),
+        "kind": "ServiceImport",
+        "metadata": {"name": id.name(), "namespace": id.namespace(), "labels": {MANAGED_BY: US}},
+        "spec": spec,
+    })
+}
+
+/// An import as the owner of what is written for it.
+fn owner(id: &ServiceId, uid: &str) -> Value {
+    json!([{"apiVersion": format!("{GROUP}/v1alpha1"), "kind": "ServiceImport", "name": id.name(), "uid": uid}])
+}
+
+/// What `sessionAffinity` says, always: what is left out would stay as it was.
+fn affinity(export: &Export) -> Value {
+    match export.affinity {
+        Some(seconds) => {
+            json!({"sessionAffinity": "ClientIP", "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": seconds}}})
+        }
+        None => json!({"sessionAffinity": "None"}),
+    }
+}
+
+fn port_of(port: &ExportedPort) -> Value {
+    let mut written = json!({"port": port.number, "protocol": port.protocol});
+    if let Some(name) = &port.name {
+        written["name"] = name.as_str().into();
+    }
+    if let Some(app) = &port.app_protocol {
+        written["appProtocol"] = app.as_str().into();
+    }
+    written
+}
+
+/// A name that is no other Service's: 60 characters at most, where 63 are allowed.
+fn derived_name(id: &ServiceId) -> String {
+    let (name, hash) = (id.name(), xxh3_64(id.name().as_bytes()) >> 32);
+    format!("{}-clusterset-{hash:08x}", name.get(..40).unwrap_or(name))
+}
+
+/// A Service without a selector: its endpoints are the import's slices.
+fn service(name: &str, id: &ServiceId, oldest: &Export, ports: &[ExportedPort], owner: Option<&Value>) -> Value {
+    // With several ports each needs a name; a first one without stands alone.
+    let named = ports.first().is_some_and(|port| port.name.is_some());
+    let ports = ports.iter().filter(|port| port.name.is_some() == named).map(|port| {
+        let mut written = port_of(port);
+        written["targetPort"] = port.number.into();
+        written
+    });
+    let mut spec = affinity(oldest);
+    spec["ports"] = ports.collect();
+    let labels = json!({MANAGED_BY: US, SERVICE_NAME: id.name()});
+    let metadata = belonging(json!({"name": name, "namespace": id.namespace(), "labels": labels}), owner);
+    json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec})
+}
+
+/// The metadata of what belongs to an import, if that is there already.
+pub(super) fn belonging(mut metadata: Value, owner: Option<&Value>) -> Value {
+    if let Some(owner) = owner {
+        metadata["ownerReferences"] = owner.clone();
+    }
+    metadata
+}
+
+fn is_among(cluster: &ClusterName, clusters: &[String]) -> bool {
+    clusters.iter().any(|name| name == cluster.as_str())
+}
+
+impl Plan {
+    /// Whether it is known of each of `clusters` what it has.
+    pub(super) fn knows(&self, clusters: &[String]) -> bool {
+        !self.unknown.iter().any(|unknown| is_among(unknown, clusters))
+    }
+
+    /// Whether the import `name`, which came from `clusters`, may be changed: not while one of them is unknown. A dead
+    /// one says no more: if its export is in the plan, the others need not wait for it.
+    pub(super) fn may_write(&self, name: &Name, clusters: &[String]) -> bool {
+        let planned = |cluster| self.clusters.get(name).is_some_and(|planned| is_among(cluster, planned));
+        let mut unknown = self.unknown.iter().filter(|unknown| is_among(unknown, clusters));
+        unknown.all(|cluster| self.dead.contains(cluster) && planned(cluster))
+    }
+
+    /// Whether an import that came from `clusters` may go when the plan does not have it.
+    pub(super) fn may_remove_import(&self, clusters: &[String]) -> bool {
+        // One without clusters may have come from any.
+        if clusters.is_empty() { self.unknown.is_empty() } else { self.knows(clusters) }
+    }
+
+    /// Whether a slice that is ours, and that the plan does not have, may go: one of a dead cluster always, but none of
+    /// a cluster of which nothing is known, and none while the list that would replace it is on its way.
+    pub(super) fn may_remove_slice(&self, cluster: &str, service: &Name) -> bool {
+        let is_in = |names: &BTreeSet<ClusterName>| names.iter().any(|name| name.as_str() == cluster);
+        let waits = |(name, id): &(ClusterName, ServiceId)| {
+            name.as_str() == cluster && id.namespace() == service.0 && id.name() == service.1
+        };
+        is_in(&self.dead) || !(is_in(&self.unknown) || self.waiting.iter().any(waits))
+    }
+}

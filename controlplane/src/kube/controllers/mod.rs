@@ -1,0 +1,85 @@
+//! Kubernetes controllers: they write policy, statuses, Events and imports, on the replica that holds the Lease.
+
+mod conditions;
+mod gateway;
+pub(crate) mod mcs;
+mod notes;
+mod policy;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use portolan_federation::model::Remote;
+use portolan_topology::names::{ClusterName, NodeName, ServicePort};
+use portolan_topology::service::LocalServices;
+use portolan_topology::topology::Topology;
+use rand::RngExt as _;
+use rand::rngs::StdRng;
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::api::Notes;
+use super::api::config::KubeConfig;
+use super::api::mirror::Forbidden;
+use super::events::Events;
+use super::lease::{Claim, Lease, Timing};
+use crate::exports::Exports;
+use crate::gateway::conditions::Statuses;
+use crate::policy::PolicyService;
+
+/// The inputs of the controllers.
+#[derive(Clone)]
+pub(crate) struct Context {
+    pub(crate) cluster: ClusterName,
+    pub(crate) node: NodeName,
+    pub(crate) topology: watch::Receiver<Arc<Topology>>,
+    pub(crate) local: watch::Receiver<Arc<LocalServices>>,
+    pub(crate) remote: watch::Receiver<Arc<Remote>>,
+    pub(crate) exports: watch::Receiver<Arc<Exports>>,
+    pub(crate) gateways: watch::Receiver<Arc<Statuses>>,
+    pub(crate) forbidden: Forbidden,
+    pub(crate) policy: PolicyService,
+}
+
+/// The running controllers; dropping this stops them.
+pub(crate) struct Controllers {
+    lease: Lease,
+    tasks: Vec<AbortOnDropHandle<()>>,
+}
+
+impl Controllers {
+    /// Starts it. `wanted` takes the endpoint lists that are needed for what is written; `notes` has what the owners of
+    /// objects are told.
+    pub(crate) fn start(
+        context: &Context,
+        config: &KubeConfig,
+        wanted: watch::Sender<BTreeSet<ServicePort>>,
+        notes: watch::Receiver<Arc<Notes>>,
+        rng: &mut StdRng,
+    ) -> Self {
+        let KubeConfig { client, lease: name, imports, gateways, .. } = config;
+        let identity = format!("{}-{:08x}", context.node, rng.random::<u32>());
+        let events = Events::start(client.clone(), identity.clone());
+        let namespace = client.default_namespace().to_owned();
+        let claim = Claim { namespace, name: name.clone(), identity, timing: Timing::default() };
+        let lease = Lease::start(client.clone(), claim);
+        let policy = policy::run(context.clone(), client.clone(), lease.standing(), events.clone());
+        let told =
+            notes::Inputs { client: client.clone(), lease: name.clone(), notes, forbidden: context.forbidden.kinds() };
+        let told = notes::run(told, events.clone(), lease.standing());
+        let inputs =
+            mcs::writer::Inputs { context: context.clone(), client: client.clone(), events, imports: *imports, wanted };
+        let services = mcs::writer::run(inputs, lease.standing());
+        let (statuses, forbidden) = (context.gateways.clone(), context.forbidden.clone());
+        let inputs = gateway::Inputs { client: client.clone(), statuses, forbidden, gateways: *gateways };
+        let routes = gateway::run(inputs, lease.standing());
+        let tasks = [tokio::spawn(policy), tokio::spawn(told), tokio::spawn(services), tokio::spawn(routes)];
+        Self { lease, tasks: tasks.into_iter().map(AbortOnDropHandle::new).collect() }
+    }
+
+    /// Ends it: nothing is written any more, then the Lease is given up.
+    pub(crate) async fn stop(self) {
+        drop(self.tasks);
+        self.lease.release().await;
+    }
+}

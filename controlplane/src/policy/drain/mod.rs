@@ -1,0 +1,92 @@
+//! Drains: starting and ending them by scope, their progress, and the services that they would leave without endpoints.
+
+#[cfg(test)]
+pub(crate) mod fixtures;
+pub(super) mod progress;
+pub(super) mod reach;
+
+use std::collections::BTreeSet;
+
+use portolan_federation::policy::PolicyChange;
+use portolan_topology::policy::document::parse;
+use portolan_topology::policy::{Drain, PolicyObject, Scope};
+use portolan_topology::topology::API_VERSION;
+use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::refusal::without_places;
+use super::{PolicyService, Refusal, WriteOptions, Writer, Written};
+
+impl PolicyService {
+    /// Writes the Drain whose `spec` is `body`, in JSON.
+    pub(crate) async fn drain(&self, body: &[u8], options: &WriteOptions, writer: Writer) -> Result<Written, Refusal> {
+        let spec: Value = serde_json::from_slice(body)
+            .map_err(|error| Refusal::invalid(format!("the body is not a Drain's spec in JSON: {error}")))?;
+        // What the scope lacks is told with everything else that is wrong.
+        let metadata = json!({"name": name(&spec).unwrap_or_else(|| "drain".to_owned())});
+        let document = json!({"apiVersion": API_VERSION, "kind": "Drain", "metadata": metadata, "spec": spec});
+        let topology = self.topology.borrow().clone();
+        let objects =
+            parse("drain", &document.to_string(), Some(&topology)).map_err(|mistakes| without_places(&mistakes))?;
+        self.write(PolicyChange::Apply(objects), options, writer).await
+    }
+
+    /// Deletes every Drain of `scope`.
+    pub(crate) async fn undrain(
+        &self,
+        scope: &str,
+        options: &WriteOptions,
+        writer: Writer,
+    ) -> Result<Written, Refusal> {
+        let scope: Scope = scope.parse().map_err(Refusal::invalid)?;
+        let set = self.raft().set().borrow().clone();
+        let drains = || {
+            set.objects.iter().filter_map(|(key, stored)| match &stored.object {
+                PolicyObject::Drain(drain) => Some((key, drain)),
+                PolicyObject::TrafficPolicy(_) => None,
+            })
+        };
+        let keys: Vec<String> =
+            drains().filter(|(_, drain)| drain.spec.scope == scope).map(|(key, _)| key.clone()).collect();
+        if keys.is_empty() {
+            return Err(not_drained(&scope, drains().map(|(_, drain)| drain)));
+        }
+        self.write(PolicyChange::Delete(keys), options, writer).await
+    }
+}
+
+/// The name of what a Drain is for. So one for the same services of a place changes what is there, and one for others
+/// stands beside it and gives nothing back.
+fn name(spec: &Value) -> Option<String> {
+    let mut scope = spec["scope"].as_object()?.iter();
+    let name = scope.find_map(|(kind, name)| Some(format!("{kind}-{}", name.as_str()?)))?;
+    let services: BTreeSet<_> = spec["services"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    if services.is_empty() {
+        return Some(name);
+    }
+    // Their own names may be longer than an object's.
+    let hash = xxh3_64(Vec::from_iter(services).join(" ").as_bytes()) >> 32;
+    Some(format!("{name}-{hash:08x}"))
+}
+
+fn not_drained<'a>(scope: &Scope, drains: impl Iterator<Item = &'a Drain>) -> Refusal {
+    let scopes: BTreeSet<String> = drains.map(|drain| drain.spec.scope.to_string()).collect();
+    let scopes = Vec::from_iter(scopes).join(", ");
+    let there = if scopes.is_empty() { "nothing is".to_owned() } else { format!("drained: {scopes}") };
+    Refusal::not_found(format!("{scope} is not drained; {there}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_drain_is_named_by_its_place_and_services() {
+        let named = |spec: Value| name(&spec).unwrap();
+        let of = |services: &[&str]| named(json!({"scope": {"zone": "a"}, "services": services}));
+        assert_eq!(named(json!({"scope": {"zone": "a"}})), "zone-a");
+        assert_eq!(of(&["cart.shop", "checkout.shop"]), of(&["checkout.shop", "cart.shop"]));
+        let names = [of(&["cart.shop"]), of(&["checkout.shop"]), of(&["cart.shop", "checkout.shop"]), of(&[])];
+        assert_eq!(BTreeSet::from(names).len(), 4);
+    }
+}

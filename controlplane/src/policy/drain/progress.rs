@@ -1,0 +1,296 @@
+//! How far a Drain has got: its phase, how much of its scope is taken away by now, and what clients everywhere still
+//! send there. Pure.
+//!
+//! Nothing here is measured at the endpoints: the rest is what the plans leave of the demand that every cluster tells.
+//! A ramp is linear, so that it needs no plan's past: it began when the Drain was last told to drain otherwise or when
+//! it starts, whichever is later.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use portolan_federation::policy::Change;
+use portolan_topology::names::{Locality, ServiceId};
+use portolan_topology::plan::{PlannedLocality, Route};
+use portolan_topology::policy::{Drain, DrainSpec, EffectivePolicy, PolicyObject, PolicySet, Scope, StoredPolicy};
+use portolan_topology::service::LocalServices;
+use portolan_topology::topology::Topology;
+use portolan_topology::view::ServiceView;
+use serde::Serialize;
+
+use super::reach::{Stranded, stranded_at};
+use crate::catalog::served::NameScope;
+use crate::catalog::{Inputs, PlanKey, intended, port_name};
+
+/// Where a Drain is on its way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub(crate) enum Phase {
+    /// Its start is yet to come.
+    Pending,
+    /// On its way out.
+    Ramping,
+    /// All that it takes is taken.
+    Complete,
+    /// It has ended and gives back.
+    Restoring,
+    /// Over.
+    Ended,
+}
+
+/// How far a Drain has got.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Progress {
+    pub(crate) phase: Phase,
+    /// How much of the scope's capacity is taken away now, 0 to the Drain's own percent.
+    pub(crate) percent: u32,
+    /// First attempts per second that still go to the scope, of clients in every cluster; `None`: no cluster tells of
+    /// any demand for its services.
+    pub(crate) remaining: Option<f64>,
+    /// Services that it leaves nothing: what is drained serves them on.
+    pub(crate) stranded: Vec<Stranded>,
+}
+
+/// Since when `drain`, stored as `stored`, drains as it does now. Another reason or another end to come leaves its ramp
+/// alone; one that was over begins anew. `history` has its changes, oldest first.
+pub(crate) fn drains_since(drain: &Drain, stored: &StoredPolicy, history: &[Change]) -> Timestamp {
+    let mut since = stored.at;
+    for change in history.iter().rev().filter(|change| change.revision < stored.revision) {
+        match &change.object {
+            Some(PolicyObject::Drain(before))
+                if drains_alike(&before.spec, &drain.spec) && before.spec.end_time.is_none_or(|end| since < end) =>
+            {
+                since = change.at;
+            }
+            _ => break,
+        }
+    }
+    since
+}
+
+fn drains_alike(a: &DrainSpec, b: &DrainSpec) -> bool {
+    (&a.scope, &a.services, a.percent, a.over, a.start_time) == (&b.scope, &b.services, b.percent, b.over, b.start_time)
+}
+
+/// How far `drain`, which is in `set`, has got; `since` is what [`drains_since`] says, and `exported` what the other
+/// clusters are told of our own services.
+pub(crate) fn progress(
+    inputs: &Inputs,
+    exported: &LocalServices,
+    set: &PolicySet,
+    drain: &Drain,
+    since: Timestamp,
+    now: Timestamp,
+) -> Progress {
+    let (phase, taken) = way(&drain.spec, since, now);
+    let percent = (f64::from(drain.spec.percent) * taken).round() as u32;
+    let active = matches!(phase, Phase::Ramping | Phase::Complete);
+    let stranded = if active { stranded_at(inputs, exported, set, &[drain], now) } else { Vec::new() };
+    Progress { phase, percent, remaining: remaining(inputs, set, drain, taken, now), stranded }
+}
+
+/// The phase, and the fraction of its own percent that the Drain takes now.
+fn way(spec: &DrainSpec, since: Timestamp, now: Timestamp) -> (Phase, f64) {
+    let start = spec.start_time.map_or(since, |start| start.max(since));
+    if now < start {
+        return (Phase::Pending, 0.0);
+    }
+    let out = |until: Timestamp| fraction(until.duration_since(start).try_into().unwrap_or_default(), spec.over);
+    match spec.end_time {
+        Some(end) if end <= now => {
+            let back = fraction(now.duration_since(end).try_into().unwrap_or_default(), spec.restore_over);
+            if back < 1.0 && start < end { (Phase::Restoring, out(end) * (1.0 - back)) } else { (Phase::Ended, 0.0) }
+        }
+        _ if out(now) < 1.0 => (Phase::Ramping, out(now)),
+        _ => (Phase::Complete, 1.0),
+    }
+}
+
+/// How much of a ramp over `over` is gone after `elapsed`.
+fn fraction(elapsed: Duration, over: Duration) -> f64 {
+    if over.is_zero() { 1.0 } else { (elapsed.as_secs_f64() / over.as_secs_f64()).min(1.0) }
+}
+
+fn remaining(inputs: &Inputs, set: &PolicySet, drain: &Drain, taken: f64, now: Timestamp) -> Option<f64> {
+    let concerned = |service: &ServiceId| drain.spec.services.as_ref().is_none_or(|all| all.contains(service));
+    let mut sum = None;
+    for (service, source, rate) in demand(inputs).filter(|(service, ..)| concerned(service)) {
+        let Some(port) = port(inputs, service) else { continue };
+        let key = PlanKey { service: service.clone(), port, scope: NameScope::Federation, client: source };
+        let mut without = set.effective(service, port_name(inputs, &key), now);
+        without.drains.retain(|other| other.name != drain.name);
+        let mut with = without.clone();
+        with.drains.push(drain.active());
+        let [before, after] = [without, with].map(|policy| share(inputs, &key, &policy, &drain.spec.scope));
+        *sum.get_or_insert(0.0) += rate * (before + (after - before) * taken);
+    }
+    sum
+}
+
+/// The share of a client's traffic that `policy` sends to `scope`.
+fn share(inputs: &Inputs, key: &PlanKey, policy: &EffectivePolicy, scope: &Scope) -> f64 {
+    let (plan, view) = intended(inputs, key, policy);
+    let first = plan.priorities.first().into_iter().flatten();
+    first.map(|place| place.share * part(place, &view, policy, scope)).sum()
+}
+
+/// The part of what `place` gets that goes to `scope`. A cluster behind gateways is one place with all its zones: each
+/// counts by the ready endpoints that drains leave it, or by all of them where drains leave the cluster nothing.
+fn part(place: &PlannedLocality, view: &ServiceView, policy: &EffectivePolicy, scope: &Scope) -> f64 {
+    if place.route == Route::Direct {
+        return if scope.contains(&place.locality) { 1.0 } else { 0.0 };
+    }
+    let percent_left = |zone: &Locality| {
+        let drains = policy.drains.iter().filter(|drain| drain.scope.contains(zone));
+        drains.map(|drain| u64::from(100 - drain.percent.min(100))).min().unwrap_or(100)
+    };
+    let zones = view.localities.iter().filter(|(zone, _)| zone.cluster == place.locality.cluster);
+    let ready: Vec<(&Locality, u64)> = zones.map(|(zone, facts)| (zone, facts.endpoints.ready.into())).collect();
+    let left: Vec<(&Locality, u64)> = ready.iter().map(|(zone, ready)| (*zone, ready * percent_left(zone))).collect();
+    let weights = if left.iter().any(|(_, weight)| *weight > 0) { left } else { ready };
+    let all: u64 = weights.iter().map(|(_, weight)| weight).sum();
+    let inside: u64 = weights.iter().filter(|(zone, _)| scope.contains(zone)).map(|(_, weight)| weight).sum();
+    inside as f64 / all.max(1) as f64
+}
+
+/// First attempts per second of every cluster's clients, by service and where they are.
+fn demand(inputs: &Inputs) -> impl Iterator<Item = (&ServiceId, Locality, f64)> {
+    let others = inputs.remote.clusters.values().filter(|cluster| cluster.name != inputs.cluster);
+    let all = others.map(|cluster| (&cluster.name, &cluster.demand)).chain([(&inputs.cluster, inputs.demand.as_ref())]);
+    let topology: &Topology = &inputs.topology;
+    all.flat_map(move |(cluster, rates)| {
+        rates.iter().filter_map(move |((service, zone), rate)| {
+            Some((service, topology.locality(cluster, zone.as_ref())?, *rate))
+        })
+    })
+}
+
+/// The port that stands for the service: demand is not told by port.
+fn port(inputs: &Inputs, service: &ServiceId) -> Option<u16> {
+    let here = inputs.local.services.get(service).and_then(|service| service.ports.first());
+    let elsewhere = || inputs.remote.clusters.values().find_map(|cluster| cluster.services.get(service)?.ports.first());
+    here.or_else(elsewhere).map(|port| port.number)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::super::fixtures::{drain, inputs, set};
+    use super::*;
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).unwrap()
+    }
+
+    /// A drain of us-east's zone a, written at second 0, as it stands at second `now`; both zones have an endpoint and
+    /// zone a's clients ask for 100 a second.
+    fn progress_at(now: i64, spec: impl FnOnce(&mut DrainSpec)) -> Progress {
+        let mut inputs = inputs(&["use1-a/a", "use1-a/b"], &[]);
+        inputs.demand = Arc::new([(("checkout.shop".parse().unwrap(), Some("a".parse().unwrap())), 100.0)].into());
+        let mut zone_a = drain("zone=a");
+        zone_a.spec.over = Duration::from_secs(100);
+        zone_a.spec.restore_over = Duration::from_secs(50);
+        spec(&mut zone_a.spec);
+        let set = set(std::slice::from_ref(&zone_a));
+        progress(&inputs, &inputs.local, &set, &zone_a, at(0), at(now))
+    }
+
+    #[track_caller]
+    fn check(now: i64, spec: impl FnOnce(&mut DrainSpec), phase: Phase, percent: u32, remaining: f64) {
+        let found = progress_at(now, spec);
+        assert_eq!((found.phase, found.percent), (phase, percent), "at {now}");
+        let left = found.remaining.expect("demand is told");
+        assert!((left - remaining).abs() < 1e-6, "at {now}: {left} where {remaining} was expected");
+    }
+
+    #[test]
+    fn a_drain_ramps_out_and_is_complete() {
+        check(0, |_| (), Phase::Ramping, 0, 100.0);
+        check(40, |_| (), Phase::Ramping, 40, 60.0);
+        check(100, |_| (), Phase::Complete, 100, 0.0);
+        check(0, |spec| spec.over = Duration::ZERO, Phase::Complete, 100, 0.0);
+    }
+
+    #[test]
+    fn a_start_to_come_has_taken_nothing() {
+        check(40, |spec| spec.start_time = Some(at(41)), Phase::Pending, 0, 100.0);
+        check(61, |spec| spec.start_time = Some(at(41)), Phase::Ramping, 20, 80.0);
+    }
+
+    #[test]
+    fn an_ended_drain_gives_back_what_it_had_taken() {
+        check(105, |spec| spec.end_time = Some(at(80)), Phase::Restoring, 40, 60.0);
+        check(130, |spec| spec.end_time = Some(at(80)), Phase::Ended, 0, 100.0);
+    }
+
+    /// What is said of a Drain that was written at second 0 as `first` has it, and at second 50 as `then` has it.
+    fn since(first: impl FnOnce(&mut DrainSpec), then: impl FnOnce(&mut DrainSpec)) -> Timestamp {
+        let (mut before, mut after) = (drain("zone=a"), drain("zone=a"));
+        first(&mut before.spec);
+        then(&mut after.spec);
+        let change = |revision, second, drain: &Drain| {
+            let object = PolicyObject::Drain(drain.clone());
+            Change { revision, key: object.key(), by: String::new(), at: at(second), object: Some(object) }
+        };
+        let history = [change(1, 0, &before), change(2, 50, &after)];
+        let stored = set(std::slice::from_ref(&after)).objects.into_values().next().unwrap();
+        drains_since(&after, &StoredPolicy { revision: 2, at: at(50), ..stored }, &history)
+    }
+
+    #[test]
+    fn another_reason_or_end_begins_no_ramp() {
+        assert_eq!(since(|_| (), |spec| spec.reason = "another".to_owned()), at(0));
+        assert_eq!(since(|_| (), |spec| spec.end_time = Some(at(60))), at(0));
+        assert_eq!(since(|spec| spec.end_time = Some(at(60)), |_| ()), at(0));
+        // It was over, and is in force again.
+        assert_eq!(since(|spec| spec.end_time = Some(at(50)), |_| ()), at(50));
+    }
+
+    #[test]
+    fn a_drain_that_drains_otherwise_begins_anew() {
+        assert_eq!(since(|_| (), |spec| spec.scope = "zone=b".parse().unwrap()), at(50));
+        assert_eq!(since(|_| (), |spec| spec.services = Some(vec!["cart.shop".parse().unwrap()])), at(50));
+        assert_eq!(since(|_| (), |spec| spec.percent = 50), at(50));
+        assert_eq!(since(|_| (), |spec| spec.over = Duration::from_secs(9)), at(50));
+        assert_eq!(since(|_| (), |spec| spec.start_time = Some(at(40))), at(50));
+    }
+
+    #[test]
+    fn a_part_of_the_capacity_counts_as_a_part() {
+        // Half of the zone's capacity carries, at 1.4 times its load, seven tenths of it.
+        check(100, |spec| spec.percent = 50, Phase::Complete, 50, 70.0);
+    }
+
+    #[test]
+    fn what_goes_through_gateways_counts_by_the_zones_behind_them() {
+        let mut inputs = inputs(&["use1-a/a", "use1-a/b", "euw1-a/c"], &[]);
+        Arc::make_mut(&mut inputs.topology).regions[0].clusters[0].gateways = vec!["203.0.113.1:15443".to_owned()];
+        // The clients in euw1-a have nothing of their own.
+        for europe in Arc::make_mut(&mut inputs.remote).clusters.values_mut() {
+            let europe = Arc::make_mut(europe);
+            europe.services.clear();
+            europe.demand = [(("checkout.shop".parse().unwrap(), Some("c".parse().unwrap())), 100.0)].into();
+        }
+        let mut zone_a = drain("zone=a");
+        zone_a.spec.over = Duration::from_secs(100);
+        let set = set(std::slice::from_ref(&zone_a));
+        for (now, wanted) in [(0, 50.0), (50, 25.0), (100, 0.0)] {
+            let found = progress(&inputs, &inputs.local, &set, &zone_a, at(0), at(now)).remaining.unwrap();
+            assert!((found - wanted).abs() < 1e-6, "at {now}: {found} where {wanted} was expected");
+        }
+    }
+
+    #[test]
+    fn without_any_demand_the_rest_is_unknown() {
+        let found = progress_at(0, |spec| spec.services = Some(vec!["cart.shop".parse().unwrap()]));
+        assert_eq!(found.remaining, None);
+    }
+
+    #[test]
+    fn a_service_with_nothing_else_is_named() {
+        let inputs = inputs(&["use1-a/a"], &[]);
+        let zone_a = drain("zone=a");
+        let set = set(std::slice::from_ref(&zone_a));
+        let found = progress(&inputs, &inputs.local, &set, &zone_a, at(0), at(1_000));
+        assert_eq!(found.stranded.iter().map(ToString::to_string).collect::<Vec<_>>(), ["checkout.shop"]);
+    }
+}

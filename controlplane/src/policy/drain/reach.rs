@@ -1,0 +1,274 @@
+//! What a drain would leave nothing: services whose every ready endpoint stands in a drained scope. Pure.
+//!
+//! Such a service's drained endpoints serve on, so the drain would not do what it is for. Clients reach what is on
+//! their own network, and other networks through gateways: a service may be left nothing on one network alone.
+//!
+//! A service that is not exported has clients in its own cluster alone, who can go to another zone of it and nowhere
+//! else. So it holds up a drain of a zone, but none of the whole cluster: there it serves them on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use jiff::Timestamp;
+use portolan_topology::names::{Locality, NetworkName, ServiceId};
+use portolan_topology::policy::{Drain, DrainSpec, LocalityPolicy, PolicyObject, PolicySet};
+use portolan_topology::service::{Health, LocalServices};
+use portolan_topology::topology::Topology;
+use portolan_topology::view::Liveness;
+
+use crate::catalog::Inputs;
+
+/// A service that would be left nothing.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Stranded {
+    pub(crate) service: ServiceId,
+    /// Whose clients, by network; empty: everybody's who had something.
+    pub(crate) networks: Vec<NetworkName>,
+}
+
+impl fmt::Display for Stranded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.service)?;
+        if self.networks.is_empty() {
+            return Ok(());
+        }
+        let networks: Vec<&str> = self.networks.iter().map(NetworkName::as_str).collect();
+        write!(f, " (for clients on network {})", networks.join(", "))
+    }
+}
+
+/// The services that `drains`, which are in `after`, would leave nothing at some moment from `now` on, though without
+/// them they have something. `exported` is what the other clusters are told of our own services.
+pub(crate) fn stranded(
+    inputs: &Inputs,
+    exported: &LocalServices,
+    after: &PolicySet,
+    drains: &[&Drain],
+    now: Timestamp,
+) -> Vec<Stranded> {
+    // More is drained when a drain starts. When one ends, a cluster may be drained in part that was drained as a whole.
+    let times = all_drains(after).flat_map(|drain| [drain.spec.start_time, drain.spec.end_time]).flatten();
+    let moments: BTreeSet<Timestamp> = times.filter(|at| *at > now).chain([now]).collect();
+    let mut found = BTreeMap::new();
+    for stranded in moments.into_iter().flat_map(|at| stranded_at(inputs, exported, after, drains, at)) {
+        found.entry(stranded.service.clone()).or_insert(stranded);
+    }
+    found.into_values().collect()
+}
+
+/// The services that `drains` leave nothing at one moment.
+pub(crate) fn stranded_at(
+    inputs: &Inputs,
+    exported: &LocalServices,
+    after: &PolicySet,
+    drains: &[&Drain],
+    at: Timestamp,
+) -> Vec<Stranded> {
+    let mut stranded = Vec::new();
+    if drains.is_empty() {
+        return stranded;
+    }
+    let networks: BTreeSet<&NetworkName> = inputs.topology.clusters().map(|cluster| &cluster.network).collect();
+    let replaced = |old: &Drain| drains.iter().any(|new| new.name == old.name);
+    let old: Vec<&DrainSpec> = all_drains(after).filter(|old| !replaced(old)).map(|drain| &drain.spec).collect();
+    let new: Vec<&DrainSpec> = drains.iter().map(|drain| &drain.spec).collect();
+    for (service, mut ready) in ready_places(inputs) {
+        // Before the exports are read, a service without one may have clients everywhere.
+        let is_private = exported.synced && !exported.services.contains_key(&service);
+        if is_private && is_own_cluster_drained(inputs, after, &service, at) {
+            ready.retain(|place| place.cluster != inputs.cluster);
+        }
+        let locality = after.effective(&service, None, at).locality;
+        let drained = |place: &Locality, by: &[&DrainSpec]| by.iter().any(|drain| takes(drain, &service, place, at));
+        // Whether clients of each network that have something now keep some of it.
+        let keeps = networks.iter().copied().filter_map(|network| {
+            let has = |place: &&Locality| usable(&inputs.topology, network, place, &locality) && !drained(place, &old);
+            let mut has = ready.iter().filter(has).peekable();
+            has.peek()?;
+            Some((network, has.any(|place| !drained(place, &new))))
+        });
+        let (kept, lost): (Vec<_>, Vec<_>) = keeps.partition(|(_, keeps)| *keeps);
+        if !lost.is_empty() {
+            let some = if kept.is_empty() { Vec::new() } else { lost };
+            let networks = some.into_iter().map(|(network, _)| network.clone()).collect();
+            stranded.push(Stranded { service, networks });
+        }
+    }
+    stranded
+}
+
+/// The services that a drain names and that nobody tells of.
+pub(crate) fn unknown_services<'a>(inputs: &Inputs, drain: &'a DrainSpec) -> Vec<&'a ServiceId> {
+    let told = |service: &ServiceId| {
+        inputs.local.services.contains_key(service)
+            || inputs.remote.clusters.values().any(|cluster| cluster.services.contains_key(service))
+    };
+    drain.services.iter().flatten().filter(|service| !told(service)).collect()
+}
+
+/// Where each service that anybody tells of has ready endpoints.
+fn ready_places(inputs: &Inputs) -> BTreeMap<ServiceId, BTreeSet<Locality>> {
+    let mut places: BTreeMap<ServiceId, BTreeSet<Locality>> = BTreeMap::new();
+    let mut add = |service: &ServiceId, place: Option<Locality>| {
+        if let Some(place) = place {
+            places.entry(service.clone()).or_default().insert(place);
+        }
+    };
+    for service in inputs.local.services.values() {
+        for (zone, endpoints) in service.endpoints.values().flatten() {
+            if endpoints.iter().any(|endpoint| endpoint.health == Health::Ready) {
+                add(&service.id, inputs.topology.locality(&inputs.cluster, zone.as_ref()));
+            }
+        }
+    }
+    let others = inputs.remote.clusters.values().filter(|cluster| cluster.name != inputs.cluster);
+    for cluster in others.filter(|cluster| cluster.liveness != Liveness::Failed) {
+        for (id, service) in &cluster.services {
+            for (zone, _) in service.zones.iter().filter(|(_, fact)| fact.endpoints.ready > 0) {
+                add(id, inputs.topology.locality(&cluster.name, zone.as_ref()));
+            }
+        }
+    }
+    places
+}
+
+fn all_drains(set: &PolicySet) -> impl Iterator<Item = &Drain> {
+    set.objects.values().filter_map(|stored| match &stored.object {
+        PolicyObject::Drain(drain) => Some(drain),
+        PolicyObject::TrafficPolicy(_) => None,
+    })
+}
+
+/// Whether drains that are not for some services alone take all of our own cluster away from `service` at that moment.
+fn is_own_cluster_drained(inputs: &Inputs, set: &PolicySet, service: &ServiceId, at: Timestamp) -> bool {
+    let zones = inputs.topology.cluster(&inputs.cluster).into_iter().flat_map(|own| &own.zones);
+    let mut places = zones.filter_map(|zone| inputs.topology.locality(&inputs.cluster, Some(zone)));
+    let drains = || all_drains(set).map(|drain| &drain.spec).filter(|drain| drain.services.is_none());
+    places.all(|place| drains().any(|drain| takes(drain, service, &place, at)))
+}
+
+/// Whether the drain takes the place away from the service altogether at that moment.
+fn takes(drain: &DrainSpec, service: &ServiceId, place: &Locality, at: Timestamp) -> bool {
+    drain.percent == 100 && drain.is_active(service, at) && drain.scope.contains(place)
+}
+
+/// Whether clients on `network` may be sent to `place`.
+fn usable(topology: &Topology, network: &NetworkName, place: &Locality, policy: &LocalityPolicy) -> bool {
+    let Some(cluster) = topology.cluster(&place.cluster) else { return false };
+    let allowed = policy.allowed_regions.as_ref().is_none_or(|allowed| allowed.contains(&place.region));
+    let weights = policy.cluster_weights.as_ref();
+    let weighted = weights
+        .is_none_or(|weights| weights.iter().any(|weighted| weighted.cluster == place.cluster && weighted.weight > 0));
+    allowed && weighted && (cluster.network == *network || !cluster.gateways.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixtures::{drain, inputs, set};
+    use super::*;
+
+    /// What `new` would leave nothing beside the drains in force, as `SERVICE (…)`.
+    fn left(inputs: &Inputs, exported: &LocalServices, in_force: &[Drain], new: &Drain) -> Vec<String> {
+        let all: Vec<Drain> = in_force.iter().chain([new]).cloned().collect();
+        let now = Timestamp::from_second(1_000).unwrap();
+        stranded(inputs, exported, &set(&all), &[new], now).iter().map(ToString::to_string).collect()
+    }
+
+    #[track_caller]
+    fn check(ready: &[&str], in_force: &[Drain], new: Drain, wanted: &[&str]) {
+        let inputs = inputs(ready, &["usw1-a"]);
+        assert_eq!(left(&inputs, &inputs.local, in_force, &new), wanted);
+    }
+
+    #[test]
+    fn a_service_with_somewhere_left_is_fine() {
+        check(&["use1-a/a", "use1-a/b"], &[], drain("zone=a"), &[]);
+        check(&["use1-a/a", "use1-b/a"], &[], drain("cluster=use1-a"), &[]);
+    }
+
+    #[test]
+    fn a_service_whose_every_ready_place_is_drained_is_left_nothing() {
+        check(&["use1-a/a"], &[], drain("zone=a"), &["checkout.shop"]);
+        check(&["use1-a/a", "use1-b/a", "use1-b/b"], &[], drain("region=us-east"), &["checkout.shop"]);
+        check(&["use1-a/a", "use1-b/b"], &[drain("zone=b")], drain("zone=a"), &["checkout.shop"]);
+    }
+
+    #[test]
+    fn a_failed_cluster_is_nowhere_to_go() {
+        check(&["use1-a/a", "usw1-a/d"], &[], drain("zone=a"), &["checkout.shop"]);
+    }
+
+    #[test]
+    fn another_network_without_a_gateway_is_nowhere_to_go_for_the_clients_of_this_one() {
+        check(&["use1-a/a", "euw1-a/c"], &[], drain("zone=a"), &["checkout.shop (for clients on network us)"]);
+    }
+
+    #[test]
+    fn what_does_not_concern_a_service_does_not_count() {
+        check(&["use1-a/a"], &[], drain("zone=b"), &[]);
+        check(&["use1-a/a"], &[drain("zone=a")], drain("zone=b"), &[]);
+        let other = DrainSpec { services: Some(vec!["cart.shop".parse().unwrap()]), ..drain("zone=a").spec };
+        check(&["use1-a/a"], &[], Drain { name: "x".to_owned(), spec: other }, &[]);
+        let half = DrainSpec { percent: 50, ..drain("zone=a").spec };
+        check(&["use1-a/a"], &[], Drain { name: "x".to_owned(), spec: half }, &[]);
+        let over = DrainSpec { end_time: Some(Timestamp::from_second(999).unwrap()), ..drain("zone=b").spec };
+        let over = Drain { name: "over".to_owned(), spec: over };
+        check(&["use1-a/a", "use1-b/b"], &[over], drain("zone=a"), &[]);
+    }
+
+    #[test]
+    fn only_drains_that_are_in_force_at_one_time_add_up() {
+        let at = |second| Some(Timestamp::from_second(second).unwrap());
+        let during = |scope, start, end| {
+            let spec = DrainSpec { start_time: at(start), end_time: at(end), ..drain(scope).spec };
+            Drain { spec, ..drain(scope) }
+        };
+        let (both, later) = (&["use1-a/a", "use1-b/b"], &[during("zone=b", 2_000, 3_000)]);
+        check(both, later, during("zone=a", 3_000, 4_000), &[]);
+        check(both, later, during("zone=a", 1_500, 2_000), &[]);
+        check(both, later, during("zone=a", 2_999, 4_000), &["checkout.shop"]);
+        check(both, later, drain("zone=a"), &["checkout.shop"]);
+    }
+
+    #[test]
+    fn what_is_not_exported_holds_up_a_drain_of_a_zone_but_none_of_its_whole_cluster() {
+        let nothing = LocalServices { synced: true, ..LocalServices::default() };
+        let check = |ready: &[&str], in_force: &[Drain], new: Drain, wanted: &[&str]| {
+            let left = left(&inputs(ready, &[]), &nothing, in_force, &new);
+            assert_eq!(left, wanted, "{}", new.spec.scope);
+        };
+        check(&["use1-a/a"], &[], drain("cluster=use1-a"), &[]);
+        check(&["use1-a/a"], &[], drain("region=us-east"), &[]);
+        check(&["use1-a/a"], &[drain("zone=b")], drain("zone=a"), &[]);
+        check(&["use1-a/a"], &[], drain("zone=a"), &["checkout.shop"]);
+        // Once the other zone is back, no more than a zone is drained.
+        let end_time = Some(Timestamp::from_second(2_000).unwrap());
+        let until = Drain { spec: DrainSpec { end_time, ..drain("zone=b").spec }, ..drain("zone=b") };
+        check(&["use1-a/a"], &[until], drain("zone=a"), &["checkout.shop"]);
+        // Its clients stay where it alone is drained.
+        let services = Some(vec!["checkout.shop".parse().unwrap()]);
+        let named = DrainSpec { services, ..drain("cluster=use1-a").spec };
+        check(&["use1-a/a"], &[], Drain { name: "x".to_owned(), spec: named }, &["checkout.shop"]);
+        // What another cluster exports under that name has clients everywhere.
+        check(&["use1-a/a", "use1-b/b"], &[], drain("region=us-east"), &["checkout.shop"]);
+    }
+
+    #[test]
+    fn until_the_exports_are_read_every_service_counts_as_exported() {
+        let left = left(&inputs(&["use1-a/a"], &[]), &LocalServices::default(), &[], &drain("cluster=use1-a"));
+        assert_eq!(left, ["checkout.shop"]);
+    }
+
+    #[test]
+    fn a_drain_that_says_more_of_the_same_scope_is_judged_anew() {
+        check(&["use1-a/a"], &[drain("zone=a")], drain("zone=a"), &["checkout.shop"]);
+    }
+
+    #[test]
+    fn services_that_nobody_tells_of_are_named() {
+        let services = ["checkout.shop", "chekout.shop"].map(|name| name.parse().unwrap());
+        let spec = DrainSpec { services: Some(services.into()), ..drain("zone=a").spec };
+        let inputs = inputs(&["use1-a/a"], &[]);
+        assert_eq!(unknown_services(&inputs, &spec), [&"chekout.shop".parse().unwrap()]);
+    }
+}

@@ -1,0 +1,55 @@
+//! The policy service: validates, writes and reports on TrafficPolicies and Drains for the admin API and the Kubernetes
+//! controllers. Replication and storage are in [`portolan_federation::policy`].
+
+pub(crate) mod drain;
+mod kubernetes;
+pub(crate) mod refusal;
+mod status;
+pub(crate) mod voters;
+mod write;
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use portolan_federation::Federation;
+use portolan_federation::policy::Policy;
+use portolan_topology::names::ClusterName;
+use portolan_topology::topology::Topology;
+use tokio::sync::watch;
+
+pub(crate) use self::refusal::Refusal;
+use self::status::Known;
+pub(crate) use self::write::{WriteOptions, Writer, Written};
+use crate::catalog::LiveCatalog;
+use crate::exports::Exports;
+
+/// Reads and writes policy.
+#[derive(Clone)]
+pub(crate) struct PolicyService {
+    pub(crate) cluster: ClusterName,
+    pub(crate) topology: watch::Receiver<Arc<Topology>>,
+    pub(crate) catalog: Arc<LiveCatalog>,
+    pub(crate) exports: watch::Receiver<Arc<Exports>>,
+    pub(crate) federation: Arc<Federation>,
+}
+
+impl PolicyService {
+    /// The replicated store.
+    pub(crate) fn raft(&self) -> &Policy {
+        self.federation.policy()
+    }
+
+    /// Reads what this node has applied.
+    pub(crate) async fn read<T>(&self, consistent: bool, read: impl FnOnce(Known<'_>) -> T) -> Result<T, Refusal> {
+        let policy = self.raft();
+        if consistent {
+            policy.read_barrier().await?;
+        }
+        let set = policy.set().borrow().clone();
+        let inputs = self.catalog.inputs();
+        let exported = self.exports.borrow().of(&inputs.local);
+        let history = |key: &str| policy.history(Some(key));
+        let (nacked, now) = (self.federation.nacked(), Timestamp::now());
+        Ok(read(Known { set: &set, history: &history, inputs: &inputs, exported: &exported, nacked, now }))
+    }
+}

@@ -1,0 +1,90 @@
+//! Why a request was rejected or failed: a message for people, a reason for programs, and details.
+
+use std::fmt;
+
+use portolan_federation::policy::{Reason, WriteError};
+use portolan_topology::diagnostic::Diagnostics;
+use serde_json::Value;
+
+/// A request that is refused, or that failed.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub(crate) class: Class,
+    reason: &'static str,
+    error: String,
+    pub(crate) details: Vec<(&'static str, Value)>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Class {
+    Invalid,
+    NotFound,
+    Conflict,
+    Unavailable,
+}
+
+impl Refusal {
+    fn new(class: Class, reason: &'static str, error: impl ToString) -> Self {
+        Self { class, reason, error: error.to_string(), details: Vec::new() }
+    }
+
+    /// What was sent makes no sense.
+    pub(crate) fn invalid(error: impl ToString) -> Self {
+        Self::new(Class::Invalid, "Invalid", error)
+    }
+
+    /// What it is about does not exist.
+    pub(crate) fn not_found(error: impl ToString) -> Self {
+        Self::new(Class::NotFound, "NotFound", error)
+    }
+
+    /// It does not fit how things are now.
+    pub(crate) fn conflict(reason: &'static str, error: impl ToString) -> Self {
+        Self::new(Class::Conflict, reason, error)
+    }
+
+    /// Its reason, in one word for programs.
+    pub(crate) fn reason(&self) -> &'static str {
+        self.reason
+    }
+
+    /// Adds a field to the answer.
+    pub(crate) fn with(mut self, field: &'static str, value: impl Into<Value>) -> Self {
+        self.details.push((field, value.into()));
+        self
+    }
+}
+
+impl From<Diagnostics> for Refusal {
+    fn from(mistakes: Diagnostics) -> Self {
+        Self::invalid(mistakes)
+    }
+}
+
+impl From<WriteError> for Refusal {
+    fn from(error: WriteError) -> Self {
+        let reason = match error.reason() {
+            Reason::ReadOnly => "ReadOnly",
+            Reason::LeaderFailed => "LeaderFailed",
+            Reason::MayBeWritten => "MayBeWritten",
+            Reason::NotAppliedHere => "NotAppliedHere",
+        };
+        Self::new(Class::Unavailable, reason, error)
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.error)
+    }
+}
+
+/// The mistakes of an object that no person wrote as a text: its places would tell nobody anything.
+pub(crate) fn without_places(mistakes: &Diagnostics) -> Refusal {
+    let said = mistakes.iter().map(|mistake| {
+        let expected = mistake.expected.iter().map(|expected| format!("; expected {expected}"));
+        let meant = mistake.suggestion.iter().map(|meant| format!("; did you mean `{meant}`?"));
+        [mistake.message.clone()].into_iter().chain(expected).chain(meant).collect::<String>()
+    });
+    Refusal::invalid(said.collect::<Vec<_>>().join("\n"))
+}

@@ -1,0 +1,171 @@
+//! The whole control plane: opens its ports, starts each stage, and hands the one's output to the next.
+
+mod listeners;
+mod pipeline;
+mod servers;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use portolan_federation::Federation;
+use portolan_federation::disk::Disk;
+use portolan_federation::net::Net;
+use portolan_federation::nodes::Nodes;
+use portolan_federation::tls::CredentialsError;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use self::listeners::Listeners;
+use self::pipeline::{Inputs, Pipeline};
+use crate::catalog::LiveCatalog;
+use crate::config::Config;
+use crate::kube::controllers::Controllers;
+use crate::ports::{Addresses, PortError};
+use crate::publishing::Publishing;
+use crate::readiness::Readiness;
+use crate::source::files::FilesError;
+use crate::topology_file::TopologyError;
+
+/// How long open streams may go on after the end was asked for.
+const FAREWELL: Duration = Duration::from_millis(500);
+
+/// Why a control plane cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The topology cannot be used.
+    #[error(transparent)]
+    Topology(#[from] TopologyError),
+    /// The source cannot be read.
+    #[error(transparent)]
+    Source(#[from] FilesError),
+    /// A port cannot be opened.
+    #[error(transparent)]
+    Port(#[from] PortError),
+    /// The certificate cannot be used.
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    /// The description of the gRPC services is damaged.
+    #[error("gRPC reflection cannot start: {0}")]
+    Reflection(#[from] tonic_reflection::server::Error),
+    /// The federation's part cannot start.
+    #[error(transparent)]
+    Federation(#[from] portolan_federation::StartError),
+}
+
+/// A running control plane. Dropping it ends it at once; [`Running::stop`] ends it in order.
+pub struct Running {
+    addresses: Addresses,
+    pipeline: Pipeline,
+    publishing: Publishing,
+    shutdown: CancellationToken,
+    servers: Vec<AbortOnDropHandle<()>>,
+    controllers: Option<Controllers>,
+}
+
+impl Running {
+    /// Where it listens.
+    #[must_use]
+    pub fn addresses(&self) -> Addresses {
+        self.addresses
+    }
+
+    /// What is left before it is ready.
+    #[must_use]
+    pub fn readiness(&self) -> &Readiness {
+        &self.pipeline.readiness
+    }
+
+    /// What it serves.
+    #[must_use]
+    pub fn catalog(&self) -> &Arc<LiveCatalog> {
+        &self.pipeline.catalog
+    }
+
+    /// Its part of the federation.
+    #[must_use]
+    pub fn federation(&self) -> &Arc<Federation> {
+        &self.pipeline.federation
+    }
+
+    /// Ends it: ports are closed, plans are on disk, policy's log is as it is.
+    pub async fn stop(self) {
+        self.shutdown.cancel();
+        let _ = self.pipeline.catalog_task.await;
+        let servers = async {
+            for server in self.servers {
+                let _ = server.await;
+            }
+        };
+        if let Some(controllers) = self.controllers {
+            controllers.stop().await;
+        }
+        // Streams of xDS have no end of their own: those that are still open are cut.
+        let _ = tokio::time::timeout(FAREWELL, servers).await;
+        // Before the seat: whoever publishes next wants to relay to it.
+        self.publishing.stop(&self.pipeline.federation).await;
+        self.pipeline.federation.policy().stop().await;
+    }
+}
+
+/// Runs a control plane until `shutdown`.
+pub async fn run(
+    config: Config,
+    net: Arc<dyn Net>,
+    disk: Arc<dyn Disk>,
+    rng: StdRng,
+    shutdown: CancellationToken,
+) -> Result<(), StartError> {
+    let running = start(config, net, disk, rng).await?;
+    shutdown.cancelled().await;
+    running.stop().await;
+    Ok(())
+}
+
+/// Starts a control plane. Once this returns, its ports are open and every stage runs.
+pub async fn start(
+    config: Config,
+    net: Arc<dyn Net>,
+    disk: Arc<dyn Disk>,
+    mut rng: StdRng,
+) -> Result<Running, StartError> {
+    let started = Instant::now();
+    let mut kube_rng = StdRng::seed_from_u64(rng.random());
+    let Config {
+        cluster,
+        node,
+        topology,
+        source,
+        credentials,
+        peers,
+        xds,
+        plaintext,
+        nodes,
+        publisher,
+        admin,
+        metrics,
+    } = config;
+    let inputs = Inputs::start(&cluster, topology, source, &credentials, &mut rng).await?;
+    // Ports open before the federation starts, so that a port in use fails the start and no peer has seen this replica.
+    let listeners = Listeners::open(&*net, xds, plaintext, admin, metrics).await?;
+
+    let (publishing, election) = Publishing::start(publisher, nodes.len() < 2);
+    let federation = portolan_federation::Config {
+        cluster: cluster.clone(),
+        node: node.clone(),
+        topology: inputs.topology.clone(),
+        credentials: credentials.clone(),
+        port: peers,
+        nodes: Nodes { all: nodes, election },
+    };
+    let federation = Arc::new(portolan_federation::start(federation, net.clone(), disk.clone(), rng).await?);
+    let shutdown = CancellationToken::new();
+    let pipeline = Pipeline::start(cluster, node, inputs, federation, net, disk, &shutdown);
+
+    let addresses = listeners.addresses(pipeline.federation.peer_addr());
+    let servers = servers::start(listeners, &pipeline, &credentials, started, &shutdown).await?;
+    let controllers = pipeline.start_controllers(&mut kube_rng);
+    Ok(Running { addresses, pipeline, publishing, shutdown, servers, controllers })
+}

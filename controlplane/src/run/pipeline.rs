@@ -1,0 +1,277 @@
+//! Starts the stages from the source to the xDS resources, and connects each one's output to the next.
+
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use portolan_federation::disk::Disk;
+use portolan_federation::net::Net;
+use portolan_federation::tls::Credentials;
+use portolan_federation::{Federation, policy};
+use portolan_topology::names::{ClusterName, NodeName, ServicePort};
+use portolan_topology::policy::PolicySet;
+use portolan_topology::service::LocalServices;
+use portolan_topology::topology::Topology;
+use rand::rngs::StdRng;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::StartError;
+use crate::catalog::{Demand, LiveCatalog, Streams};
+use crate::config::{SourceFrom, TopologyFrom};
+use crate::exports::Exports;
+use crate::gateway::{self, live::Gateways};
+use crate::kube::api::Notes;
+use crate::kube::api::config::KubeConfig;
+use crate::kube::api::mirror::Forbidden;
+use crate::kube::controllers::mcs::exports;
+use crate::kube::controllers::{Context, Controllers};
+use crate::local_state;
+use crate::lrs::demand;
+use crate::lrs::store::LoadStore;
+use crate::policy::PolicyService;
+use crate::readiness::Readiness;
+use crate::slots::changed;
+use crate::source::files::FilesSource;
+use crate::source::kube::KubeSource;
+use crate::source::{Source, damped};
+use crate::topology_file::{TopologyFile, TopologyStatus};
+use crate::xds::server::XdsServer;
+
+/// The watched topology, certificate and source.
+pub(super) struct Inputs {
+    pub(super) topology: watch::Receiver<Arc<Topology>>,
+    pub(super) topology_status: watch::Receiver<Arc<TopologyStatus>>,
+    pub(super) trust_domain: Arc<str>,
+    pub(super) source: Source,
+    /// Set if the source is Kubernetes: the controllers then run against the same API server.
+    kubernetes: Option<(KubeConfig, watch::Receiver<Arc<Notes>>)>,
+    _watchers: Vec<Box<dyn Send + Sync>>,
+}
+
+impl Inputs {
+    pub(super) async fn start(
+        cluster: &ClusterName,
+        topology: TopologyFrom,
+        source: SourceFrom,
+        credentials: &Arc<Credentials>,
+        rng: &mut StdRng,
+    ) -> Result<Self, StartError> {
+        let mut watchers: Vec<Box<dyn Send + Sync>> = Vec::new();
+        let (topology, topology_status) = match topology {
+            TopologyFrom::File(path) => {
+                let file = TopologyFile::start(path, cluster.clone())?;
+                let streams = (file.topology(), file.status());
+                watchers.push(Box::new(file));
+                streams
+            }
+            TopologyFrom::Given(topology) => (topology, watch::channel(Arc::<TopologyStatus>::default()).1),
+        };
+        let trust_domain: Arc<str> = topology.borrow().name.as_str().into();
+        credentials.check(&trust_domain, cluster)?;
+        watchers.push(Box::new(AbortOnDropHandle::new(tokio::spawn(credentials.clone().keep_current()))));
+        let mut kubernetes = None;
+        let source = match source {
+            SourceFrom::Files(folder) => {
+                let files = FilesSource::start(folder).await?;
+                let source = files.source();
+                watchers.push(Box::new(files));
+                source
+            }
+            SourceFrom::Kube(kube) => {
+                let running = KubeSource::start(&kube, topology.clone(), rng);
+                let source = running.source();
+                kubernetes = Some((kube, running.notes()));
+                watchers.push(Box::new(running));
+                source
+            }
+            SourceFrom::Given(source) => source,
+        };
+        Ok(Self { topology, topology_status, trust_domain, source: damped(source), kubernetes, _watchers: watchers })
+    }
+}
+
+/// The running stages.
+pub(super) struct Pipeline {
+    pub(super) cluster: ClusterName,
+    pub(super) node: NodeName,
+    pub(super) inputs: Inputs,
+    pub(super) federation: Arc<Federation>,
+    pub(super) readiness: Readiness,
+    pub(super) catalog: Arc<LiveCatalog>,
+    pub(super) catalog_task: JoinHandle<()>,
+    pub(super) policy: PolicyService,
+    pub(super) gateways: Gateways,
+    pub(super) xds: XdsServer,
+    pub(super) loads: Arc<LoadStore>,
+    pub(super) forbidden: Forbidden,
+    /// The endpoint lists that ServiceImports need.
+    imported: watch::Sender<BTreeSet<ServicePort>>,
+}
+
+impl Pipeline {
+    pub(super) fn start(
+        cluster: ClusterName,
+        node: NodeName,
+        inputs: Inputs,
+        federation: Arc<Federation>,
+        net: Arc<dyn Net>,
+        disk: Arc<dyn Disk>,
+        shutdown: &CancellationToken,
+    ) -> Self {
+        let Inputs { topology, source, .. } = &inputs;
+        let loads = Arc::new(LoadStore::default());
+        let (demand_slot, own_demand) = watch::channel(Arc::<Demand>::default());
+        let (hanging_slot, hanging) = watch::channel(BTreeSet::new());
+        federation.heed(hanging);
+        tokio::spawn(demand::run(cluster.clone(), loads.clone(), demand_slot, hanging_slot));
+        let streams = Streams {
+            topology: topology.clone(),
+            local: source.services.clone(),
+            remote: federation.remote(),
+            policy: loaded_policy(federation.policy(), topology.clone()),
+            demand: federation.demand(),
+        };
+        let forbidden = Forbidden::default();
+        let exports = match &inputs.kubernetes {
+            Some((kube, _)) => exports::follow(&kube.client, kube.exporting, &forbidden),
+            None => watch::channel(Arc::new(Exports::everything())).1,
+        };
+        let catalog = LiveCatalog::new(cluster.clone(), &streams, disk, Timestamp::now);
+        let (imported, imports) = watch::channel(BTreeSet::new());
+        federation.want(both(catalog.wanted(), imports));
+        let catalog_task = tokio::spawn(catalog.clone().run(streams, net, shutdown.clone()));
+        let readiness = Readiness::new();
+        synced(source.services.clone(), &readiness);
+
+        let xds = XdsServer::new(catalog.clone(), topology.clone(), cluster.clone());
+        let (nacked_slot, nacked) = watch::channel(0);
+        tokio::spawn(local_state::count_nacked(xds.clients().clone(), nacked_slot));
+        federation.publish(local_state::start(local_state::Inputs {
+            services: source.services.clone(),
+            exports: exports.clone(),
+            demand: own_demand,
+            nacked,
+            topology: topology.clone(),
+            policy: federation.policy().standing(),
+        }));
+        let gateways = Gateways::start(gateway::live::Inputs {
+            cluster: cluster.clone(),
+            topology: topology.clone(),
+            objects: source.gateways.clone(),
+            catalog: catalog.clone(),
+            book: xds.gateways().clone(),
+            services: xds.services().clone(),
+        });
+        let policy = PolicyService {
+            cluster: cluster.clone(),
+            topology: topology.clone(),
+            catalog: catalog.clone(),
+            exports,
+            federation: federation.clone(),
+        };
+        Self {
+            cluster,
+            node,
+            inputs,
+            federation,
+            readiness,
+            catalog,
+            catalog_task,
+            policy,
+            gateways,
+            xds,
+            loads,
+            forbidden,
+            imported,
+        }
+    }
+
+    /// Starts the Kubernetes controllers, if the source is Kubernetes.
+    pub(super) fn start_controllers(&self, rng: &mut StdRng) -> Option<Controllers> {
+        let (kube, notes) = self.inputs.kubernetes.as_ref()?;
+        let context = Context {
+            cluster: self.cluster.clone(),
+            node: self.node.clone(),
+            topology: self.inputs.topology.clone(),
+            local: self.inputs.source.services.clone(),
+            remote: self.federation.remote(),
+            exports: self.policy.exports.clone(),
+            gateways: self.gateways.statuses(),
+            forbidden: self.forbidden.clone(),
+            policy: self.policy.clone(),
+        };
+        Some(Controllers::start(&context, kube, self.imported.clone(), notes.clone(), rng))
+    }
+}
+
+/// Ready means that our own cluster is synced; it never waits for a remote.
+fn synced(mut services: watch::Receiver<Arc<LocalServices>>, readiness: &Readiness) {
+    let task = readiness.task("source: the first complete listing");
+    tokio::spawn(async move {
+        if services.wait_for(|services| services.synced).await.is_err() {
+            // The source is gone before it was synced: we will never be ready.
+            pending::<()>().await;
+        }
+        drop(task);
+    });
+}
+
+/// What clients ask for, and what is imported into our Kubernetes.
+fn both(
+    mut asked: watch::Receiver<BTreeSet<ServicePort>>,
+    mut imported: watch::Receiver<BTreeSet<ServicePort>>,
+) -> watch::Receiver<BTreeSet<ServicePort>> {
+    let (slot, receiver) = watch::channel(BTreeSet::new());
+    tokio::spawn(async move {
+        loop {
+            let wanted = asked.borrow_and_update().union(&imported.borrow_and_update()).cloned().collect();
+            slot.send_if_modified(|before| {
+                let changed = *before != wanted;
+                *before = wanted;
+                changed
+            });
+            tokio::select! {
+                () = changed(&mut asked) => {}
+                () = changed(&mut imported) => {}
+                () = slot.closed() => return,
+            }
+        }
+    });
+    receiver
+}
+
+/// The policy in force; `None` until this node belongs to the group, unless nobody votes: then there is none.
+fn loaded_policy(
+    policy: &policy::Policy,
+    mut topology: watch::Receiver<Arc<Topology>>,
+) -> watch::Receiver<Option<Arc<PolicySet>>> {
+    let (mut set, mut standing) = (policy.set(), policy.standing());
+    let (slot, receiver) = watch::channel(None);
+    tokio::spawn(async move {
+        loop {
+            let belongs = standing.borrow_and_update().group.is_some();
+            let loaded = belongs || topology.borrow_and_update().voters().is_empty();
+            let policy = loaded.then(|| set.borrow_and_update().clone());
+            slot.send_if_modified(|current: &mut Option<Arc<PolicySet>>| {
+                let same = match (&*current, &policy) {
+                    (Some(a), Some(b)) => Arc::ptr_eq(a, b),
+                    (None, None) => true,
+                    _ => false,
+                };
+                *current = policy;
+                !same
+            });
+            tokio::select! {
+                () = changed(&mut set) => {}
+                () = changed(&mut standing) => {}
+                () = changed(&mut topology) => {}
+                () = slot.closed() => return,
+            }
+        }
+    });
+    receiver
+}

@@ -1,0 +1,100 @@
+//! Serves xDS, the admin API, health and metrics on the open ports.
+
+use std::io;
+use std::sync::Arc;
+
+use portolan_federation::net::Listener;
+use portolan_federation::tls::{Credentials, Incoming, Refusals, Rule};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::StartError;
+use super::listeners::Listeners;
+use super::pipeline::Pipeline;
+use crate::admin::model::XdsSecurity;
+use crate::admin::{self, Admin};
+use crate::lrs::known;
+use crate::lrs::service::LoadReports;
+use crate::ports::{Http, Only};
+use crate::xds::port::Port;
+use crate::xds::{grpc_health, grpc_reflection};
+
+pub(super) async fn start(
+    listeners: Listeners,
+    pipeline: &Pipeline,
+    credentials: &Arc<Credentials>,
+    started: Instant,
+    shutdown: &CancellationToken,
+) -> Result<Vec<AbortOnDropHandle<()>>, StartError> {
+    let Pipeline { cluster, inputs, catalog, xds, loads, readiness, .. } = pipeline;
+    let refusals = Arc::new(Refusals::new("xds"));
+    let rule = match listeners.xds_tls {
+        Some(clients) => Rule::Clients { tls: credentials.server(clients)?, trust_domain: inputs.trust_domain.clone() },
+        None => Rule::Plain,
+    };
+    let admin = Arc::new(Admin {
+        cluster: cluster.clone(),
+        node: pipeline.node.clone(),
+        started,
+        certificate: credentials.status(),
+        addresses: listeners.addresses(pipeline.federation.peer_addr()),
+        xds_security: XdsSecurity::of(listeners.xds_tls),
+        plaintext_from: listeners.plaintext_from.clone(),
+        readiness: readiness.clone(),
+        topology: inputs.topology.clone(),
+        topology_status: inputs.topology_status.clone(),
+        source: inputs.source.clone(),
+        catalog: catalog.clone(),
+        gateways: pipeline.gateways.statuses(),
+        policy: pipeline.policy.clone(),
+        forbidden: pipeline.forbidden.clone(),
+        federation: pipeline.federation.clone(),
+        xds: xds.clone(),
+        loads: loads.clone(),
+        xds_refusals: refusals.clone(),
+    });
+    let (known, counters) = (known::to(catalog.clone()), xds.counters().clone());
+    let load_reports = LoadReports::new(loads.clone(), known, counters, inputs.topology.clone(), cluster.clone());
+    let xds_services = xds
+        .port()
+        .with(load_reports.service())
+        .with(grpc_health::follow(readiness.clone()).await)
+        .with(grpc_reflection::service()?)
+        .with(grpc_reflection::old_service()?);
+    let mut servers = vec![
+        serve_xds(&xds_services, listeners.xds.0, rule, refusals.clone(), shutdown),
+        serve_http(listeners.admin.0, admin::router(admin.clone()), shutdown),
+        serve_http(listeners.metrics.0, admin::health_router(admin), shutdown),
+    ];
+    if let Some((listener, _)) = listeners.plaintext {
+        let only = Only { listener, from: listeners.plaintext_from, refusals: refusals.clone() };
+        servers.push(serve_xds(&xds_services, Box::new(only), Rule::Plain, refusals, shutdown));
+    }
+    Ok(servers)
+}
+
+fn serve_xds(
+    services: &Port,
+    listener: Box<dyn Listener>,
+    rule: Rule,
+    refusals: Arc<Refusals>,
+    shutdown: &CancellationToken,
+) -> AbortOnDropHandle<()> {
+    let incoming = Incoming::new(listener, rule, refusals);
+    AbortOnDropHandle::new(tokio::spawn(services.clone().serve(incoming, shutdown.clone())))
+}
+
+fn serve_http(
+    listener: Box<dyn Listener>,
+    router: axum::Router,
+    shutdown: &CancellationToken,
+) -> AbortOnDropHandle<()> {
+    let served = axum::serve(Http(listener), router).with_graceful_shutdown(shutdown.clone().cancelled_owned());
+    AbortOnDropHandle::new(tokio::spawn(async move {
+        let ended: io::Result<()> = served.await;
+        if let Err(error) = ended {
+            tracing::error!(%error, "an HTTP port is closed");
+        }
+    }))
+}
