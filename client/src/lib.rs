@@ -11,15 +11,9 @@ pub mod connection;
 #[cfg(feature = "channel")]
 pub mod http;
 #[cfg(feature = "channel")]
-mod in_flight;
-#[cfg(feature = "channel")]
 pub mod load;
 #[cfg(feature = "channel")]
 pub mod orca;
-#[cfg(feature = "channel")]
-mod replay;
-#[cfg(feature = "channel")]
-mod retries;
 #[cfg(feature = "channel")]
 mod routing;
 #[cfg(feature = "channel")]

@@ -146,9 +146,9 @@ mod tests {
 
     use super::*;
     use crate::balancer::{self, Balancer, Endpoint, LeastRequest, RequestInfo};
-    use crate::channel::reason::{Cause, Reason};
     use crate::channel::{LastPick, Picked};
-    use crate::connection::Slot;
+    use crate::connection::{Cause, Slot};
+    use crate::upstream::reason::Reason;
     use crate::xds::model::Assignment;
 
     /// The answer of a server that says so many words at once, and no more.

@@ -11,7 +11,6 @@ use super::{Channel, Hedge, Options, Retry, Subset};
 use crate::ads::XdsClient;
 use crate::balancer::{Chosen, PickError};
 use crate::connection::{Dial, Tls};
-use crate::http::BalanceLayer;
 use crate::upstream::Upstream;
 use crate::xds::bootstrap::{Bootstrap, BootstrapError};
 use crate::xds::model::Resolution;
@@ -41,7 +40,7 @@ pub enum ConnectError {
     },
 }
 
-/// A [`Channel`] in the making, or a [`BalanceLayer`]: see [`Channel::builder`] and [`BalanceLayer::builder`].
+/// A [`Channel`] in the making, or a [`BalanceLayer`](crate::http::BalanceLayer): see [`Channel::builder`].
 pub struct Builder<C = Channel> {
     target: String,
     bootstrap: Option<Bootstrap>,
@@ -194,19 +193,7 @@ impl Builder<Channel> {
     }
 }
 
-impl Builder<BalanceLayer> {
-    /// The layer, once a control plane has said where requests go.
-    ///
-    /// # Errors
-    /// As [`Builder::build`], and no control plane answers within 16 s, or the service does not exist.
-    pub async fn connect(self) -> Result<BalanceLayer, ConnectError> {
-        let layer = self.build()?;
-        known(layer.upstream()).await?;
-        Ok(layer)
-    }
-}
-
-async fn known<T: Default + Send + Sync + 'static>(upstream: &Upstream<T>) -> Result<(), ConnectError> {
+pub(crate) async fn known<T: Default + Send + Sync + 'static>(upstream: &Upstream<T>) -> Result<(), ConnectError> {
     let unresolved = |source| ConnectError::Unresolved { service: Arc::clone(&upstream.service), source };
     upstream.known().await.map_err(unresolved)
 }

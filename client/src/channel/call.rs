@@ -12,14 +12,13 @@ use tonic::{Code, Status, body::Body};
 use tracing::Instrument as _;
 
 use super::exchange::{Attempt, Failed, Terms, exchange, trailers_only};
-use super::reason::Cause;
 use super::upload::Upload;
 use super::{CallObserver, Core, Hedge, Picked, RequestHints, ResponseBody, deadline, error};
 use crate::balancer::{Pick, RequestInfo};
-use crate::connection::Slot;
-use crate::retries::Retries;
+use crate::connection::{Cause, Slot};
 use crate::routing::{Head, PATIENCE, Routed, RoutingError};
 use crate::upstream::Upstream;
+use crate::upstream::retries::Retries;
 use crate::xds::model::Retry;
 
 const PREVIOUS_ATTEMPTS: HeaderName = HeaderName::from_static("grpc-previous-rpc-attempts");

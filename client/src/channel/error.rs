@@ -38,6 +38,14 @@ pub enum Failure {
     Deadline,
 }
 
+impl Picked {
+    /// The endpoint of the last attempt of a call that failed in the channel. `None` if there was none, or if the status
+    /// came from a server.
+    pub fn of(status: &tonic::Status) -> Option<&Self> {
+        CallError::of(status)?.picked.as_ref()
+    }
+}
+
 impl CallError {
     /// What is behind a status, if the channel made it.
     pub fn of(status: &Status) -> Option<&Self> {

@@ -12,15 +12,15 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
-use super::reason::Reason;
 use super::upload::Upload;
 use super::{Failure, Picked, error, status};
 use crate::balancer::{Outcome, Pick};
 use crate::connection::{Owed, Slot};
-use crate::in_flight::InFlight;
 use crate::orca::OrcaReport;
-use crate::retries::{Untouched, is_unprocessed};
 use crate::routing::Cluster;
+use crate::upstream::in_flight::InFlight;
+use crate::upstream::reason::Reason;
+use crate::upstream::retries::{Untouched, is_unprocessed};
 
 /// One attempt at its endpoint: counts as in flight until it is finished or dropped.
 #[derive(Debug)]

@@ -13,8 +13,8 @@ use tracing::Instrument as _;
 use super::call::Call;
 use super::error;
 use super::exchange::{Attempt, Failed, Terms, exchange, trailers_only};
-use super::reason::Cause;
 use super::upload::Upload;
+use crate::connection::Cause;
 use crate::routing::Passed;
 
 /// Whether a call gets a second attempt at another endpoint, and when.

@@ -10,13 +10,9 @@ mod call;
 mod deadline;
 mod error;
 mod exchange;
-mod explain;
 mod hedge;
 mod hints;
-mod metrics;
 mod options;
-mod picked;
-mod reason;
 mod status;
 mod upload;
 
@@ -31,17 +27,16 @@ use http::uri::{Authority, Scheme};
 use tokio::sync::watch;
 
 pub use self::body::ResponseBody;
+pub(crate) use self::builder::known;
 pub use self::builder::{Builder, ConnectError};
 pub use self::error::{CallError, Failure};
-pub use self::explain::{Burden, ClusterExplanation, Explanation, LastPick};
 pub use self::hedge::Hedge;
 pub use self::hints::RequestHints;
-pub use self::metrics::{ClusterMetrics, EndpointMetrics, Metrics};
-pub(crate) use self::metrics::{Tallied, Tally};
 pub use self::options::Options;
-pub use self::picked::{CallObserver, Picked};
-pub(crate) use self::reason::{Cause, Reason};
 pub use crate::routing::{Strategies, Subset};
+pub use crate::upstream::explain::{Burden, ClusterExplanation, Explanation, LastPick};
+pub use crate::upstream::metrics::{ClusterMetrics, EndpointMetrics, Metrics};
+pub use crate::upstream::picked::{CallObserver, Picked};
 pub use crate::xds::model::Retry;
 
 use crate::ads::XdsClient;

@@ -8,7 +8,7 @@ use h2::SendStream;
 use tokio::sync::oneshot;
 use tonic::{Status, body::Body};
 
-use crate::replay::Replay;
+use crate::upstream::replay::Replay;
 
 /// A first chunk of so many bytes is handed over without asking for capacity: most requests are one small message.
 const SMALL: usize = 16 * 1024;
@@ -156,7 +156,7 @@ mod tests {
     use http_body_util::StreamBody;
 
     use super::*;
-    use crate::replay::KEPT;
+    use crate::upstream::replay::KEPT;
 
     fn body(chunks: Vec<Bytes>, goes_on: bool) -> Upload {
         let frames =

@@ -5,6 +5,7 @@
 
 pub(crate) mod backoff;
 mod connector;
+mod counters;
 pub mod dial;
 mod growth;
 mod held;
@@ -21,6 +22,7 @@ mod tls;
 mod wire;
 
 pub(crate) use self::connector::Connector;
+pub(crate) use self::counters::{Cause, Tallied, Tally};
 pub use self::dial::{Dial, Tcp, Transport};
 pub(crate) use self::http2::Owed;
 pub(crate) use self::pool::{Keep, Pool};

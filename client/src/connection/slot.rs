@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use arc_swap::ArcSwap;
 use tokio::sync::{Mutex, Notify};
 
+use super::counters::{Tallied, Tally};
 use super::growth::{MOST, Seen, is_near};
 use super::http2::{Connection, Owed};
-use crate::channel::Tally;
 
 /// The connections of one endpoint; usually one, more where the peer's limit of streams asks for it.
 #[derive(Debug, Default)]
@@ -21,7 +21,17 @@ pub struct Slot {
     /// Held by the keeper: one that is to stop must be gone before the next one begins, or its last words would come
     /// after the other's first.
     pub(super) kept: Mutex<()>,
-    pub(crate) tally: Tally,
+    tally: Tally,
+}
+
+impl Tallied for Slot {
+    fn tally(&self) -> &Tally {
+        &self.tally
+    }
+
+    fn connections(&self) -> usize {
+        Self::connections(self)
+    }
 }
 
 /// Who waits for room at an endpoint, and who looks after it.

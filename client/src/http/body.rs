@@ -15,9 +15,9 @@ use tower::BoxError;
 use super::error::HttpError;
 use super::probe::Probe;
 use crate::balancer::Outcome;
-use crate::in_flight::InFlight;
 use crate::orca::OrcaReport;
-use crate::replay::Replay;
+use crate::upstream::in_flight::InFlight;
+use crate::upstream::replay::Replay;
 
 /// The body of a request, lent to the client below for one attempt after the other.
 #[derive(Debug)]

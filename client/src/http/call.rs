@@ -14,11 +14,12 @@ use super::clients::Clients;
 use super::error::{HttpError, is_disconnected, is_unconnected, is_unprocessed};
 use super::{Core, Probe};
 use crate::balancer::{Outcome, Pick, PickError, RequestInfo};
-use crate::channel::{Cause, RequestHints};
-use crate::in_flight::InFlight;
-use crate::retries::{Retries, Untouched};
+use crate::channel::RequestHints;
+use crate::connection::Cause;
 use crate::routing::{Cluster, Head, PATIENCE, Routed};
 use crate::upstream::Upstream;
+use crate::upstream::in_flight::InFlight;
+use crate::upstream::retries::{Retries, Untouched};
 use crate::xds::model::{HttpFailures, Retry};
 
 struct Call<S, B> {

@@ -11,8 +11,8 @@ use hyper_util::client::legacy;
 use tower::BoxError;
 
 use crate::balancer::PickError;
-use crate::retries;
 use crate::routing::RoutingError;
+use crate::upstream::retries;
 use crate::xds::routing::NoRoute;
 
 /// Why a request has no response, or why the response's body broke off.

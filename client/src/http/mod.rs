@@ -27,7 +27,7 @@ use self::clients::{Clients, Each};
 pub use self::error::HttpError;
 pub use self::probe::Probe;
 use crate::balancer::Balancer;
-use crate::channel::{Builder, ConnectError, Explanation, Metrics, Options};
+use crate::channel::{Builder, ConnectError, Explanation, Metrics, Options, known};
 use crate::routing::Parts;
 use crate::upstream::{Upstream, fixed};
 use crate::xds::model::Resolution;
@@ -146,9 +146,17 @@ impl BalanceLayer {
         let upstream = &self.core.upstream;
         upstream.ready().await.map_err(|why| HttpError::nowhere(&upstream.service, why.into()))
     }
+}
 
-    pub(crate) fn upstream(&self) -> &Upstream<Probe> {
-        &self.core.upstream
+impl Builder<BalanceLayer> {
+    /// The layer, once a control plane has said where requests go.
+    ///
+    /// # Errors
+    /// As [`Builder::build`], and no control plane answers within 16 s, or the service does not exist.
+    pub async fn connect(self) -> Result<BalanceLayer, ConnectError> {
+        let layer = self.build()?;
+        known(&layer.core.upstream).await?;
+        Ok(layer)
     }
 }
 

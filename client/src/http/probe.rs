@@ -7,9 +7,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use crate::balancer::{Balancer, Endpoint, Status};
-use crate::channel::{Tallied, Tally};
 use crate::connection::backoff::Backoff;
-use crate::connection::{Dial, Keep};
+use crate::connection::{Dial, Keep, Tallied, Tally};
 
 /// There is doubt when requests to it are open and none has succeeded for so long.
 const BUSY: Duration = Duration::from_secs(10);

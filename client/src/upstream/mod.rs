@@ -1,6 +1,14 @@
 //! A service as its callers see it, whatever the transport: whether anything is known of it, where requests go now, and why
 //! the last one went where it went.
 
+pub(crate) mod explain;
+pub(crate) mod in_flight;
+pub(crate) mod metrics;
+pub(crate) mod picked;
+pub(crate) mod reason;
+pub(crate) mod replay;
+pub(crate) mod retries;
+
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -9,11 +17,13 @@ use futures::future::select_ok;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::explain::{ClusterExplanation, Explanation, LastPick};
+use self::metrics::{ClusterMetrics, Metrics};
+use self::picked::Picked;
+use self::reason::Reason;
 use crate::ads::XdsClient;
 use crate::balancer::{Pick, PickError};
-use crate::channel::{
-    Cause, ClusterExplanation, ClusterMetrics, Explanation, LastPick, Metrics, Picked, Reason, Tallied,
-};
+use crate::connection::{Cause, Tallied};
 use crate::routing::{AbortOnDrop, PATIENCE, Parts, Router, follow};
 use crate::xds::model::{Assignment, Resolution};
 

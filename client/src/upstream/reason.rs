@@ -3,20 +3,9 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use super::{Burden, LastPick, Picked};
-
-/// Why there is an attempt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cause {
-    /// It is the call's first.
-    First,
-    /// The one before failed, and the route has it repeated.
-    Retry,
-    /// No byte of the one before had reached a server.
-    Untouched,
-    /// The first is slow.
-    Hedge,
-}
+use super::explain::{Burden, LastPick};
+use super::picked::Picked;
+use crate::connection::Cause;
 
 /// Why there is an attempt, and what its endpoint was preferred to.
 #[derive(Debug, Clone, Copy)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::Picked;
+use super::picked::Picked;
 use crate::balancer::{Endpoint, LocalityShare, Pick};
 use crate::routing::Cluster;
 

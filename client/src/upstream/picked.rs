@@ -18,14 +18,6 @@ pub struct Picked {
     pub attempts: u32,
 }
 
-impl Picked {
-    /// The endpoint of the last attempt of a call that failed in the channel. `None` if there was none, or if the status
-    /// came from a server.
-    pub fn of(status: &tonic::Status) -> Option<&Self> {
-        super::CallError::of(status)?.picked.as_ref()
-    }
-}
-
 /// Told of each attempt of a call, before it is sent: put it into the request's extensions.
 ///
 /// ```
@@ -42,7 +34,7 @@ impl CallObserver {
         Self(Arc::new(told))
     }
 
-    pub(super) fn tell(&self, picked: &Picked) {
+    pub(crate) fn tell(&self, picked: &Picked) {
         (self.0)(picked);
     }
 }

@@ -3,14 +3,13 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::reason::Cause;
 use crate::balancer::{EndpointState, LocalityShare, Status};
-use crate::connection::Slot;
+use crate::connection::Tallied;
 use crate::routing::Cluster;
 use crate::xds::model::LocalityName;
 
@@ -65,42 +64,6 @@ pub struct EndpointMetrics {
     pub retries: u64,
     /// Of its picks, those beside an attempt that was slow elsewhere.
     pub hedges: u64,
-}
-
-/// What is counted at an endpoint where an attempt begins.
-#[derive(Debug, Default)]
-pub(crate) struct Tally {
-    picks: AtomicU64,
-    retries: AtomicU64,
-    hedges: AtomicU64,
-}
-
-/// What a transport keeps with an endpoint, as far as metrics tell it.
-pub(crate) trait Tallied {
-    fn tally(&self) -> &Tally;
-    /// Connections that take calls.
-    fn connections(&self) -> usize;
-}
-
-impl Tallied for Slot {
-    fn tally(&self) -> &Tally {
-        &self.tally
-    }
-
-    fn connections(&self) -> usize {
-        Self::connections(self)
-    }
-}
-
-impl Tally {
-    pub(crate) fn count(&self, cause: Cause) {
-        self.picks.fetch_add(1, Relaxed);
-        match cause {
-            Cause::First => {}
-            Cause::Retry | Cause::Untouched => _ = self.retries.fetch_add(1, Relaxed),
-            Cause::Hedge => _ = self.hedges.fetch_add(1, Relaxed),
-        }
-    }
 }
 
 impl ClusterMetrics {
