@@ -1,9 +1,5 @@
-//! Backends to try a client with: a gRPC health service at each address given, until Ctrl-C or SIGTERM.
-#![expect(
-    clippy::print_stdout,
-    clippy::disallowed_methods,
-    reason = "a program of its own: it prints, and opens sockets"
-)]
+//! Test backends: serves the gRPC health service on each given address until Ctrl-C or SIGTERM.
+#![expect(clippy::print_stdout, clippy::disallowed_methods, reason = "an example program prints and opens sockets")]
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -23,12 +19,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     for address in addresses {
         let incoming = TcpIncoming::from(TcpListener::bind(address).await?);
         let (_, health) = tonic_health::server::health_reporter();
-        // How Kubernetes ends a Pod: calls that are open are still answered.
+        // Kubernetes stops a Pod with SIGTERM. Calls in flight still complete.
         let mut terminate = signal(SignalKind::terminate())?;
-        let told_to_end = async move {
+        let shutdown = async move {
             terminate.recv().await;
         };
-        servers.spawn(Server::builder().add_service(health).serve_with_incoming_shutdown(incoming, told_to_end));
+        servers.spawn(Server::builder().add_service(health).serve_with_incoming_shutdown(incoming, shutdown));
         println!("listening on {address}");
     }
     while let Some(ended) = servers.join_next().await {

@@ -1,8 +1,8 @@
-//! A gRPC client: twenty health checks over a balanced channel, and who answered them.
+//! A gRPC client that sends 20 health checks over a balanced channel and prints which endpoints served them.
 //!
-//! `GRPC_XDS_BOOTSTRAP=bootstrap.json cargo run --example call -- xds:///echo.demo`, or without a control plane
-//! `cargo run --example call -- 127.0.0.1:50051 127.0.0.1:50052`
-#![expect(clippy::print_stdout, reason = "a program of its own")]
+//! Run `GRPC_XDS_BOOTSTRAP=bootstrap.json cargo run --example call -- xds:///echo.demo`. Without a control plane, run
+//! `cargo run --example call -- 127.0.0.1:50051 127.0.0.1:50052`.
+#![expect(clippy::print_stdout, reason = "an example program prints")]
 
 use std::collections::BTreeMap;
 use std::error::Error;

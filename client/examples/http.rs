@@ -1,8 +1,8 @@
-//! An HTTP client: twenty GETs over a balanced hyper client, and who answered them.
+//! An HTTP client that sends 20 GET requests over a balanced hyper client and prints which endpoints served them.
 //!
-//! `GRPC_XDS_BOOTSTRAP=bootstrap.json cargo run --example http -- xds:///web.demo /`, or without a control plane
-//! `cargo run --example http -- 127.0.0.1:8080 127.0.0.1:8081 /`
-#![expect(clippy::print_stdout, reason = "a program of its own")]
+//! Run `GRPC_XDS_BOOTSTRAP=bootstrap.json cargo run --example http -- xds:///web.demo /`. Without a control plane, run
+//! `cargo run --example http -- 127.0.0.1:8080 127.0.0.1:8081 /`.
+#![expect(clippy::print_stdout, reason = "an example program prints")]
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -1,8 +1,8 @@
-//! A strategy of one's own: endpoints are compared by the work that they have, not by the number of their requests.
+//! A custom strategy that compares endpoints by outstanding work instead of request count.
 //!
-//! Needs no control plane: ten thousand requests, one in ten a hundred times as large, over ten endpoints, by the default
-//! and by this strategy. `cargo run --example strategy`
-#![expect(clippy::print_stdout, reason = "a program of its own")]
+//! Simulates 10,000 requests over 10 endpoints, with the default strategy and with this one. One request in ten costs
+//! 100 times as much as the others. No control plane is needed: `cargo run --example strategy`.
+#![expect(clippy::print_stdout, reason = "an example program prints")]
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -15,7 +15,7 @@ use portolan_client::balancer::{
 };
 use portolan_client::xds::model::{AssignedEndpoint, Assignment, EndpointHealth, LocalityEndpoints};
 
-/// The less work of two.
+/// Picks the endpoint with less outstanding work from two random candidates.
 #[derive(Debug)]
 struct LeastWork;
 
@@ -42,7 +42,7 @@ impl Strategy for LeastWork {
     }
 }
 
-/// The most work that an endpoint had at once, over the mean.
+/// Returns the peak outstanding work of any endpoint, divided by the mean.
 fn worst(strategy: impl Into<Chosen>) -> Result<f64, Box<dyn Error>> {
     let endpoint = |port| AssignedEndpoint {
         address: SocketAddr::from(([127, 0, 0, 1], port)),
@@ -66,7 +66,7 @@ fn worst(strategy: impl Into<Chosen>) -> Result<f64, Box<dyn Error>> {
         let pick = balancer.pick(&request)?.hold();
         work[usize::from(pick.endpoint().address().port())] += u64::from(cost);
         open.push_back((pick, cost));
-        // A hundred are open at a time.
+        // Keep 100 requests in flight.
         if open.len() > 100
             && let Some((ended, cost)) = open.pop_front()
         {
@@ -80,7 +80,7 @@ fn worst(strategy: impl Into<Chosen>) -> Result<f64, Box<dyn Error>> {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("the most work of an endpoint, over the mean:");
+    println!("peak work per endpoint, relative to the mean:");
     println!("least request  {:.2}", worst(LeastRequest)?);
     println!("least work     {:.2}", worst(LeastWork)?);
     Ok(())

@@ -23,7 +23,7 @@ pub mod xds;
 #[cfg(feature = "channel")]
 pub use channel::Channel;
 
-/// The Rust code of the project's pages is compiled as that of this crate's own.
+/// Compiles the Rust examples in the manual as doctests.
 #[cfg(doctest)]
 mod pages {
     #[doc = include_str!("../../README.md")]

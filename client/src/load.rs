@@ -1,8 +1,7 @@
-//! What load reports count: requests by (cluster, EDS service, locality), as LRS wants them, and by cluster those that were
-//! not sent.
+//! Counters for load reports (LRS): requests by cluster, EDS service and locality, and dropped requests by cluster.
 //!
-//! The balancer asks for a locality's counters once, when it takes an assignment, and keeps the `Arc`: counting a request
-//! is two relaxed atomic additions, without a lock. The reporter drains them. Nothing here sends anything.
+//! The balancer fetches a locality's counters once per assignment. Counting a request takes two relaxed atomic
+//! additions and no lock. The ADS client drains the counters and sends the reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -17,20 +16,20 @@ use crate::xds::model::LocalityName;
 /// A locality's servers may name so many metrics; further ones are not counted: names come from outside.
 const MOST_METRICS: usize = 64;
 
-/// The metric of a locality in which reports tell how many of its requests repeat another one: LRS has no field for it, and
-/// a control plane that counts what callers want must leave them out.
+/// The name of the per-locality load metric that counts retries and hedged attempts. LRS has no field for them, and a
+/// control plane must subtract them to measure demand.
 pub const REPEATS: &str = "portolan.repeats";
 
-/// A cluster as load reports name it.
+/// Identifies a cluster in load reports.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReportedCluster {
     /// The xDS cluster's name.
     pub cluster: Arc<str>,
-    /// Its EDS service name; empty if it has none.
+    /// The EDS service name, or empty if there is none.
     pub eds_service: Arc<str>,
 }
 
-/// The counters of all clusters of one process. A clone counts into the same place.
+/// The load counters for all clusters of a process. Clones share the counters.
 #[derive(Debug, Clone, Default)]
 pub struct LoadRecorder {
     clusters: Arc<Mutex<BTreeMap<ReportedCluster, Counters>>>,
@@ -74,52 +73,52 @@ struct Totals {
     metrics: Mutex<BTreeMap<String, MetricSum>>,
 }
 
-/// A metric over the requests whose servers told it.
+/// The sum of one ORCA metric over the requests that reported it.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct MetricSum {
-    /// How many told it.
+    /// The number of requests that reported the metric.
     pub requests: u64,
-    /// The sum of what they told.
+    /// The sum of the reported values.
     pub total: f64,
 }
 
-/// One locality's counters, as the balancer holds them.
+/// The counters of one locality.
 #[derive(Debug, Default)]
 pub struct LocalityLoad {
     totals: Arc<Totals>,
     unsent: Arc<Unsent>,
 }
 
-/// What one cluster counted since the last drain.
+/// A cluster's counts since the last drain.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClusterReport {
-    /// How long ago that was, or that its first counter was made.
+    /// The time since the last drain, or since the cluster's first counter was created.
     pub interval: Duration,
-    /// Its localities, without those that saw nothing.
+    /// The localities that had traffic.
     pub localities: Vec<LocalityReport>,
-    /// Requests that were not sent since too many were open.
+    /// Requests rejected by the limit on concurrent requests.
     pub refused: u64,
-    /// Requests that were not sent since the control plane has some dropped, by its categories.
+    /// Requests dropped by the control plane's drop policy, by category.
     pub dropped: BTreeMap<Arc<str>, u64>,
 }
 
-/// What one locality counted since the last drain.
+/// A locality's counts since the last drain.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LocalityReport {
-    /// Which.
+    /// The locality.
     pub locality: LocalityName,
-    /// Requests that began since then.
+    /// Requests started.
     pub issued: u64,
-    /// Those of them that repeat another one: retries, and second attempts beside a slow one.
+    /// Started requests that were retries or hedged attempts.
     pub repeated: u64,
-    /// Requests that ended well since then.
+    /// Requests that succeeded.
     pub succeeded: u64,
-    /// Requests that ended badly since then.
+    /// Requests that failed.
     pub failed: u64,
-    /// Requests that are open now.
+    /// Requests currently in flight.
     pub in_progress: u64,
-    /// What servers said of their load (ORCA), by metric: `cpu_utilization`, `mem_utilization`,
-    /// `application_utilization`, `named_metrics.NAME`, `utilization.NAME`, and request costs by their bare name.
+    /// ORCA metrics reported by servers: `cpu_utilization`, `mem_utilization`, `application_utilization`,
+    /// `named_metrics.NAME`, `utilization.NAME`, and request costs under their own names.
     pub metrics: BTreeMap<String, MetricSum>,
 }
 
@@ -136,42 +135,41 @@ impl LocalityReport {
 }
 
 impl LocalityLoad {
-    /// A request was sent to this locality. Each attempt counts.
+    /// Counts a request sent to this locality. Call it for each attempt.
     pub fn started(&self) {
         self.totals.started.fetch_add(1, Relaxed);
         self.totals.issued.fetch_add(1, Relaxed);
     }
 
-    /// A request that [`LocalityLoad::started`] counted repeats another one.
+    /// Marks a [started](LocalityLoad::started) request as a retry or a hedged attempt.
     pub fn repeated(&self) {
         self.totals.repeated.fetch_add(1, Relaxed);
     }
 
-    /// A request that would have gone to this locality was not sent: too many of its cluster's are open.
+    /// Counts a request for this locality that the cluster's limit on concurrent requests rejected.
     pub fn refused(&self) {
         self.unsent.refused.fetch_add(1, Relaxed);
     }
 
-    /// A request that would have gone to this locality was not sent: the control plane has some of its cluster's dropped, and
-    /// calls the reason `category`.
+    /// Counts a request for this locality that the control plane's drop policy dropped under `category`.
     pub fn dropped(&self, category: &Arc<str>) {
         let mut dropped = self.unsent.dropped.lock().unwrap_or_else(PoisonError::into_inner);
         *dropped.entry(Arc::clone(category)).or_default() += 1;
     }
 
-    /// A request that [`LocalityLoad::started`] counted has ended.
+    /// Records the outcome of a [started](LocalityLoad::started) request.
     pub fn finished(&self, success: bool) {
         let outcome = if success { &self.totals.succeeded } else { &self.totals.failed };
         outcome.fetch_add(1, Relaxed);
         self.cancelled();
     }
 
-    /// Nobody waits any more for a request that [`LocalityLoad::started`] counted: it neither succeeded nor failed.
+    /// Records that a [started](LocalityLoad::started) request was cancelled. It counts as neither success nor failure.
     pub fn cancelled(&self) {
         self.totals.ended.fetch_add(1, Relaxed);
     }
 
-    /// A server said this of its load, in the trailers of a request that this locality answered.
+    /// Records the ORCA report from the trailers of a response from this locality.
     pub fn told(&self, report: &OrcaReport) {
         let plain = [
             ("cpu_utilization", report.cpu_utilization),
@@ -231,14 +229,14 @@ impl Drop for OpenRequest {
 }
 
 impl LoadRecorder {
-    /// A recorder without localities.
+    /// Creates an empty recorder.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The counters of one locality: the same ones for the same names, as long as somebody holds them. Takes a lock:
-    /// ask when a snapshot is built, not for each request.
+    /// Returns a locality's counters. The same names return the same counters while a reference exists. This takes a
+    /// lock, so call it when building a snapshot, not for each request.
     #[must_use]
     pub fn locality(&self, cluster: &Arc<str>, eds_service: &Arc<str>, locality: &LocalityName) -> Arc<LocalityLoad> {
         let reported = ReportedCluster { cluster: cluster.clone(), eds_service: eds_service.clone() };
@@ -263,8 +261,7 @@ impl LoadRecorder {
         clusters.keys().map(|reported| Arc::clone(&reported.cluster)).collect()
     }
 
-    /// What was counted since the last drain, by cluster, without those that saw nothing. The clusters that `wanted`
-    /// refuses are not drained.
+    /// Returns and resets the counts of the clusters that `wanted` accepts. Clusters without traffic are omitted.
     pub fn drain(&self, wanted: impl Fn(&ReportedCluster) -> bool) -> BTreeMap<ReportedCluster, ClusterReport> {
         let mut reports = BTreeMap::new();
         let mut clusters = self.clusters.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,7 +1,7 @@
-//! ORCA: what a server says of its own load, in the trailers of a response.
+//! ORCA load reports, which servers send in response trailers.
 //!
-//! The message is `xds.data.orca.v3.OrcaLoadReport`; envoy-types has none. Whatever does not decode, or holds numbers that
-//! no server can mean, is no report: it never fails a call.
+//! The message is `xds.data.orca.v3.OrcaLoadReport`, which envoy-types lacks. A report that is malformed or has
+//! impossible values is ignored and never fails a call.
 
 use std::collections::HashMap;
 
@@ -14,37 +14,37 @@ const TRAILER: HeaderName = HeaderName::from_static("endpoint-load-metrics-bin")
 /// More is no report: an honest one has a few hundred bytes.
 const LARGEST: usize = 16 * 1024;
 
-/// A server's load as it sees it.
+/// A server's own report of its load.
 #[derive(Clone, PartialEq, Message)]
 pub struct OrcaReport {
-    /// CPU used, as a part of what it was given; may exceed 1.
+    /// CPU usage as a fraction of the server's allocation. May exceed 1.
     #[prost(double, tag = "1")]
     pub cpu_utilization: f64,
-    /// Memory used, as a part of what it was given.
+    /// Memory usage as a fraction of the server's allocation.
     #[prost(double, tag = "2")]
     pub mem_utilization: f64,
-    /// Costs of this one request, by name; each server names its own.
+    /// The costs of this request, under names that the server defines.
     #[prost(map = "string, double", tag = "4")]
     pub request_cost: HashMap<String, f64>,
-    /// Utilisations of other resources, by name, each a part of 1.
+    /// The utilization of other resources by name, each from 0 to 1.
     #[prost(map = "string, double", tag = "5")]
     pub utilization: HashMap<String, f64>,
-    /// Requests a second that it serves.
+    /// Requests served per second.
     #[prost(double, tag = "6")]
     pub rps_fractional: f64,
-    /// Errors a second that it answers.
+    /// Errors returned per second.
     #[prost(double, tag = "7")]
     pub eps: f64,
-    /// Whatever else it tells, by name.
+    /// Other application metrics, by name.
     #[prost(map = "string, double", tag = "8")]
     pub named_metrics: HashMap<String, f64>,
-    /// How busy it is by its own measure; may exceed 1.
+    /// Application-defined utilization. May exceed 1.
     #[prost(double, tag = "9")]
     pub application_utilization: f64,
 }
 
 impl OrcaReport {
-    /// The report in the trailers, if there is one that makes sense.
+    /// Decodes the report in the trailers. Returns `None` if it is absent or invalid.
     #[must_use]
     pub fn of(trailers: &HeaderMap) -> Option<Self> {
         let text = trailers.get(&TRAILER).filter(|text| text.len() <= LARGEST)?;
@@ -53,7 +53,7 @@ impl OrcaReport {
         Self::decode(bytes).ok().filter(Self::is_sane)
     }
 
-    /// How busy the server is: by its own measure, else by its CPU. `None` if it says neither.
+    /// Returns the application utilization, or else the CPU utilization. Returns `None` if neither is reported.
     #[must_use]
     pub fn utilization(&self) -> Option<f64> {
         [self.application_utilization, self.cpu_utilization].into_iter().find(|it| *it > 0.0)

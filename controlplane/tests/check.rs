@@ -58,7 +58,7 @@ async fn a_federation_that_is_well_and_one_that_is_not() {
     let tls = ["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &ca];
     let plain_check = ["--topology", "topology.yaml", "--cluster", "east-a", "--address", &admin];
     let (status, said) = check(&site, &[&plain_check[..], &tls].concat()).await;
-    let sole = "1 of 1 voters are in region `east`: while it is lost, policy cannot be written → portolan topology \
+    let sole = "1 of 1 voters are in region `east`: if it fails, Raft has no quorum and policy is read-only → portolan topology \
                 check shows the place";
     let well = format!(
         "✓ file       topology.yaml: test HASH, 2 clusters

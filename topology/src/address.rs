@@ -1,4 +1,4 @@
-//! `HOST:PORT`, checked: a DNS name, an IPv4 address or a bracketed IPv6 address, and a port.
+//! Validated `HOST:PORT` addresses. The host is a DNS name, an IPv4 address or a bracketed IPv6 address.
 
 use std::fmt;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -14,7 +14,9 @@ pub enum AddressError {
     #[error("the port is not a number from 1 to 65535")]
     BadPort,
     /// Neither a name nor an IP address.
-    #[error("the host is neither a DNS name nor an IP address; an IPv6 address stands in brackets, `[fd00::1]:7443`")]
+    #[error(
+        "the host is neither a DNS name nor an IP address; put an IPv6 address in brackets, as in `[fd00::1]:7443`"
+    )]
     BadHost,
 }
 

@@ -1,4 +1,4 @@
-//! What differs between two sorted maps.
+//! Computes the differences between two sorted maps.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

@@ -1,9 +1,9 @@
-//! What is wrong with a document that a person wrote, and where: one shape for every file and object.
+//! Errors and warnings for user-written documents, in one format for every file and object.
 //!
-//! A mistake reads `FILE:LINE:COLUMN: message`, with what was expected and the nearest known name on the same line, then
-//! the source line and a caret. All mistakes of a document are told at once, and the document is refused whole. Nothing
-//! here prints; text from a document is shown with its control characters replaced, so that a file cannot steer a
-//! terminal.
+//! An error is one line, `FILE:LINE:COLUMN: message`, with the expected value and the closest known name, followed by
+//! the source line and a caret. All errors in a document are reported together, and the whole document is rejected.
+//! Control characters in quoted text are replaced, so a file cannot inject terminal escape sequences. This module does
+//! not print.
 
 use std::collections::HashSet;
 use std::fmt::{self, Write as _};

@@ -1,4 +1,4 @@
-//! Durations as people write them: `250ms`, `5s`, `10m`, `1h30m`.
+//! Parses and formats durations such as `250ms`, `5s`, `10m` and `1h30m`.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! A sorted map for a few entries, of which there are many in memory.
+//! A compact sorted map, for keeping many small maps in memory.
 
 use std::collections::BTreeMap;
 use std::ops::Index;

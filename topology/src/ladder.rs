@@ -1,7 +1,7 @@
-//! The ladder: for each zone and each cluster that spans it, the tiers that its clients' traffic climbs, in order.
+//! The failover order: the tiers that clients use, nearest first, for each zone and cluster.
 //!
-//! It is the planner's own answer for a service that runs everywhere alike, with no policy, so that what
-//! `portolan topology check` prints is what clients are served.
+//! It is computed by the planner for a service that runs identically everywhere and has no policy, so `portolan
+//! topology check` prints the order that clients receive.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -116,7 +116,7 @@ impl Part {
             Tier::ZoneElsewhere => "own zone, other clusters".to_owned(),
             Tier::Region => "own region".to_owned(),
             Tier::Failover { percent } => format!("failover {percent}%"),
-            Tier::Distant => "the rest, by distance".to_owned(),
+            Tier::Distant => "others, by distance".to_owned(),
             Tier::Weighted { percent } => format!("weight {percent}%"),
         }
     }
@@ -166,7 +166,7 @@ pub fn chart(topology: &Topology) -> String {
     let count = |number: usize, what: &str| format!("{number} {what}{}", if number == 1 { "" } else { "s" });
     let voters: Vec<_> = topology.voters().iter().map(|cluster| cluster.name.to_string()).collect();
     let mut text = format!(
-        "topology {} {}: {}, {}, {}; policy is kept by {}\n",
+        "topology {} {}: {}, {}, {}; Raft voters: {}\n",
         topology.name,
         topology.short_hash(),
         count(topology.regions.len(), "region"),
@@ -208,8 +208,8 @@ mod tests {
         assert_eq!(
             rest,
             [
-                "  3.  the rest, by distance     us-west: usw2-a usw2-b  rtt 62ms cost 2",
-                "  4.  the rest, by distance     eu-west: euw1-a euw1-b  rtt 76ms cost 3",
+                "  3.  others, by distance       us-west: usw2-a usw2-b  rtt 62ms cost 2",
+                "  4.  others, by distance       eu-west: euw1-a euw1-b  rtt 76ms cost 3",
             ]
         );
     }

@@ -1,7 +1,7 @@
-//! Portolan's pure core: names, the topology file, policy objects, service views and the planner.
+//! Portolan's I/O-free core: names, the topology file, policy objects, service views and the traffic planner.
 //!
-//! No I/O, no clock, no randomness and no async: everything here is a function of its arguments, so that the same
-//! input gives the same plan on every control plane. Time enters as a `Duration` since an origin of the caller's.
+//! The crate uses no I/O, clock, randomness or async, so the same input gives the same plan on every control plane.
+//! Time is passed in as a `Duration` since an origin that the caller chooses.
 
 pub mod address;
 pub mod changes;

@@ -1,6 +1,6 @@
-//! The names that every part of Portolan shares: regions, zones, clusters, services and localities.
+//! Names of regions, zones, clusters, services and localities.
 //!
-//! A name is checked once, where it enters, and is cheap to clone from then on.
+//! A name is validated on construction and is cheap to clone.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// The text is not a DNS label or subdomain.
-    #[error("`{text}` is not a {kind} name: {why}")]
+    #[error("`{text}` is not a valid {kind} name: {why}")]
     Malformed {
         /// What the text was meant to name, such as `region`.
         kind: &'static str,
@@ -38,7 +38,7 @@ pub(crate) fn check_label(kind: &'static str, text: &str) -> Result<(), NameErro
         return malformed("it is longer than 63 characters");
     }
     if !text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-') {
-        return malformed("only lower-case letters, digits and `-` may stand in it");
+        return malformed("only lower-case letters, digits and `-` are allowed");
     }
     if text.starts_with('-') || text.ends_with('-') {
         return malformed("it begins or ends with `-`");

@@ -1,4 +1,5 @@
-//! What one cluster has of a service: ports, and endpoints by zone. What a source makes, and an endpoint list carries.
+//! A service within one cluster: its ports and its endpoints by zone. Discovery sources produce these types and
+//! endpoint lists carry them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,5 +1,4 @@
-//! The checked topology: regions, zones, clusters, links and failover. What is left of a topology file once every rule
-//! held; nothing here can name a region, zone or cluster that does not exist.
+//! The validated topology: regions, zones, clusters, links and failover targets. Every reference in it resolves.
 
 mod check;
 mod file;

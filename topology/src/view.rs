@@ -1,5 +1,5 @@
-//! What is known of one service everywhere: the planner's input, assembled by the catalog from the cluster's own source
-//! and the facts that other clusters gossip.
+//! The planner's input: the state of one service in all clusters. The catalog builds it from local discovery and
+//! gossiped cluster state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! From a server of the bootstrap to an HTTP/2 channel: TCP, TLS if its credentials say so, and keep-alive.
+//! Connects to an xDS server from the bootstrap over HTTP/2, with keepalive and, if its credentials require it, TLS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -33,17 +33,17 @@ const HOST_AGAIN: Duration = Duration::from_secs(2);
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED: Duration = HOST_INTERVAL.saturating_add(HOST_AGAIN.saturating_mul(3));
 
-/// A byte stream to a server.
+/// A byte stream to an xDS server.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for T {}
 
-/// Where sockets come from.
+/// Opens sockets to xDS servers. Implement it to replace the network, for example in tests.
 pub trait Connect: Send + Sync + 'static {
     /// Connects to `HOST:PORT`.
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Stream>>>;
 }
 
-/// The real network.
+/// Connects over TCP.
 #[derive(Debug, Clone, Copy)]
 pub struct Tcp;
 
@@ -75,7 +75,7 @@ where
 {
     let mut untried = addresses.into_iter();
     let mut attempts = FuturesUnordered::new();
-    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "DNS lookup returned no addresses");
     loop {
         attempts.extend(untried.next().map(&connect));
         tokio::select! {
@@ -89,17 +89,17 @@ where
     }
 }
 
-/// Why a server cannot be reached.
+/// A failure to connect to an xDS server.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DialError {
-    /// A file of the bootstrap's credentials, or the host's name.
+    /// A credential file in the bootstrap or the server name is invalid.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// It was reached, but does not answer.
-    #[error("it was reached but does not answer: {0}")]
+    /// The server accepted the connection but did not respond.
+    #[error("connected but received no response: {0}")]
     Mute(String),
-    /// The connection.
+    /// The connection failed.
     #[error("cannot connect: {0}")]
     Transport(String),
 }

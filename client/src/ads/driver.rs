@@ -195,7 +195,7 @@ impl Driver {
     fn publish(&mut self) {
         for (target, resolution) in self.machine.take_changes() {
             if let Resolution::NotFound { resource, reason } = &resolution {
-                tracing::warn!(%target, %resource, %reason, "there is nothing to send calls to");
+                tracing::warn!(%target, %resource, %reason, "xDS target cannot be resolved; calls will fail");
             }
             for slot in self.slots.get(&target).into_iter().flatten() {
                 slot.send_replace(resolution.clone());
@@ -361,7 +361,7 @@ impl Link {
     fn woken(&mut self, session: &mut Session) {
         let now = Instant::now();
         if self.silence_ends().is_some_and(|end| end <= now) {
-            self.ended(Some(&Status::deadline_exceeded("it answers nothing")), session);
+            self.ended(Some(&Status::deadline_exceeded("timed out waiting for a response")), session);
             return; // Its silence says nothing of what exists.
         }
         let due: Vec<_> = self.deadlines.iter().filter(|(_, at)| **at <= now).map(|(key, _)| key.clone()).collect();
@@ -375,7 +375,7 @@ impl Link {
         match result {
             Ok(channel) => self.open(server, channel, session),
             Err(error) => {
-                tracing::warn!(server = self.servers[server].uri, %error, "a control plane is out of reach");
+                tracing::warn!(server = self.servers[server].uri, %error, "control plane is unreachable");
                 self.backoffs[server].failed(Instant::now(), &mut self.random);
                 self.heard(server, Some(&error.to_string()));
             }
@@ -391,7 +391,7 @@ impl Link {
         let responses = stream(channel.clone(), UnboundedReceiverStream::new(sent));
         let opened = Instant::now();
         self.stream = Some(Ads { server, channel, requests, responses, opened, answered: false, reporter: None });
-        self.heard(server, Some("it is connected, but has not answered yet"));
+        self.heard(server, Some("connected, waiting for the first response"));
     }
 
     fn received(&mut self, response: DiscoveryResponse, session: &mut Session) {
@@ -404,7 +404,7 @@ impl Link {
         match session.received(response) {
             Outcome::Rejected(kind, error) => {
                 let server = &self.servers[server].uri;
-                tracing::warn!(server, %kind, error, "refused resources; the last good ones stay");
+                tracing::warn!(server, %kind, error, "NACKed xDS resources; keeping the last accepted version");
             }
             Outcome::Accepted(_) | Outcome::Ignored => {}
         }
@@ -414,8 +414,8 @@ impl Link {
         let Some(stream) = self.stream.take() else { return };
         // A better server on probation is dialled anew: there is nothing left to keep it waiting for.
         self.dialling = None;
-        let reason = error.map_or("it was closed", Status::message);
-        tracing::debug!(server = self.servers[stream.server].uri, reason, "the stream to the control plane ended");
+        let reason = error.map_or("closed by the server", Status::message);
+        tracing::debug!(server = self.servers[stream.server].uri, reason, "ADS stream ended");
         let backoff = &mut self.backoffs[stream.server];
         if stream.answered {
             backoff.broke(Instant::now(), &mut self.random);
@@ -424,7 +424,7 @@ impl Link {
         }
         session.disconnected();
         self.deadlines.clear();
-        self.heard(stream.server, Some(&format!("the stream ended: {reason}")));
+        self.heard(stream.server, Some(&format!("ADS stream ended: {reason}")));
     }
 }
 
@@ -444,7 +444,7 @@ async fn answers(channel: &Channel, request: DiscoveryRequest) -> Result<(), Str
     match tokio::time::timeout(PATIENCE, stream(channel.clone(), requests).next()).await {
         Ok(Some(Ok(_))) => Ok(()),
         Ok(Some(Err(status))) => Err(status.message().to_owned()),
-        Ok(None) => Err("it closed the stream".to_owned()),
-        Err(_) => Err(format!("nothing came for {} s", PATIENCE.as_secs())),
+        Ok(None) => Err("the server closed the stream".to_owned()),
+        Err(_) => Err(format!("timed out after {} s", PATIENCE.as_secs())),
     }
 }

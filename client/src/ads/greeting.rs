@@ -31,7 +31,7 @@ impl AsyncRead for Greeted {
         if read.is_ready() {
             self.limit = None;
         } else if self.limit.as_mut().is_some_and(|limit| limit.as_mut().poll(cx).is_ready()) {
-            let silent = format!("it took the connection, and said nothing for {} s", PATIENCE.as_secs());
+            let silent = format!("the server accepted the connection but sent no data for {} s", PATIENCE.as_secs());
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, silent)));
         }
         read

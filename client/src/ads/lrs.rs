@@ -98,8 +98,8 @@ impl Report {
             let mut answered = false;
             let ended = self.stream(&mut answered).await;
             tracing::debug!(
-                reason = ended.err().as_ref().map_or("it was closed", Status::message),
-                "the load report ended"
+                reason = ended.err().as_ref().map_or("closed by the server", Status::message),
+                "LRS stream ended"
             );
             if answered {
                 backoff.succeeded();
@@ -113,7 +113,7 @@ impl Report {
         // One report waits at most: a server that does not read gets the next counts in one.
         let (requests, sent) = mpsc::channel(1);
         let hello = LoadStatsRequest { node: Some(self.node.clone()), cluster_stats: Vec::new() };
-        requests.try_send(hello).map_err(|_| Status::internal("the first report does not fit"))?;
+        requests.try_send(hello).map_err(|_| Status::internal("cannot queue the initial LRS request"))?;
         let mut client = LoadReportingServiceClient::new(self.channel.clone());
         let mut wishes = client.stream_load_stats(ReceiverStream::new(sent)).await?.into_inner();
         let Some(first) = wishes.message().await? else { return Ok(()) };

@@ -1,8 +1,8 @@
-//! The ADS client at run time: one stream for all targets of a process to each list of servers, kept up whatever becomes of
-//! them.
+//! The ADS client. It keeps one stream to each server list in the bootstrap, shares it among all targets in the
+//! process, and reconnects after failures.
 //!
-//! [`XdsClient`] is a handle; [`driver`] holds the state machine and decides which server to use, [`dial`] connects, and
-//! [`lrs`] reports load. What the resources mean is not decided here.
+//! [`XdsClient`] is a handle to a background task that runs the protocol state machine, selects a server and reports
+//! load over LRS. [`dial`] opens the connections. [`crate::xds`] interprets the resources.
 
 mod backoff;
 pub mod dial;
@@ -31,7 +31,8 @@ use crate::xds::target::Target;
 use dial::{Connect, Tcp};
 use driver::{Ask, Driver, Watch};
 
-/// Watches names over ADS. A clone shares the stream; it ends when the last handle and the last receiver are gone.
+/// Watches targets over ADS. Clones share the stream, which closes when the last handle and the last receiver are
+/// dropped.
 #[derive(Clone)]
 pub struct XdsClient {
     asks: mpsc::UnboundedSender<Ask>,
@@ -39,20 +40,21 @@ pub struct XdsClient {
 }
 
 impl XdsClient {
-    /// A client of the bootstrap's servers. Connects when the first name is watched. Must be called within a tokio runtime.
+    /// Creates a client for the servers in the bootstrap. It connects when the first target is watched. Must be called
+    /// within a tokio runtime.
     #[must_use]
     pub fn new(bootstrap: Bootstrap) -> Self {
         Self::with(bootstrap, Arc::new(Tcp), StdRng::from_rng(&mut rand_at_the_edge()))
     }
 
-    /// The client that this process already has for the bootstrap, in this runtime; else a new one. So all channels to one
-    /// control plane share a stream.
+    /// Returns the existing client for this bootstrap and the current runtime, or creates one. This lets all channels
+    /// to a control plane share one stream.
     #[must_use]
     pub fn shared(bootstrap: Bootstrap) -> Self {
         shared::client(bootstrap)
     }
 
-    /// [`XdsClient::new`] with sockets from `connect` and randomness from `random`.
+    /// Like [`XdsClient::new`], with a custom connector and random number generator.
     #[must_use]
     pub fn with(bootstrap: Bootstrap, connect: Arc<dyn Connect>, random: StdRng) -> Self {
         let (asks, receiver) = mpsc::unbounded_channel();
@@ -61,7 +63,8 @@ impl XdsClient {
         Self { asks, load }
     }
 
-    /// A slot that always holds what `target` comes to. The name is watched as long as somebody holds the receiver.
+    /// Returns a receiver that holds the current resolution of `target`. The subscription lasts until the receiver is
+    /// dropped.
     #[must_use]
     pub fn watch(&self, target: Target) -> watch::Receiver<Resolution> {
         let (slot, receiver) = watch::channel(Resolution::Pending);
@@ -70,8 +73,8 @@ impl XdsClient {
         receiver
     }
 
-    /// What this client holds, awaits and refused, as tools for client status discovery (CSDS) read it; without times. To
-    /// let them ask, mount the client as a service:
+    /// Returns the accepted, requested and NACKed resources in Client Status Discovery Service (CSDS) format, without
+    /// timestamps. To let CSDS tools query it, add the client to a gRPC server:
     ///
     /// ```no_run
     /// use portolan_client::ads::{ClientStatusDiscoveryServiceServer, XdsClient};
@@ -87,7 +90,7 @@ impl XdsClient {
         answered.await.unwrap_or_default()
     }
 
-    /// Where a balancer counts its requests, for the reports of clusters with `report_load`.
+    /// Returns the recorder in which balancers count requests for clusters with `report_load`.
     #[must_use]
     pub fn load(&self) -> &LoadRecorder {
         &self.load

@@ -7,7 +7,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::XdsClient;
 
-/// Everything that the client holds; which node a request asks for does not matter, since there is one.
+/// Returns all of the client's resources. Node matchers are ignored because there is only one node.
 #[tonic::async_trait]
 impl ClientStatusDiscoveryService for XdsClient {
     type StreamClientStatusStream = BoxStream<'static, Result<ClientStatusResponse, Status>>;

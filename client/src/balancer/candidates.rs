@@ -27,8 +27,8 @@ pub(super) struct Draws<'a> {
     pub(super) pending: u32,
 }
 
-/// The endpoints that a [`Strategy`](super::Strategy) chooses from: at least one, by index. `N` is what the strategy keeps
-/// for each.
+/// The endpoints that a [`Strategy`](super::Strategy) chooses from, addressed by index. There is at least one. `N` is
+/// the strategy's per-endpoint state.
 #[derive(Debug)]
 pub struct Candidates<'a, N> {
     slots: &'a Slots,
@@ -42,25 +42,25 @@ impl<'a, N> Candidates<'a, N> {
         Self { slots, nodes, draws }
     }
 
-    /// How many there are; never 0.
+    /// Returns the number of candidates, which is never 0.
     #[expect(clippy::len_without_is_empty, reason = "it is never empty")]
     pub fn len(&self) -> usize {
         self.slots.len()
     }
 
-    /// What the strategy keeps for one of them.
+    /// Returns the strategy's state for a candidate.
     pub fn node(&self, at: usize) -> &'a N {
         &self.nodes[at]
     }
 
-    /// Requests in flight at one of them, from this balancer.
+    /// Returns the number of requests that this balancer has in flight to a candidate.
     #[inline]
     pub fn in_flight(&self, at: usize) -> u32 {
         self.cell(at).in_flight() + u32::from(self.draws.pending == self.slots.number(at) + 1)
     }
 
-    /// The weight of one of them that counts now: less than what was assigned while it starts slowly. Above 0, unless it
-    /// may take nothing.
+    /// Returns a candidate's effective weight, which is below its assigned weight during slow start. It is positive
+    /// unless the candidate admits no requests.
     #[inline]
     pub fn weight(&self, at: usize) -> f64 {
         let weight = f64::from(self.slots.weight(at));
@@ -70,42 +70,44 @@ impl<'a, N> Candidates<'a, N> {
         }
     }
 
-    /// The same in multiples of the mean weight: how many requests there are as much as one at an average endpoint.
+    /// Returns the effective weight divided by the mean weight. This many requests load the candidate as much as one
+    /// request loads an average endpoint.
     pub fn size(&self, at: usize) -> f64 {
         1.0 / f64::from(self.request(at))
     }
 
-    /// Whether one of them may take a request now.
+    /// Returns whether a candidate can take a request now.
     #[inline]
     pub fn admits(&self, at: usize) -> bool {
         self.cell(at).admission().admits(self.in_flight(at))
     }
 
-    /// Whether a request that would go to one of them by other rules than [`Candidates::draw`]'s stays there: one that starts
-    /// slowly or has just failed takes a part of them. `chance` are 64 random bits, or a hash, so that equal requests stay
-    /// together.
+    /// Returns whether a candidate accepts a request that was selected without [`Candidates::draw`]. An endpoint in
+    /// slow start or with recent failures accepts only a fraction. Pass 64 random bits as `chance`, or a hash to get
+    /// the same result for equal requests.
     #[inline]
     pub fn accepts(&self, at: usize, chance: u64) -> bool {
         let cell = self.cell(at);
         cell.is_open() || cell.accepts((chance >> 32) as u32, self.in_flight(at))
     }
 
-    /// 64 random bits.
+    /// Returns 64 random bits.
     #[inline]
     pub fn random(&self) -> u64 {
         self.draws.rng.next_of(self.draws.stripe)
     }
 
-    /// One at random that may take a request, by weight; any one if none may.
+    /// Draws a weighted random candidate that can take a request. If none can, returns an arbitrary one.
     #[inline(always)]
     pub fn draw(&self) -> usize {
         let at = self.slots.draw(self.random());
         if self.cell(at).is_open() { at } else { self.draw_on(at) }
     }
 
-    /// Another one than `first` at random that may take a request, by weight; `first` if there is no other.
+    /// Draws a weighted random candidate other than `first` that can take a request. Returns `first` if there is no
+    /// other.
     ///
-    /// Where one endpoint has nearly all the weight, after a few vain draws it is any of the others.
+    /// If one endpoint has nearly all the weight, this falls back to a uniform draw after a few tries.
     #[inline(always)]
     pub fn draw_other(&self, first: usize) -> usize {
         let n = self.len();
@@ -126,17 +128,17 @@ impl<'a, N> Candidates<'a, N> {
         }
     }
 
-    /// Whether one may take a request that was drawn for another, because it is better: always if it weighs as much, else as
-    /// often as its weight is of the other's. Light endpoints are idle more often than heavy ones that bear as much for their
-    /// weight; if each could take what was drawn for any other, they would get far more than their part.
+    /// Returns whether `better` may take a request that was drawn for `drawn`. This is always true if `better` has at
+    /// least the same weight. Otherwise the probability is the ratio of their weights. At equal load per weight,
+    /// low-weight endpoints are idle more often and would otherwise receive far more than their share.
     #[inline]
     pub fn may_relieve(&self, drawn: usize, better: usize) -> bool {
         let (of_drawn, of_better) = (self.weight(drawn), self.weight(better));
         of_better >= of_drawn || self.draws.rng.fraction_of(self.draws.stripe) * of_drawn < of_better
     }
 
-    /// The better of two that are drawn at random: the one with less `load / weight`, as far as it
-    /// [may relieve](Candidates::may_relieve) the first. A tie goes to the first, which is random.
+    /// Power of two choices: draws two candidates and picks the one with the lower `load / weight`, subject to
+    /// [`Candidates::may_relieve`]. The first draw wins a tie.
     #[inline(always)]
     pub fn two_choices(&self, load: impl Fn(usize) -> f64) -> Choice {
         let first = self.draw();
@@ -152,8 +154,8 @@ impl<'a, N> Candidates<'a, N> {
         }
     }
 
-    /// One that is drawn at random by weight, if it is idle and not slow; else the best of all, or of sixteen if there are
-    /// more, by [`Candidates::cost`].
+    /// Draws a weighted random candidate and picks it if it is idle and not slow. Otherwise compares up to 16
+    /// candidates and picks the lowest `(in flight + 1) / weight × slowness`.
     #[inline(always)]
     pub fn least_loaded(&self) -> Choice {
         let first = self.draw();

@@ -19,26 +19,26 @@ const FAILING_AT: u32 = 24;
 const FAILURE: u32 = 8;
 const MOST_FAILING: u32 = 24;
 
-/// How much of its part of the traffic an endpoint may take.
+/// The fraction of its traffic share that an endpoint may receive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Admission(u32);
 
 impl Admission {
-    /// Nothing.
+    /// Admits no requests.
     pub const CLOSED: Self = Self(0);
-    /// All of it.
+    /// Admits the full share.
     pub const OPEN: Self = Self(WHOLE);
-    /// One request at a time: until it has shown that it can answer.
+    /// Admits one request at a time, for an endpoint that has not responded yet.
     pub const ONE_AT_A_TIME: Self = Self(WHOLE | ONE_AT_A_TIME);
 
-    /// This fraction of what its weight would give it: its weight is so much smaller, in draws and in comparisons. At
-    /// most 1; what is not above 0 is the least that is.
+    /// Scales the endpoint's weight by this fraction, in both draws and comparisons. The value is clamped between the
+    /// smallest positive fraction and 1.
     #[must_use]
     pub fn fraction(of_one: f64) -> Self {
         Self(((of_one * f64::from(WHOLE)) as u32).clamp(1, WHOLE))
     }
 
-    /// This fraction, as [`Admission::fraction`] has it, and one request at a time.
+    /// Like [`Admission::fraction`], but admits only one request at a time.
     #[must_use]
     pub fn probing(of_one: f64) -> Self {
         Self(Self::fraction(of_one).0 | ONE_AT_A_TIME)
@@ -50,7 +50,7 @@ impl Admission {
         Self(Self::fraction(of_one).0 | BESIDE)
     }
 
-    /// The part of its weight that counts: 0 to 1.
+    /// Returns the factor applied to the endpoint's weight, from 0 to 1.
     #[must_use]
     pub fn factor(self) -> f64 {
         if self.0 & BESIDE == 0 { f64::from(self.0 & FRACTION) / f64::from(WHOLE) } else { 1.0 }

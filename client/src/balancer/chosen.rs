@@ -10,7 +10,7 @@ use super::candidates::Draws;
 use super::slots::Slots;
 use super::{Candidates, Choice, Cost, End, LeastRequest, Member, RequestInfo, Strategy};
 
-/// A strategy of any type.
+/// A type-erased [`Strategy`].
 #[derive(Debug, Clone, Default)]
 pub struct Chosen(Option<Arc<dyn AnyStrategy>>);
 

@@ -19,7 +19,7 @@ use crate::xds::model::LocalityName;
 /// The ORCA metric in which a server says how warm it is, from 0 to 1.
 const WARMTH: &str = "warmth";
 
-/// An endpoint. `T` is what the transport keeps with it: a connection, say.
+/// An endpoint. `T` is the transport's per-endpoint state, such as its connections.
 // In this order, so that what every pick reads, down to the ledger, is one cache line. Nobody writes to it: the counts of the
 // endpoint's `Arc` are on another.
 #[derive(Debug)]
@@ -36,14 +36,14 @@ pub struct Endpoint<T> {
     transport: T,
 }
 
-/// Where an endpoint stands in the current assignment.
+/// An endpoint's locality and priority in the current assignment.
 #[derive(Debug, Clone)]
 pub struct Place {
-    /// Its locality.
+    /// The endpoint's locality.
     pub locality: LocalityName,
-    /// The priority of that locality, 0 the highest.
+    /// The locality's priority; 0 is the highest.
     pub priority: u32,
-    /// Where its requests are counted for load reports, if they are.
+    /// The counters for load reports, if load reporting is enabled.
     pub load: Option<Arc<LocalityLoad>>,
 }
 
@@ -59,32 +59,32 @@ impl<T> Endpoint<T> {
         Self { address, seat, ledger, place, succeeded, failed, vitals, latency, transport }
     }
 
-    /// Its address.
+    /// Returns the endpoint's address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Where it stands now; it may move from one assignment to the next.
+    /// Returns the current locality and priority. A new assignment can change them.
     pub fn place(&self) -> Arc<Place> {
         self.place.load_full()
     }
 
-    /// What the transport keeps with it.
+    /// Returns the transport's state for this endpoint.
     pub fn transport(&self) -> &T {
         &self.transport
     }
 
-    /// Requests in flight, from this balancer.
+    /// Returns the number of requests that this balancer has in flight to the endpoint.
     pub fn in_flight(&self) -> u32 {
         self.seat.cell().in_flight() + self.ledger.pending_of(self.seat.number())
     }
 
-    /// How many times slower than its good peers it has been lately, to this balancer: 1 or more.
+    /// Returns the endpoint's recent latency relative to its fastest peers, as measured by this balancer. At least 1.
     pub fn slowness(&self) -> f32 {
         self.seat.cell().slowness()
     }
 
-    /// How many requests ended well and badly, of those whose outcome was told.
+    /// Returns the numbers of successful and failed requests. Only requests with a reported outcome count.
     pub fn outcomes(&self) -> (u64, u64) {
         (self.succeeded.load(Relaxed), self.failed.load(Relaxed))
     }
@@ -147,18 +147,18 @@ impl<T> Endpoint<T> {
     }
 }
 
-/// Whether an endpoint can take requests, as its transport says.
+/// An endpoint's connectivity state, as reported by its transport.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Status {
-    /// Nobody has tried yet.
+    /// No connection has been attempted.
     #[default]
     Idle,
-    /// A connection is being made, for the first time or because the last one has just ended.
+    /// The first connection is being opened, or the last one just closed and is being replaced.
     Connecting,
-    /// It takes requests.
+    /// The endpoint can take requests.
     Ready,
-    /// The last attempt failed, or whoever was connected fell silent, for this reason. It stays so until an attempt
-    /// succeeds.
+    /// The last connection attempt failed or the peer stopped responding, with the reason. The state lasts until an
+    /// attempt succeeds.
     Down(Arc<str>),
 }
 

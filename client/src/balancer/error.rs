@@ -4,68 +4,68 @@ use std::sync::Arc;
 
 use crate::xds::model::NoAnswer;
 
-/// Why no endpoint could be picked. The texts are what a caller sees in its status.
+/// The reason that no endpoint could be picked. Callers see the message in the call's status.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PickError {
-    /// No assignment has come yet: wait.
-    #[error("no endpoints are known yet")]
+    /// No assignment has arrived yet. Waiting may help.
+    #[error("no endpoints received from the control plane yet")]
     NoAssignment,
-    /// The same, since no control plane answers: wait.
+    /// No assignment has arrived because no control plane responds. Waiting may help.
     #[error(transparent)]
     NoAnswer(#[from] NoAnswer),
-    /// The name comes to nothing.
+    /// The target cannot be resolved.
     #[error("{resource}: {reason}")]
     NotFound {
-        /// The xDS resource at fault.
+        /// The missing or invalid xDS resource.
         resource: Arc<str>,
-        /// What is wrong with it.
+        /// The cause.
         reason: Arc<str>,
     },
-    /// Connections are being made: wait.
+    /// Connections are still being opened. Waiting may help.
     #[error("cluster {cluster}: no endpoint is connected yet")]
     Connecting {
         /// The xDS cluster.
         cluster: Arc<str>,
     },
-    /// The assignment has no endpoint that may take requests.
+    /// The assignment has no healthy endpoint.
     #[error("cluster {cluster}: no healthy endpoint among {total}")]
     NoEndpoints {
         /// The xDS cluster.
         cluster: Arc<str>,
-        /// How many endpoints it has, of whatever health.
+        /// The number of endpoints, healthy or not.
         total: usize,
     },
-    /// No endpoint can be reached.
+    /// All healthy endpoints are unreachable.
     #[error("cluster {cluster}: connections to all {healthy} backends failing; last error: {reason}")]
     Unreachable {
         /// The xDS cluster.
         cluster: Arc<str>,
-        /// How many endpoints should be reachable.
+        /// The number of healthy endpoints in the assignment.
         healthy: usize,
-        /// What one of them said.
+        /// The last connection error.
         reason: Arc<str>,
     },
-    /// As many requests are open as may be.
-    #[error("cluster {cluster}: max concurrent requests exceeded: {limit} are open")]
+    /// The limit on concurrent requests was reached.
+    #[error("cluster {cluster}: max concurrent requests exceeded (limit {limit})")]
     Overloaded {
         /// The xDS cluster.
         cluster: Arc<str>,
-        /// `max_requests`.
+        /// The cluster's `max_requests`.
         limit: u32,
     },
-    /// The control plane has such requests dropped, and this one was drawn. Do not try again: that is what it is for.
+    /// The request was dropped to shed load, as configured by the control plane. Do not retry it.
     #[error("cluster {cluster}: EDS-configured drop: {category}")]
     Dropped {
         /// The xDS cluster.
         cluster: Arc<str>,
-        /// Why, in the control plane's words.
+        /// The drop category from the control plane.
         category: Arc<str>,
     },
 }
 
 impl PickError {
-    /// Whether waiting for a connection or an assignment may help.
+    /// Returns whether waiting for a connection or an assignment may help.
     pub fn may_pass(&self) -> bool {
         matches!(self, Self::NoAssignment | Self::NoAnswer(_) | Self::Connecting { .. })
     }

@@ -8,44 +8,44 @@ use crate::xds::model::LocalityName;
 use super::ramp::Presence;
 use super::{Endpoint, Status};
 
-/// How one endpoint stands.
+/// The state of one endpoint.
 #[derive(Debug)]
 pub struct EndpointState<T> {
-    /// Which; it tells the rest itself.
+    /// The endpoint, which provides its address and counters.
     pub endpoint: Arc<Endpoint<T>>,
-    /// What its transport said last.
+    /// The last status that the transport reported.
     pub status: Status,
-    /// It takes nothing for what became of its requests.
+    /// Whether outlier detection has ejected the endpoint.
     pub ejected: bool,
-    /// A moving mean of the last seconds; `None`: none of late.
+    /// The moving average of latency over the last few seconds, or `None` without recent samples.
     pub latency: Option<Duration>,
 }
 
-/// What one locality takes.
+/// The traffic share of one locality.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LocalityShare {
-    /// Which.
+    /// The locality.
     pub locality: LocalityName,
-    /// Its priority, 0 the highest.
+    /// The locality's priority; 0 is the highest.
     pub priority: u32,
-    /// Its part of all requests: 0 to 1.
+    /// The fraction of all requests, from 0 to 1.
     pub share: f64,
-    /// How many of its endpoints may take requests now.
+    /// The number of endpoints that can take requests now.
     pub usable: usize,
-    /// How many the control plane says are healthy.
+    /// The number of endpoints that the control plane reports as healthy.
     pub healthy: usize,
-    /// Why it takes that.
+    /// A human-readable reason for the share.
     pub because: &'static str,
 }
 
 /// Why a locality takes what it takes. `highest`: no priority above its own takes anything; `fraction`: how far it is back.
 pub(super) fn because(usable: bool, share: f64, highest: bool, (presence, fraction): (Presence, f64)) -> &'static str {
     match presence {
-        _ if !usable => "no endpoint of it is usable",
-        Presence::Returning { .. } if fraction == 0.0 && share == 0.0 => "it came back and is held down for a while",
-        Presence::Returning { .. } if fraction < 1.0 => "it came back and is given its share step by step",
-        _ if share == 0.0 => "a higher priority takes everything",
-        _ if highest => "its weight in the highest priority that is alive",
-        _ => "its weight in what higher priorities leave",
+        _ if !usable => "no usable endpoints",
+        Presence::Returning { .. } if fraction == 0.0 && share == 0.0 => "recovered; in failback hold-down",
+        Presence::Returning { .. } if fraction < 1.0 => "recovered; ramping up",
+        _ if share == 0.0 => "a higher priority takes all traffic",
+        _ if highest => "weighted share of the highest available priority",
+        _ => "weighted share of the spillover from higher priorities",
     }
 }

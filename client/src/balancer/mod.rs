@@ -1,8 +1,8 @@
-//! Picks an endpoint for each request: priority, locality by weight, then the strategy's choice among its endpoints.
+//! Picks an endpoint for each request: first a priority, then a locality by weight, then an endpoint by strategy.
 //!
-//! A pick takes no lock and allocates nothing: it reads a snapshot that every change replaces whole. The balancer does
-//! no I/O and reads no clock: the transport tells it who is connected, and hands in the time. It never picks an endpoint
-//! that is not ready.
+//! A pick takes no lock and does not allocate. It reads an immutable snapshot that is replaced on every change. The
+//! balancer does no I/O and reads no clock: the transport reports connectivity and passes in the time. Only ready
+//! endpoints are picked.
 
 mod area;
 mod candidates;
@@ -49,10 +49,9 @@ use self::stripe::{Ledger, stripe};
 use crate::load::LoadRecorder;
 use crate::xds::model::Assignment;
 
-/// A balancer over the endpoints of one assignment at a time. `T` is what the transport keeps with each endpoint.
+/// Balances requests over the endpoints of the current assignment. `T` is the transport's per-endpoint state.
 ///
-/// Time passes for it only in [`Balancer::tick`], which is to be called once a second: without that no endpoint is ejected, and
-/// none warms up.
+/// Call [`Balancer::tick`] once a second. Outlier ejection and warm-up advance only in that call.
 ///
 /// ```
 /// # use std::sync::Arc;
@@ -77,7 +76,7 @@ use crate::xds::model::Assignment;
 /// tokio::spawn(async move {
 ///     while let Some(balancer) = ticked.upgrade() {
 ///         balancer.tick(Instant::now());
-///         drop(balancer); // or it would outlive whoever uses it
+///         drop(balancer); // do not keep it alive while sleeping
 ///         sleep(Duration::from_secs(1)).await;
 ///     }
 /// });
@@ -97,12 +96,13 @@ pub struct Balancer<T = ()> {
 }
 
 impl<T: Default> Balancer<T> {
-    /// A balancer without endpoints. The same seed, changes and single-threaded picks give the same choices.
+    /// Creates a balancer without endpoints. On a single thread, the same seed and sequence of calls give the same
+    /// picks.
     pub fn new(strategy: impl Into<Chosen>, seed: u64) -> Self {
         Self::with_load(strategy, seed, LoadRecorder::new())
     }
 
-    /// The same, for a transport that counts requests for load reports: each endpoint's [`Place`] has its counters.
+    /// Like [`Balancer::new`], for a transport that reports load. Each endpoint's [`Place`] holds its counters.
     pub fn with_load(strategy: impl Into<Chosen>, seed: u64, load: LoadRecorder) -> Self {
         let (ledger, cells) = (Arc::<Ledger>::default(), Arc::<Cells>::default());
         let state = State::new(strategy.into(), Arc::clone(&ledger), Arc::clone(&cells), load);
@@ -116,14 +116,14 @@ impl<T: Default> Balancer<T> {
         }
     }
 
-    /// Takes a new assignment. Endpoints that stay keep their state and their requests in flight; those that left take
-    /// no new request.
+    /// Applies a new assignment. Remaining endpoints keep their state and in-flight requests. Removed endpoints get no
+    /// new requests.
     pub fn assign(&self, assignment: Arc<Assignment>, now: Instant) {
         self.change(now, |state| state.assign(assignment));
     }
 
-    /// The same, and shares requests by `strategy` from now on. Nothing else changes: connections, counts, warmth and what is
-    /// known of an endpoint's latency stay.
+    /// Like [`Balancer::assign`], and also switches to `strategy`. Connections, counters, warm-up progress and latency
+    /// estimates are kept.
     pub fn assign_by(&self, assignment: Arc<Assignment>, strategy: impl Into<Chosen>, now: Instant) {
         let chosen = strategy.into();
         self.change(now, |state| {
@@ -132,17 +132,18 @@ impl<T: Default> Balancer<T> {
         });
     }
 
-    /// The name comes to nothing, and it is known why: calls fail until an assignment comes.
+    /// Marks the target as unresolvable. Picks fail with this reason until an assignment arrives.
     pub fn not_found(&self, resource: Arc<str>, reason: Arc<str>, now: Instant) {
         self.change(now, |state| state.clear(PickError::NotFound { resource, reason }));
     }
 }
 
 impl<T> Balancer<T> {
-    /// Picks the endpoint of a request.
+    /// Picks an endpoint for a request.
     ///
     /// # Errors
-    /// Nothing is ready, too many requests are open, or the control plane has this one dropped.
+    /// Fails if no endpoint is ready, too many requests are in flight, or the control plane's drop policy drops the
+    /// request.
     // Inlined whole, or the guard is copied through memory at each of its stages: that takes longer than the choice itself.
     #[inline(always)]
     pub fn pick(&self, request: &RequestInfo<'_>) -> Result<Pick<T>, PickError> {
@@ -163,7 +164,7 @@ impl<T> Balancer<T> {
         Ok(Pick::new(snapshot, drawn, stripe, request))
     }
 
-    /// Why nothing can be picked now, if nothing can. It picks nothing.
+    /// Returns the error that a pick would currently fail with, if any, without picking.
     pub fn problem(&self) -> Option<PickError> {
         let snapshot = self.snapshot.load();
         if snapshot.routes.is_empty() {
@@ -172,11 +173,11 @@ impl<T> Balancer<T> {
         (self.ledger.open() >= u64::from(snapshot.limit)).then(|| snapshot.too_much())
     }
 
-    /// As [`Balancer::pick`], but waits while nothing is ready and something may yet be. Give it a deadline.
+    /// Like [`Balancer::pick`], but waits while an endpoint may still become ready. The caller should set a deadline.
     ///
     /// # Errors
-    /// Waiting would not help: no endpoint is healthy, all connections fail, too many requests are open, or the control plane
-    /// has this one dropped.
+    /// Fails if waiting would not help: no endpoint is healthy, all connections fail, too many requests are in flight,
+    /// or the control plane's drop policy drops the request.
     pub async fn ready(&self, request: &RequestInfo<'_>) -> Result<Pick<T>, PickError> {
         self.patiently(|| self.pick(request)).await
     }
@@ -207,13 +208,13 @@ impl<T> Balancer<T> {
         }
     }
 
-    /// Tells what has become of an endpoint. Of one that left the assignment it is ignored.
+    /// Records an endpoint's connectivity. Ignored if the endpoint is no longer in the assignment.
     pub fn report(&self, endpoint: &Arc<Endpoint<T>>, status: Status, now: Instant) {
         self.change(now, |state| state.report(endpoint, status));
     }
 
-    /// Sets how much of its part an endpoint may take while it is ready: less while it starts slowly, nothing while it is
-    /// ejected. Of one that left the assignment it is ignored.
+    /// Limits the share that a ready endpoint receives, for example a fraction for slow start or none for ejection.
+    /// Ignored if the endpoint is no longer in the assignment.
     pub fn admit(&self, endpoint: &Arc<Endpoint<T>>, admission: Admission, now: Instant) {
         self.change(now, |state| state.admit(endpoint, admission));
     }
@@ -229,8 +230,9 @@ impl<T> Balancer<T> {
         });
     }
 
-    /// Looks at what became of requests, ejects endpoints and lets them in again, and moves ramps on. Returns when to call this
-    /// again, at the latest: a [change](Balancer::changes) may bring that forward. `None`: there is no assignment.
+    /// Evaluates request outcomes, ejects and restores endpoints, and advances ramps. Returns the latest time for the
+    /// next call, or `None` if there is no assignment. A [change](Balancer::changes) can make the next call due
+    /// earlier.
     pub fn tick(&self, now: Instant) -> Option<Instant> {
         let mut state = self.state();
         state.reclaim();
@@ -244,35 +246,35 @@ impl<T> Balancer<T> {
         due
     }
 
-    /// The endpoints that the transport should keep connected.
+    /// Returns the endpoints that the transport should keep connected.
     ///
-    /// All that may take requests, if they are at most 200; else those of the priorities down to the one below the first
-    /// that has a connected endpoint or may soon have one.
+    /// With up to 200 endpoints, these are all healthy endpoints. With more, they are those of the priorities needed to
+    /// carry the traffic, plus the next priority for failover.
     pub fn wanted(&self) -> Vec<Arc<Endpoint<T>>> {
         self.state().wanted()
     }
 
-    /// A number that changes whenever [`Balancer::wanted`] may: to look there only then.
+    /// Returns a version that changes whenever the result of [`Balancer::wanted`] may have changed.
     pub fn wanted_version(&self) -> u64 {
         self.state().wanted_version()
     }
 
-    /// How long the assignment lets a connection take to open.
+    /// Returns the connect timeout of the current assignment.
     pub fn connect_timeout(&self) -> Duration {
         self.state().connect_timeout()
     }
 
-    /// What each locality takes now, and why.
+    /// Returns each locality's current traffic share and the reason for it.
     pub fn explain(&self, now: Instant) -> Vec<LocalityShare> {
         self.state().explain(now)
     }
 
-    /// How each endpoint stands, in the order of their addresses.
+    /// Returns the state of each endpoint, sorted by address.
     pub fn endpoints(&self) -> Vec<EndpointState<T>> {
         self.state().endpoints()
     }
 
-    /// Told at every change of assignment, statuses or ramps.
+    /// Returns a receiver that is notified when the assignment, an endpoint's status or a ramp changes.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
@@ -293,7 +295,7 @@ impl<T> Balancer<T> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Draws for whoever needs chance beside a pick: jitter, say.
+    /// Returns the balancer's random number generator, for other uses such as jitter.
     pub fn rng(&self) -> &Rng {
         &self.rng
     }

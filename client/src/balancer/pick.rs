@@ -12,10 +12,10 @@ use super::stripe::Ledger;
 use super::{Cost, End, Endpoint, Outcome, RequestInfo};
 use crate::orca::OrcaReport;
 
-/// A request at its endpoint: it counts as in flight while this lives.
+/// A request assigned to an endpoint. It counts as in flight until this guard is dropped.
 ///
-/// End it with [`Pick::finish`]; dropped, it was cancelled, which says nothing about the endpoint. [`Pick::hold`] one that
-/// lives longer than it takes to pick the next.
+/// Call [`Pick::finish`] to report the outcome. Dropping the guard counts as a cancellation and does not affect the
+/// endpoint's health. Call [`Pick::hold`] if the guard outlives the next pick.
 #[derive(Debug)]
 #[must_use = "the request counts as in flight while the pick lives"]
 pub struct Pick<T> {
@@ -58,7 +58,7 @@ impl<T> Pick<T> {
         Self { from: From::Snapshot(snapshot), drawn, stripe, first: None, told }
     }
 
-    /// The endpoint that was chosen.
+    /// Returns the chosen endpoint.
     #[inline]
     pub fn endpoint(&self) -> &Arc<Endpoint<T>> {
         match &self.from {
@@ -67,12 +67,12 @@ impl<T> Pick<T> {
         }
     }
 
-    /// The priority it was chosen from.
+    /// Returns the priority that the endpoint was chosen from.
     pub fn priority(&self) -> u32 {
         self.drawn.priority
     }
 
-    /// The endpoint that it was compared with and preferred to, if there was one; not known any more once it is held.
+    /// Returns the endpoint that lost the comparison, if there was one. Returns `None` after [`Pick::hold`].
     pub fn preferred_to(&self) -> Option<&Arc<Endpoint<T>>> {
         match &self.from {
             From::Snapshot(snapshot) => snapshot.passed_over(self.drawn),
@@ -80,8 +80,8 @@ impl<T> Pick<T> {
         }
     }
 
-    /// Makes this pick last: other threads count it from now on (before, they do from this thread's next pick), and it
-    /// keeps its endpoint alone in memory, not all that it was chosen from.
+    /// Prepares the pick for a long-lived request. Other threads count it immediately instead of after this thread's
+    /// next pick, and it keeps only its endpoint in memory instead of the whole snapshot.
     pub fn hold(mut self) -> Self {
         if let From::Snapshot(snapshot) = &self.from {
             let endpoint = Arc::clone(snapshot.endpoint(self.drawn));
@@ -93,19 +93,19 @@ impl<T> Pick<T> {
         self
     }
 
-    /// The head of the answer has come, and is no error. What follows may be long in coming: a new endpoint is tried with a few
-    /// other requests beside this one.
+    /// Reports successful response headers. Because the body may take long to start, a new endpoint can now receive a
+    /// few probe requests alongside this one.
     pub fn opened(&self) {
         self.endpoint().vitals.opened();
     }
 
-    /// What is no error has begun to come behind such a head. With that a new endpoint has shown that it serves, however long
-    /// the rest takes.
+    /// Reports that a successful response body has started. A new endpoint then counts as serving, however long the
+    /// rest of the response takes.
     pub fn accepted(&self) {
         self.endpoint().vitals.accepted();
     }
 
-    /// The first byte of the answer has come, this long after the request began.
+    /// Reports the time from the start of the request to the first byte of the response.
     pub fn answered(&mut self, after: Duration) {
         self.first.get_or_insert(after);
         if let Some(told) = self.told.as_mut().filter(|told| !told.answered) {
@@ -114,7 +114,7 @@ impl<T> Pick<T> {
         }
     }
 
-    /// The request has ended, after this long if it was measured, with what the server said of its load.
+    /// Reports the request's outcome, with its latency and the server's ORCA load report if available.
     pub fn finish(mut self, outcome: Outcome, latency: Option<Duration>, report: Option<&OrcaReport>) {
         // A stream may be long because there is much to say: how fast the endpoint is shows in its first byte.
         self.endpoint().count(outcome, self.first.or(latency), report);

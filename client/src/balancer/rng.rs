@@ -15,14 +15,14 @@ const MIX: u64 = 0xe703_7ed1_a0b4_28db;
 #[repr(align(128))]
 struct Stripe(AtomicU64);
 
-/// A source of random numbers that threads share without meeting.
+/// A random number generator that threads share without contention. Not cryptographically secure.
 #[derive(Debug)]
 pub struct Rng {
     stripes: [Stripe; STRIPES],
 }
 
 impl Rng {
-    /// The generator of a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         // Every stripe starts at a point of the sequence that is as good as random against the others'.
         let start = |i: usize| Stripe(AtomicU64::new(mix(seed.wrapping_add(i as u64))));
@@ -34,7 +34,7 @@ impl Rng {
         mix(number.wrapping_add(STEP))
     }
 
-    /// The next 64 bits. Two threads on one stripe may now and then see the same ones; nothing else can go wrong.
+    /// Returns 64 random bits. Two threads that share a stripe may occasionally get the same value, which is harmless.
     #[inline]
     pub fn next(&self) -> u64 {
         self.next_of(stripe())
@@ -49,13 +49,13 @@ impl Rng {
         mix(at)
     }
 
-    /// A number below `n`, which is at least 1. The bias is under n / 2³².
+    /// Returns a number in `0..n`, where `n` is at least 1. The bias is below n / 2³².
     #[inline]
     pub fn below(&self, n: u32) -> u32 {
         (((self.next() >> 32) * u64::from(n)) >> 32) as u32
     }
 
-    /// A number in 0..1.
+    /// Returns a number in `0.0..1.0`.
     pub fn fraction(&self) -> f64 {
         self.fraction_of(stripe())
     }

@@ -549,7 +549,7 @@ impl<T> State<T> {
                 PickError::Unreachable { cluster, healthy, reason: Arc::clone(reason) }
             }
             None if self.areas.iter().all(Area::is_dead) => {
-                PickError::Unreachable { cluster, healthy, reason: "all are ejected".into() }
+                PickError::Unreachable { cluster, healthy, reason: "all endpoints are ejected".into() }
             }
             _ => PickError::Connecting { cluster },
         }

@@ -7,81 +7,83 @@ use std::time::Duration;
 use super::Candidates;
 use crate::orca::OrcaReport;
 
-/// What a strategy may know of a request before it is sent.
+/// Request attributes available to a strategy.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RequestInfo<'a> {
-    /// The key of what it asks for: strategies with affinity send equal keys to one endpoint.
+    /// The affinity key. Hashing strategies send equal keys to the same endpoint.
     pub hash: Option<u64>,
-    /// What it is expected to cost.
+    /// The expected cost of the request.
     pub cost: Cost,
-    /// Hashes of ever longer beginnings of its prompt, the shortest first.
+    /// Hashes of the prompt's prefixes, shortest first.
     pub prefix: &'a [u64],
-    /// Endpoints that failed it already: not chosen again while there is another. A strategy that chooses one of them is asked
-    /// again, with another hash and without the prefix.
+    /// Endpoints where this request already failed. They are skipped while an alternative exists. If a strategy picks
+    /// one, it is called again with a different hash and no prefix.
     pub avoid: &'a [SocketAddr],
 }
 
-/// What a request costs its endpoint, in whatever unit the strategy counts: tokens, say.
+/// The cost of a request, in a unit of the strategy's choice, such as tokens.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Cost {
-    /// Until the first byte of its answer.
+    /// The cost until the first response byte.
     pub first: u32,
-    /// From then to its end.
+    /// The cost from the first response byte to the end.
     pub rest: u32,
 }
 
-/// How a request ended.
+/// The outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was answered well.
+    /// The endpoint handled the request.
     Success,
-    /// It failed by the endpoint's fault.
+    /// The request failed because of the endpoint.
     Failure,
-    /// Nobody waited for the answer: it says nothing of the endpoint.
+    /// The caller cancelled the request. This does not affect the endpoint's health.
     Cancelled,
 }
 
-/// The end of a request, as a strategy is told.
+/// A finished request, as passed to [`Strategy::ended`].
 #[derive(Debug, Clone, Copy)]
 pub struct End<'a> {
-    /// How it ended.
+    /// The outcome.
     pub outcome: Outcome,
-    /// From its beginning, if the transport measured it.
+    /// The time since the request started, if the transport measured it.
     pub latency: Option<Duration>,
-    /// What the server said of its load.
+    /// The server's ORCA load report.
     pub report: Option<&'a OrcaReport>,
-    /// What the request was expected to cost.
+    /// The expected cost of the request.
     pub cost: Cost,
-    /// Whether [`Strategy::answered`] was told of it.
+    /// Whether [`Strategy::answered`] was called for this request.
     pub answered: bool,
 }
 
-/// An endpoint of a locality, as [`Strategy::table`] sees it.
+/// An endpoint of a locality, as passed to [`Strategy::table`].
 #[derive(Debug, Clone, Copy)]
 pub struct Member<N> {
-    /// Its address.
+    /// The endpoint's address.
     pub address: SocketAddr,
-    /// Its weight, at least 1.
+    /// The endpoint's weight, at least 1.
     pub weight: u32,
-    /// What [`Strategy::node`] made for it.
+    /// The state returned by [`Strategy::node`].
     pub node: N,
 }
 
-/// What a strategy chose.
+/// The result of [`Strategy::choose`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Choice {
-    /// The index of the candidate chosen.
+    /// The index of the chosen candidate.
     pub at: usize,
-    /// The one it was compared with and preferred to, if the choice was made so.
+    /// The index of the candidate that lost the comparison, if there was one.
     pub over: Option<usize>,
 }
 
-/// The choice among the usable endpoints of a locality.
+/// Chooses among the usable endpoints of a locality.
 ///
-/// Most strategies need no more than [`Strategy::load`]: two candidates are drawn, and the one with less load for its
-/// weight takes the request. Others choose themselves; what they do not [draw](Candidates::draw) they should ask
-/// [`Candidates::accepts`] about, or an endpoint gets its whole part while it starts slowly or fails. Everything but
-/// [`Strategy::node`] and [`Strategy::table`] runs for every request: no locks, no allocation.
+/// Most strategies only override [`Strategy::load`]: two candidates are drawn, and the one with less load per weight
+/// wins. A strategy that overrides [`Strategy::choose`] should call [`Candidates::accepts`] for any candidate that it
+/// did not [draw](Candidates::draw). Otherwise an endpoint gets its full share during slow start or while failing.
+///
+/// All methods except [`Strategy::node`] and [`Strategy::table`] run for every request, and should not lock or
+/// allocate.
 ///
 /// ```
 /// use std::net::SocketAddr;
@@ -89,7 +91,7 @@ pub struct Choice {
 /// use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 /// use portolan_client::balancer::{Cost, End, Member, RequestInfo, Strategy};
 ///
-/// /// The fewest outstanding tokens of two.
+/// /// Picks the candidate with fewer outstanding tokens.
 /// #[derive(Debug)]
 /// struct FewestTokens;
 ///
@@ -113,25 +115,25 @@ pub struct Choice {
 /// }
 /// ```
 pub trait Strategy: fmt::Debug + Send + Sync + 'static {
-    /// What it keeps for an endpoint while that is assigned, whatever localities and priorities it moves through: an
-    /// `Arc` of its state, or `()`.
+    /// Per-endpoint state, typically an `Arc` or `()`. It is kept while the endpoint is assigned, even if its locality
+    /// or priority changes.
     type Node: Clone + Send + Sync + 'static;
-    /// What it makes of a locality's endpoints when they change: a hash ring, say, or `()`.
+    /// Per-locality state that is rebuilt when the endpoints change, such as a hash ring, or `()`.
     type Table: Send + Sync + 'static;
 
-    /// The state of an endpoint that has just been assigned.
+    /// Creates the state for a newly assigned endpoint.
     fn node(&self, address: SocketAddr) -> Self::Node;
 
-    /// The table of a locality's endpoints, in the candidates' order.
+    /// Builds the table for a locality. `members` is in candidate order.
     fn table(&self, members: &[Member<Self::Node>]) -> Self::Table;
 
-    /// What an endpoint bears: compared with another's after division by their weights. Never negative.
+    /// Returns an endpoint's load, which must not be negative. Loads are divided by weight before they are compared.
     fn load(&self, node: &Self::Node, in_flight: u32, request: &RequestInfo<'_>) -> f64 {
         let _ = (node, request);
         f64::from(in_flight)
     }
 
-    /// The candidate that takes the request: the better of two by [`Strategy::load`].
+    /// Chooses the candidate for a request. The default takes the better of two by [`Strategy::load`].
     fn choose(
         &self,
         candidates: &Candidates<'_, Self::Node>,
@@ -142,38 +144,40 @@ pub trait Strategy: fmt::Debug + Send + Sync + 'static {
         candidates.two_choices(|at| self.load(candidates.node(at), candidates.in_flight(at), request))
     }
 
-    /// Stands in for chance when the locality is drawn (2⁶⁴ possible values spread over the shares), so that equal
-    /// requests reach one locality. `None`: chance decides.
+    /// Returns a 64-bit value that replaces the random draw of a locality, so that equal requests reach the same
+    /// locality. Values are mapped to localities by share. `None` draws at random.
     fn affinity(&self, request: &RequestInfo<'_>) -> Option<u64> {
         let _ = request;
         None
     }
 
-    /// A request begins at the endpoint.
+    /// Called when a request starts at the endpoint.
     fn started(&self, node: &Self::Node, request: &RequestInfo<'_>) {
         let _ = (node, request);
     }
 
-    /// The first byte of its answer came, this long after it began.
+    /// Called at the first response byte, with the time since the request started.
     fn answered(&self, node: &Self::Node, after: Duration, cost: Cost) {
         let _ = (node, after, cost);
     }
 
-    /// It ended. Told exactly once for each [`Strategy::started`].
+    /// Called when the request ends, exactly once for each call to [`Strategy::started`].
     fn ended(&self, node: &Self::Node, end: &End<'_>) {
         let _ = (node, end);
     }
 }
 
-/// Least request, the default: an endpoint drawn at random by weight, if it is idle and not slow; else the one of up to
-/// sixteen that would bear the least with one request more.
+/// Least request, the default strategy. It draws a weighted random endpoint and uses it if it is idle and not slow.
+/// Otherwise it compares up to 16 endpoints by `(in flight + 1) / weight × slowness` and picks the lowest.
 ///
-/// It would bear `(in flight + 1) / weight × slowness`: how many times longer than its good peers it has taken lately to
-/// answer this client, beyond a quarter more. An idle one that is not slow and weighs as much as the one drawn is taken at
-/// once, so that each keeps the part that its weight says, however many requests overlap. Two would do if a client knew how
-/// busy servers are. What one of a hundred clients knows is a request in flight here and there and a few latencies, so that
-/// the better of two is often a poor one (`cargo bench --bench quality` has the figures). All of it is first-hand: nothing
-/// comes late or from servers that may say anything. Without latencies from the transport it is plain least request.
+/// Slowness is the endpoint's recent latency relative to its fastest peers, as measured by this client, with a
+/// tolerance of 25%. The search stops at an idle endpoint that is not slow and has at least the weight of the first
+/// draw, so shares follow the weights at any concurrency.
+///
+/// Two choices would suffice if a client knew each server's load. One client among a hundred sees only a few requests
+/// and latencies, so the better of two is often poor (see `cargo bench --bench quality`). The strategy uses only local
+/// measurements, never delayed or untrusted server reports. If the transport reports no latencies, it is plain least
+/// request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LeastRequest;
 

@@ -161,7 +161,7 @@ async fn a_half_dead_priority_keeps_what_it_can_carry_and_says_so() {
     let because: Vec<_> = half.explain(Instant::now()).iter().map(|line| line.because).collect();
     assert_eq!(
         because,
-        ["its weight in the highest priority that is alive", "its weight in what higher priorities leave"]
+        ["weighted share of the highest available priority", "weighted share of the spillover from higher priorities"]
     );
     // A control plane that plans this itself turns it off.
     let planned = Assignment { overprovisioning: vec![100_000; 2], ..assignment(&[two, other]) };

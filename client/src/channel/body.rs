@@ -15,7 +15,8 @@ use super::{error, status};
 use crate::balancer::Outcome;
 use crate::orca::OrcaReport;
 
-/// The body of a response. The default one is at its end: tonic's generated clients ask for it where they take an interceptor.
+/// A response body. The default value is an empty body, which tonic's generated clients require when used with an
+/// interceptor.
 #[derive(Debug, Default)]
 pub struct ResponseBody {
     /// Until the end.

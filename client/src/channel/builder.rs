@@ -16,31 +16,32 @@ use crate::xds::bootstrap::{Bootstrap, BootstrapError};
 use crate::xds::model::Resolution;
 use crate::xds::target::{Target, TargetError};
 
-/// Why a channel cannot be made.
+/// A failure to create a channel or an HTTP layer.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// The target.
+    /// The target is invalid.
     #[error(transparent)]
     Target(#[from] TargetError),
-    /// The bootstrap.
+    /// The bootstrap is missing or invalid.
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
-    /// Nothing would run what keeps its connections.
-    #[error("not within a tokio runtime; make the channel in an async function, or after `Runtime::enter`")]
+    /// There is no tokio runtime to run the background tasks.
+    #[error("no tokio runtime is running; create the channel in an async function or after `Runtime::enter`")]
     NoRuntime,
-    /// It is not known where to send calls: no control plane answers ([`PickError::NoAnswer`]), say, or the service does not
-    /// exist ([`PickError::NotFound`]).
+    /// The target could not be resolved, for example because no control plane responds ([`PickError::NoAnswer`]) or the
+    /// service does not exist ([`PickError::NotFound`]).
     #[error("{service}: {source}")]
     Unresolved {
         /// The service.
         service: Arc<str>,
-        /// Why not.
+        /// The cause.
         source: PickError,
     },
 }
 
-/// A [`Channel`] in the making, or a [`BalanceLayer`](crate::http::BalanceLayer): see [`Channel::builder`].
+/// Configures a [`Channel`] or a [`BalanceLayer`](crate::http::BalanceLayer). Created by [`Channel::builder`] or
+/// [`BalanceLayer::builder`](crate::http::BalanceLayer::builder).
 pub struct Builder<C = Channel> {
     target: String,
     bootstrap: Option<Bootstrap>,
@@ -62,70 +63,70 @@ impl<C> Builder<C> {
         Self { target: target.to_owned(), bootstrap: None, options: Options::default(), over }
     }
 
-    /// This bootstrap, rather than the environment's.
+    /// Uses this bootstrap instead of the one from the environment.
     #[must_use]
     pub fn bootstrap(mut self, bootstrap: Bootstrap) -> Self {
         self.bootstrap = Some(bootstrap);
         self
     }
 
-    /// This ADS client, with its streams and its load reports; no bootstrap is needed then. The target's authority must be one
-    /// of its own; Listeners have their default names unless [`Builder::bootstrap`] says otherwise. Without it, the channels
-    /// of a process that have the same bootstrap share one.
+    /// Uses this ADS client, including its streams and load reports, so that no bootstrap is needed. The client must
+    /// know the target's authority. Listeners have their default names unless [`Builder::bootstrap`] sets a template.
+    /// By default, channels with the same bootstrap share one client.
     #[must_use]
     pub fn xds(mut self, client: &XdsClient) -> Self {
         self.options.xds = Some(client.clone());
         self
     }
 
-    /// The start of all random choices, so that they can be repeated.
+    /// Seeds all random choices, to make them reproducible.
     #[must_use]
     pub fn seed(mut self, seed: u64) -> Self {
         self.options.seed = seed;
         self
     }
 
-    /// How an endpoint of a locality is chosen, whatever the control plane says. Without this, its word counts, then the
-    /// default: the least busy of a few.
+    /// Sets the strategy that picks an endpoint within a locality, overriding the control plane. By default, the
+    /// control plane's choice applies, or least request if it makes none.
     #[must_use]
     pub fn strategy(mut self, strategy: impl Into<Chosen>) -> Self {
         self.options.strategies = strategy.into().into();
         self
     }
 
-    /// A strategy that the control plane may choose by this name; `make` is called for each cluster that gets it.
+    /// Registers a strategy that the control plane can select by name. `make` is called once for each cluster that uses
+    /// it.
     #[must_use]
     pub fn register(mut self, name: &str, make: impl Fn() -> Chosen + Send + Sync + 'static) -> Self {
         self.options.strategies.register(name, make);
         self
     }
 
-    /// Connects to this part of each large locality alone; to all endpoints unless said otherwise.
+    /// Connects only to a subset of each large locality. By default, all endpoints are used.
     #[must_use]
     pub fn subset(mut self, subset: Subset) -> Self {
         self.options.subset = Some(subset);
         self
     }
 
-    /// How long a call may take of which neither its caller nor its route says so; as long as it likes unless said otherwise.
+    /// Sets the timeout for calls that get none from the caller or the route. By default, there is no timeout.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.options.timeout = Some(timeout);
         self
     }
 
-    /// Where connections to endpoints come from; TCP unless said otherwise.
+    /// Sets how connections to endpoints are opened. The default is TCP.
     #[must_use]
     pub fn dial(mut self, dial: Arc<dyn Dial>) -> Self {
         self.options.dial = dial;
         self
     }
 
-    /// What was chosen, without waiting for anybody: it resolves and connects in the background. Must be called within a tokio
-    /// runtime.
+    /// Returns immediately, then resolves and connects in the background. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// The target is not one, or the bootstrap is missing or wrong.
+    /// Fails if the target is invalid, or the bootstrap is missing or invalid.
     pub fn build(self) -> Result<C, ConnectError> {
         self.build_in(|name| std::env::var(name).ok())
     }
@@ -151,41 +152,41 @@ impl<C> Builder<C> {
 }
 
 impl Builder<Channel> {
-    /// Whether calls get a second attempt when the first takes long, unless their
-    /// [`RequestHints`](super::RequestHints) say otherwise. Only for services all of whose methods may be called twice.
+    /// Sets the hedging policy for calls whose [`RequestHints`](super::RequestHints) have none. Use it only if every
+    /// method of the service is idempotent.
     #[must_use]
     pub fn hedge(mut self, hedge: Hedge) -> Self {
         self.options.hedge = hedge;
         self
     }
 
-    /// When a call is tried again whose route does not say so; never unless said otherwise.
+    /// Sets the retry policy for calls whose route has none. By default, such calls are not retried.
     #[must_use]
     pub fn retry(mut self, retry: Retry) -> Self {
         self.options.retry = Some(retry);
         self
     }
 
-    /// How long an endpoint that owes an answer may be silent: then its connection is given up, with all calls on it; 2 s unless
-    /// said otherwise. A server that has work to do answers a PING meanwhile, but not if it computes on its only thread: it
-    /// needs more than that takes.
+    /// Sets how long an endpoint may send nothing while a response is outstanding. After that, the connection is closed
+    /// and its calls fail. The default is 2 s. A busy server normally still answers PINGs. If it blocks its only
+    /// thread, set a limit above its longest computation.
     #[must_use]
     pub fn silence(mut self, limit: Duration) -> Self {
         self.options.silence = limit;
         self
     }
 
-    /// TLS to endpoints, over the connections of [`Builder::dial`]; plain text unless said otherwise.
+    /// Enables TLS to endpoints, on top of the connections from [`Builder::dial`]. The default is plaintext.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.options.tls = Some(tls);
         self
     }
 
-    /// The channel, once a control plane has said where calls go: see [`Channel::connect`].
+    /// Builds the channel and waits until the target is resolved. See [`Channel::connect`].
     ///
     /// # Errors
-    /// As [`Builder::build`], and no control plane answers within 16 s, or the service does not exist.
+    /// Fails like [`Builder::build`], and also if no control plane responds within 16 s or the service does not exist.
     pub async fn connect(self) -> Result<Channel, ConnectError> {
         let channel = self.build()?;
         known(&channel.core.upstream).await?;

@@ -105,7 +105,7 @@ fn prepare(head: &mut request::Parts, core: &Core) -> Result<(), Status> {
     let mut uri = std::mem::take(&mut head.uri).into_parts();
     uri.scheme = Some(core.scheme.clone());
     uri.authority.get_or_insert_with(|| core.authority.clone());
-    head.uri = Uri::from_parts(uri).map_err(|error| Status::internal(format!("the request's URI: {error}")))?;
+    head.uri = Uri::from_parts(uri).map_err(|error| Status::internal(format!("invalid request URI: {error}")))?;
     head.version = http::Version::HTTP_2;
     head.headers.entry(USER_AGENT).or_insert(AGENT);
     for name in OF_A_CONNECTION {
@@ -198,7 +198,7 @@ impl Call {
         let span = self.span(&attempt);
         let (request, limit) = (self.request(), self.limit());
         let Some(upload) = &mut self.upload else {
-            let status = Status::internal("the request's body is gone");
+            let status = Status::internal("the request body was already consumed");
             return Err(Failed { status, untouched: None, repeatable: false, too_slow: false });
         };
         let cluster = &*self.routed.cluster;

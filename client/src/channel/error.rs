@@ -9,45 +9,45 @@ use super::Picked;
 use crate::balancer::PickError;
 use crate::routing::RoutingError;
 
-/// The source of a status that the channel made.
+/// The source error of a status that the channel generated, as opposed to one from a server.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{what}")]
 pub struct CallError {
-    /// What kind of failure it is.
+    /// The kind of failure.
     pub failure: Failure,
     /// The endpoint of the last attempt, if there was one.
     pub picked: Option<Picked>,
     what: String,
 }
 
-/// How a call failed in the channel.
+/// The kind of a [`CallError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Failure {
-    /// No route of the service takes the call, or the one that does leads nowhere.
+    /// No route matches the call, or the matching route has no destination.
     NoRoute,
-    /// There was no endpoint to send to, too many calls were open, or the control plane has the call dropped.
+    /// No endpoint was available, too many calls were in flight, or the control plane's drop policy dropped the call.
     NoEndpoint,
-    /// Too many calls waited for an endpoint already.
+    /// Too many calls were already waiting for an endpoint.
     Pending,
-    /// The connection broke, or no byte of the call could be sent.
+    /// The connection failed, or the request could not be sent.
     Broken,
     /// The server ended the stream without a status.
     Reset,
-    /// The deadline passed.
+    /// The deadline was exceeded.
     Deadline,
 }
 
 impl Picked {
-    /// The endpoint of the last attempt of a call that failed in the channel. `None` if there was none, or if the status
-    /// came from a server.
+    /// Returns the endpoint of the last attempt of a call that failed in the channel. Returns `None` if there was no
+    /// attempt or the status came from a server.
     pub fn of(status: &tonic::Status) -> Option<&Self> {
         CallError::of(status)?.picked.as_ref()
     }
 }
 
 impl CallError {
-    /// What is behind a status, if the channel made it.
+    /// Returns the error behind a status, if the channel generated it.
     pub fn of(status: &Status) -> Option<&Self> {
         status.source()?.downcast_ref()
     }
@@ -75,19 +75,19 @@ pub(super) fn no_endpoint(service: &str, error: &PickError) -> Status {
 /// The deadline passed before there was an endpoint, for this reason.
 pub(super) fn too_late(service: &str, why: Option<&PickError>) -> Status {
     let why = why.map_or_else(String::new, |why| format!(": {why}"));
-    let what = format!("{service}: the deadline passed before an endpoint was ready{why}");
+    let what = format!("{service}: deadline exceeded before an endpoint was ready{why}");
     status(Code::DeadlineExceeded, Failure::Deadline, None, what)
 }
 
 /// The deadline passed before the endpoint of the last attempt answered.
 pub(super) fn no_answer(service: &str, picked: &Picked) -> Status {
-    let what = format!("{service}: no answer from {} before the deadline", picked.address);
+    let what = format!("{service}: deadline exceeded waiting for a response from {}", picked.address);
     status(Code::DeadlineExceeded, Failure::Deadline, Some(picked.clone()), what)
 }
 
 pub(super) fn too_many_wait(service: &str, limit: u32) -> Status {
     let what =
-        format!("{service}: {limit} calls wait for an endpoint already, which is the cluster's max_pending_requests");
+        format!("{service}: {limit} calls are already waiting for an endpoint (the cluster's max_pending_requests)");
     status(Code::Unavailable, Failure::Pending, None, what)
 }
 
@@ -103,9 +103,9 @@ pub(super) fn broken(error: &h2::Error, picked: &Picked) -> Status {
                 h2::Reason::INADEQUATE_SECURITY => Code::PermissionDenied,
                 _ => Code::Internal,
             };
-            (code, Failure::Reset, format!("{address}: the stream was reset: {reason}"))
+            (code, Failure::Reset, format!("{address}: stream reset: {reason}"))
         }
-        _ => (Code::Unavailable, Failure::Broken, format!("{address}: the connection broke: {error}")),
+        _ => (Code::Unavailable, Failure::Broken, format!("{address}: connection lost: {error}")),
     };
     status(code, failure, Some(picked.clone()), what)
 }

@@ -46,13 +46,13 @@ impl Attempt {
     }
 
     pub(super) fn out_of_time(&self) -> Status {
-        let what = format!("{}: no answer before the deadline", self.picked.address);
+        let what = format!("{}: deadline exceeded waiting for a response", self.picked.address);
         error::status(Code::DeadlineExceeded, Failure::Deadline, Some(self.picked.clone()), what)
     }
 
     /// The server was ahead of whoever reads its answer.
     pub(super) fn read_too_late(&self) -> Status {
-        let what = format!("{}: the deadline passed before its answer was read", self.picked.address);
+        let what = format!("{}: deadline exceeded before the caller read the response", self.picked.address);
         error::status(Code::DeadlineExceeded, Failure::Deadline, Some(self.picked.clone()), what)
     }
 
@@ -64,7 +64,7 @@ impl Attempt {
     /// The time of one try has passed without this.
     fn too_slow(self, awaited: &str, terms: Terms<'_>) -> Failed {
         let (address, limit) = (self.picked.address, terms.limit.unwrap_or_default());
-        let what = format!("{address}: no {awaited} within {limit:?}, the limit of one try");
+        let what = format!("{address}: no {awaited} within the per-try timeout of {limit:?}");
         let status = error::status(Code::DeadlineExceeded, Failure::Deadline, Some(self.picked.clone()), what);
         Failed { too_slow: true, ..self.failed(status, None, true) }
     }
@@ -151,12 +151,12 @@ pub(super) async fn exchange(
     let claimed = match claimed {
         Some(Ok(claimed)) => claimed,
         Some(Err(limit)) => return Err(attempt.given_up(error::too_many_wait(terms.service, limit))),
-        None => return Err(attempt.too_slow("room for another stream", terms)),
+        None => return Err(attempt.too_slow("free HTTP/2 stream", terms)),
     };
     let (connection, owed) = match claimed {
         Some(Some(claimed)) => claimed,
         Some(None) => {
-            let what = format!("{}: the connection has just ended", attempt.picked.address);
+            let what = format!("{}: connection closed before the request was sent", attempt.picked.address);
             let status = error::status(Code::Unavailable, Failure::Broken, Some(attempt.picked.clone()), what);
             terms.withdraw(&attempt);
             return Err(attempt.failed(status, Some(Untouched::Unsent), true));
@@ -188,7 +188,7 @@ pub(super) async fn exchange(
             Poll::Pending => Poll::Pending,
         }
     });
-    let Some(answer) = before(until, answer).await else { return Err(attempt.too_slow("answer", terms)) };
+    let Some(answer) = before(until, answer).await else { return Err(attempt.too_slow("response", terms)) };
     match answer {
         Ok(None) => {
             let status = error::no_answer(terms.service, &attempt.picked);

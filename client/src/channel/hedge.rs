@@ -17,26 +17,25 @@ use super::upload::Upload;
 use crate::connection::Cause;
 use crate::routing::Passed;
 
-/// Whether a call gets a second attempt at another endpoint, and when.
+/// The hedging policy: whether and when a call gets a second, parallel attempt at another endpoint.
 ///
-/// The server may then do what it is asked twice: only the caller knows whether it can. What a second attempt costs is
-/// paid from the budget of the cluster's retries. The first good answer is the call's, and the other attempt is cancelled:
-/// it counts neither as a success nor as a failure. Calls whose request is still being made when they begin, as those of a
-/// client that streams, or larger than 64 KiB, have one attempt at a time.
+/// Both attempts may execute, so hedge only idempotent calls. Hedged attempts draw on the cluster's retry budget. The
+/// first successful response wins. The other attempt is cancelled and counts as neither success nor failure. A call is
+/// not hedged if its request exceeds 64 KiB or is incomplete when the call starts, as in client streaming.
 ///
 /// ```
 /// # use std::time::Duration;
 /// # use portolan_client::channel::{Hedge, RequestHints};
 /// let mut request = tonic::Request::new(());
-/// let hedge = Some(Hedge::After(Duration::from_millis(50))); // what one call in twenty takes, say
+/// let hedge = Some(Hedge::After(Duration::from_millis(50))); // for example, the p95 latency
 /// request.extensions_mut().insert(RequestHints { hedge, ..RequestHints::default() });
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Hedge {
-    /// One attempt at a time.
+    /// Do not hedge.
     #[default]
     Never,
-    /// Another when the first has had no answer for so long, or when its endpoint fails before.
+    /// Start a second attempt if the first has no response after this delay, or fails earlier because of its endpoint.
     After(Duration),
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Hedge;
 use crate::balancer::Cost;
 
-/// Put into a request's extensions, it reaches the channel, and the strategy as part of its
+/// Per-request options. Insert them into the request's extensions. The strategy receives them in its
 /// [`RequestInfo`](crate::balancer::RequestInfo).
 ///
 /// ```
@@ -15,14 +15,12 @@ use crate::balancer::Cost;
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RequestHints {
-    /// The key of what it asks for: strategies with affinity send equal keys to one endpoint. `None`: what the route says
-    /// of its hash.
+    /// The affinity key. Hashing strategies send equal keys to the same endpoint. `None` uses the route's hash policy.
     pub hash: Option<u64>,
-    /// What it is expected to cost.
+    /// The expected cost of the request.
     pub cost: Cost,
-    /// Hashes of ever longer beginnings of its prompt, the shortest first.
+    /// Hashes of the prompt's prefixes, shortest first.
     pub prefix: Option<Arc<[u64]>>,
-    /// Whether it gets a second attempt when the first takes long; `None`: what the channel does. The layer for HTTP never
-    /// does it.
+    /// The hedging policy. `None` uses the channel's. The HTTP layer never hedges.
     pub hedge: Option<Hedge>,
 }

@@ -1,8 +1,8 @@
-//! A gRPC channel over the balancer: any tonic client takes it.
+//! A load-balanced gRPC channel for any tonic client.
 //!
-//! It picks an endpoint for each attempt, sends the request over that endpoint's connection, and enforces deadlines. A
-//! call of which no byte reached a living connection goes to another endpoint; further retries are the route's. It
-//! never looks into messages.
+//! The channel picks an endpoint for each attempt, sends the request over that endpoint's connection, and enforces
+//! deadlines. A call that never reached a server is retried transparently on another endpoint. Other retries follow the
+//! route's retry policy. The channel does not inspect messages.
 
 mod body;
 mod builder;
@@ -46,9 +46,9 @@ use crate::routing::Parts;
 use crate::upstream::{Upstream, fixed};
 use crate::xds::model::Resolution;
 
-/// A channel to a service. A clone shares its connections; they close when the last clone and the last call are gone.
+/// A channel to a service. Clones share connections, which close when the last clone and the last call are dropped.
 ///
-/// A response carries [`Picked`] in its extensions; [`Picked::of`] finds it in the status of a call that failed here.
+/// Each response has a [`Picked`] extension. For a call that failed in the channel, use [`Picked::of`] on the status.
 #[derive(Debug, Clone)]
 pub struct Channel {
     core: Arc<Core>,
@@ -66,34 +66,34 @@ struct Core {
 }
 
 impl Channel {
-    /// A channel to an xDS target, such as `xds:///checkout.shop`, with the bootstrap that `GRPC_XDS_BOOTSTRAP` names.
+    /// Connects to an xDS target, such as `xds:///checkout.shop`, using the bootstrap named by `GRPC_XDS_BOOTSTRAP`.
     ///
-    /// It returns when a control plane has said where calls go; it waits up to 16 s for one. Connections are made in the
-    /// background: [`Channel::ready`] waits for one. A program that shall start without a control plane wants
-    /// [`Channel::lazy`].
+    /// Waits up to 16 s for a control plane to resolve the target. Endpoint connections open in the background;
+    /// [`Channel::ready`] waits for one. Use [`Channel::lazy`] if the program must start while the control plane is
+    /// down.
     ///
     /// # Errors
-    /// The target is not one, the bootstrap is missing or wrong, no control plane answers, or the service does not exist.
+    /// Fails if the target is invalid, the bootstrap is missing or invalid, no control plane responds, or the service
+    /// does not exist.
     pub async fn connect(target: &str) -> Result<Self, ConnectError> {
         Self::builder(target).connect().await
     }
 
-    /// The same without waiting: it returns as soon as target and bootstrap are understood. Calls wait for the first word of
-    /// a control plane until their deadline; without one, 16 s. Needs a tokio runtime.
+    /// Like [`Channel::connect`], but returns as soon as the target and bootstrap are parsed. Calls wait for the
+    /// control plane's first response until their deadline, or for 16 s if they have none. Requires a tokio runtime.
     ///
     /// # Errors
-    /// The target is not one, or the bootstrap is missing or wrong.
+    /// Fails if the target is invalid, or the bootstrap is missing or invalid.
     pub fn lazy(target: &str) -> Result<Self, ConnectError> {
         Self::builder(target).build()
     }
 
-    /// A channel to an xDS target, with a bootstrap, an ADS client or a strategy of one's own.
+    /// Returns a builder for a channel with custom options, such as a bootstrap, an ADS client or a strategy.
     pub fn builder(target: &str) -> Builder {
         Builder::new(target, Self::over)
     }
 
-    /// A channel to these addresses, without any control plane: to try it, or where addresses do not change. Needs a tokio
-    /// runtime.
+    /// Creates a channel to fixed addresses, without a control plane. Requires a tokio runtime.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -105,8 +105,8 @@ impl Channel {
         Self::over(service, fixed(service, addresses), Options::default())
     }
 
-    /// A channel that sends to whatever `resolutions` holds, connecting at once. `service` is its name in messages and,
-    /// unless requests bring their own, their authority. Needs a tokio runtime.
+    /// Creates a channel that follows `resolutions` and starts connecting immediately. `service` is used in error
+    /// messages and as the authority of requests that have none. Requires a tokio runtime.
     pub fn over(service: &str, resolutions: watch::Receiver<Resolution>, options: Options) -> Self {
         let (timeout, silence) = (options.capped_timeout(), options.capped_silence());
         let Options { dial, tls, strategies, seed, load, subset, hedge, retry, xds, .. } = options;
@@ -120,18 +120,18 @@ impl Channel {
         Self { core: Arc::new(Core { upstream, scheme, authority, hedge, timeout, retry }) }
     }
 
-    /// The balancers behind this channel, by their clusters: endpoints, their requests in flight and outcomes. None before
-    /// the control plane has answered; one of a cluster that left the routes is not changed any more.
+    /// Returns the balancers by cluster name, for inspecting endpoints, requests in flight and outcomes. The map is
+    /// empty until the target is resolved. A balancer stops updating when its cluster leaves the routes.
     pub fn balancers(&self) -> BTreeMap<Arc<str>, Arc<Balancer<Slot>>> {
         self.core.upstream.router.balancers()
     }
 
-    /// The ADS client that tells this channel where calls go: for [its status](XdsClient::status), say. `None`: it has none.
+    /// Returns the channel's ADS client, if it has one, for example to query [its status](XdsClient::status).
     pub fn xds(&self) -> Option<&XdsClient> {
         self.core.upstream.xds.as_ref()
     }
 
-    /// Where calls go now, and why the last one went where it went.
+    /// Returns the current traffic shares and the reason for the last pick.
     ///
     /// ```no_run
     /// # async fn explain(channel: portolan_client::Channel) {
@@ -142,7 +142,7 @@ impl Channel {
         self.core.upstream.explain()
     }
 
-    /// What the channel has done, and how its endpoints stand.
+    /// Returns the channel's counters and the state of its endpoints.
     ///
     /// ```no_run
     /// # fn export(channel: &portolan_client::Channel) {
@@ -157,10 +157,11 @@ impl Channel {
         self.core.upstream.metrics()
     }
 
-    /// Waits until an endpoint of any cluster is connected, or fails if none can be: at start-up, say, to fail early.
+    /// Waits until an endpoint of any cluster is connected. Call it at startup to fail early.
     ///
     /// # Errors
-    /// UNAVAILABLE, with the service and the reason; after 16 s if no control plane answers.
+    /// Returns UNAVAILABLE with the service and the reason if no endpoint can be connected, or if no control plane
+    /// responds within 16 s.
     pub async fn ready(&self) -> Result<(), tonic::Status> {
         let upstream = &self.core.upstream;
         upstream.ready().await.map_err(|why| error::no_endpoint(&upstream.service, &why))

@@ -11,7 +11,7 @@ use crate::connection::{Dial, Tcp, Tls};
 use crate::load::LoadRecorder;
 use crate::routing::{Strategies, Subset};
 
-/// How a channel, or a layer for HTTP, is made by hand: name what differs, and take the rest from the defaults.
+/// Options for [`Channel::over`](super::Channel::over) and [`BalanceLayer::over`](crate::http::BalanceLayer::over).
 ///
 /// ```
 /// # use std::time::Duration;
@@ -20,33 +20,34 @@ use crate::routing::{Strategies, Subset};
 /// ```
 #[derive(Debug)]
 pub struct Options {
-    /// Where connections come from.
+    /// Opens connections to endpoints.
     pub dial: Arc<dyn Dial>,
-    /// How connections are secured; `None`: not at all. Of HTTP it is the client below that does this.
+    /// TLS settings, or `None` for plaintext. With the HTTP layer, the inner client handles TLS.
     pub tls: Option<Tls>,
-    /// Which endpoint of a locality takes a request: one strategy for all, or those that the control plane may choose.
+    /// A fixed strategy, or the strategies that the control plane can select.
     pub strategies: Strategies,
-    /// The start of all random choices.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// Where calls are counted for load reports.
+    /// Counts calls for load reports.
     pub load: LoadRecorder,
-    /// Which part of each large locality is connected to and used; `None`: all of it.
+    /// The subset of each large locality to use, or `None` for all endpoints.
     pub subset: Option<Subset>,
-    /// Whether calls that do not say otherwise get a second attempt when the first takes long. Not for HTTP.
+    /// The hedging policy for calls that set none. gRPC only.
     pub hedge: Hedge,
-    /// How long a call may take of which neither its caller nor its route says so; `None`: as long as it likes.
+    /// The timeout for calls that get none from the caller or the route. `None` means no timeout.
     pub timeout: Option<Duration>,
-    /// When a call is tried again whose route does not say so; `None`: never. Not for HTTP.
+    /// The retry policy for calls whose route has none. `None` disables these retries. gRPC only.
     pub retry: Option<Retry>,
-    /// How long an endpoint that owes an answer may be silent: then its connection is given up, with all calls on it. After half
-    /// of that a PING asks whether it lives. From 100 ms to a day; 2 s by default. Not for HTTP.
+    /// How long an endpoint may send nothing while a response is outstanding, before the connection is closed and its
+    /// calls fail. A PING is sent after half of this time. From 100 ms to one day; the default is 2 s. gRPC only.
     pub silence: Duration,
-    /// The ADS client behind it, for those who ask for it.
+    /// The ADS client that [`Channel::xds`](super::Channel::xds) returns.
     pub xds: Option<XdsClient>,
 }
 
 impl Options {
-    /// TCP without TLS, the default strategy, no limits of time for calls, and reports that nobody reads.
+    /// Returns the defaults: plaintext TCP, the default strategy, no call timeout, and a load recorder that is not
+    /// reported.
     pub fn new(seed: u64) -> Self {
         Self {
             dial: Arc::new(Tcp),
@@ -75,7 +76,7 @@ impl Options {
 }
 
 impl Default for Options {
-    /// The same, from any seed.
+    /// Like [`Options::new`], with a random seed.
     fn default() -> Self {
         #[expect(clippy::disallowed_methods, reason = "the seed of whoever hands in none")]
         Self::new(rand::rng().random())

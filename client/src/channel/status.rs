@@ -38,7 +38,7 @@ pub(super) fn translate<B>(response: &mut Response<B>) {
         _ => Code::Unknown,
     };
     response.headers_mut().insert(STATUS, HeaderValue::from(code as i32));
-    if let Ok(message) = HeaderValue::try_from(format!("the endpoint answered HTTP {http}, without a gRPC status")) {
+    if let Ok(message) = HeaderValue::try_from(format!("the endpoint returned HTTP {http} without a gRPC status")) {
         response.headers_mut().insert(MESSAGE, message);
     }
 }

@@ -204,14 +204,14 @@ async fn connecting_waits_for_the_control_planes_word_and_says_when_it_is_no() {
     let empty = serve(plane(newest)).await;
     let error = soon("there is an answer", builder(&[empty]).connect()).await.unwrap_err();
     assert!(matches!(error, ConnectError::Unresolved { source: PickError::NotFound { .. }, .. }), "{error:?}");
-    assert!(error.to_string().contains("knows no service `checkout.shop`"), "{error}");
+    assert!(error.to_string().contains("does not know service `checkout.shop`"), "{error}");
 }
 
 #[tokio::test]
 async fn a_wrong_target_or_bootstrap_is_refused_with_its_mend() {
     let error = Channel::connect("http://checkout.shop").await.unwrap_err();
     assert!(matches!(error, ConnectError::Target(_)));
-    assert_eq!(error.to_string(), "`http://checkout.shop` is not an xDS target; write `xds:///SERVICE.NAMESPACE`");
+    assert_eq!(error.to_string(), "`http://checkout.shop` is not an xDS target; use `xds:///SERVICE.NAMESPACE`");
 
     // What `connect` finds in the environment, which a test must not change.
     let refused = |set: &str, value: &str| {
@@ -230,7 +230,7 @@ async fn a_wrong_target_or_bootstrap_is_refused_with_its_mend() {
     let cut = file("cut.json", "{\n  \"xds_servers\": [");
     let error = refused(FILE_VARIABLE, &cut);
     assert!(matches!(error, BootstrapError::Malformed { .. }), "{error:?}");
-    assert_eq!(error.to_string(), format!("{cut}: not a bootstrap: EOF while parsing a list at line 2 column 18"));
+    assert_eq!(error.to_string(), format!("{cut}: invalid bootstrap: EOF while parsing a list at line 2 column 18"));
     let nowhere = file(
         "nowhere.json",
         r#"{"xds_servers": [{"server_uri": "plane", "channel_creds": [{"type": "insecure"}]}], "node": {"id": "n"}}"#,
@@ -324,7 +324,7 @@ fn lost(servers: serde_json::Value) -> Builder {
     Channel::builder("xds:///checkout.shop").xds(&client)
 }
 
-const REFUSED: &str = "checkout.shop: no control plane answers: plane.test:1: cannot connect: ";
+const REFUSED: &str = "checkout.shop: no control plane is reachable: plane.test:1: cannot connect: ";
 
 #[tokio::test(start_paused = true)]
 async fn without_a_control_plane_calls_fail_in_the_end_and_say_which_and_why() {
@@ -336,12 +336,12 @@ async fn without_a_control_plane_calls_fail_in_the_end_and_say_which_and_why() {
     assert!(status.message().starts_with(REFUSED) && status.message().ends_with("refused"), "{status:?}");
     assert_eq!(begun.elapsed().as_secs(), 16);
     assert_eq!(channel.ready().await.unwrap_err().message(), status.message());
-    assert!(channel.explain().to_string().contains("no control plane answers: plane.test:1"));
+    assert!(channel.explain().to_string().contains("no control plane is reachable: plane.test:1"));
 
     let begun = Instant::now();
     let status = ask(&channel).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::DeadlineExceeded, "{status:?}");
-    let why = REFUSED.replace("shop: no", "shop: the deadline passed before an endpoint was ready: no");
+    let why = REFUSED.replace("shop: no", "shop: deadline exceeded before an endpoint was ready: no");
     assert!(status.message().starts_with(&why), "{status:?}");
     assert_eq!(begun.elapsed().as_secs(), 10);
 }

@@ -46,7 +46,7 @@ impl Connector {
         crowd: Arc<Crowd>,
     ) -> Result<(Connection, Driver), String> {
         let failed = |error: io::Error| format!("{address}: connect: {error}");
-        let late = |_| format!("{address}: no HTTP/2 connection within {limit:?}");
+        let late = |_| format!("{address}: HTTP/2 connection timed out after {limit:?}");
         let begun = Instant::now();
         let transport = timeout(limit, self.dial.dial(address)).await.map_err(late)?.map_err(failed)?;
         transport.limit_silence(self.silence).map_err(failed)?;

@@ -1,4 +1,4 @@
-//! Where connections come from: handed in, so that a whole fleet can run in one process.
+//! Opens connections to endpoints. Replace the dialer to simulate a network in one process.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,27 +10,27 @@ use tokio::net::TcpStream;
 
 /// Opens connections to endpoints.
 pub trait Dial: std::fmt::Debug + Send + Sync + 'static {
-    /// Connects. The caller bounds the time.
+    /// Connects to `address`. The caller enforces the timeout.
     ///
     /// # Errors
-    /// As the network says.
+    /// Returns the underlying I/O error.
     fn dial(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Transport>>>;
 }
 
 /// A byte stream to an endpoint.
 pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin + 'static {
-    /// Whether the peer is known to have hung up, asked right before bytes are written.
+    /// Returns whether the peer is known to have closed the connection. Called just before each write.
     ///
-    /// A runtime learns of a FIN or RST some time after the kernel does. What is written in between is lost, and whoever
-    /// wrote it cannot know whether it was acted upon. This asks the kernel itself, so that such a request is known not
-    /// to have reached anybody, and may be sent elsewhere. What the peer said before is still read, and reading must end then.
+    /// The runtime learns of a FIN or RST later than the kernel. Data written in between is lost, and the sender cannot
+    /// tell whether it was processed. Asking the kernel directly proves that such a request reached no server, so it
+    /// can be retried elsewhere. Data that the peer sent earlier must remain readable, followed by end of file.
     fn hung_up(&self) -> bool;
 
-    /// Sent bytes that nobody acknowledges for so long end the connection from now on, where the system can do that. Where it
-    /// cannot, this does nothing: a silent peer is known by the PING alone that it does not answer.
+    /// Closes the connection if sent data stays unacknowledged for `limit` (`TCP_USER_TIMEOUT`). Where that is
+    /// unsupported, this does nothing, and only an unanswered PING detects a dead peer.
     ///
     /// # Errors
-    /// As the network says.
+    /// Returns the underlying I/O error.
     fn limit_silence(&self, limit: Duration) -> io::Result<()>;
 }
 
@@ -42,7 +42,7 @@ impl Transport for TcpStream {
         poll(&mut socket, Some(&Timespec::default())).is_ok() && socket[0].revents().contains(PollFlags::RDHUP)
     }
 
-    /// Blind to an end that waits behind unread bytes.
+    /// Does not detect a close while unread data is buffered.
     #[cfg(not(target_os = "linux"))]
     fn hung_up(&self) -> bool {
         let mut byte = [std::mem::MaybeUninit::uninit()];
@@ -64,7 +64,7 @@ impl Transport for TcpStream {
     }
 }
 
-/// Plain TCP, which sends what is written without delay.
+/// Plain TCP with `TCP_NODELAY`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Tcp;
 

@@ -99,7 +99,7 @@ impl<'a> Held<'a> {
                 Some(opened) = self.opening.next() => match opened {
                     Ok(one) => self.add(one),
                     Err(why) => {
-                        tracing::debug!(why, "no further connection");
+                        tracing::debug!(why, "cannot open an additional connection");
                         self.growth.failed(Instant::now());
                     }
                 },
@@ -142,7 +142,7 @@ impl<'a> Held<'a> {
                     drain(driver);
                 }
                 if !self.taking.is_empty() {
-                    tracing::debug!(address = %self.endpoint.address(), ?ended, "one of several connections ended");
+                    tracing::debug!(address = %self.endpoint.address(), ?ended, "one of the endpoint's connections closed");
                     return None;
                 }
                 Some(ended)

@@ -18,7 +18,7 @@ use crate::balancer::{Balancer, Endpoint, Status};
 const LASTING: Duration = Duration::from_secs(1);
 
 /// Why a connection to a silent peer is given up.
-const SILENT: &str = "the peer answered neither a request nor a PING";
+const SILENT: &str = "the peer responded to neither a request nor a PING";
 
 /// Connects, tells the balancer, and connects again when the connection ends, until `stop` is dropped. Open requests
 /// end in peace then.
@@ -57,11 +57,11 @@ pub(crate) async fn keep(
                 held.close().await;
                 let why = match ended {
                     None => break,
-                    Some(Ended::Goodbye) => "the server is going away".to_owned(),
+                    Some(Ended::Goodbye) => "the server sent GOAWAY".to_owned(),
                     Some(Ended::Over(why)) => why,
                     Some(Ended::Silent) => SILENT.to_owned(),
                 };
-                tracing::debug!(address = %endpoint.address(), why, "connection ended");
+                tracing::debug!(address = %endpoint.address(), why, "connection closed");
                 if since.elapsed() >= LASTING {
                     backoff.reset();
                     continue;

@@ -1,7 +1,8 @@
-//! Connections to endpoints: HTTP/2 over TCP, with TLS or without, opened ahead of traffic, opened again when they end.
+//! HTTP/2 connections to endpoints, with optional TLS. They are opened before traffic arrives and reopened when they
+//! close.
 //!
-//! One task keeps one endpoint's connections, one or by the rule of [`growth`] more, and tells the balancer what becomes of
-//! them. A dead peer is noticed by the rule of [`liveness`]. Nothing here chooses an endpoint or repeats a request.
+//! One task per endpoint maintains its connections, adds more near the server's stream limit, and reports connectivity
+//! to the balancer. PINGs detect dead peers. This module does not pick endpoints or retry requests.
 
 pub(crate) mod backoff;
 mod connector;

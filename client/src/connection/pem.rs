@@ -56,8 +56,8 @@ impl Pem {
 
     fn certificates(&self, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(bytes).collect();
-        let certificates = certificates.map_err(|error| self.wrong(format!("not PEM: {error}")))?;
-        if certificates.is_empty() { Err(self.wrong("holds no certificate".to_owned())) } else { Ok(certificates) }
+        let certificates = certificates.map_err(|error| self.wrong(format!("invalid PEM: {error}")))?;
+        if certificates.is_empty() { Err(self.wrong("contains no certificate".to_owned())) } else { Ok(certificates) }
     }
 }
 
@@ -87,7 +87,7 @@ impl Material {
             (Some((chain, key)), Some((certificates, secret))) => {
                 let certificates = chain.certificates(certificates)?;
                 let secret = PrivateKeyDer::from_pem_slice(secret)
-                    .map_err(|error| key.wrong(format!("holds no private key: {error}")))?;
+                    .map_err(|error| key.wrong(format!("contains no private key: {error}")))?;
                 builder.with_client_auth_cert(certificates, secret).map_err(TlsError::Identity)?
             }
             _ => builder.with_no_client_auth(),
@@ -104,8 +104,8 @@ fn the_machines() -> Result<RootCertStore, TlsError> {
     // Some are too old for rustls to read.
     let (good, _) = roots.add_parsable_certificates(found.certs);
     if good == 0 {
-        let problem = found.errors.first().map_or_else(|| "there are none".to_owned(), ToString::to_string);
-        return Err(TlsError::Pem { what: "the system's roots".to_owned(), problem });
+        let problem = found.errors.first().map_or_else(|| "none found".to_owned(), ToString::to_string);
+        return Err(TlsError::Pem { what: "system root certificates".to_owned(), problem });
     }
     Ok(roots)
 }

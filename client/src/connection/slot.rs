@@ -10,7 +10,7 @@ use super::counters::{Tallied, Tally};
 use super::growth::{MOST, Seen, is_near};
 use super::http2::{Connection, Owed};
 
-/// The connections of one endpoint; usually one, more where the peer's limit of streams asks for it.
+/// The connections to one endpoint. There is usually one, and more if the peer's concurrent stream limit requires it.
 #[derive(Debug, Default)]
 pub struct Slot {
     /// A request takes the first that has room, so that the last ones get idle when there is less to do.
@@ -80,12 +80,12 @@ enum Claim {
 }
 
 impl Slot {
-    /// Whether requests can be sent to it now.
+    /// Returns whether the endpoint has a connection that accepts requests.
     pub fn is_connected(&self) -> bool {
         !self.connections.load().is_empty()
     }
 
-    /// How many connections it has.
+    /// Returns the number of connections.
     pub fn connections(&self) -> usize {
         self.connections.load().len()
     }

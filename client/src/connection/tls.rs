@@ -15,10 +15,10 @@ use tokio_rustls::client::TlsStream;
 use super::Transport;
 use super::pem::{Material, Pem, Read, is_http2};
 
-/// Whom a channel takes for its service's endpoints, and who it is itself.
+/// TLS settings for a channel: the trusted CAs, the expected server name and an optional client certificate.
 ///
-/// Files are looked at for each new connection, so that renewed certificates are taken without a restart. Should they be
-/// broken by then, the last good ones stay.
+/// Files are reread for each new connection, so renewed certificates apply without a restart. If they become invalid,
+/// the last valid ones remain in use.
 ///
 /// ```no_run
 /// use portolan_client::Channel;
@@ -47,48 +47,48 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// Why TLS cannot be set up.
+/// An invalid TLS configuration.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// What was handed in, or a file, is not what it should be.
+    /// PEM data or a PEM file is unreadable or invalid.
     #[error("{what}: {problem}")]
     Pem {
-        /// Roots, certificate chain or key, and the file if it is in one.
+        /// The item (root certificates, certificate chain or key) and its path, if it is a file.
         what: String,
-        /// What is wrong with it.
+        /// The cause.
         problem: String,
     },
-    /// Certificate and key are not of each other, or cannot be used.
-    #[error("the client's certificate and key: {0}")]
+    /// The client certificate and key do not match or are unusable.
+    #[error("invalid client certificate or key: {0}")]
     Identity(rustls::Error),
-    /// Not a name that can stand in a certificate.
+    /// The server name is invalid.
     #[error("`{0}` is neither a DNS name nor an IP address")]
     Name(String),
 }
 
 impl Tls {
-    /// Endpoints whose certificates come from one of these authorities, in PEM.
+    /// Trusts the CA certificates in this PEM data.
     ///
     /// # Errors
-    /// There is no certificate in it, or a broken one.
+    /// Fails if the data contains no certificate or an invalid one.
     pub fn with_roots(pem: &[u8]) -> Result<Self, TlsError> {
-        Self::of(Material { roots: Some(Pem::Text("the roots", Bytes::copy_from_slice(pem))), identity: None })
+        Self::of(Material { roots: Some(Pem::Text("root certificates", Bytes::copy_from_slice(pem))), identity: None })
             .checked()
     }
 
-    /// Endpoints whose certificates come from one of the authorities in this file, in PEM.
+    /// Trusts the CA certificates in this PEM file.
     ///
     /// # Errors
-    /// It cannot be read, or there is no certificate in it, or a broken one.
+    /// Fails if the file is unreadable, or contains no certificate or an invalid one.
     pub fn with_roots_file(path: impl Into<PathBuf>) -> Result<Self, TlsError> {
-        Self::of(Material { roots: Some(Pem::File("the roots", path.into())), identity: None }).checked()
+        Self::of(Material { roots: Some(Pem::File("root certificates", path.into())), identity: None }).checked()
     }
 
-    /// Endpoints whose certificates come from an authority that this machine trusts.
+    /// Trusts the system's root certificates.
     ///
     /// # Errors
-    /// It trusts none.
+    /// Fails if the system has none.
     pub fn with_system_roots() -> Result<Self, TlsError> {
         Self::of(Material { roots: None, identity: None }).checked()
     }
@@ -104,33 +104,30 @@ impl Tls {
         })
     }
 
-    /// This client's certificate chain and private key, in PEM, for servers that ask for them.
+    /// Sets the client certificate chain and private key for mutual TLS, in PEM format.
     ///
     /// # Errors
-    /// They cannot be read, or are not of each other.
+    /// Fails if they are invalid or do not match.
     pub fn identity(self, chain: &[u8], key: &[u8]) -> Result<Self, TlsError> {
         self.with_identity(
-            Pem::Text("the client's certificate chain", Bytes::copy_from_slice(chain)),
-            Pem::Text("the client's key", Bytes::copy_from_slice(key)),
+            Pem::Text("client certificate chain", Bytes::copy_from_slice(chain)),
+            Pem::Text("client key", Bytes::copy_from_slice(key)),
         )
     }
 
-    /// The same from files.
+    /// Like [`Tls::identity`], but reads PEM files.
     ///
     /// # Errors
-    /// They cannot be read, or are not of each other.
+    /// Fails if the files are unreadable or invalid, or do not match.
     pub fn identity_files(self, chain: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Result<Self, TlsError> {
-        self.with_identity(
-            Pem::File("the client's certificate chain", chain.into()),
-            Pem::File("the client's key", key.into()),
-        )
+        self.with_identity(Pem::File("client certificate chain", chain.into()), Pem::File("client key", key.into()))
     }
 
-    /// What the endpoints' certificates must name: a DNS name or an IP address. Unless this says otherwise, the service's
-    /// name as it was dialled, without a port.
+    /// Sets the DNS name or IP address that endpoint certificates must contain. The default is the service name in the
+    /// target, without the port.
     ///
     /// # Errors
-    /// No certificate can name that.
+    /// Fails if `name` is neither a DNS name nor an IP address.
     pub fn server_name(self, name: &str) -> Result<Self, TlsError> {
         Ok(Self { server_name: Some(server_name(name)?), ..self })
     }
@@ -163,7 +160,7 @@ impl Tls {
             }
             Err(error) => match &*last {
                 Some((_, config)) => {
-                    tracing::warn!(%error, "the last good certificates stay");
+                    tracing::warn!(%error, "cannot reload TLS files; keeping the last valid certificates");
                     Ok(Arc::clone(config))
                 }
                 None => Err(error),
@@ -214,7 +211,7 @@ impl ServiceTls {
         let failed = |error| io::Error::other(format!("TLS: {error}"));
         let stream = connector.connect(name, bytes).await.map_err(failed)?;
         if !is_http2(stream.get_ref().1.alpn_protocol()) {
-            return Err(io::Error::other("TLS: the server does not agree to HTTP/2 (ALPN)"));
+            return Err(io::Error::other("TLS: the server did not negotiate HTTP/2 (ALPN)"));
         }
         Ok(Box::new(stream))
     }
@@ -241,10 +238,13 @@ mod tests {
         let tls = Tls::with_roots(pem.as_bytes()).unwrap();
         let other = rcgen::KeyPair::generate().unwrap().serialize_pem();
         for (error, text) in [
-            (Tls::with_roots(b"").unwrap_err(), "the roots: holds no certificate"),
-            (tls.clone().identity(b"", b"").unwrap_err(), "the client's certificate chain: holds no certificate"),
-            (tls.clone().identity(pem.as_bytes(), b"").unwrap_err(), "the client's key: holds no private key"),
-            (tls.clone().identity(pem.as_bytes(), other.as_bytes()).unwrap_err(), "the client's certificate and key: "),
+            (Tls::with_roots(b"").unwrap_err(), "root certificates: contains no certificate"),
+            (tls.clone().identity(b"", b"").unwrap_err(), "client certificate chain: contains no certificate"),
+            (tls.clone().identity(pem.as_bytes(), b"").unwrap_err(), "client key: contains no private key"),
+            (
+                tls.clone().identity(pem.as_bytes(), other.as_bytes()).unwrap_err(),
+                "invalid client certificate or key: ",
+            ),
             (tls.server_name("a b").unwrap_err(), "`a b` is neither a DNS name nor an IP address"),
         ] {
             assert!(error.to_string().starts_with(text), "{error}");

@@ -81,7 +81,7 @@ impl<B> RequestBody<B> {
     }
 }
 
-/// A request's body as one attempt sends it.
+/// The request body that the inner client sends for one attempt.
 #[derive(Debug)]
 pub struct SentBody<B> {
     lent: Arc<Mutex<Lent<B>>>,
@@ -188,7 +188,8 @@ impl Guard {
     }
 }
 
-/// A body whose end is the request's. It fails with [`HttpError::Timeout`] if that does not come in the request's time.
+/// A response body that counts the request as in flight until it ends. It fails with [`HttpError::Timeout`] if the
+/// request's timeout expires first.
 #[derive(Debug)]
 pub struct CountedBody<R> {
     /// Until it breaks off.

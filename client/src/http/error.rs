@@ -15,51 +15,52 @@ use crate::routing::RoutingError;
 use crate::upstream::retries;
 use crate::xds::routing::NoRoute;
 
-/// Why a request has no response, or why the response's body broke off.
+/// A failed request, or a failure while reading its response body.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HttpError {
-    /// There is no endpoint to send it to, too many are open, or the control plane has it dropped.
+    /// No endpoint is available, too many requests are in flight, or the control plane's drop policy dropped the
+    /// request.
     #[error("{service}: {source}")]
     NoEndpoint {
         /// The service.
         service: Arc<str>,
-        /// Why not.
+        /// The cause.
         source: PickError,
     },
-    /// No route of the service takes it.
+    /// No route matches the request.
     #[error("{service}: {source}")]
     NoRoute {
         /// The service.
         service: Arc<str>,
-        /// Why not.
+        /// The cause.
         source: NoRoute,
     },
-    /// Too many requests wait for an endpoint already.
-    #[error("{service}: {limit} requests wait for an endpoint already, which is the cluster's max_pending_requests")]
+    /// Too many requests are already waiting for an endpoint.
+    #[error("{service}: {limit} requests are already waiting for an endpoint (the cluster's max_pending_requests)")]
     Pending {
         /// The service.
         service: Arc<str>,
-        /// How many may.
+        /// The cluster's `max_pending_requests`.
         limit: u32,
     },
-    /// Its URI cannot be sent to an endpoint.
-    #[error("the request's URI: {0}")]
+    /// The request URI is invalid.
+    #[error("invalid request URI: {0}")]
     Uri(#[from] http::Error),
-    /// The answer did not end, or one try's did not begin, in the time that the route allows.
-    #[error("{address}: no whole answer within {limit:?}")]
+    /// The response did not finish within the request timeout, or did not start within the per-try timeout.
+    #[error("{address}: request timed out after {limit:?}")]
     Timeout {
         /// The endpoint.
         address: SocketAddr,
-        /// What the route says, or the layer.
+        /// The timeout, from the route or the layer.
         limit: Duration,
     },
-    /// The client below failed.
+    /// The inner client failed.
     #[error("{address}: {source}")]
     Client {
         /// The endpoint.
         address: SocketAddr,
-        /// What the client said.
+        /// The inner client's error.
         source: BoxError,
     },
 }

@@ -1,9 +1,10 @@
-//! HTTP over the balancer: a `tower` layer around any HTTP client, hyper's for example.
+//! A `tower` layer that load-balances any HTTP client, such as hyper's.
 //!
-//! The layer picks an endpoint for each request; the client below opens and keeps connections as it likes. An endpoint takes
-//! requests once a TCP connection to it could be made, which is closed at once. Another one is made when a request to it fails
-//! below HTTP or takes too long, and when none has succeeded for a minute, or for 10 s while some are open. What reached no
-//! server goes to another endpoint; further retries are the route's.
+//! The layer picks an endpoint for each request, and the inner client manages its own connections. An endpoint receives
+//! requests after a TCP probe succeeds; the probe connection is closed immediately. The endpoint is probed again after
+//! a transport error or timeout, and when no request has succeeded for a minute (10 s if requests are in flight). A
+//! request that never reached a server is retried transparently on another endpoint. Other retries follow the route's
+//! retry policy.
 
 mod body;
 mod call;
@@ -34,9 +35,9 @@ use crate::xds::model::Resolution;
 
 /// Balances an HTTP client over the endpoints of a service.
 ///
-/// One client, as [`Layer::layer`] takes it, is sent to an endpoint by the request's URI, which then names the endpoint's
-/// address; the host header keeps the name. That is right for HTTP/1.1 without TLS. In HTTP/2 and TLS the URI itself is what
-/// the server is told: there [`BalanceLayer::clients`] has a client for each endpoint, and leaves requests as they are.
+/// [`Layer::layer`] wraps a single client. It puts the endpoint's address in the request URI and keeps the service name
+/// in the `Host` header, which suits plaintext HTTP/1.1. HTTP/2 and TLS take the server name from the URI. For those,
+/// use [`BalanceLayer::clients`], which creates a client per endpoint and leaves requests unchanged.
 ///
 /// ```no_run
 /// use http_body_util::Empty;
@@ -65,22 +66,22 @@ struct Core {
 }
 
 impl BalanceLayer {
-    /// A layer for an xDS target, with the bootstrap that `GRPC_XDS_BOOTSTRAP` names, once a control plane has said where
-    /// requests go: as [`Channel::connect`](crate::Channel::connect).
+    /// Creates a layer for an xDS target using the bootstrap named by `GRPC_XDS_BOOTSTRAP`, and waits until the target
+    /// is resolved. See [`Channel::connect`](crate::Channel::connect).
     ///
     /// # Errors
-    /// The target is not one, the bootstrap is missing or wrong, no control plane answers, or the service does not exist.
+    /// Fails if the target is invalid, the bootstrap is missing or invalid, no control plane responds, or the service
+    /// does not exist.
     pub async fn connect(target: &str) -> Result<Self, ConnectError> {
         Self::builder(target).connect().await
     }
 
-    /// A layer with a bootstrap, an ADS client or a strategy of one's own.
+    /// Returns a builder for a layer with custom options, such as a bootstrap, an ADS client or a strategy.
     pub fn builder(target: &str) -> Builder<Self> {
         Builder::new(target, Self::over)
     }
 
-    /// A layer for these addresses, without any control plane: to try it, or where addresses do not change. Needs a tokio
-    /// runtime.
+    /// Creates a layer for fixed addresses, without a control plane. Requires a tokio runtime.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -92,8 +93,8 @@ impl BalanceLayer {
         Self::over(service, fixed(service, addresses), Options::default())
     }
 
-    /// A layer over whatever `resolutions` holds. `service` is its name in messages and, unless requests bring their own,
-    /// their host. Needs a tokio runtime.
+    /// Creates a layer that follows `resolutions`. `service` is used in error messages and as the host of requests that
+    /// have none. Requires a tokio runtime.
     pub fn over(service: &str, resolutions: watch::Receiver<Resolution>, options: Options) -> Self {
         let timeout = options.capped_timeout();
         let Options { dial, strategies, seed, load, subset, xds, .. } = options;
@@ -102,8 +103,8 @@ impl BalanceLayer {
         Self { core: Arc::new(Core { upstream, timeout }) }
     }
 
-    /// Balances over a client for each endpoint, which `make` makes for its address, and which must connect there whatever the
-    /// request's URI says. So the server is told the URI's name in TLS and HTTP/2, too.
+    /// Balances over one client per endpoint. `make` creates the client for an address, and that client must connect to
+    /// the address regardless of the request URI. TLS and HTTP/2 then send the URI's name to the server.
     ///
     /// ```no_run
     /// # use http_body_util::Empty;
@@ -123,25 +124,27 @@ impl BalanceLayer {
         Balanced { core: Arc::clone(&self.core), clients: Clients::Each(Arc::new(Each::new(make))) }
     }
 
-    /// The balancers behind this layer, by their clusters: see [`Channel::balancers`](crate::Channel::balancers).
+    /// Returns the balancers by cluster name. See [`Channel::balancers`](crate::Channel::balancers).
     pub fn balancers(&self) -> BTreeMap<Arc<str>, Arc<Balancer<Probe>>> {
         self.core.upstream.router.balancers()
     }
 
-    /// Where requests go now, and why the last one went where it went: see [`Channel::explain`](crate::Channel::explain).
+    /// Returns the current traffic shares and the reason for the last pick. See
+    /// [`Channel::explain`](crate::Channel::explain).
     pub fn explain(&self) -> Explanation {
         self.core.upstream.explain()
     }
 
-    /// What the layer has done, and how its endpoints stand: see [`Channel::metrics`](crate::Channel::metrics).
+    /// Returns the layer's counters and the state of its endpoints. See [`Channel::metrics`](crate::Channel::metrics).
     pub fn metrics(&self) -> Metrics {
         self.core.upstream.metrics()
     }
 
-    /// Waits until an endpoint of any cluster can be reached, or fails if none can be: at start-up, say, to fail early.
+    /// Waits until an endpoint of any cluster is reachable. Call it at startup to fail early.
     ///
     /// # Errors
-    /// [`HttpError::NoEndpoint`], with the reason; after 16 s if no control plane answers.
+    /// Returns [`HttpError::NoEndpoint`] with the reason if no endpoint is reachable, or if no control plane responds
+    /// within 16 s.
     pub async fn ready(&self) -> Result<(), HttpError> {
         let upstream = &self.core.upstream;
         upstream.ready().await.map_err(|why| HttpError::nowhere(&upstream.service, why.into()))
@@ -149,10 +152,10 @@ impl BalanceLayer {
 }
 
 impl Builder<BalanceLayer> {
-    /// The layer, once a control plane has said where requests go.
+    /// Builds the layer and waits until the target is resolved.
     ///
     /// # Errors
-    /// As [`Builder::build`], and no control plane answers within 16 s, or the service does not exist.
+    /// Fails like [`Builder::build`], and also if no control plane responds within 16 s or the service does not exist.
     pub async fn connect(self) -> Result<BalanceLayer, ConnectError> {
         let layer = self.build()?;
         known(&layer.core.upstream).await?;
@@ -168,8 +171,8 @@ impl<S> Layer<S> for BalanceLayer {
     }
 }
 
-/// An HTTP client whose requests are balanced: see [`BalanceLayer`]. A response carries
-/// [`Picked`](crate::channel::Picked) in its extensions.
+/// A load-balanced HTTP client, created by [`BalanceLayer`]. Each response has a [`Picked`](crate::channel::Picked)
+/// extension.
 #[derive(Debug, Clone)]
 pub struct Balanced<S> {
     core: Arc<Core>,

@@ -16,7 +16,7 @@ const BUSY: Duration = Duration::from_secs(10);
 /// an error if it expects TLS: a thousand idle clients make 17 of them a second.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// What the layer keeps with an endpoint.
+/// The HTTP layer's per-endpoint state.
 #[derive(Debug, Default)]
 pub struct Probe {
     doubted: Notify,
@@ -73,7 +73,7 @@ async fn keep(endpoint: Arc<Endpoint<Probe>>, balancer: Arc<Balancer<Probe>>, di
                 continue;
             }
             Ok(Err(error)) => format!("{address}: connect: {error}"),
-            Err(_) => format!("{address}: no connection within {limit:?}"),
+            Err(_) => format!("{address}: connection timed out after {limit:?}"),
         };
         report(Status::Down(why.into()));
         backoff.wait(&balancer).await;

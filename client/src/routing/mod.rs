@@ -1,8 +1,7 @@
-//! Leads each request to the balancer of its cluster, whatever the transport, and follows the service's routes.
+//! Routes each gRPC or HTTP request to its cluster's balancer, and applies route updates.
 //!
-//! A request reads a table that every change replaces whole: no lock, no allocation. A cluster lives as long as the table
-//! or a request holds it; then its connections close, once the requests that are open on them have ended. Nothing here
-//! sends or repeats a request.
+//! Requests read an immutable table without locking or allocating. A cluster lives while the table or a request
+//! references it. Its connections then close once their requests finish. This module does not send or retry requests.
 
 mod breaker;
 mod budget;

@@ -12,7 +12,8 @@ use crate::xds::model::Balancing;
 
 type Make = Arc<dyn Fn() -> Chosen + Send + Sync>;
 
-/// The strategies that a channel can use.
+/// The strategies available to a channel. A fixed strategy takes precedence over the control plane's choice, which
+/// takes precedence over the default.
 #[derive(Clone, Default)]
 pub struct Strategies {
     fixed: Option<Chosen>,
@@ -27,14 +28,15 @@ impl fmt::Debug for Strategies {
 }
 
 impl<S: Into<Chosen>> From<S> for Strategies {
-    /// This one, whatever the control plane says.
+    /// Uses this strategy regardless of the control plane's choice.
     fn from(strategy: S) -> Self {
         Self { fixed: Some(strategy.into()), registered: BTreeMap::new() }
     }
 }
 
 impl Strategies {
-    /// One that the control plane may choose by this name; `make` is called for each cluster that gets it.
+    /// Registers a strategy that the control plane can select by name. `make` is called once for each cluster that uses
+    /// it.
     pub fn register(&mut self, name: &str, make: impl Fn() -> Chosen + Send + Sync + 'static) {
         self.registered.insert(name.to_owned(), Arc::new(make));
     }

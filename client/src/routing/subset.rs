@@ -19,18 +19,19 @@ use crate::xds::model::{AssignedEndpoint, Assignment, EndpointHealth, LocalityEn
 /// So many clients stand on one ring.
 const LOT: u64 = 64;
 
-/// Which part of each locality's endpoints a client uses.
+/// Selects the subset of each locality's endpoints that a client connects to.
 ///
-/// Only healthy endpoints are chosen, whatever their weights; a locality that has no more of them than the size is used
-/// whole. When one endpoint comes or goes, at most two of a subset change by index, and one by name.
+/// Only healthy endpoints are selected, regardless of weight. A locality with no more healthy endpoints than the subset
+/// size is used in full. Adding or removing one endpoint changes at most two members of a subset by index, and one
+/// member of a subset by name.
 ///
 /// ```
 /// # use std::num::NonZeroUsize;
 /// use portolan_client::channel::Subset;
 ///
 /// let size = NonZeroUsize::new(20).unwrap();
-/// let by_name = Subset::by_name(size, "checkout-7d9f"); // the pod's name, say
-/// let by_index = Subset::by_index(size, 17); // a StatefulSet's ordinal, say: more even
+/// let by_name = Subset::by_name(size, "checkout-7d9f"); // for example, the Pod name
+/// let by_index = Subset::by_index(size, 17); // for example, a StatefulSet ordinal; spreads more evenly
 /// # assert_ne!(by_name, by_index);
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,12 +47,13 @@ enum Client {
 }
 
 impl Subset {
-    /// So many endpoints of each locality, for a client of this name: another for each client, the same after a restart.
+    /// Selects `size` endpoints per locality by rendezvous hashing. `name` should be unique to the client and stable
+    /// across restarts.
     pub fn by_name(size: NonZeroUsize, name: &str) -> Self {
         Self { size: size.get(), client: Client::Name(name.into()) }
     }
 
-    /// So many endpoints of each locality, for the client of this index: the first is 0, and none is left out.
+    /// Selects `size` endpoints per locality by client index. Indices should be consecutive from 0.
     pub fn by_index(size: NonZeroUsize, index: u64) -> Self {
         Self { size: size.get(), client: Client::Index(index) }
     }

@@ -72,7 +72,7 @@ impl<T> Routed<T> {
 impl<T> Table<T> {
     pub(super) fn of(routing: &Routing, clusters: BTreeMap<Arc<str>, Target<T>>) -> Self {
         let unknown = |name: &Arc<str>| {
-            let reason = "no route that was served names it".into();
+            let reason = "not referenced by any served route".into();
             Err(NoCluster { resource: format!("Cluster `{name}`").into(), reason })
         };
         let targets = |route: &Route| {

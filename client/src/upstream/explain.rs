@@ -10,27 +10,27 @@ use super::picked::Picked;
 use crate::balancer::{Endpoint, LocalityShare, Pick};
 use crate::routing::Cluster;
 
-/// Where a channel's calls go, and why the last one went where it went. Printed, it is a table and a sentence.
+/// A channel's current traffic shares and the reason for its last pick. `Display` prints a table and a summary line.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Explanation {
     /// The service.
     pub service: Arc<str>,
-    /// Its clusters, by name; none before the control plane has answered.
+    /// The service's clusters, sorted by name. Empty until the target is resolved.
     pub clusters: Vec<ClusterExplanation>,
     /// The last pick, if there was one.
     pub last: Option<LastPick>,
-    /// Why no cluster can be reached, if there is none.
+    /// The reason that no cluster is available, if none is.
     pub nothing: Option<String>,
 }
 
-/// Where the calls to one cluster go.
+/// The traffic shares within one cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClusterExplanation {
-    /// Its name.
+    /// The cluster's name.
     pub cluster: Arc<str>,
-    /// What each locality takes.
+    /// The share of each locality.
     pub localities: Vec<LocalityShare>,
-    /// Why nothing can be picked now, if nothing can.
+    /// The reason that no endpoint can be picked, if none can.
     pub nothing: Option<String>,
 }
 
@@ -54,29 +54,29 @@ impl fmt::Display for ClusterExplanation {
             writeln!(f, "{priority:>8}  {name:<width$}  {usable:>9}  {share:>5.1}%  {because}")?;
         }
         match &self.nothing {
-            Some(why) => writeln!(f, "nothing can be picked: {why}"),
+            Some(why) => writeln!(f, "no endpoint available: {why}"),
             None => Ok(()),
         }
     }
 }
 
-/// One pick.
+/// The most recent pick.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LastPick {
     /// The endpoint.
     pub picked: Picked,
-    /// What was known of it then; its requests in flight have this one among them.
+    /// The endpoint's load at the time of the pick, including this request.
     pub burden: Burden,
-    /// The endpoint that it was compared with and preferred to, if there was one.
+    /// The endpoint that lost the comparison and its load, if there was one.
     pub preferred_to: Option<(SocketAddr, Burden)>,
 }
 
-/// What an endpoint bore when a pick looked at it.
+/// An endpoint's load at the time of a pick.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Burden {
-    /// Requests in flight there, from this channel.
+    /// Requests in flight from this channel.
     pub in_flight: u32,
-    /// How many times slower than its good peers it was; 1 if it was not.
+    /// Latency relative to the endpoint's fastest peers, or 1 if it is not slow.
     pub slowness: f32,
 }
 
@@ -107,7 +107,7 @@ impl fmt::Display for LastPick {
         write!(f, "{address} in {locality}, priority {priority}, attempt {attempts}: {burden}")?;
         match preferred_to {
             Some((other, theirs)) => write!(f, "; preferred to {other} with {theirs}"),
-            None => write!(f, "; compared with no other"),
+            None => write!(f, "; no other endpoint compared"),
         }
     }
 }
@@ -122,11 +122,11 @@ impl fmt::Display for Explanation {
             write!(f, "{cluster}")?;
         }
         if let Some(why) = &self.nothing {
-            writeln!(f, "nothing can be picked: {why}")?;
+            writeln!(f, "no endpoint available: {why}")?;
         }
         match &self.last {
             Some(last) => write!(f, "last pick: {last}"),
-            None => write!(f, "nothing was picked yet"),
+            None => write!(f, "no picks yet"),
         }
     }
 }

@@ -1,5 +1,4 @@
-//! A request at its endpoint, whatever the transport: when its answer began, and what its end tells the balancer and the load
-//! reports.
+//! Tracks a request in flight, and reports its latency and outcome to the balancer and the load counters.
 
 use std::sync::Arc;
 use std::time::Duration;

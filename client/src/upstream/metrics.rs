@@ -1,5 +1,4 @@
-//! What a channel, or a layer for HTTP, has done and how its endpoints stand, to be exported as whatever a program exports. A
-//! look costs no call anything: all of it is counted anyway or where an attempt begins.
+//! Metrics of a channel or HTTP layer, for export by the application. Reading them adds no cost to calls.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,56 +12,57 @@ use crate::connection::Tallied;
 use crate::routing::Cluster;
 use crate::xds::model::LocalityName;
 
-/// A channel, or a layer for HTTP, at one moment. Counts begin with it, or when an endpoint came, and only rise.
+/// A snapshot of the metrics of a channel or HTTP layer. Counters are monotonic and start when the channel is created
+/// or the endpoint is added.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Metrics {
     /// The service.
     pub service: Arc<str>,
-    /// Its clusters, by name; none before the control plane has answered.
+    /// The service's clusters, sorted by name. Empty until the target is resolved.
     pub clusters: Vec<ClusterMetrics>,
 }
 
-/// One cluster.
+/// The metrics of one cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClusterMetrics {
-    /// Its name.
+    /// The cluster's name.
     pub cluster: Arc<str>,
-    /// What each locality takes, and why.
+    /// The traffic share of each locality, with the reason.
     pub localities: Vec<LocalityShare>,
-    /// Each of its endpoints.
+    /// The metrics of each endpoint.
     pub endpoints: Vec<EndpointMetrics>,
 }
 
-/// One endpoint.
+/// The metrics of one endpoint.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EndpointMetrics {
-    /// Its address.
+    /// The endpoint's address.
     pub address: SocketAddr,
-    /// Its locality.
+    /// The endpoint's locality.
     pub locality: LocalityName,
-    /// The priority of that locality, 0 the highest.
+    /// The locality's priority; 0 is the highest.
     pub priority: u32,
-    /// It is connected, and not ejected.
+    /// Whether the endpoint is connected and not ejected.
     pub ready: bool,
-    /// It is left out for what became of its calls.
+    /// Whether outlier detection has ejected the endpoint.
     pub ejected: bool,
-    /// Connections that take calls; 0 in the layer for HTTP, whose client has them.
+    /// Connections that accept calls. Always 0 for the HTTP layer, whose inner client owns the connections.
     pub connections: usize,
     /// Attempts in flight.
     pub in_flight: u32,
-    /// To the first byte of an answer, a moving mean of the last seconds; `None`: none of late.
+    /// The moving average of the time to first byte over the last few seconds, or `None` without recent samples.
     pub latency: Option<Duration>,
-    /// How many times slower than its good peers it has been lately: 1 or more.
+    /// Recent latency relative to the endpoint's fastest peers. At least 1.
     pub slowness: f32,
-    /// Attempts that were sent to it: its picks.
+    /// Attempts sent to the endpoint.
     pub picks: u64,
-    /// Attempts that it answered, also with a status that is the caller's fault.
+    /// Attempts that the endpoint handled, including those with a client error status.
     pub succeeded: u64,
-    /// Attempts that failed by its fault.
+    /// Attempts that failed because of the endpoint.
     pub failed: u64,
-    /// Of its picks, those that repeated a call which had failed elsewhere.
+    /// Picks that were retries.
     pub retries: u64,
-    /// Of its picks, those beside an attempt that was slow elsewhere.
+    /// Picks that were hedged attempts.
     pub hedges: u64,
 }
 

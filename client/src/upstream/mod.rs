@@ -1,5 +1,5 @@
-//! A service as its callers see it, whatever the transport: whether anything is known of it, where requests go now, and why
-//! the last one went where it went.
+//! The per-service state shared by the gRPC channel and the HTTP layer: resolution, routing, in-flight tracking,
+//! retries, metrics and explanations.
 
 pub(crate) mod explain;
 pub(crate) mod in_flight;

@@ -1,4 +1,4 @@
-//! Who serves a call, told to its caller.
+//! Reports the picked endpoint to the caller.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,17 +8,17 @@ use crate::xds::model::LocalityName;
 /// The endpoint that an attempt of a call was sent to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Picked {
-    /// Its address.
+    /// The endpoint's address.
     pub address: SocketAddr,
-    /// Its locality.
+    /// The endpoint's locality.
     pub locality: LocalityName,
-    /// The priority it was picked from, 0 the highest.
+    /// The priority that it was picked from; 0 is the highest.
     pub priority: u32,
-    /// Which attempt this is, from 1; transparent ones count.
+    /// The attempt number, from 1. Transparent retries count.
     pub attempts: u32,
 }
 
-/// Told of each attempt of a call, before it is sent: put it into the request's extensions.
+/// A callback that runs before each attempt of a call. Insert it into the request's extensions.
 ///
 /// ```
 /// # use portolan_client::channel::CallObserver;
@@ -29,9 +29,9 @@ pub struct Picked {
 pub struct CallObserver(Arc<dyn Fn(&Picked) + Send + Sync>);
 
 impl CallObserver {
-    /// Calls `told` at each attempt. It must not block.
-    pub fn new(told: impl Fn(&Picked) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(told))
+    /// Creates an observer from a callback, which must not block.
+    pub fn new(callback: impl Fn(&Picked) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(callback))
     }
 
     pub(crate) fn tell(&self, picked: &Picked) {

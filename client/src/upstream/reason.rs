@@ -1,4 +1,4 @@
-//! Why an attempt went where it went: what its span says.
+//! The reason for an attempt and its pick, as recorded in the attempt's tracing span.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -32,13 +32,13 @@ impl fmt::Display for Reason {
         let cause = match self.cause {
             Cause::First => "first attempt",
             Cause::Retry => "retry",
-            Cause::Untouched => "retry of what reached no server",
-            Cause::Hedge => "beside a slow one",
+            Cause::Untouched => "transparent retry",
+            Cause::Hedge => "hedged attempt",
         };
         write!(f, "{cause}: {}", self.burden)?;
         match &self.preferred_to {
             Some((other, theirs)) => write!(f, "; preferred to {other} with {theirs}"),
-            None => write!(f, "; compared with no other"),
+            None => write!(f, "; no other endpoint compared"),
         }
     }
 }
@@ -52,8 +52,8 @@ mod tests {
         let burden = |in_flight| Burden { in_flight, slowness: 1.0 };
         let other = (SocketAddr::from(([10, 0, 0, 1], 2)), burden(3));
         let reason = Reason { cause: Cause::Hedge, burden: burden(1), preferred_to: Some(other) };
-        assert_eq!(reason.to_string(), "beside a slow one: 1 in flight; preferred to 10.0.0.1:2 with 3 in flight");
+        assert_eq!(reason.to_string(), "hedged attempt: 1 in flight; preferred to 10.0.0.1:2 with 3 in flight");
         let reason = Reason { cause: Cause::First, preferred_to: None, ..reason };
-        assert_eq!(reason.to_string(), "first attempt: 1 in flight; compared with no other");
+        assert_eq!(reason.to_string(), "first attempt: 1 in flight; no other endpoint compared");
     }
 }

@@ -1,4 +1,4 @@
-//! A request's body that can be read again from its start, as long as little of it has been read.
+//! Buffers the start of a request body so that a retry can send it again.
 
 use std::future::poll_fn;
 use std::pin::Pin;

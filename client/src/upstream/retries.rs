@@ -1,4 +1,4 @@
-//! The further attempts of a request, whatever the transport: how many it may have, and when the next one begins.
+//! Limits a request's retries and computes their backoff.
 
 use std::time::Duration;
 

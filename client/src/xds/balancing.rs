@@ -1,53 +1,54 @@
-//! How endpoints share requests by the control plane's word: a strategy's name and its settings.
+//! The load balancing policies that a control plane can select, and their parameters.
 //!
-//! Values alone: who reads them is `resources::balancing`, and who does the work the balancer.
+//! These are plain values. [`super::resources`] decodes them and the balancer implements them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A strategy, by the control plane's word. Each is one of `balancer::strategies`; those without settings have its defaults.
+/// A load balancing policy selected by the control plane. Each maps to a balancer strategy; variants without parameters
+/// use that strategy's defaults.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Balancing {
-    /// The default. Round robin is served by it as well.
+    /// Least request, the default. Also used when the control plane selects round robin.
     LeastRequest,
-    /// By what servers say of their utilisation.
+    /// Weighted round robin by server-reported utilization.
     WeightedRoundRobin(Weighting),
     /// Peak EWMA.
     PeakEwma,
-    /// A hash ring with bounded load.
+    /// Ring hash with bounded load.
     RingHash(Ring),
     /// Maglev with bounded load.
     Maglev(Lookup),
-    /// Prequal's rule.
+    /// Prequal's hot-cold rule.
     HotCold,
-    /// By the requests' cost.
+    /// Least outstanding request cost.
     RequestCost,
-    /// By the longest shared beginning of a prompt.
+    /// Affinity by the longest shared prompt prefix.
     PrefixAffinity,
-    /// All to the first one that is usable.
+    /// Sends all requests to the first usable endpoint.
     PickFirst {
-        /// In an order of the client's own instead of the assignment's.
+        /// Whether each client shuffles the order of the assignment.
         shuffled: bool,
     },
-    /// One that the application may have registered under this name.
+    /// A strategy that the application may have registered under this name.
     Custom(Arc<str>),
 }
 
-/// How weights come from what servers report: gRPC's proposal A58.
+/// Weighted round robin parameters (gRFC A58).
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Weighting {
-    /// A weight counts once it has been reported for so long; 10 s by default.
+    /// How long a server must report load before its weight is used. The default is 10 s.
     pub blackout: Duration,
-    /// It counts no more when nothing was reported for so long; 180 s by default.
+    /// How long after the last report a weight expires. The default is 180 s.
     pub expiry: Duration,
-    /// Weights are taken up this often; 1 s by default, at least 100 ms.
+    /// How often weights are recomputed. The default is 1 s and the minimum 100 ms.
     pub update: Duration,
-    /// How much errors weigh; 1 by default, never negative.
+    /// The error utilization penalty. The default is 1. Never negative.
     pub error_penalty: f64,
 }
 
 impl Default for Weighting {
-    /// gRPC's.
+    /// Returns gRPC's defaults.
     fn default() -> Self {
         Self {
             blackout: Duration::from_secs(10),
@@ -58,20 +59,21 @@ impl Default for Weighting {
     }
 }
 
-/// A hash ring's settings: gRPC's proposal A42.
+/// Ring hash parameters (gRFC A42).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ring {
-    /// The fewest places on it, if that is asked for. Otherwise each endpoint has its own number, whatever the others', so
-    /// that fewer keys move; 0 by default.
+    /// The minimum ring size. With the default, 0, an endpoint's number of entries is independent of other endpoints,
+    /// so fewer keys move.
     pub least: u32,
-    /// The most, beyond one for each endpoint; 8,388,608 by default, and at most. Not less than the fewest.
+    /// The maximum ring size, though each endpoint gets at least one entry. The default and upper limit is 8,388,608.
+    /// Not less than `least`.
     pub most: u32,
-    /// How much more than the mean an endpoint may have in flight, in percent of the mean: 100 or more; 125 by default.
+    /// The limit on an endpoint's requests in flight, in percent of the mean. At least 100; the default is 125.
     pub bound_percent: u32,
 }
 
 impl Ring {
-    /// No ring is larger.
+    /// The largest allowed ring size.
     pub const LARGEST: u32 = 8 << 20;
 }
 
@@ -81,12 +83,12 @@ impl Default for Ring {
     }
 }
 
-/// Maglev's settings.
+/// Maglev parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lookup {
-    /// How many places its table has; `None`: by the number of endpoints.
+    /// The table size. `None` derives it from the number of endpoints.
     pub size: Option<TableSize>,
-    /// As [`Ring::bound_percent`].
+    /// See [`Ring::bound_percent`].
     pub bound_percent: u32,
 }
 
@@ -99,15 +101,15 @@ impl Default for Lookup {
 /// A quarter more than the mean.
 const BOUND_PERCENT: u32 = 125;
 
-/// The size of a Maglev table: a prime, so that a step through the table visits every place.
+/// The size of a Maglev table. It is prime, so that any stride visits every slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TableSize(u32);
 
 impl TableSize {
-    /// None is larger: Envoy's limit.
+    /// The largest allowed size, as in Envoy.
     pub const LARGEST: u32 = 5_000_011;
 
-    /// `None`: not a prime, or too large.
+    /// Returns `None` if `size` is not prime or is too large.
     #[must_use]
     pub fn new(size: u64) -> Option<Self> {
         let size = u32::try_from(size).ok().filter(|size| (2..=Self::LARGEST).contains(size))?;
@@ -115,7 +117,7 @@ impl TableSize {
         is_prime.then_some(Self(size))
     }
 
-    /// The number.
+    /// Returns the size.
     #[must_use]
     pub fn get(self) -> u32 {
         self.0

@@ -1,8 +1,8 @@
-//! gRPC's bootstrap: which management servers there are, how to reach them, and who this client is.
+//! The gRPC xDS bootstrap: the management servers, their credentials and the client's node identity.
 //!
-//! The same JSON that every gRPC client reads, from `GRPC_XDS_BOOTSTRAP` (a file) or `GRPC_XDS_BOOTSTRAP_CONFIG` (the
-//! JSON itself). Fields that are unknown are ignored, as gRPC does. The environment and files are handed in; certificate
-//! files are named here and read by whoever connects.
+//! It is the JSON that all gRPC clients read, from `GRPC_XDS_BOOTSTRAP` (a path) or `GRPC_XDS_BOOTSTRAP_CONFIG`
+//! (inline). As in gRPC, unknown fields are ignored. The caller provides access to the environment and files.
+//! Certificate files are read later, when connecting.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,50 +14,50 @@ use serde_json::Value as Json;
 
 use super::target::{Target, TargetError, authority_of, default_template};
 
-/// Names the bootstrap's file.
+/// The environment variable with the path of the bootstrap file.
 pub const FILE_VARIABLE: &str = "GRPC_XDS_BOOTSTRAP";
-/// Holds the bootstrap itself; read if [`FILE_VARIABLE`] is not set.
+/// The environment variable with the bootstrap JSON. Used if [`FILE_VARIABLE`] is not set.
 pub const CONFIG_VARIABLE: &str = "GRPC_XDS_BOOTSTRAP_CONFIG";
 
 /// A valid bootstrap.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Bootstrap {
-    /// The management servers, the preferred one first; at least one.
+    /// The management servers in order of preference. There is at least one.
     pub servers: Vec<ServerConfig>,
-    /// Who this client is.
+    /// The client's node identity.
     pub node: NodeConfig,
-    /// How the Listeners of targets without an authority are called; `%s` stands for the target's name.
+    /// The Listener name template for targets without an authority. `%s` is replaced by the target's name.
     pub listener_template: String,
-    /// The authorities that targets and resources may name.
+    /// The authorities that targets and resources can refer to.
     pub authorities: BTreeMap<String, Authority>,
 }
 
-/// Who is asked for the names of an `xdstp` authority.
+/// The configuration of an `xdstp` authority.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Authority {
-    /// Its management servers; empty: the bootstrap's own.
+    /// The authority's management servers. If empty, the top-level servers are used.
     pub servers: Vec<ServerConfig>,
-    /// How its Listeners are called; `%s` stands for the target's name.
+    /// The Listener name template. `%s` is replaced by the target's name.
     pub listener_template: String,
 }
 
 /// A management server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerConfig {
-    /// Where it is, as written: `HOST:PORT`, or the same behind `dns:///`.
+    /// The URI as written: `HOST:PORT` or `dns:///HOST:PORT`.
     pub uri: String,
-    /// `HOST` of the URI, without the brackets of an IPv6 address: what its certificate must name.
+    /// The URI's host, without IPv6 brackets. The server's certificate must contain this name.
     pub host: String,
     /// The port of the URI.
     pub port: u16,
-    /// The first credentials that are supported.
+    /// The first supported entry of `channel_creds`.
     pub creds: ChannelCreds,
-    /// Its features, as written.
+    /// The `server_features`, as written.
     pub features: Vec<String>,
 }
 
 impl ServerConfig {
-    /// `HOST:PORT`, to be resolved and dialled.
+    /// Returns the `HOST:PORT` to connect to.
     #[must_use]
     pub fn address(&self) -> String {
         if self.host.contains(':') {
@@ -67,48 +67,48 @@ impl ServerConfig {
         }
     }
 
-    /// Whether a resource that this server leaves out stays (`ignore_resource_deletion`).
+    /// Returns whether resources are kept when this server omits them (`ignore_resource_deletion`).
     #[must_use]
     pub fn ignores_deletion(&self) -> bool {
         self.features.iter().any(|feature| feature == "ignore_resource_deletion")
     }
 }
 
-/// How a connection to a management server is secured.
+/// The transport security for a management server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChannelCreds {
-    /// Plain text.
+    /// Plaintext.
     Insecure,
     /// TLS.
     Tls {
-        /// The authorities that the server's certificate may come from, in PEM; `None`: those that this machine trusts.
+        /// The PEM file of trusted CAs. `None` uses the system's root certificates.
         ca: Option<PathBuf>,
-        /// This client's certificate chain and key, in PEM.
+        /// The PEM files of the client's certificate chain and private key.
         identity: Option<(PathBuf, PathBuf)>,
     },
 }
 
-/// Who this client is.
+/// The client's xDS node identity.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct NodeConfig {
-    /// Its id.
+    /// The node ID.
     pub id: String,
-    /// Its cluster.
+    /// The node's cluster.
     pub cluster: String,
-    /// Where it runs: region, zone, sub-zone.
+    /// The node's region, zone and sub-zone.
     pub locality: Option<(String, String, String)>,
-    /// Whatever else it says of itself.
+    /// The node metadata.
     pub metadata: Option<Struct>,
 }
 
-/// The name that this library gives itself.
+/// The `user_agent_name` that this library sends.
 pub const USER_AGENT: &str = "portolan-rust";
-/// What of xDS's optional parts this client does: a resource may come in its `Resource` wrapper. Unlike other gRPC clients
-/// it does not say that it cannot spill a part of a priority's load: it can.
+/// The `client_features` that this library sends: it accepts resources in a `Resource` wrapper. Unlike other gRPC
+/// clients it supports overprovisioning, so it does not send the feature that disclaims it.
 pub const CLIENT_FEATURES: [&str; 1] = ["xds.config.resource-in-sotw"];
 
 impl NodeConfig {
-    /// The node as the first request of a stream carries it.
+    /// Returns the `Node` message for the first request of a stream.
     #[must_use]
     pub fn to_node(&self) -> Node {
         Node {
@@ -128,7 +128,7 @@ impl NodeConfig {
     }
 }
 
-/// Where a bootstrap came from, for errors.
+/// The source of a bootstrap, for error messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
     /// A file.
@@ -146,37 +146,37 @@ impl std::fmt::Display for Origin {
     }
 }
 
-/// Why there is no bootstrap.
+/// A failure to load the bootstrap.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BootstrapError {
     /// Neither variable is set.
-    #[error("no xDS bootstrap: set {FILE_VARIABLE} to its file, or {CONFIG_VARIABLE} to its JSON")]
+    #[error("no xDS bootstrap: set {FILE_VARIABLE} to the path of the file, or {CONFIG_VARIABLE} to its JSON")]
     Missing,
     /// The file cannot be read.
     #[error("{}: cannot be read: {source}; {FILE_VARIABLE} must name a readable file", path.display())]
     Unreadable {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// It is not JSON of this shape.
-    #[error("{origin}: not a bootstrap: {source}")]
+    /// The JSON is malformed or has the wrong structure.
+    #[error("{origin}: invalid bootstrap: {source}")]
     Malformed {
-        /// Where it came from.
+        /// The source of the bootstrap.
         origin: Origin,
-        /// What does not fit, with line and column.
+        /// The parse error, with line and column.
         source: serde_json::Error,
     },
-    /// A field says something impossible.
+    /// A field has an invalid value.
     #[error("{origin}: {field}: {problem}")]
     Field {
-        /// Where it came from.
+        /// The source of the bootstrap.
         origin: Origin,
         /// The field's path, such as `xds_servers[0].server_uri`.
         field: String,
-        /// What is wrong, and what to write instead.
+        /// The problem and how to fix it.
         problem: String,
     },
 }
@@ -246,7 +246,7 @@ struct RawAuthority {
 }
 
 impl Bootstrap {
-    /// Reads the bootstrap that the environment names. `variable` looks up an environment variable, `read` a file.
+    /// Loads the bootstrap from the environment. `variable` looks up an environment variable and `read` reads a file.
     pub fn from_environment(
         variable: impl Fn(&str) -> Option<String>,
         read: impl FnOnce(&Path) -> std::io::Result<String>,
@@ -266,9 +266,10 @@ impl Bootstrap {
             .map_err(|source| BootstrapError::Malformed { origin: origin.clone(), source })?;
         let at = Fields { origin };
         if raw.xds_servers.is_empty() {
-            return Err(
-                at.wrong("xds_servers", "name at least one management server, as [{\"server_uri\": \"HOST:PORT\", …}]")
-            );
+            return Err(at.wrong(
+                "xds_servers",
+                "at least one management server is required, such as [{\"server_uri\": \"HOST:PORT\", …}]",
+            ));
         }
         let servers = at.servers("xds_servers", raw.xds_servers)?;
         let mut authorities = BTreeMap::new();
@@ -287,10 +288,10 @@ impl Bootstrap {
         Ok(Self { servers, node, listener_template, authorities })
     }
 
-    /// The target with the name that its Listener has.
+    /// Applies the Listener name template to a target.
     ///
     /// # Errors
-    /// The bootstrap does not have the authority of the target, or of that name.
+    /// Fails if the bootstrap does not define the authority of the target or of the resulting name.
     pub fn listened(&self, target: Target) -> Result<Target, TargetError> {
         let template = match target.authority() {
             Some(name) => &self.authority(name)?.listener_template,
@@ -310,7 +311,7 @@ impl Bootstrap {
         })
     }
 
-    /// Each list of servers once, the bootstrap's own first, and which of them is asked for the resources of each authority.
+    /// Returns the distinct server lists, starting with the top-level one, and the index of each authority's list.
     #[must_use]
     pub fn server_lists(&self) -> (Vec<&[ServerConfig]>, BTreeMap<String, usize>) {
         let (mut lists, mut authorities) = (vec![self.servers.as_slice()], BTreeMap::new());
@@ -346,7 +347,7 @@ impl Fields {
         let listener_template = template.unwrap_or_else(|| default_template(name));
         let prefix = format!("xdstp://{name}/");
         if !listener_template.starts_with(&prefix) {
-            let problem = format!("`{listener_template}` does not begin with {prefix}");
+            let problem = format!("`{listener_template}` must start with {prefix}");
             return Err(self.wrong(format!("{field}.client_listener_resource_name_template"), problem));
         }
         let servers = self.servers(&format!("{field}.xds_servers"), authority.xds_servers)?;
@@ -391,15 +392,10 @@ impl Fields {
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
             (Some(_), None) => {
-                return Err(
-                    self.wrong(format!("{field}.private_key_file"), "certificate_file needs it; name the key's file")
-                );
+                return Err(self.wrong(format!("{field}.private_key_file"), "required when certificate_file is set"));
             }
             (None, Some(_)) => {
-                return Err(self.wrong(
-                    format!("{field}.certificate_file"),
-                    "private_key_file needs it; name the certificate's file",
-                ));
+                return Err(self.wrong(format!("{field}.certificate_file"), "required when private_key_file is set"));
             }
         };
         Ok(ChannelCreds::Tls { ca: tls.ca_certificate_file, identity })
@@ -473,7 +469,7 @@ mod tests {
         assert_eq!((second.host.as_str(), second.address().as_str()), ("::1", "[::1]:7445"));
         assert!(bootstrap.authorities.contains_key("other"));
         let bare = parse(r#"{"xds_servers": [{"server_uri": "h:1", "channel_creds": [{"type": "tls"}]}]}"#).unwrap();
-        assert_eq!(bare.servers[0].creds, ChannelCreds::Tls { ca: None, identity: None }, "the system's roots");
+        assert_eq!(bare.servers[0].creds, ChannelCreds::Tls { ca: None, identity: None }, "system root certificates");
 
         let node = bootstrap.node.to_node();
         assert_eq!(node.user_agent_name, "portolan-rust");
@@ -496,8 +492,8 @@ mod tests {
         let server = |uri: &str, creds: &str| {
             format!(r#"{{"xds_servers": [{{"server_uri": "{uri}", "channel_creds": {creds}}}]}}"#)
         };
-        check("{", "not a bootstrap: EOF");
-        check("{}", "xds_servers: name at least one");
+        check("{", "invalid bootstrap: EOF");
+        check("{}", "xds_servers: at least one");
         check(r#"{"xds_servers": [{"channel_creds": []}]}"#, "missing field `server_uri`");
         for uri in ["nowhere", "host:", "host:0", "host:70000", ":80", "http://h:80", "::1:80", "[no]:80", "unix:/sock"]
         {
@@ -512,7 +508,7 @@ mod tests {
         );
         check(
             &server("h:1", r#"[{"type": "tls", "config": {"ca_certificate_file": "/ca", "certificate_file": "/c"}}]"#),
-            "config.private_key_file: certificate_file needs it",
+            "config.private_key_file: required when certificate_file is set",
         );
     }
 
@@ -538,7 +534,7 @@ mod tests {
         let plain = parse(WHOLE).unwrap();
         assert_eq!(listener(&plain, "xds:///checkout.shop").unwrap(), "checkout.shop");
         let unknown = listener(&plain, "xds://nobody/checkout.shop").unwrap_err();
-        assert_eq!(unknown.to_string(), "the bootstrap has no authority `nobody`; it has other");
+        assert_eq!(unknown.to_string(), "the bootstrap has no authority `nobody`; known authorities: other");
     }
 
     #[test]

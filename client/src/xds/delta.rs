@@ -1,6 +1,6 @@
-//! The client's end of delta xDS for one type: what is subscribed, what is held, and what to answer.
+//! The client state machine for delta xDS on one resource type: subscriptions, known versions, ACKs and NACKs.
 //!
-//! Resources stay opaque: whoever drives this says whether one is valid, and keeps it. Nothing here does I/O.
+//! It does no I/O. Resources are opaque: the caller validates and stores them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use envoy_types::pb::google::rpc::Status;
 
 use super::sotw::INVALID_ARGUMENT;
 
-/// A client of one type's delta stream.
+/// A delta xDS client for one resource type.
 #[derive(Debug)]
 pub struct DeltaClient {
     type_url: String,
@@ -31,50 +31,50 @@ enum Stream {
     Speaking,
 }
 
-/// What a response changes.
+/// A change caused by a response.
 #[derive(Debug, Clone, PartialEq)]
 pub enum DeltaEvent {
-    /// A resource is new or changed. Its wrapper has its name, version and metadata; its body is there and valid.
+    /// A resource was added or changed. The wrapper has its name, version, metadata and a valid body.
     Updated(Box<Resource>),
-    /// The server says that there is no such resource.
+    /// The server reports that the resource does not exist.
     Removed {
-        /// Its name.
+        /// The resource's name.
         name: String,
     },
-    /// A resource is invalid; what was held stays.
+    /// A resource is invalid. The previous version remains in effect.
     Rejected {
-        /// Its name.
+        /// The resource's name.
         name: String,
-        /// Why.
+        /// The validation error.
         reason: String,
     },
 }
 
 impl DeltaClient {
-    /// A client that wants nothing yet.
+    /// Creates a client without subscriptions.
     #[must_use]
     pub fn new(type_url: impl Into<String>, node: Node) -> Self {
         Self { type_url: type_url.into(), node, wanted: BTreeSet::new(), known: BTreeMap::new(), stream: Stream::Down }
     }
 
-    /// Takes a resource for held that was kept from an earlier life, so that it is not sent again unless it changed.
+    /// Records the version of a resource restored from storage, so that the server resends it only if it changed.
     pub fn assume_held(&mut self, name: impl Into<String>, version: impl Into<String>) {
         self.known.insert(name.into(), version.into());
     }
 
-    /// The versions of the resources that are held.
+    /// Returns the versions of the known resources.
     #[must_use]
     pub fn known_versions(&self) -> &BTreeMap<String, String> {
         &self.known
     }
 
-    /// The names that are subscribed.
+    /// Returns the subscribed names.
     #[must_use]
     pub fn subscribed(&self) -> &BTreeSet<String> {
         &self.wanted
     }
 
-    /// Subscribes; the request to send now, if the stream is up and something is new.
+    /// Subscribes to names. Returns the request to send if the stream is open and any name is new.
     pub fn subscribe<N: Into<String>>(&mut self, names: impl IntoIterator<Item = N>) -> Option<DeltaDiscoveryRequest> {
         let added: Vec<String> =
             names.into_iter().map(Into::into).filter(|name| self.wanted.insert(name.clone())).collect();
@@ -86,7 +86,8 @@ impl DeltaClient {
         }
     }
 
-    /// Unsubscribes and forgets the versions; the request to send now, if the stream is up and something was subscribed.
+    /// Unsubscribes from names and forgets their versions. Returns the request to send if the stream is open and any
+    /// name was subscribed.
     pub fn unsubscribe<N: AsRef<str>>(&mut self, names: impl IntoIterator<Item = N>) -> Option<DeltaDiscoveryRequest> {
         let mut gone = Vec::new();
         for name in names {
@@ -97,18 +98,20 @@ impl DeltaClient {
             .then(|| DeltaDiscoveryRequest { resource_names_unsubscribe: gone, ..self.request() })
     }
 
-    /// A stream is up. Returns its first request, unless nothing is wanted: then the first subscription makes it.
+    /// Records that a stream opened, and returns its first request. Without subscriptions, the first call to
+    /// [`DeltaClient::subscribe`] returns that request instead.
     pub fn connected(&mut self) -> Option<DeltaDiscoveryRequest> {
         self.stream = Stream::Silent;
         self.first_request()
     }
 
-    /// The stream broke. What is held stays.
+    /// Records that the stream closed. Known versions are kept.
     pub fn disconnected(&mut self) {
         self.stream = Stream::Down;
     }
 
-    /// Takes a response. Returns what it changes and the ACK or NACK. `validate` is asked about each body that is wanted.
+    /// Processes a response. Returns the changes and the ACK or NACK. `validate` is called for each subscribed
+    /// resource.
     pub fn received(
         &mut self,
         response: DeltaDiscoveryResponse,

@@ -1,6 +1,6 @@
-//! The hash of a request by its route's `hash_policy`, as gRPC computes it (proposal A42).
+//! Computes a request's hash from its route's `hash_policy`, as gRPC does (gRFC A42).
 //!
-//! Nothing here knows of endpoints: strategies with affinity send requests of one hash to one of them.
+//! Hashing strategies then map the hash to an endpoint.
 
 use std::borrow::Cow;
 
@@ -9,30 +9,30 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::matching::{LARGEST_REGEX, RequestHead, in_one_line};
 
-/// Part of what decides a request's hash.
+/// One input to a request's hash.
 #[derive(Debug, Clone, PartialEq)]
 pub struct HashPolicy {
-    /// What of it is hashed.
+    /// The request attribute to hash.
     pub on: HashOn,
-    /// Those that follow do not count if there is a hash after this one.
+    /// Whether to skip the remaining policies if a hash exists after this one.
     pub terminal: bool,
 }
 
-/// What is hashed.
+/// A request attribute to hash.
 #[derive(Debug, Clone, PartialEq)]
 pub enum HashOn {
     /// A header, if the request has it.
     Header {
-        /// Its name, in lower case.
+        /// The header name, in lower case.
         name: String,
-        /// What is made of its value first.
+        /// A rewrite applied to the value before hashing.
         rewrite: Option<Rewrite>,
     },
-    /// The channel: all of its requests have one hash.
+    /// The channel's ID, which is the same for all of its requests.
     Channel,
 }
 
-/// A rewriting of every match of a regular expression.
+/// Replaces every match of a regular expression.
 #[derive(Debug, Clone)]
 pub struct Rewrite {
     regex: Regex,
@@ -41,10 +41,11 @@ pub struct Rewrite {
 }
 
 impl Rewrite {
-    /// `substitution` may name the whole match, `\0`, and groups, `\1` to `\9`; `\\` is a backslash.
+    /// Compiles a rewrite. In `substitution`, `\0` is the whole match, `\1` to `\9` are groups, and `\\` is a
+    /// backslash.
     ///
     /// # Errors
-    /// What is wrong with either.
+    /// Fails if the regular expression or the substitution is invalid.
     pub fn new(regex: &str, substitution: &str) -> Result<Self, String> {
         let regex = RegexBuilder::new(regex).size_limit(LARGEST_REGEX).build();
         let regex = regex.map_err(|error| format!("invalid regular expression: {}", in_one_line(&error)))?;
@@ -57,7 +58,7 @@ impl Rewrite {
                     Some(digit) if digit.to_digit(10).is_some_and(|group| (group as usize) < regex.captures_len()) => {
                         words.extend(['$', '{', digit, '}']);
                     }
-                    Some(other) => return Err(format!("the substitution names no group by `\\{other}`")),
+                    Some(other) => return Err(format!("the substitution refers to an unknown group `\\{other}`")),
                     None => return Err("the substitution ends in a backslash".to_owned()),
                 },
                 '$' => words.push_str("$$"),
@@ -74,7 +75,8 @@ impl PartialEq for Rewrite {
     }
 }
 
-/// The hash of a request; `None`: it has nothing of what is asked for, and chance decides. `channel` stands for the channel.
+/// Returns a request's hash, or `None` if no policy applies, in which case the pick is random. `channel` is the
+/// channel's ID.
 #[must_use]
 pub fn hash(policies: &[HashPolicy], request: &impl RequestHead, channel: u64) -> Option<u64> {
     let mut hash: Option<u64> = None;
@@ -146,9 +148,12 @@ mod tests {
         assert_eq!(of("[0-9]+", "N"), Some(xxh64(b"/a/N/b/N", 0)));
         assert_eq!(of("/([a-z])/([0-9]+)", r"\2\1$1\\"), Some(xxh64(br"1a$1\22b$1\", 0)));
         assert_eq!(of("x", "y"), Some(xxh64(b"/a/1/b/22", 0)));
-        for (regex, to, why) in
-            [("(", "", "unclosed group"), ("a", r"\1", "no group"), ("a", r"\x", "no group"), ("a", r"\", "ends in")]
-        {
+        for (regex, to, why) in [
+            ("(", "", "unclosed group"),
+            ("a", r"\1", "unknown group"),
+            ("a", r"\x", "unknown group"),
+            ("a", r"\", "ends in"),
+        ] {
             let error = Rewrite::new(regex, to).unwrap_err();
             assert!(error.contains(why), "{error}");
         }

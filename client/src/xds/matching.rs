@@ -1,6 +1,6 @@
-//! Whether a request is a route's: by its path, its headers and chance, as gRPC decides it.
+//! Matches requests against routes by path, headers and runtime fraction, as gRPC does.
 //!
-//! Nothing here allocates but regular expressions, and headers that stand in a request more than once.
+//! Matching allocates only for regular expressions and repeated headers.
 
 use std::borrow::Cow;
 
@@ -9,35 +9,35 @@ use regex::{Regex, RegexBuilder};
 /// What a regular expression may take when it is compiled, in bytes: a route's are short, and come from outside.
 pub(super) const LARGEST_REGEX: usize = 256 << 10;
 
-/// A request, as far as routes look at it.
+/// The parts of a request that routes match on.
 pub trait RequestHead {
-    /// Its path, without a query.
+    /// Returns the path, without the query.
     fn path(&self) -> &str;
-    /// The value of a header, by its name in lower case; those of one that stands there more than once are joined by
-    /// commas. `:method` is the request's method. `None`: there is none, or it is not text.
+    /// Returns a header's value by lower-case name, with repeated values joined by commas. `:method` is the request
+    /// method. Returns `None` if the header is absent or is not text.
     fn header(&self, name: &str) -> Option<Cow<'_, str>>;
 }
 
-/// Which requests a route is for: those that fit all of it.
+/// A route's match conditions. A request must satisfy all of them.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RouteMatch {
-    /// The path.
+    /// The path matcher.
     pub path: TextMatch,
-    /// The headers.
+    /// The header matchers.
     pub headers: Vec<HeaderMatch>,
-    /// How many of a million such requests; `None`: all of them.
+    /// The fraction of requests to match, per million. `None` matches all.
     pub per_million: Option<u32>,
 }
 
 impl RouteMatch {
-    /// Every request.
+    /// Matches every request.
     #[must_use]
     pub fn everything() -> Self {
         let path = TextMatch { pattern: Pattern::Prefix(String::new()), ignore_case: false };
         Self { path, headers: Vec::new(), per_million: None }
     }
 
-    /// Whether it is for this request. `draw` gives random 64 bits.
+    /// Returns whether the request matches. `draw` returns 64 random bits.
     pub fn is_for(&self, request: &impl RequestHead, draw: &mut impl FnMut() -> u64) -> bool {
         self.path.fits(request.path())
             && self.headers.iter().all(|header| header.fits(request))
@@ -45,34 +45,34 @@ impl RouteMatch {
     }
 }
 
-/// A pattern for a text.
+/// A string matcher.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TextMatch {
     /// The pattern.
     pub pattern: Pattern,
-    /// Whether ASCII letters of either case are the same; not for regular expressions, which can say so themselves.
+    /// Whether to ignore ASCII case. Has no effect on regular expressions, which have their own flag.
     pub ignore_case: bool,
 }
 
-/// What a text must be.
+/// A string pattern.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Pattern {
-    /// This.
+    /// Equals this string.
     Exact(String),
-    /// It must begin so.
+    /// Starts with this string.
     Prefix(String),
-    /// It must be this path, or one below it: `/cart` and `/cart/7`, but not `/carts`.
+    /// Is this path or a path below it: `/cart` matches `/cart` and `/cart/7`, but not `/carts`.
     PathPrefix(String),
-    /// It must end so.
+    /// Ends with this string.
     Suffix(String),
-    /// It must hold this.
+    /// Contains this string.
     Contains(String),
-    /// All of it must match this.
+    /// Fully matches this regular expression.
     Regex(FullRegex),
 }
 
 impl TextMatch {
-    /// Whether a text is of this pattern.
+    /// Returns whether `text` matches.
     #[must_use]
     pub fn fits(&self, text: &str) -> bool {
         let (text, ignore_case) = (text.as_bytes(), self.ignore_case);
@@ -97,15 +97,15 @@ impl TextMatch {
     }
 }
 
-/// A regular expression that a whole text must match.
+/// A regular expression that must match the whole string.
 #[derive(Debug, Clone)]
 pub struct FullRegex(Regex);
 
 impl FullRegex {
-    /// Compiles one.
+    /// Compiles a regular expression.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Returns the compile error as one line.
     pub fn new(text: &str) -> Result<Self, String> {
         // Alone first: what is wrong alone, such as an unbalanced bracket, may be right between the anchors.
         let compile = |text: &str| RegexBuilder::new(text).size_limit(LARGEST_REGEX).build();
@@ -125,25 +125,25 @@ impl PartialEq for FullRegex {
     }
 }
 
-/// What a header must be.
+/// A header matcher.
 #[derive(Debug, Clone, PartialEq)]
 pub struct HeaderMatch {
-    /// Its name, in lower case.
+    /// The header name, in lower case.
     pub name: String,
-    /// What its value must be.
+    /// The condition on the value.
     pub value: HeaderValueMatch,
-    /// Whether the value must not be that. A header that is not there fits no rule but [`HeaderValueMatch::Present`].
+    /// Whether to invert the result. An absent header matches only [`HeaderValueMatch::Present`].
     pub invert: bool,
 }
 
-/// What a header's value must be.
+/// A condition on a header's value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum HeaderValueMatch {
-    /// A text.
+    /// Matches a string pattern.
     Text(TextMatch),
-    /// A whole number, at least the first and less than the second.
+    /// Is an integer in this range, excluding the end.
     Range(i64, i64),
-    /// Whatever, if it is there; `false`: it must not be there.
+    /// Is present (`true`) or absent (`false`).
     Present(bool),
 }
 

@@ -1,6 +1,7 @@
-//! The client's end of xDS, without I/O: bootstrap, names, the stream's state machines, and what the resources come to.
+//! The client side of the xDS protocol: bootstrap, targets, stream state machines and resource decoding.
 //!
-//! No socket, no clock and no runtime: requests and responses are values. Control planes use this module as well.
+//! This module uses no sockets, clock or runtime; requests and responses are plain values. The control plane also uses
+//! it.
 
 pub mod balancing;
 pub mod bootstrap;

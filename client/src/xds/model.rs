@@ -1,5 +1,4 @@
-//! What a service's Cluster and ClusterLoadAssignment come to for a balancer: one immutable snapshot, made whole or not
-//! at all.
+//! The balancer's view of a service: immutable snapshots built from its Cluster and ClusterLoadAssignment resources.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -10,40 +9,40 @@ use std::time::Duration;
 pub use super::balancing::Balancing;
 use super::routing::Routing;
 
-/// What a name comes to, as of now. `ads::XdsClient::watch` hands out a slot that always holds the newest.
+/// The current state of a target, as published by `ads::XdsClient::watch`.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Resolution {
-    /// Nothing is known yet: calls wait.
+    /// The target is not resolved yet. Calls wait.
     Pending,
-    /// The same, and it is known why: no control plane answers. Calls wait on; one may come back.
+    /// The target is not resolved because no control plane responds. Calls keep waiting.
     NoAnswer(NoAnswer),
-    /// The service, as it was last served whole. It stays while the control plane is away.
+    /// The last complete configuration. It remains in effect while the control plane is unreachable.
     Routing(Arc<Routing>),
-    /// There is nothing to send calls to, and it is known why: calls fail UNAVAILABLE. A later resource mends it.
+    /// The target cannot be resolved. Calls fail with UNAVAILABLE until an update fixes it.
     NotFound {
-        /// The resource at fault, such as ``Listener `checkout.shop` ``.
+        /// The missing or invalid resource, such as ``Listener `checkout.shop` ``.
         resource: Arc<str>,
-        /// What is wrong with it, as a sentence without a full stop.
+        /// The cause, without a trailing period.
         reason: Arc<str>,
     },
 }
 
-/// No control plane answers: those that were tried, the preferred one first.
+/// No control plane responds. Lists the servers that were tried, in order of preference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NoAnswer(pub Arc<[Silence]>);
 
-/// Why one control plane does not answer.
+/// The reason that one control plane is unreachable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Silence {
-    /// Its URI, as the bootstrap has it.
+    /// The server's URI from the bootstrap.
     pub server: Arc<str>,
-    /// What came of the last attempt.
+    /// The result of the last attempt.
     pub reason: Arc<str>,
 }
 
 impl std::fmt::Display for NoAnswer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("no control plane answers")?;
+        f.write_str("no control plane is reachable")?;
         for (i, Silence { server, reason }) in self.0.iter().enumerate() {
             write!(f, "{} {server}: {reason}", if i == 0 { ":" } else { ";" })?;
         }
@@ -54,55 +53,55 @@ impl std::fmt::Display for NoAnswer {
 impl std::error::Error for NoAnswer {}
 
 impl From<Assignment> for Resolution {
-    /// One cluster that takes every call.
+    /// Routes every call to one cluster.
     fn from(assignment: Assignment) -> Self {
         Self::Routing(Arc::new(assignment.into()))
     }
 }
 
-/// Everything that a balancer must know about the cluster that it sends to.
+/// The endpoints and balancing configuration of one cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Assignment {
     /// The xDS cluster's name.
     pub cluster: Arc<str>,
-    /// Its EDS service name, as load reports name it; empty if it has none.
+    /// The EDS service name used in load reports, or empty if there is none.
     pub eds_service: Arc<str>,
-    /// Of an aggregate, the clusters that it is made of, in the order of their priorities; empty: it is none.
+    /// The leaf clusters of an aggregate cluster, in priority order. Empty for other clusters.
     pub leaves: Vec<Leaf>,
-    /// Localities by priority, highest first; never an empty priority. No priority at all: the service has no endpoint.
+    /// Localities by priority, highest first. No priority is empty. The list is empty if the service has no endpoints.
     pub priorities: Vec<Vec<LocalityEndpoints>>,
-    /// Which endpoints have which part of the service's data, by the shards' names; empty: each has all of it.
+    /// The endpoints of each shard, by shard name. Empty if the service is not sharded.
     pub shards: Shards,
-    /// How many requests may be open at once (`circuit_breakers`); `None`: no limit.
+    /// The limit on concurrent requests (`circuit_breakers`), if any.
     pub max_requests: Option<u32>,
-    /// How many requests may wait for a connection (`circuit_breakers`); `None`: no limit.
+    /// The limit on requests waiting for a connection (`circuit_breakers`), if any.
     pub max_pending_requests: Option<u32>,
-    /// How long a connection may take to open; 1 s by default.
+    /// The connect timeout. The default is 1 s.
     pub connect_timeout: Duration,
-    /// How much more than it has endpoints a priority may carry when some are lost, in percent and by priority; 140 where
-    /// nothing is said. With 140, five of seven carry everything, and half of them 70%.
+    /// The overprovisioning factor of each priority, in percent. The default is 140: a priority keeps all traffic with
+    /// five of seven endpoints available, and 70% with half.
     pub overprovisioning: Vec<u32>,
-    /// Which requests are not sent, by the priority that they would go to: each category draws on what the ones before it
-    /// left. Empty: none.
+    /// The drop policy of each priority. Each category applies to the requests that earlier ones did not drop. Empty
+    /// means no drops.
     pub drops: Vec<Arc<[DropOverload]>>,
-    /// When an endpoint is taken for broken.
+    /// The outlier detection settings.
     pub outlier_detection: OutlierDetection,
-    /// How endpoints of a locality share requests, the most preferred way first; empty: by the default.
+    /// The load balancing policies within a locality, in order of preference. Empty selects the default.
     pub balancing: Vec<Balancing>,
-    /// How a new endpoint gets its share.
+    /// The slow start settings for new endpoints.
     pub warmup: Warmup,
-    /// How a locality that was dead takes its share back.
+    /// The failback settings for recovered localities.
     pub failback: Failback,
-    /// How many calls may be tried again at once (`circuit_breakers`); `None`: no limit.
+    /// The limit on concurrent retries (`circuit_breakers`), if any.
     pub max_retries: Option<u32>,
-    /// At most so many retries for a hundred calls (`circuit_breakers`); 20 by default, as in Envoy.
+    /// The retry budget, in retries per 100 calls (`circuit_breakers`). The default is 20, as in Envoy.
     pub retry_percent: u32,
     /// Whether load is reported to the management server (`lrs_server: self`).
     pub report_load: bool,
 }
 
 impl Default for Assignment {
-    /// No endpoint and no limit.
+    /// Has no endpoints and no limits.
     fn default() -> Self {
         Self {
             cluster: Arc::default(),
@@ -126,33 +125,33 @@ impl Default for Assignment {
     }
 }
 
-/// Requests that clients are to drop rather than send, so that a service is spared (`drop_overloads`).
+/// A fraction of requests that clients drop to shed load (`drop_overloads`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DropOverload {
-    /// Why, in the control plane's words.
+    /// The drop category.
     pub category: Arc<str>,
-    /// How many of a million.
+    /// The fraction to drop, per million.
     pub per_million: u32,
 }
 
 /// Shards by name, each with its endpoints.
 pub type Shards = BTreeMap<Arc<str>, BTreeSet<SocketAddr>>;
 
-/// A cluster of an aggregate.
+/// A leaf cluster of an aggregate cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leaf {
-    /// Its name.
+    /// The cluster's name.
     pub cluster: Arc<str>,
-    /// Its EDS service name, as load reports name it; empty if it has none.
+    /// The EDS service name used in load reports, or empty if there is none.
     pub eds_service: Arc<str>,
     /// Whether its load is reported.
     pub report_load: bool,
-    /// How many of the priorities are its.
+    /// The number of priorities that this cluster contributes.
     pub priorities: usize,
 }
 
 impl Assignment {
-    /// A cluster of these endpoints, all alike and in one place.
+    /// Creates a cluster with one locality of equally weighted, healthy endpoints.
     pub fn of(cluster: &str, addresses: impl IntoIterator<Item = SocketAddr>) -> Self {
         let endpoint = |address| AssignedEndpoint { address, weight: 1, health: EndpointHealth::Healthy };
         let endpoints = addresses.into_iter().map(endpoint).collect();
@@ -160,7 +159,7 @@ impl Assignment {
         Self { cluster: cluster.into(), priorities: vec![vec![locality]], ..Self::default() }
     }
 
-    /// The cluster and EDS service that a priority's load is reported under, if it is reported.
+    /// Returns the cluster and EDS service name for a priority's load reports, if its load is reported.
     #[must_use]
     pub fn reported(&self, priority: u32) -> Option<(&Arc<str>, &Arc<str>)> {
         if self.leaves.is_empty() {
@@ -170,13 +169,14 @@ impl Assignment {
         Some((&leaf.cluster, &leaf.eds_service))
     }
 
-    /// The clusters whose load is reported.
+    /// Returns the clusters whose load is reported.
     pub fn reported_clusters(&self) -> impl Iterator<Item = &Arc<str>> {
         let own = (self.leaves.is_empty() && self.report_load).then_some(&self.cluster);
         own.into_iter().chain(self.leaves.iter().filter(|leaf| leaf.report_load).map(|leaf| &leaf.cluster))
     }
 
-    /// What a priority may carry by so many of its endpoints: 0 to 1.
+    /// Returns the fraction of traffic, from 0 to 1, that a priority can carry with `available` of its `total`
+    /// endpoints.
     #[must_use]
     pub fn carries(&self, priority: u32, available: usize, total: usize) -> f64 {
         const USUAL: u32 = 140;
@@ -184,7 +184,7 @@ impl Assignment {
         (f64::from(percent) / 100.0 * available as f64 / total.max(1) as f64).min(1.0)
     }
 
-    /// The cluster that a priority is of.
+    /// Returns the cluster that a priority belongs to.
     #[must_use]
     pub fn cluster_of(&self, priority: u32) -> &Arc<str> {
         self.leaf(priority).map_or(&self.cluster, |leaf| &leaf.cluster)
@@ -202,11 +202,11 @@ impl Assignment {
 /// A locality of an assignment.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LocalityEndpoints {
-    /// Its name.
+    /// The locality's name.
     pub locality: LocalityName,
-    /// Its weight within its priority; at least 1 (others are dropped on the way in).
+    /// The weight within the priority, at least 1. Localities without weight are dropped during decoding.
     pub weight: u32,
-    /// Its endpoints. Only those that are [`EndpointHealth::Healthy`] take new requests.
+    /// The locality's endpoints. Only [`EndpointHealth::Healthy`] ones receive new requests.
     pub endpoints: Vec<AssignedEndpoint>,
 }
 
@@ -217,7 +217,7 @@ pub struct LocalityName {
     pub region: Arc<str>,
     /// The zone.
     pub zone: Arc<str>,
-    /// The sub-zone: Portolan puts the cluster there.
+    /// The sub-zone. Portolan sets it to the Kubernetes cluster's name.
     pub sub_zone: Arc<str>,
 }
 
@@ -231,32 +231,32 @@ impl std::fmt::Display for LocalityName {
 /// An endpoint of an assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AssignedEndpoint {
-    /// Its address.
+    /// The endpoint's address.
     pub address: SocketAddr,
-    /// Its weight against its peers; at least 1.
+    /// The weight within the locality, at least 1.
     pub weight: u32,
-    /// Its health as served.
+    /// The health reported by the control plane.
     pub health: EndpointHealth,
 }
 
-/// What `health_status` comes to.
+/// An endpoint's `health_status`, as the balancer interprets it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum EndpointHealth {
-    /// HEALTHY or UNKNOWN: takes requests.
+    /// HEALTHY or UNKNOWN: receives requests.
     Healthy,
-    /// DRAINING: finishes what it has.
+    /// DRAINING: finishes its requests and receives no new ones.
     Draining,
-    /// Everything else.
+    /// Any other status.
     Unhealthy,
 }
 
-/// How a returning locality is ramped: from the metadata `portolan.dev` of the Cluster (`failbackRampMs`,
-/// `failbackHoldDownMs`), or the defaults.
+/// How traffic returns to a recovered locality. Read from the Cluster's `portolan.dev` metadata (`failbackRampMs`,
+/// `failbackHoldDownMs`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Failback {
-    /// From nothing to its whole share in this time; 60 s by default.
+    /// The time to ramp from no traffic to the full share. The default is 60 s.
     pub ramp: Duration,
-    /// Not before it has been well for this long; 30 s by default.
+    /// How long the locality must be healthy before the ramp starts. The default is 30 s.
     pub hold_down: Duration,
 }
 
@@ -269,40 +269,40 @@ impl Default for Failback {
 /// When endpoints are ejected, and for how long.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct OutlierDetection {
-    /// Failures in a row.
+    /// The number of consecutive failures that ejects an endpoint.
     pub consecutive_errors: u32,
-    /// How often endpoints are compared with their peers, by what became of requests since the last time. Failures in a row
-    /// are seen within a second.
+    /// How often endpoints are compared with their peers, using the requests since the last comparison. Consecutive
+    /// failures are detected within a second regardless.
     pub interval: Duration,
-    /// The length of a first ejection.
+    /// The duration of the first ejection.
     pub base_ejection_time: Duration,
-    /// The length of the longest, unless the first is longer; 300 s by default, as in Envoy.
+    /// The maximum ejection duration, unless `base_ejection_time` is longer. The default is 300 s, as in Envoy.
     pub max_ejection_time: Duration,
-    /// How much of a locality may be ejected, in percent; one endpoint always may.
+    /// The maximum percentage of a locality to eject. One endpoint can always be ejected.
     pub max_ejection_percent: u32,
-    /// Whether a locality that fails as a whole is ejected as a whole, whatever the percentage.
+    /// Whether to eject a locality entirely, ignoring `max_ejection_percent`, when all of its endpoints fail.
     pub eject_whole_locality: bool,
-    /// For a success rate far below the peers': `threshold` is in thousandths of a standard deviation below their mean.
+    /// Success rate detection. `threshold` is in thousandths of a standard deviation below the peers' mean.
     pub success_rate: PeerRule,
-    /// For failing so many requests: `threshold` is in percent.
+    /// Failure percentage detection. `threshold` is in percent.
     pub failure_percentage: PeerRule,
 }
 
-/// When an endpoint is ejected for what it did within an interval, beside its peers.
+/// A statistical ejection rule, evaluated once per interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PeerRule {
-    /// In so many of a hundred cases; 0: never.
+    /// The probability, in percent, that a detected outlier is ejected. 0 disables the rule.
     pub enforced_percent: u32,
-    /// From what on.
+    /// The detection threshold.
     pub threshold: u32,
-    /// Only where at least so many endpoints of a locality had enough requests.
+    /// The minimum number of endpoints in a locality that must reach `request_volume` for the rule to apply.
     pub minimum_hosts: u32,
-    /// What is enough.
+    /// The minimum number of requests per interval for an endpoint to be evaluated.
     pub request_volume: u32,
 }
 
 impl Default for OutlierDetection {
-    /// As TrafficPolicy's.
+    /// Matches the defaults of TrafficPolicy.
     fn default() -> Self {
         Self {
             consecutive_errors: 5,
@@ -317,42 +317,41 @@ impl Default for OutlierDetection {
     }
 }
 
-/// How a new endpoint gets its share.
+/// Slow start settings for new endpoints.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Warmup {
-    /// From the beginning of its first good answer to its whole share, if nothing holds it up.
+    /// The time from the start of the first successful response to the full share. Errors and high latency extend it.
     pub window: Duration,
-    /// Above 1: more of it early; below 1: later. More than 0.
+    /// The shape of the ramp: above 1 it rises early, below 1 late. Greater than 0.
     pub aggression: f64,
-    /// The least, as a part of its share: 0 to 1.
+    /// The minimum fraction of the share, from 0 to 1.
     pub least: f64,
 }
 
 impl Default for Warmup {
-    /// 60 s, evenly, from a tenth: as TrafficPolicy's.
+    /// A linear ramp from 10% over 60 s, matching the defaults of TrafficPolicy.
     fn default() -> Self {
         Self { window: Duration::from_secs(60), aggression: 1.0, least: 0.1 }
     }
 }
 
-/// When a call is tried again: on certain status codes of gRPC or, of HTTP, [`HttpFailures`].
+/// A retry policy. `On` is a list of gRPC status codes, or [`HttpFailures`] for HTTP.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Retry<On = Vec<i32>> {
-    /// Attempts after the first.
+    /// The maximum number of retries after the first attempt.
     pub attempts: u32,
-    /// On what to retry.
+    /// The failures to retry.
     pub on: On,
-    /// First wait before a retry; doubles.
+    /// The initial backoff, which doubles with each retry.
     pub base: Duration,
-    /// Longest wait.
+    /// The maximum backoff.
     pub max: Duration,
-    /// How long one attempt may wait for its answer to begin; `None`: as long as the call.
+    /// How long an attempt waits for the response to start. `None` leaves only the call's deadline.
     pub per_try_timeout: Option<Duration>,
 }
 
 impl Retry {
-    /// So many more attempts when the answer is UNAVAILABLE, after 25 ms at first and 250 ms at most: what routes have that
-    /// say no more.
+    /// Retries UNAVAILABLE up to `attempts` times, with the default route backoff of 25 ms to 250 ms.
     #[must_use]
     pub fn new(attempts: u32) -> Self {
         const UNAVAILABLE: i32 = 14;
@@ -361,17 +360,18 @@ impl Retry {
     }
 }
 
-/// After what an HTTP request is tried again. What reached no server is in any case.
+/// The HTTP failures to retry. Requests that reached no server are always retried.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HttpFailures {
-    /// Answers with a status of these ranges.
+    /// Retry responses with a status in these ranges.
     pub statuses: Vec<RangeInclusive<u16>>,
-    /// No answer: the connection broke, the server reset the stream, or the time of one attempt was over.
+    /// Retry when there is no response: the connection failed, the server reset the stream, or the per-try timeout
+    /// expired.
     pub reset: bool,
 }
 
 impl HttpFailures {
-    /// Whether an answer with this status is one.
+    /// Returns whether a response with this status is retried.
     #[must_use]
     pub fn has_status(&self, status: u16) -> bool {
         self.statuses.iter().any(|range| range.contains(&status))

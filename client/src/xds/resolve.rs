@@ -198,10 +198,10 @@ impl<'a> Resolver<'a> {
         'a: 'n,
     {
         if above.contains(&&**name) {
-            return Err(not_found(Kind::Cluster, name, "it is an aggregate that holds itself".to_owned()));
+            return Err(not_found(Kind::Cluster, name, "aggregate cluster contains itself".to_owned()));
         }
         if above.len() >= DEEPEST {
-            let reason = format!("it stands below more than {} aggregates", DEEPEST - 1);
+            let reason = format!("nested in more than {} aggregate clusters", DEEPEST - 1);
             return Err(not_found(Kind::Cluster, name, reason));
         }
         if !collected.seen.insert(Arc::clone(name)) {
@@ -272,11 +272,11 @@ fn routes<'r>(
     };
     let reason = match config.find(target.name()) {
         Some(host) if names(&host.routes).next().is_some() => return Ok(&host.routes),
-        Some(_) => format!("no route leads to a cluster: the control plane knows no service `{}`", target.name()),
+        Some(_) => format!("no route leads to a cluster: the control plane does not know service `{}`", target.name()),
         None if config.virtual_hosts.is_empty() => {
-            format!("it has no virtual host: the control plane knows no service `{}`", target.name())
+            format!("no virtual hosts: the control plane does not know service `{}`", target.name())
         }
-        None => format!("it has no virtual host for `{}`", target.name()),
+        None => format!("no virtual host matches `{}`", target.name()),
     };
     Err(not_found(kind, name, reason))
 }

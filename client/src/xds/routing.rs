@@ -1,6 +1,6 @@
-//! Where a service's calls go: its routes, in order, and the clusters that they lead to.
+//! A service's ordered routes and the clusters that they reference.
 //!
-//! Immutable; made whole from the four kinds of resources. A call is routed without a lock.
+//! The configuration is immutable, so routing a call takes no lock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,81 +10,82 @@ use super::hashing::HashPolicy;
 use super::matching::{RequestHead, RouteMatch};
 use super::model::{Assignment, HttpFailures, Retry};
 
-/// A service as it was last served whole.
+/// The last complete configuration of a service.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Routing {
-    /// Its routes; the first that fits a call takes it.
+    /// The routes. The first match wins.
     pub routes: Arc<[Route]>,
-    /// Every cluster that a route names.
+    /// Every cluster that a route references.
     pub clusters: BTreeMap<Arc<str>, Result<Arc<Assignment>, NoCluster>>,
-    /// The timeout of calls whose route says nothing; `None`: the caller's alone.
+    /// The timeout for calls whose route sets none. With `None`, only the caller's deadline applies.
     pub timeout: Option<Duration>,
 }
 
-/// Why calls to a cluster fail.
+/// The reason that a cluster is unusable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NoCluster {
-    /// The resource at fault, such as ``Cluster `checkout` ``.
+    /// The missing or invalid resource, such as ``Cluster `checkout` ``.
     pub resource: Arc<str>,
-    /// What is wrong with it, as a sentence without a full stop.
+    /// The cause, without a trailing period.
     pub reason: Arc<str>,
 }
 
 /// A route.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Route {
-    /// Which calls it takes.
+    /// The match conditions.
     pub matches: RouteMatch,
-    /// Where they go; `None`: nowhere, they fail (`non_forwarding_action`, and whatever a client cannot do).
+    /// The forwarding action. With `None`, matching calls fail (`non_forwarding_action`, or an action that clients do
+    /// not support).
     pub forward: Option<Forward>,
 }
 
-/// Where a route's calls go, and how.
+/// A route's forwarding action.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Forward {
-    /// The clusters with weight, in order; at least one.
+    /// The weighted clusters, in order. There is at least one.
     pub clusters: Vec<Share>,
-    /// The timeout, if the route says something about it. Zero: none.
+    /// The route's timeout, if set. Zero means no timeout.
     pub timeout: Option<Duration>,
-    /// The retries; `None`: none beyond calls of which no byte reached a living connection.
+    /// The gRPC retry policy. With `None`, only calls that reached no server are retried.
     pub retry: Option<Retry>,
-    /// The retries of requests over HTTP; `None`: as above.
+    /// The HTTP retry policy. With `None`, only requests that reached no server are retried.
     pub http_retry: Option<Retry<HttpFailures>>,
-    /// What decides a call's hash, for strategies that look at one; empty: nothing.
+    /// The hash policies, for hashing strategies. May be empty.
     pub hash: Vec<HashPolicy>,
 }
 
-/// A cluster's part of a route.
+/// A weighted cluster of a route.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Share {
-    /// Its name.
+    /// The cluster's name.
     pub cluster: Arc<str>,
-    /// Its weight, at least 1. A route's sum is less than 2³².
+    /// The weight, at least 1. The sum for a route is less than 2³².
     pub weight: u32,
 }
 
-/// Why no cluster takes a call. The texts are gRPC's.
+/// The reason that a call cannot be routed. The messages match gRPC's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NoRoute {
-    /// No route fits.
+    /// No route matches.
     #[error("No matching route found in xDS route config")]
     NoMatch,
-    /// The route that fits leads nowhere.
+    /// The matching route has no forwarding action.
     #[error("Matching route has inappropriate action")]
     NotForwarding,
 }
 
-/// Where a call goes: a route, and which of its clusters.
+/// The route and cluster selected for a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Routed {
     /// The route's index.
     pub route: usize,
-    /// The index of the share within it.
+    /// The index of the cluster in [`Forward::clusters`].
     pub share: usize,
 }
 
 impl Forward {
-    /// To one cluster, with nothing else said.
+    /// Forwards to one cluster, with no timeout, retry or hash policy.
     #[must_use]
     pub fn to(cluster: impl Into<Arc<str>>) -> Self {
         Self {
@@ -113,10 +114,10 @@ impl Forward {
     }
 }
 
-/// Routes a call. `draw` gives random 64 bits; it is asked only where chance decides.
+/// Routes a call. `draw` returns 64 random bits and is called only when a random choice is needed.
 ///
 /// # Errors
-/// No route takes it, or the one that does leads nowhere.
+/// Fails if no route matches or the matching route has no forwarding action.
 pub fn route(routes: &[Route], call: &impl RequestHead, draw: &mut impl FnMut() -> u64) -> Result<Routed, NoRoute> {
     let at = routes.iter().position(|route| route.matches.is_for(call, draw)).ok_or(NoRoute::NoMatch)?;
     let forward = routes[at].forward.as_ref().ok_or(NoRoute::NotForwarding)?;
@@ -124,7 +125,7 @@ pub fn route(routes: &[Route], call: &impl RequestHead, draw: &mut impl FnMut() 
 }
 
 impl Routing {
-    /// One cluster that takes every call, in the way that `forward` says of it.
+    /// Routes every call to one cluster. `change` adjusts the forwarding action.
     #[must_use]
     pub fn with(assignment: Assignment, change: impl FnOnce(&mut Forward)) -> Self {
         let mut forward = Forward::to(Arc::clone(&assignment.cluster));
@@ -134,14 +135,14 @@ impl Routing {
         Self { routes: [route].into(), clusters, timeout: None }
     }
 
-    /// The clusters that have endpoints to go to, or may have.
+    /// Returns the assignments of the resolved clusters.
     pub fn assignments(&self) -> impl Iterator<Item = &Arc<Assignment>> {
         self.clusters.values().filter_map(|cluster| cluster.as_ref().ok())
     }
 }
 
 impl From<Assignment> for Routing {
-    /// One cluster that takes every call.
+    /// Routes every call to one cluster.
     fn from(assignment: Assignment) -> Self {
         Self::with(assignment, |_| ())
     }

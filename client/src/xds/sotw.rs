@@ -1,12 +1,12 @@
-//! The client's end of aggregated state-of-the-world streams: what to ask for, what to answer, and what it all comes to.
+//! The client state machine for state-of-the-world ADS: subscriptions, ACKs, NACKs and target resolution.
 //!
-//! A pure state machine. A resource is asked of the servers of the authority in its name: each list of servers has a
-//! [`Session`]. Its driver tells it of streams, responses and timeouts, then has [`SotwClient::settle`] join what all of them
-//! hold, sends what [`Session::next_request`] gives until it gives nothing, and publishes [`SotwClient::take_changes`]. No
-//! clock: [`Session::unanswered`] names what the driver may time.
+//! It does no I/O and has no clock. Each resource is requested from the servers of its authority, and each server list
+//! has a [`Session`]. The driver reports streams, responses and timeouts to the sessions and calls
+//! [`SotwClient::settle`]. It then sends each [`Session::next_request`] and publishes [`SotwClient::take_changes`].
+//! [`Session::unanswered`] lists the resources that need a timer.
 //!
-//! Invariants: what was good stays until something good replaces it or the server that gave it says that it is gone; a
-//! broken stream changes nothing; requests go out in the order LDS, RDS, CDS, EDS.
+//! A valid resource remains in effect until a valid update replaces it or the server that sent it deletes it. A stream
+//! failure changes nothing. Requests are sent in the order LDS, RDS, CDS, EDS.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,14 +24,14 @@ use super::resources::{self, Decoded, Kind};
 use super::status::{self, Standing};
 use super::target::{Target, authority_of};
 
-/// gRPC's status for a rejected response.
+/// The gRPC status code of a NACK.
 pub const INVALID_ARGUMENT: i32 = 3;
 
-/// Which server of its list a stream leads to.
+/// A server's index in its server list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServerIndex(pub usize);
 
-/// What the targets come to, out of what is held from all servers.
+/// Resolves targets from the resources of all sessions.
 #[derive(Debug)]
 pub struct SotwClient {
     targets: BTreeMap<Target, TargetState>,
@@ -42,7 +42,7 @@ pub struct SotwClient {
     sessions: Vec<Session>,
 }
 
-/// A client of one ADS stream at a time, to any server of one list.
+/// The ADS state for one server list, which has at most one stream at a time.
 #[derive(Debug)]
 pub struct Session {
     node: Node,
@@ -108,20 +108,20 @@ enum Missing {
     Rejected(String),
 }
 
-/// What became of a response, for the log.
+/// The result of processing a response, for logging.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// It answers nothing that was asked; nothing was changed.
+    /// The response matches no request and changed nothing.
     Ignored,
-    /// It was accepted.
+    /// The response was ACKed.
     Accepted(Kind),
-    /// At least one resource was refused; the others were taken.
+    /// The response was NACKed. Its valid resources were still applied.
     Rejected(Kind, String),
 }
 
 impl SotwClient {
-    /// A client without targets. `node` goes with the first request of each stream; `authorities` says in which session the
-    /// resources of each are asked for, where 0 is that of names without an authority.
+    /// Creates a client without targets. `node` is sent in the first request of each stream. `authorities` maps each
+    /// authority to a session index; session 0 handles names without an authority.
     #[must_use]
     pub fn new(node: &Node, authorities: BTreeMap<String, usize>) -> Self {
         let last = authorities.values().copied().max().unwrap_or(0);
@@ -130,38 +130,38 @@ impl SotwClient {
         Self { targets, changed, authorities, sessions: (0..=last).map(session).collect() }
     }
 
-    /// What is said with each list of servers. Once one of them was told anything, [`SotwClient::settle`] must follow.
+    /// Returns the session of each server list. Call [`SotwClient::settle`] after updating any of them.
     pub fn sessions(&mut self) -> &mut [Session] {
         &mut self.sessions
     }
 
-    /// In which session a resource is asked for; `None`: in none, its authority is not known.
+    /// Returns the index of the session that requests a resource, or `None` if its authority is unknown.
     #[must_use]
     pub fn session_of(&self, name: &str) -> Option<usize> {
         authority_of(name).map_or(Some(0), |authority| self.authorities.get(authority).copied())
     }
 
-    /// Wants a target.
+    /// Subscribes to a target.
     pub fn watch(&mut self, target: Target) {
         let fresh = || TargetState { resolution: Resolution::Pending, inputs: None };
         self.targets.entry(target).or_insert_with(fresh);
         self.settle();
     }
 
-    /// Wants a target no more.
+    /// Unsubscribes from a target.
     pub fn unwatch(&mut self, target: &Target) {
         self.targets.remove(target);
         self.changed.remove(target);
         self.settle();
     }
 
-    /// What a target comes to now.
+    /// Returns a target's current resolution.
     #[must_use]
     pub fn resolution(&self, target: &Target) -> Option<&Resolution> {
         self.targets.get(target).map(|state| &state.resolution)
     }
 
-    /// What is held, awaited and refused, for client status discovery.
+    /// Returns the accepted, requested and NACKed resources in CSDS format.
     #[must_use]
     pub fn status(&self) -> ClientStatusResponse {
         let standings = Kind::ALL.into_iter().flat_map(|kind| {
@@ -176,7 +176,7 @@ impl SotwClient {
         status::response(&self.sessions[0].node, standings)
     }
 
-    /// The targets whose resolution changed since the last call, and what it is now.
+    /// Returns the targets whose resolution changed since the last call, with the new resolution.
     pub fn take_changes(&mut self) -> Vec<(Target, Resolution)> {
         let changed = std::mem::take(&mut self.changed);
         let now = changed.into_iter().filter_map(|target| {
@@ -188,13 +188,14 @@ impl SotwClient {
 }
 
 impl Session {
-    /// Whether anything is asked for.
+    /// Returns whether the session has any subscription.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
         self.types.iter().any(|state| !state.entries.is_empty())
     }
 
-    /// A stream to `server` is up. `keeps_deleted`: its resources stay when it leaves them out (`ignore_resource_deletion`).
+    /// Records that a stream to `server` opened. With `keeps_deleted`, resources that the server omits are kept
+    /// (`ignore_resource_deletion`).
     pub fn connected(&mut self, server: ServerIndex, keeps_deleted: bool) {
         self.disconnected();
         let same = self.last_server == Some(server);
@@ -210,7 +211,7 @@ impl Session {
         self.stream = Some(StreamState { server, keeps_deleted, node_sent: false });
     }
 
-    /// The stream broke. What is held stays.
+    /// Records that the stream closed. Cached resources are kept.
     pub fn disconnected(&mut self) {
         self.stream = None;
         for state in &mut self.types {
@@ -223,7 +224,7 @@ impl Session {
         }
     }
 
-    /// The next request to send on the stream, until there is none.
+    /// Returns the next request to send, if any.
     pub fn next_request(&mut self) -> Option<DiscoveryRequest> {
         let stream = self.stream.as_mut()?;
         for kind in Kind::ALL {
@@ -255,7 +256,7 @@ impl Session {
         None
     }
 
-    /// A request with which to find out whether another server answers, on a stream of its own, while this one goes on.
+    /// Returns a request for probing another server on a separate stream, while the current stream stays open.
     #[must_use]
     pub fn probe(&self) -> DiscoveryRequest {
         // Without names it would ask for everything.
@@ -269,7 +270,7 @@ impl Session {
         }
     }
 
-    /// Takes a response.
+    /// Processes a response.
     pub fn received(&mut self, response: DiscoveryResponse) -> Outcome {
         let (Some(kind), Some(stream)) = (Kind::of(&response.type_url), &self.stream) else { return Outcome::Ignored };
         let state = &mut self.types[kind as usize];
@@ -295,7 +296,8 @@ impl Session {
         }
     }
 
-    /// What was asked for on this stream and has not come, nor been said to be gone. gRPC waits 15 s for each.
+    /// Returns the resources requested on this stream that have neither arrived nor been deleted. gRPC waits 15 s for
+    /// each.
     pub fn unanswered(&self) -> impl Iterator<Item = (Kind, &str)> {
         Kind::ALL.into_iter().flat_map(|kind| {
             let state = &self.types[kind as usize];
@@ -307,8 +309,8 @@ impl Session {
         })
     }
 
-    /// The clusters and endpoints that nobody can be asked for, since there is no stream. A service need not wait for them where
-    /// it has others.
+    /// Returns the clusters and endpoints that cannot be requested because there is no stream. A service that has other
+    /// clusters need not wait for them.
     pub fn unreached(&self) -> impl Iterator<Item = (Kind, &str)> {
         let kinds = [Kind::Cluster, Kind::ClusterLoadAssignment].into_iter().filter(|_| self.stream.is_none());
         kinds.flat_map(|kind| {
@@ -318,8 +320,7 @@ impl Session {
         })
     }
 
-    /// A name that [`Session::unanswered`] or [`Session::unreached`] gave has stood there for too long: as far as can be known it
-    /// does not exist.
+    /// Marks a resource from [`Session::unanswered`] or [`Session::unreached`] as nonexistent after its timeout.
     pub fn timed_out(&mut self, kind: Kind, name: &str) {
         let missing = if self.stream.is_some() { Missing::Absent } else { Missing::OutOfReach };
         let Some(entry) = self.types[kind as usize].entries.get_mut(name) else { return };
@@ -330,7 +331,7 @@ impl Session {
 }
 
 impl SotwClient {
-    /// Makes the subscriptions and the resolutions agree with what is held.
+    /// Updates subscriptions and resolutions to match the cached resources.
     pub fn settle(&mut self) {
         // A resolution that became complete lets go of what the one before it used.
         loop {
@@ -427,18 +428,18 @@ impl SotwClient {
     /// How a resource stands, for the resolver.
     pub(super) fn find(&self, kind: Kind, name: &str) -> Found<'_> {
         let Some(session) = self.session_of(name) else {
-            return Found::Missing("the bootstrap does not have its authority".into());
+            return Found::Missing("its authority is not defined in the bootstrap".into());
         };
         match self.sessions[session].types[kind as usize].entries.get(name) {
             Some(Entry { good: Some(good), .. }) => Found::Good(&good.content),
             Some(Entry { missing: Some(Missing::Absent), .. }) => {
-                Found::Missing("the control plane does not have it".into())
+                Found::Missing("not found on the control plane".into())
             }
             Some(Entry { missing: Some(Missing::OutOfReach), .. }) => {
-                Found::Missing("its control planes are out of reach".into())
+                Found::Missing("its control planes are unreachable".into())
             }
             Some(Entry { missing: Some(Missing::Rejected(error)), .. }) => {
-                Found::Missing(format!("it is invalid: {error}"))
+                Found::Missing(format!("invalid resource: {error}"))
             }
             Some(_) | None => Found::Awaited,
         }

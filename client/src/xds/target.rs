@@ -1,5 +1,5 @@
-//! What a caller dials: `xds:///checkout.shop`, with a port's number or name behind a colon if the service has several;
-//! `xds://AUTHORITY/checkout.shop` asks the servers of an authority of the bootstrap.
+//! xDS targets, such as `xds:///checkout.shop`. If the service has several ports, append `:` and a port number or name.
+//! `xds://AUTHORITY/checkout.shop` uses the servers of an authority in the bootstrap.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,20 +14,20 @@ pub struct Target {
 }
 
 impl Target {
-    /// The name, such as `checkout.shop:grpc`: the host that virtual hosts are matched against.
+    /// Returns the name, such as `checkout.shop:grpc`. Virtual hosts are matched against it.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The authority that is to be asked, if the target names one.
+    /// Returns the target's authority, if it has one.
     #[must_use]
     pub fn authority(&self) -> Option<&str> {
         self.authority.as_deref()
     }
 
-    /// The name of its Listener. The target's own, or of an authority
-    /// `xdstp://AUTHORITY/envoy.config.listener.v3.Listener/NAME`, unless the bootstrap has a template.
+    /// Returns the Listener name. Unless the bootstrap has a template, this is the target's name, or
+    /// `xdstp://AUTHORITY/envoy.config.listener.v3.Listener/NAME` with an authority.
     #[must_use]
     pub fn listener(&self) -> &str {
         &self.listener
@@ -45,32 +45,32 @@ impl fmt::Display for Target {
     }
 }
 
-/// Why a target cannot be dialled.
+/// An invalid target.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TargetError {
-    /// Another scheme, or none.
-    #[error("`{0}` is not an xDS target; write `xds:///SERVICE.NAMESPACE`")]
+    /// The scheme is missing or is not `xds`.
+    #[error("`{0}` is not an xDS target; use `xds:///SERVICE.NAMESPACE`")]
     Scheme(String),
-    /// An authority that the bootstrap does not have.
+    /// The bootstrap does not define the authority.
     #[error("the bootstrap has no authority `{authority}`; {}", those(known))]
     Authority {
-        /// The one that was asked for.
+        /// The requested authority.
         authority: String,
-        /// Those that there are.
+        /// The authorities in the bootstrap.
         known: Vec<String>,
     },
-    /// Nothing behind the scheme.
-    #[error("`{0}` names no service; write `xds:///SERVICE.NAMESPACE`")]
+    /// The service name is missing.
+    #[error("`{0}` has no service name; use `xds:///SERVICE.NAMESPACE`")]
     Empty(String),
-    /// A character that no name has, or a broken escape.
-    #[error("`{0}` has a character that cannot stand in a name: {1:?}")]
+    /// The target contains an invalid character or a percent escape.
+    #[error("`{0}` contains the invalid character {1:?}")]
     Character(String, char),
 }
 
 fn those(authorities: &[String]) -> String {
     match authorities {
-        [] => "it has none: write `xds:///SERVICE.NAMESPACE`, or name it under `authorities`".to_owned(),
-        known => format!("it has {}", known.join(", ")),
+        [] => "use `xds:///SERVICE.NAMESPACE`, or define it under `authorities`".to_owned(),
+        known => format!("known authorities: {}", known.join(", ")),
     }
 }
 
@@ -143,12 +143,12 @@ mod tests {
             ("checkout.shop", "is not an xDS target"),
             ("dns:///checkout.shop", "is not an xDS target"),
             ("", "is not an xDS target"),
-            ("xds://", "names no service"),
-            ("xds://authority", "names no service"),
-            ("xds://authority/", "names no service"),
+            ("xds://", "has no service name"),
+            ("xds://authority", "has no service name"),
+            ("xds://authority/", "has no service name"),
             ("xds://a@b/checkout.shop", "'@'"),
-            ("xds:///", "names no service"),
-            ("xds:", "names no service"),
+            ("xds:///", "has no service name"),
+            ("xds:", "has no service name"),
             ("xds:///a b", "' '"),
             ("xds:///a/b", "'/'"),
             ("xds:///a%20b", "'%'"),

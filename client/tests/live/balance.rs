@@ -82,7 +82,7 @@ async fn no_more_calls_wait_for_an_endpoint_than_the_cluster_lets() {
     assert_eq!(refused.code(), tonic::Code::Unavailable);
     assert_eq!(
         refused.message(),
-        "checkout.shop: 2 calls wait for an endpoint already, which is the cluster's max_pending_requests"
+        "checkout.shop: 2 calls are already waiting for an endpoint (the cluster's max_pending_requests)"
     );
     assert_eq!(CallError::of(&refused).unwrap().failure, Failure::Pending);
     assert!(calls.next().now_or_never().is_none());
@@ -150,7 +150,7 @@ async fn the_breaker_refuses_what_is_too_much() {
     let calls = futures::future::join_all((0..5).map(|_| call(&channel))).await;
     let refused: Vec<_> = calls.into_iter().filter_map(Result::err).collect();
     assert_eq!(refused.len(), 3);
-    assert_eq!(refused[0].message(), "checkout.shop: cluster checkout: max concurrent requests exceeded: 2 are open");
+    assert_eq!(refused[0].message(), "checkout.shop: cluster checkout: max concurrent requests exceeded (limit 2)");
     assert!(call(&channel).await.is_ok(), "the others have ended");
 }
 

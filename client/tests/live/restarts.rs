@@ -136,16 +136,16 @@ async fn an_explanation_reads_as_a_table_and_a_sentence() {
     let (near, far) = (Backend::start().await, Backend::start().await);
     let tiers = vec![vec![locality("near", 1, &[near.address])], vec![locality("far", 1, &[far.address])]];
     let (channel, _source) = channel(assignment(tiers), 2).await;
-    assert!(channel.explain().to_string().ends_with("nothing was picked yet"));
+    assert!(channel.explain().to_string().ends_with("no picks yet"));
     call(&channel).await.unwrap();
     let text = channel.explain().to_string();
     let wanted = format!(
         "\
 checkout.shop
 PRIORITY  LOCALITY                USABLE   SHARE  BECAUSE
-       0  region/near/cluster        1/1  100.0%  its weight in the highest priority that is alive
-       1  region/far/cluster         1/1    0.0%  a higher priority takes everything
-last pick: {} in region/near/cluster, priority 0, attempt 1: 1 in flight; compared with no other",
+       0  region/near/cluster        1/1  100.0%  weighted share of the highest available priority
+       1  region/far/cluster         1/1    0.0%  a higher priority takes all traffic
+last pick: {} in region/near/cluster, priority 0, attempt 1: 1 in flight; no other endpoint compared",
         near.address
     );
     assert_eq!(text, wanted);

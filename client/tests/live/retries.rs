@@ -155,7 +155,7 @@ async fn a_call_without_another_try_says_whom_it_waited_for() {
     let (channel, _source) = channel(retried(assignment, retry), 1).await;
     let status = call(&channel).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::DeadlineExceeded);
-    assert_eq!(status.message(), format!("{}: no answer within 20ms, the limit of one try", backend.address));
+    assert_eq!(status.message(), format!("{}: no response within the per-try timeout of 20ms", backend.address));
     assert_eq!(backend.calls(), 2);
 }
 
@@ -195,7 +195,10 @@ async fn the_routes_timeout_ends_a_call_and_says_who_did_not_answer() {
     let (channel, _source) = channel(Routing::with(assignment, |forward| forward.timeout = timeout), 1).await;
     let status = call(&channel).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::DeadlineExceeded);
-    assert_eq!(status.message(), format!("checkout.shop: no answer from {} before the deadline", backend.address));
+    assert_eq!(
+        status.message(),
+        format!("checkout.shop: deadline exceeded waiting for a response from {}", backend.address)
+    );
     assert_eq!(CallError::of(&status).unwrap().failure, Failure::Deadline);
     assert_eq!(Picked::of(&status).unwrap().address, backend.address);
     let endpoint = &balancer(&channel).wanted()[0];

@@ -88,13 +88,13 @@ async fn a_call_without_a_route_fails_in_grpcs_words_and_so_does_one_without_a_c
         assert_eq!((status.code(), status.message()), (tonic::Code::Unavailable, message));
         assert_eq!(CallError::of(&status).unwrap().failure, failure);
     }
-    let why = NoCluster { resource: "Cluster `gone`".into(), reason: "the control plane does not have it".into() };
+    let why = NoCluster { resource: "Cluster `gone`".into(), reason: "not found on the control plane".into() };
     let mut missing =
         routing(vec![on(CHECK, Some(Forward::to("gone"))), everything(Some(Forward::to("rest")))], rest());
     missing.clusters.insert("gone".into(), Err(why));
     let (channel, _source) = over(missing);
     let status = call(&channel).await.unwrap_err();
-    assert_eq!(status.message(), "checkout.shop: Cluster `gone`: the control plane does not have it");
+    assert_eq!(status.message(), "checkout.shop: Cluster `gone`: not found on the control plane");
     assert_eq!(CallError::of(&status).unwrap().failure, Failure::NoEndpoint);
     channel.ready().await.expect("the other cluster is there");
 }

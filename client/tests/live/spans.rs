@@ -106,5 +106,5 @@ async fn the_layer_for_http_says_the_same() {
     client.oneshot(request).await.unwrap();
     let [(attempt, why)] = attempts.last::<1>();
     assert_eq!(attempt, format!("{} // 0 1", backend.address));
-    assert_eq!(why, "first attempt: 1 in flight; compared with no other");
+    assert_eq!(why, "first attempt: 1 in flight; no other endpoint compared");
 }

@@ -328,7 +328,7 @@ impl<'de> SeqAccess<'de> for Items<'_> {
         let Some(item) = self.items.next() else { return Ok(None) };
         seed.deserialize(self.reader.of(item)).map(Some).map_err(|mistake| {
             self.reader.reading.tell(mistake.at(item.span));
-            Mistake { told: true, ..Mistake::new("a bad list item") }
+            Mistake { told: true, ..Mistake::new("invalid list item") }
         })
     }
 

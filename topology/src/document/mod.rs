@@ -1,8 +1,8 @@
-//! Documents that people write, YAML or JSON, read into serde types with a place for every value.
+//! Reads YAML or JSON documents into serde types, with a source position for every value.
 //!
-//! Hostile text (endless aliases, deep nesting, sheer size) is refused, never a panic. What is wrong comes back as
-//! [`Diagnostics`]: a type's structure is checked here, and what it means is checked by whoever owns the type, who adds
-//! to the same [`Report`].
+//! Hostile input (alias bombs, deep nesting, excessive size) is rejected without a panic. Errors are returned as
+//! [`Diagnostics`]. This module validates structure; the owner of each type validates semantics and adds its errors to
+//! the same [`Report`].
 //!
 //! ```
 //! use portolan_topology::document::{self, Fields, Spanned};
@@ -110,7 +110,7 @@ pub fn parse_one(file: &str, text: &str) -> Result<Document, Diagnostics> {
         (Some(document), None) => Ok(document),
         (None, _) => Err(Source::new(file, text).refuse(Span::default(), "the file is empty; expected one document")),
         (Some(_), Some(second)) => {
-            Err(second.source.refuse(second.root.span, "a second document; expected only one in this file"))
+            Err(second.source.refuse(second.root.span, "found a second document; expected only one in this file"))
         }
     }
 }

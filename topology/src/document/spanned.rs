@@ -42,7 +42,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Spanned<T> {
             }
 
             fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Spanned<T>, A::Error> {
-                let missing = || A::Error::custom("a place can only be read from a document");
+                let missing = || A::Error::custom("source positions are only available when reading a document");
                 let value = parts.next_element()?.ok_or_else(missing)?;
                 let mut number = || parts.next_element()?.ok_or_else(missing);
                 Ok(Spanned { value, span: Span { line: number()?, column: number()?, length: number()? } })

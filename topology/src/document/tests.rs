@@ -76,7 +76,7 @@ fn every_mistake_has_its_place_and_what_was_expected() {
         ],
     );
     check("", &["ship.yaml: the file is empty; expected one document"]);
-    check("name: a\n---\nname: b\n", &["ship.yaml:3:1: a second document; expected only one in this file"]);
+    check("name: a\n---\nname: b\n", &["ship.yaml:3:1: found a second document; expected only one in this file"]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
-//! The planner: which share of a client's traffic goes where, and why.
+//! The traffic planner: computes each locality's share of a client's traffic, with a reason.
 //!
-//! [`target`] says where traffic belongs, from what is known now; [`pace`] says how fast to get there.
+//! [`target`] computes the desired shares from the current state. [`pace`] limits how fast traffic shifts toward them.
 
 mod allocate;
 mod blend;
@@ -203,8 +203,8 @@ impl fmt::Display for OmittedBecause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoRoute => f.write_str("no route: it is on another network and has no gateway"),
-            Self::RegionNotAllowed { region } => write!(f, "the policy's allowedRegions leave {region} out"),
-            Self::NotWeighted => f.write_str("the policy's clusterWeights give it no weight"),
+            Self::RegionNotAllowed { region } => write!(f, "region {region} is not in the policy's allowedRegions"),
+            Self::NotWeighted => f.write_str("no weight in the policy's clusterWeights"),
         }
     }
 }

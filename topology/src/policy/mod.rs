@@ -1,4 +1,4 @@
-//! Policy objects, and what they come to for one service.
+//! TrafficPolicy and Drain objects, and the effective policy that they produce for a service.
 
 pub mod document;
 mod drain;

@@ -85,7 +85,7 @@ impl<'a> Checks<'a> {
             Some((other, first)) if other == *region => self.twice("zone", zone.as_str(), zone.span, first),
             Some((other, first)) => {
                 let message = format!(
-                    "zone `{}` is already in region `{other}` (line {}): a zone is in one region",
+                    "zone `{}` is already in region `{other}` (line {}): a zone belongs to only one region",
                     zone.value, first.line
                 );
                 self.report.error(zone.span, message);
@@ -146,21 +146,24 @@ impl<'a> Checks<'a> {
 
     fn cluster_zones(&mut self, region: &Region, entries: Spanned<List<Spanned<String>>>) -> Vec<ZoneName> {
         if entries.is_empty() {
-            let expected = "at least one, or no `zones` at all for every zone of the region";
+            let expected = "at least one, or omit `zones` to span every zone of the region";
             self.report.error(entries.span, "the cluster has no zones").expected(expected);
         }
         let mut zones: Vec<ZoneName> = Vec::new();
         for entry in entries.value {
             match region.zones.iter().find(|zone| zone.as_str() == entry.value) {
                 Some(zone) if zones.contains(zone) => {
-                    self.report.error(entry.span, format!("zone `{zone}` stands here twice"));
+                    self.report.error(entry.span, format!("duplicate zone `{zone}`"));
                 }
                 Some(zone) => zones.push(zone.clone()),
                 None => {
                     let home = self.zones.iter().find(|(zone, _)| zone.as_str() == entry.value).map(|(_, home)| home);
                     let message = match home {
                         Some((home, _)) => {
-                            format!("zone `{}` is in region `{home}`, the cluster in `{}`", entry.value, region.name)
+                            format!(
+                                "zone `{}` is in region `{home}`, but the cluster is in `{}`",
+                                entry.value, region.name
+                            )
                         }
                         None => format!("region `{}` has no zone `{}`", region.name, entry.value),
                     };
@@ -186,7 +189,7 @@ impl<'a> Checks<'a> {
             let (from, to) = (self.known_region(regions, from), self.known_region(regions, to));
             let (Some(from), Some(to)) = (from, to) else { continue };
             if from == to {
-                self.report.error(place, format!("a link of `{from}` with itself"));
+                self.report.error(place, format!("the link connects `{from}` to itself"));
                 continue;
             }
             let symmetric = entry.symmetric.unwrap_or(true);
@@ -195,7 +198,7 @@ impl<'a> Checks<'a> {
                 if let Some(first) = directions.insert(direction, place)
                     && first != place
                 {
-                    self.twice("the link between", &format!("{from}` and `{to}"), place, first);
+                    self.twice("link between", &format!("{from}` and `{to}"), place, first);
                     break;
                 }
             }
@@ -214,7 +217,7 @@ impl<'a> Checks<'a> {
         for (from, targets) in entries {
             let home = self.known_region(regions, &from);
             if targets.iter().all(|target| target.weight == 0) {
-                let message = format!("`{}` fails over to nothing: every weight is zero", from.value);
+                let message = format!("region `{}` has no failover target: every weight is zero", from.value);
                 self.report.error(targets.span, message).expected("a target with a weight above 0");
             }
             let mut weighted: Vec<WeightedRegion> = Vec::new();
@@ -223,7 +226,7 @@ impl<'a> Checks<'a> {
                 if home.as_ref() == Some(&region) {
                     self.report.error(given.span, format!("region `{region}` fails over to itself"));
                 } else if weighted.iter().any(|target| target.region == region) {
-                    self.report.error(given.span, format!("region `{region}` stands here twice"));
+                    self.report.error(given.span, format!("duplicate region `{region}`"));
                 }
                 weighted.push(WeightedRegion { region, weight });
             }
@@ -239,20 +242,21 @@ impl<'a> Checks<'a> {
         let count = voters.len();
         if count == 0 {
             if topology.clusters().next().is_some() {
-                let message = "no cluster votes on policy";
-                self.report.error(place, message).expected("`voter: true` on at least one, better on three");
+                let message = "no cluster is a Raft voter";
+                self.report.error(place, message).expected("`voter: true` on at least one cluster, preferably three");
             }
             return;
         }
         if count.is_multiple_of(2) {
-            let message = format!("an even number of voters: {count} survive no more losses than {}", count - 1);
+            let message = format!("an even number of voters: {count} tolerate no more failures than {}", count - 1);
             self.report.warning(place, message);
         }
         for region in topology.regions.iter().filter(|_| topology.regions.len() > 1) {
             let here = voters.iter().filter(|cluster| cluster.region == region.name).count();
             if here * 2 > count {
                 let message = format!(
-                    "{here} of {count} voters are in region `{}`: while it is lost, policy cannot be written",
+                    "{here} of {count} voters are in region `{}`: if it fails, Raft has no quorum and policy is \
+                     read-only",
                     region.name
                 );
                 self.report.warning(self.regions.get(&region.name).copied().unwrap_or(place), message);
@@ -265,7 +269,8 @@ impl<'a> Checks<'a> {
         for region in &topology.regions {
             let place = self.regions.get(&region.name).copied().unwrap_or_default();
             if topology.regions.len() > 1 && !topology.failover.contains_key(&region.name) {
-                let message = format!("region `{}` has no failover: its traffic goes by distance", region.name);
+                let message =
+                    format!("region `{}` has no failover targets: its traffic fails over by distance", region.name);
                 self.report.warning(place, message);
             }
             for zone in &region.zones {
@@ -296,6 +301,6 @@ impl<'a> Checks<'a> {
     }
 
     fn twice(&mut self, what: &str, name: &str, again: Span, first: Span) {
-        self.report.error(again, format!("{what} `{name}` stands here again; first in line {}", first.line));
+        self.report.error(again, format!("duplicate {what} `{name}`; first defined on line {}", first.line));
     }
 }

@@ -104,7 +104,7 @@ fn wrong_heads() {
     check(
         "name: test",
         "name: My_Test",
-        &["3:18: `My_Test` is not a topology name: only lower-case letters, digits and `-` may stand in it"],
+        &["3:18: `My_Test` is not a valid topology name: only lower-case letters, digits and `-` are allowed"],
     );
     check(
         "spec:",
@@ -122,7 +122,7 @@ fn wrong_regions_and_zones() {
         "- name: us-west\n",
         "- name: us-east\n",
         &[
-            "15:13: region `us-east` stands here again; first in line 6",
+            "15:13: duplicate region `us-east`; first defined on line 6",
             "21:27: unknown region `us-west`; expected `us-east`; did you mean `us-east`?",
             "23:24: unknown region `us-west`; expected `us-east`; did you mean `us-east`?",
             "24:5: unknown region `us-west`; expected `us-east`; did you mean `us-east`?",
@@ -131,18 +131,18 @@ fn wrong_regions_and_zones() {
     check(
         "zones: [us-west-2a]",
         "zones: [us-east-1b]",
-        &["16:15: zone `us-east-1b` is already in region `us-east` (line 7): a zone is in one region"],
+        &["16:15: zone `us-east-1b` is already in region `us-east` (line 7): a zone belongs to only one region"],
     );
     check(
         "[us-east-1a, us-east-1b]",
         "[us-east-1a, us-east-1b, us-east-1a]",
-        &["7:39: zone `us-east-1a` stands here again; first in line 7"],
+        &["7:39: duplicate zone `us-east-1a`; first defined on line 7"],
     );
     check("[us-west-2a]", "[]", &["16:14: region `us-west` has no zones; expected at least one"]);
     check(
         "[us-west-2a]",
         "[US_WEST]",
-        &["16:15: `US_WEST` is not a zone name: only lower-case letters, digits and `-` may stand in it"],
+        &["16:15: `US_WEST` is not a valid zone name: only lower-case letters, digits and `-` are allowed"],
     );
     check(
         "        - name: usw2-a\n          controlPlane: {address: '[fd00::1]', voter: true}\n",
@@ -153,12 +153,12 @@ fn wrong_regions_and_zones() {
 
 #[test]
 fn wrong_clusters() {
-    check("name: use1-b", "name: use1-a", &["12:17: cluster `use1-a` stands here again; first in line 9"]);
-    check("name: use1-b", "name: -b", &["12:17: `name`: `-b` is not a cluster name: it begins or ends with `-`"]);
+    check("name: use1-b", "name: use1-a", &["12:17: duplicate cluster `use1-a`; first defined on line 9"]);
+    check("name: use1-b", "name: -b", &["12:17: `name`: `-b` is not a valid cluster name: it begins or ends with `-`"]);
     check(
         "zones: [us-east-1b]",
         "zones: [us-west-2a]",
-        &["13:19: zone `us-west-2a` is in region `us-west`, the cluster in `us-east`; \
+        &["13:19: zone `us-west-2a` is in region `us-west`, but the cluster is in `us-east`; \
          expected `us-east-1a` or `us-east-1b`; did you mean `us-east-1a`?"],
     );
     check(
@@ -170,9 +170,9 @@ fn wrong_clusters() {
     check(
         "zones: [us-east-1b]",
         "zones: []",
-        &["13:18: the cluster has no zones; expected at least one, or no `zones` at all for every zone of the region"],
+        &["13:18: the cluster has no zones; expected at least one, or omit `zones` to span every zone of the region"],
     );
-    check("zones: [us-east-1b]", "zones: [us-east-1b, us-east-1b]", &["13:31: zone `us-east-1b` stands here twice"]);
+    check("zones: [us-east-1b]", "zones: [us-east-1b, us-east-1b]", &["13:31: duplicate zone `us-east-1b`"]);
     check(
         "gw.use1-a.example.com:15443",
         "gw.use1-a.example.com",
@@ -186,13 +186,13 @@ fn wrong_clusters() {
     check(
         "'10.0.0.2:8443'",
         "'cp.use1-a.example.com:7443'",
-        &["14:35: control plane address `cp.use1-a.example.com:7443` stands here again; first in line 11"],
+        &["14:35: duplicate control plane address `cp.use1-a.example.com:7443`; first defined on line 11"],
     );
     check(
         "'10.0.0.2:8443'",
         "'not a host'",
         &["14:35: control plane address `not a host`: the host is neither a DNS name nor an IP address; \
-         an IPv6 address stands in brackets, `[fd00::1]:7443`"],
+         put an IPv6 address in brackets, as in `[fd00::1]:7443`"],
     );
     check(
         "controlPlane: {address: '10",
@@ -211,7 +211,7 @@ fn no_voter_is_an_error() {
     let refused = Topology::parse("t", &text).unwrap_err();
     assert_eq!(
         refused.first().headline(),
-        "t:6:5: no cluster votes on policy; expected `voter: true` on at least one, better on three"
+        "t:6:5: no cluster is a Raft voter; expected `voter: true` on at least one cluster, preferably three"
     );
 }
 
@@ -224,7 +224,11 @@ fn wrong_links() {
         &["21:42: `rtt`: found integer `62`; expected a duration such as `250ms`, `5s` or `1h30m`"],
     );
     check("cost: 2", "cost: -2", &["21:54: the cost is -2; expected 0 or more"]);
-    check("between: [us-east, us-west]", "between: [us-east, us-east]", &["21:17: a link of `us-east` with itself"]);
+    check(
+        "between: [us-east, us-west]",
+        "between: [us-east, us-east]",
+        &["21:17: the link connects `us-east` to itself"],
+    );
     check(
         "between: [us-east, us-west]",
         "between: [us-east]",
@@ -236,11 +240,7 @@ fn wrong_links() {
         &["21:18: unknown region `us-esat`; expected `us-east` or `us-west`; did you mean `us-east`?"],
     );
     let twice = "  links:\n    - {between: [us-west, us-east], rtt: 1ms, symmetric: false}\n";
-    check(
-        "  links:\n",
-        twice,
-        &["22:17: the link between `us-east` and `us-west` stands here again; first in line 21"],
-    );
+    check("  links:\n", twice, &["22:17: duplicate link between `us-east` and `us-west`; first defined on line 21"]);
 }
 
 #[test]
@@ -253,12 +253,16 @@ fn wrong_failover() {
     check(
         "us-east: [{region: us-west, weight: 1}]",
         "us-east: [{region: us-west, weight: 0}]",
-        &["23:14: `us-east` fails over to nothing: every weight is zero; expected a target with a weight above 0"],
+        &[
+            "23:14: region `us-east` has no failover target: every weight is zero; expected a target with a weight above 0",
+        ],
     );
     check(
         "us-east: [{region: us-west, weight: 1}]",
         "us-east: []",
-        &["23:14: `us-east` fails over to nothing: every weight is zero; expected a target with a weight above 0"],
+        &[
+            "23:14: region `us-east` has no failover target: every weight is zero; expected a target with a weight above 0",
+        ],
     );
     check(
         "us-east: [{region: us-west, weight: 1}]",
@@ -273,7 +277,7 @@ fn wrong_failover() {
     check(
         "{region: us-west, weight: 1}]",
         "{region: us-west, weight: 1}, {region: us-west, weight: 2}]",
-        &["23:54: region `us-west` stands here twice"],
+        &["23:54: duplicate region `us-west`"],
     );
 }
 
@@ -292,26 +296,28 @@ fn warnings_say_what_is_probably_not_meant() {
     check_warnings(
         "kind",
         "kind",
-        &["6:13: warning: 2 of 3 voters are in region `us-east`: while it is lost, policy cannot be written"],
+        &[
+            "6:13: warning: 2 of 3 voters are in region `us-east`: if it fails, Raft has no quorum and policy is read-only",
+        ],
     );
     check_warnings(
         "'10.0.0.2:8443', voter: true",
         "'10.0.0.2:8443'",
-        &["6:5: warning: an even number of voters: 2 survive no more losses than 1"],
+        &["6:5: warning: an even number of voters: 2 tolerate no more failures than 1"],
     );
     check_warnings(
         "    us-west: [{region: us-east, weight: 1}]\n",
         "",
         &[
-            "6:13: warning: 2 of 3 voters are in region `us-east`: while it is lost, policy cannot be written",
-            "15:13: warning: region `us-west` has no failover: its traffic goes by distance",
+            "6:13: warning: 2 of 3 voters are in region `us-east`: if it fails, Raft has no quorum and policy is read-only",
+            "15:13: warning: region `us-west` has no failover targets: its traffic fails over by distance",
         ],
     );
     check_warnings(
         "name: usw2-a",
         "name: usw2-a\n          network: west",
         &[
-            "6:13: warning: 2 of 3 voters are in region `us-east`: while it is lost, policy cannot be written",
+            "6:13: warning: 2 of 3 voters are in region `us-east`: if it fails, Raft has no quorum and policy is read-only",
             "12:17: warning: cluster `use1-b` has no gateways: there is no route to it from networks other than `default`",
             "18:17: warning: cluster `usw2-a` has no gateways: there is no route to it from networks other than `west`",
         ],
@@ -320,7 +326,7 @@ fn warnings_say_what_is_probably_not_meant() {
         "zones: [us-west-2a]\n      clusters:\n        - name: usw2-a\n",
         "zones: [us-west-2a, us-west-2b]\n      clusters:\n        - name: usw2-a\n          zones: [us-west-2a]\n",
         &[
-            "6:13: warning: 2 of 3 voters are in region `us-east`: while it is lost, policy cannot be written",
+            "6:13: warning: 2 of 3 voters are in region `us-east`: if it fails, Raft has no quorum and policy is read-only",
             "15:13: warning: no cluster spans zone `us-west-2b`",
         ],
     );

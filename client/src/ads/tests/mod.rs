@@ -140,7 +140,7 @@ async fn a_client_that_starts_before_its_server_waits_for_it() {
         Resolution::NoAnswer(why) => why.to_string(),
         other => panic!("{other:?}"),
     };
-    assert!(why(&slot).starts_with("no control plane answers: one:1: cannot connect: "), "{}", why(&slot));
+    assert!(why(&slot).starts_with("no control plane is reachable: one:1: cannot connect: "), "{}", why(&slot));
     assert!(why(&slot).ends_with("nobody listens there"), "{}", why(&slot));
     let later = watch(&client, "later");
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -219,7 +219,7 @@ async fn a_service_that_does_not_exist_is_said_at_once_and_a_silence_after_fifte
     ads.give(Kind::Listener, "1", vec![absent_listener("absent")]);
     until(
         &mut said,
-        |it| matches!(it, Resolution::NotFound { reason, .. } if reason.contains("knows no service `absent`")),
+        |it| matches!(it, Resolution::NotFound { reason, .. } if reason.contains("does not know service `absent`")),
     )
     .await;
     assert!(start.elapsed() < Duration::from_secs(1));
@@ -349,7 +349,7 @@ async fn a_server_that_is_reached_but_says_nothing_is_passed_over() {
     mute.hear().await;
     until(
         &mut slot,
-        |it| matches!(it, Resolution::NoAnswer(why) if why.to_string().contains("one:1: it is connected")),
+        |it| matches!(it, Resolution::NoAnswer(why) if why.to_string().contains("one:1: connected, waiting")),
     )
     .await;
     let mut ads = second.ads().await;
@@ -606,7 +606,7 @@ async fn tls_to_another_name_or_authority_or_without_files_is_an_error_that_says
     assert!(missing.contains("ca.pem") && missing.contains("ca_certificate_file"), "{missing}");
     std::fs::write(empty.path().join("ca.pem"), "no certificate").unwrap();
     let hollow = error("plane.test:1", empty.path()).await;
-    assert!(hollow.contains("holds no certificate"), "{hollow}");
+    assert!(hollow.contains("contains no certificate"), "{hollow}");
     let refused = error("nowhere.test:1", folder.path()).await;
     assert!(refused.contains("nobody listens there"), "{refused}");
 }

@@ -1,10 +1,4 @@
-//! Prequal's hot-cold rule over load that servers say of themselves with each response, instead of probes.
-//!
-//! Wydrowski et al., "Load is not what you should balance: Introducing Prequal" (NSDI 2024). A server is *hot* while the
-//! requests in flight that it reports (the ORCA metric `in_flight`, from all its clients) are above the 0.84 quantile of its
-//! peers'. Of the candidates drawn, the cold one with the shortest latency is taken; if all are hot, the one with the fewest
-//! in flight. It needs clients that send each server many requests a second: what a server said is as old as the last
-//! response. `docs/performance.md` shows what old news costs.
+//! The Prequal hot-cold strategy.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,11 +18,19 @@ const ASK_AGAIN: u64 = 16;
 /// The weight of a latency in the mean.
 const WEIGHT: f32 = 0.2;
 
-/// The strategy.
+/// Applies Prequal's hot-cold rule to the load that servers report with each response, without probes.
+///
+/// See Wydrowski et al., "Load is not what you should balance: Introducing Prequal" (NSDI 2024). A server is *hot*
+/// while its reported requests in flight (the ORCA metric `in_flight`, across all clients) exceed the 0.84 quantile of
+/// its peers. The strategy picks the cold candidate with the lowest latency. If all are hot, it picks the one with the
+/// fewest requests in flight.
+///
+/// Load data is only as fresh as the last response, so each client must send each server many requests per second.
+/// `docs/performance.md` shows the cost of stale data.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HotCold;
 
-/// What a server said, and how fast it answered.
+/// A server's reported load and measured latency.
 #[derive(Debug, Default)]
 pub struct Said {
     in_flight: AtomicU32,
@@ -36,7 +38,7 @@ pub struct Said {
     latency: AtomicU32,
 }
 
-/// From what on a server is hot, found anew once for so many picks as there are endpoints.
+/// The load above which a server is hot. With n endpoints, it is recomputed every n picks.
 #[derive(Debug)]
 pub struct Threshold {
     picks: AtomicU32,

@@ -1,9 +1,4 @@
-//! Maglev hashing with bounded load: a look-up table in which each endpoint has its part almost exactly.
-//!
-//! Eisenbud et al., "Maglev: A Fast and Reliable Software Network Load Balancer" (NSDI 2016), section 3.4. Endpoints take
-//! turns to claim the next free place of a permutation of their own; the heavier ones more often. Against
-//! [`RingHash`](super::RingHash) shares are more even, and a change of endpoints moves a few more keys. A key whose endpoint
-//! has no room goes on along the table.
+//! The Maglev hashing strategy.
 
 use std::net::SocketAddr;
 
@@ -14,17 +9,22 @@ use crate::xds::balancing::{Lookup, TableSize};
 /// Primes: a step through the table then visits every place. The first that is a hundred times the endpoints.
 const SIZES: [usize; 4] = [1009, 10_007, 65_537, 655_373];
 
-/// The strategy.
+/// Maglev hashing with bounded load: a lookup table gives each endpoint almost exactly its share of keys.
+///
+/// See Eisenbud et al., "Maglev: A Fast and Reliable Software Network Load Balancer" (NSDI 2016), section 3.4.
+/// Endpoints take turns claiming the next free slot in their own permutation, in proportion to weight. Compared with
+/// [`RingHash`](super::RingHash), shares are more even, but an endpoint change moves slightly more keys. If a key's
+/// endpoint is at its load bound, the next table entry is tried.
 #[derive(Debug, Clone, Copy)]
 pub struct Maglev {
-    /// How many times the mean an endpoint may have in flight; more than 1.
+    /// The limit on an endpoint's requests in flight, as a multiple of the mean. Must be greater than 1.
     pub bound: f64,
-    /// How many places the table has; `None`: about a hundred times as many as there are endpoints.
+    /// The number of table slots. `None` uses about 100 per endpoint.
     pub size: Option<TableSize>,
 }
 
 impl Default for Maglev {
-    /// A quarter more than the mean.
+    /// Bounds load at 1.25 times the mean.
     fn default() -> Self {
         Lookup::default().into()
     }
@@ -38,7 +38,7 @@ impl From<Lookup> for Maglev {
 
 impl Strategy for Maglev {
     type Node = ();
-    /// The index of each place's endpoint.
+    /// The endpoint index for each slot.
     type Table = Vec<u32>;
 
     fn node(&self, _: SocketAddr) {}

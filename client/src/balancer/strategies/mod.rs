@@ -1,5 +1,5 @@
-//! The other strategies, each a small module whose head states its rule and where that comes from. The default is
-//! [`LeastRequest`](super::LeastRequest); `docs/clients.md` says which to choose when.
+//! Alternatives to the default strategy, [`LeastRequest`](super::LeastRequest). Each type documents its algorithm and
+//! source.
 
 mod bounded;
 mod hot_cold;

@@ -1,9 +1,4 @@
-//! Peak EWMA under two choices, as Finagle and linkerd have it: `estimate × (in flight + 1)`, with what is in flight divided
-//! by the weight.
-//!
-//! A latency above the estimate replaces it; one below moves it by `1 − e^(−t/decay)`, `t` since the last sample. So one
-//! slow answer repels at once and is forgiven slowly. A failure is no quick answer, however quick it is. Unlike the rest of
-//! the balancer it reads tokio's clock.
+//! The peak EWMA strategy.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,7 +9,12 @@ use tokio::time::Instant;
 
 use super::super::{Candidates, Choice, End, Member, Outcome, RequestInfo, Strategy};
 
-/// The strategy.
+/// Power of two choices by peak EWMA latency, as in Finagle and Linkerd. The load is `estimate × (in flight / weight +
+/// 1)`.
+///
+/// A latency above the estimate replaces it. A lower one moves it by `1 − e^(−t/decay)`, where `t` is the time since
+/// the last sample. One slow response therefore diverts traffic immediately, and the effect fades slowly. A fast
+/// failure never lowers the estimate. Unlike the rest of the balancer, this strategy reads tokio's clock.
 #[derive(Debug, Clone, Copy)]
 pub struct PeakEwma {
     decay: Duration,
@@ -23,8 +23,8 @@ pub struct PeakEwma {
 }
 
 impl PeakEwma {
-    /// An estimate falls to 1/e of what it was above the samples in `decay`; an endpoint without samples counts as
-    /// answering in `unknown`.
+    /// Creates the strategy. In `decay`, the gap between an estimate and lower samples shrinks to 1/e. `unknown` is the
+    /// latency assumed for an endpoint without samples.
     #[must_use]
     pub fn new(decay: Duration, unknown: Duration) -> Self {
         Self { decay: decay.max(Duration::from_millis(1)), unknown, start: Instant::now() }
@@ -45,7 +45,7 @@ impl PeakEwma {
 }
 
 impl Default for PeakEwma {
-    /// Linkerd's: ten seconds, and 30 ms.
+    /// Uses Linkerd's defaults: a decay of 10 s and an initial latency of 30 ms.
     fn default() -> Self {
         Self::new(Duration::from_secs(10), Duration::from_millis(30))
     }
@@ -60,7 +60,7 @@ fn unpack(word: u64) -> (f32, u32) {
 }
 
 impl Strategy for PeakEwma {
-    /// Seconds as `f32` bits above, and when they were so, below.
+    /// The estimate in seconds (`f32` bits) in the high half, and its timestamp in the low half.
     type Node = Arc<AtomicU64>;
     type Table = ();
 

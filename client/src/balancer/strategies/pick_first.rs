@@ -1,24 +1,24 @@
-//! gRPC's `pick_first`, within a locality: all requests go to the first endpoint that is usable.
-//!
-//! The others stay connected, so that the next one takes over at once. One that comes back to its place takes its part back as
-//! it warms up.
+//! The pick-first strategy.
 
 use std::net::SocketAddr;
 
 use super::super::{Candidates, Choice, Member, RequestInfo, Strategy};
 use super::bounded::{hash_of, mix};
 
-/// The strategy.
+/// gRPC's `pick_first` within a locality: all requests go to the first usable endpoint.
+///
+/// The other endpoints stay connected, so the next one takes over immediately. A recovered endpoint regains its traffic
+/// as it warms up.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PickFirst {
-    /// Shuffles the endpoints: each seed has an order of its own, in which those that stay keep theirs when others come or
-    /// go. `None`: they are taken in the assignment's order.
+    /// Shuffles the endpoints with this seed. Their relative order is stable when others are added or removed. `None`
+    /// uses the order of the assignment.
     pub seed: Option<u64>,
 }
 
 impl Strategy for PickFirst {
     type Node = ();
-    /// The endpoints' indices, the most preferred first.
+    /// Endpoint indices in order of preference.
     type Table = Vec<usize>;
 
     fn node(&self, _: SocketAddr) {}

@@ -1,12 +1,4 @@
-//! Prefix affinity, for inference: a request goes where the longest beginning of its prompt was sent before, so that the
-//! endpoint finds it in its cache; while that endpoint has room, else the default's choice.
-//!
-//! As the cache-aware routers of SGLang and the Gateway API's inference extension do it, by what was sent rather than by
-//! what is cached: a table remembers for each prefix's hash the endpoint that had it last. The table has a fixed size; what
-//! falls on the same place is forgotten.
-//!
-//! A choice is among the endpoints of one locality. So a conversation stays in the locality where it began. Where that is,
-//! chance decides: a beginning that all prompts share does not lead them all to one locality, whose share may be small.
+//! The prefix affinity strategy.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -19,7 +11,16 @@ use super::bounded::{Room, mix};
 /// Places of the table: a power of two. 512 KiB.
 const PLACES: usize = 1 << 16;
 
-/// The strategy. Give each channel its own: what it remembers is one service's.
+/// Prefix affinity for inference. A request goes to the endpoint that last received the longest prefix of its prompt,
+/// which is likely to have it cached. If that endpoint is at its load bound, the default strategy picks.
+///
+/// Like the cache-aware routers of SGLang and the Gateway API Inference Extension, it tracks what was sent, not what is
+/// cached. A fixed-size table maps each prefix hash to an endpoint; a collision evicts the older entry.
+///
+/// A conversation stays in the locality where it started. That locality is chosen at random, so a prefix common to all
+/// prompts does not send them all to one locality, whose share may be small.
+///
+/// Use a separate instance for each channel, because the table describes one service.
 #[derive(Debug)]
 pub struct PrefixAffinity {
     bound: f64,
@@ -29,7 +30,7 @@ pub struct PrefixAffinity {
 }
 
 impl PrefixAffinity {
-    /// An endpoint has room up to `bound` times the mean of what is in flight; more than 1.
+    /// Limits an endpoint's requests in flight to `bound` times the mean. `bound` must be greater than 1.
     #[must_use]
     pub fn new(bound: f64) -> Self {
         let seen = (0..PLACES).map(|_| AtomicU64::new(0)).collect();
@@ -52,16 +53,16 @@ impl PrefixAffinity {
 }
 
 impl Default for PrefixAffinity {
-    /// Room up to half more than the mean.
+    /// Bounds load at 1.5 times the mean.
     fn default() -> Self {
         Self::new(1.5)
     }
 }
 
 impl Strategy for PrefixAffinity {
-    /// The endpoint's number.
+    /// The endpoint's ID.
     type Node = Arc<u32>;
-    /// The index of each number.
+    /// Maps endpoint IDs to candidate indices.
     type Table = HashMap<u32, usize>;
 
     fn node(&self, _: SocketAddr) -> Self::Node {
@@ -87,8 +88,9 @@ impl Strategy for PrefixAffinity {
         }
     }
 
-    /// A conversation's next prompt begins with the whole of its last one. So for each whole prompt the strategy remembers what
-    /// its locality was drawn by, until one prompt follows it there. Others that begin with it are drawn anew: they may be many.
+    /// Keeps a conversation in one locality. Each prompt starts with the whole previous prompt, so the strategy stores
+    /// the locality draw for each whole prompt. The first prompt that extends it reuses the draw. Any others get a new
+    /// draw, because there may be many.
     fn affinity(&self, request: &RequestInfo<'_>) -> Option<u64> {
         let turn = |prompt: &u64| mix(*prompt, 1);
         let (whole, earlier) = request.prefix.split_last()?;

@@ -1,7 +1,4 @@
-//! Outstanding cost instead of requests, released in two phases: for inference, where one request may be a thousand others.
-//!
-//! `load = Σ cost of what is outstanding`: a request counts `first + rest` (prompt and expected answer, in tokens) until its
-//! first byte, `rest` from then to its end. Two choices, as for requests in flight.
+//! The request cost strategy.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,7 +7,11 @@ use std::time::Duration;
 
 use super::super::{Cost, End, Member, RequestInfo, Strategy};
 
-/// The strategy. A request that names no cost counts as one.
+/// Power of two choices by outstanding cost instead of request count. Intended for inference, where costs vary a
+/// thousandfold.
+///
+/// A request counts as `first + rest` (prompt and expected output, in tokens) until its first response byte, then as
+/// `rest` until it ends. A request without a cost counts as 1.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RequestCost;
 

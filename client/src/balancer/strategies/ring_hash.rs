@@ -1,8 +1,4 @@
-//! Consistent hashing on a ring, with bounded load: equal keys go to one endpoint, and a change of endpoints moves few keys.
-//!
-//! Karger et al. (1997): each endpoint stands on the ring at up to 256 places, in proportion to its weight, unless the ring's
-//! limits want more or fewer. A key goes to the
-//! first endpoint at or after its place that has room. A request without a key gets a random one.
+//! The ring hash strategy.
 
 use std::net::SocketAddr;
 
@@ -16,19 +12,24 @@ const FEWEST_PLACES: usize = 16;
 /// Places are few where there are very many endpoints, whatever is allowed.
 const LARGEST_RING: usize = 1 << 20;
 
-/// The strategy.
+/// Consistent hashing on a ring with bounded load. Equal keys go to the same endpoint, and an endpoint change moves few
+/// keys.
+///
+/// See Karger et al. (1997). Each endpoint has up to 256 ring entries in proportion to its weight, unless the size
+/// limits require more or fewer. A key goes to the first endpoint at or after its position that is below the load
+/// bound. A request without a key gets a random one.
 #[derive(Debug, Clone, Copy)]
 pub struct RingHash {
-    /// How many times the mean an endpoint may have in flight; more than 1.
+    /// The limit on an endpoint's requests in flight, as a multiple of the mean. Must be greater than 1.
     pub bound: f64,
-    /// The fewest places on the ring, as far as a million.
+    /// The minimum ring size. Values above 2²⁰ count as 2²⁰.
     pub least: u32,
-    /// The most, beyond one for each endpoint.
+    /// The maximum ring size. Each endpoint still gets at least one entry.
     pub most: u32,
 }
 
 impl Default for RingHash {
-    /// A quarter more than the mean, and any size.
+    /// Bounds load at 1.25 times the mean and does not limit the ring size.
     fn default() -> Self {
         Ring::default().into()
     }
@@ -42,7 +43,7 @@ impl From<Ring> for RingHash {
 
 impl Strategy for RingHash {
     type Node = ();
-    /// Places by hash, each with the index of its endpoint.
+    /// Ring entries sorted by hash, each with its endpoint's index.
     type Table = Vec<(u64, u32)>;
 
     fn node(&self, _: SocketAddr) {}

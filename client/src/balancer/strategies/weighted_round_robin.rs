@@ -1,9 +1,4 @@
-//! Weighted round robin over what servers report of their utilisation, as gRPC computes it (proposal A58).
-//!
-//! `weight = rps / (utilization + eps / rps × penalty)`, over an endpoint's assigned weight. It counts once it has been known
-//! for the blackout period, until it expires; who has none gets the mean of the others. Endpoints are passed in turn, each
-//! taken as often as its weight against the largest ("static stride"); weights are taken up once an update period. It evens out utilisation, not waiting: above what
-//! servers are promised it collapses (`docs/performance.md`).
+//! The weighted round robin strategy.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,16 +17,23 @@ const LEAST: f32 = 0.1;
 /// Nobody had a turn yet.
 const NOBODY: u64 = u64::MAX;
 
-/// The strategy.
+/// Weighted round robin by server-reported utilization, as in gRPC (gRFC A58).
+///
+/// `weight = rps / (utilization + eps / rps × penalty)` replaces an endpoint's assigned weight. A weight applies from
+/// the end of the blackout period until it expires. Endpoints without one get the mean. A static stride scheduler picks
+/// endpoints in turn, and weights are refreshed once per update period.
+///
+/// The strategy equalizes utilization, not latency, and degrades sharply when servers run above their allocated
+/// capacity (see `docs/performance.md`).
 #[derive(Debug, Clone, Copy)]
 pub struct WeightedRoundRobin {
-    /// Its settings.
+    /// The strategy's parameters.
     pub weighting: Weighting,
     start: Instant,
 }
 
 impl Default for WeightedRoundRobin {
-    /// gRPC's settings.
+    /// Uses gRPC's defaults.
     fn default() -> Self {
         Weighting::default().into()
     }
@@ -43,7 +45,7 @@ impl From<Weighting> for WeightedRoundRobin {
     }
 }
 
-/// What a server said of itself.
+/// The weight derived from a server's load reports.
 #[derive(Debug, Default)]
 pub struct Reported {
     /// `f32` bits.
@@ -53,7 +55,7 @@ pub struct Reported {
     last: AtomicU64,
 }
 
-/// Whose turn it is, and the weights that turns are measured by.
+/// The scheduler's position and current weights.
 #[derive(Debug)]
 pub struct Turns {
     next: AtomicU64,

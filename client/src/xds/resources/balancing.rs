@@ -161,7 +161,7 @@ fn take(config: &Any, depth: u32) -> Option<Result<Known, Invalid>> {
 fn named(proto: &TypedStruct) -> Result<Known, Invalid> {
     let name = proto.type_url.rsplit('/').next().unwrap_or_default();
     if name.is_empty() {
-        return Err(Invalid::new("type_url", "names no policy"));
+        return Err(Invalid::new("type_url", "must name a policy"));
     }
     let Some(ours) = name.strip_prefix(OURS) else { return Ok(Known::Perhaps(name.into())) };
     let balancing = match ours {

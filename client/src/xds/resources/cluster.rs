@@ -1,4 +1,4 @@
-//! CDS: a cluster whose endpoints come over EDS, or an aggregate of others in the order of preference.
+//! Decodes CDS resources: EDS clusters and aggregate clusters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,43 +22,43 @@ const AGGREGATE_CONFIG: &str = "type.googleapis.com/envoy.extensions.clusters.ag
 /// Retries for a hundred calls where nothing is said.
 const RETRY_PERCENT: u32 = 20;
 
-/// The filter whose metadata is Portolan's.
+/// The `filter_metadata` key of Portolan's Cluster metadata.
 pub const METADATA_FILTER: &str = "portolan.dev";
 
-/// Where a Cluster's endpoints come from.
+/// The source of a Cluster's endpoints.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Discovery {
-    /// From the ClusterLoadAssignment of this name; empty: the cluster's own name.
+    /// The ClusterLoadAssignment with this name. If empty, the cluster's name is used.
     Eds(String),
-    /// From these clusters, the most preferred first (`envoy.clusters.aggregate`). What else such a cluster says does not
-    /// count, but what they say.
+    /// These clusters, in order of preference (`envoy.clusters.aggregate`). Their settings apply; the aggregate's own
+    /// are ignored.
     Aggregate(Vec<Arc<str>>),
 }
 
 /// A Cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Cluster {
-    /// Where its endpoints come from.
+    /// The source of the endpoints.
     pub discovery: Discovery,
-    /// The limit of open requests; `None`: none.
+    /// The limit on concurrent requests, if any.
     pub max_requests: Option<u32>,
-    /// The limit of requests that wait; `None`: none.
+    /// The limit on waiting requests, if any.
     pub max_pending_requests: Option<u32>,
-    /// How long a connection may take to open.
+    /// The connect timeout.
     pub connect_timeout: Duration,
-    /// When an endpoint is taken for broken.
+    /// The outlier detection settings.
     pub outlier_detection: OutlierDetection,
-    /// How endpoints share requests, the most preferred way first; empty: by the client's default.
+    /// The load balancing policies, in order of preference. Empty selects the client's default.
     pub balancing: Vec<Balancing>,
-    /// How a new endpoint gets its share.
+    /// The slow start settings for new endpoints.
     pub warmup: Warmup,
-    /// The limit of calls that are tried again at once; `None`: none.
+    /// The limit on concurrent retries, if any.
     pub max_retries: Option<u32>,
-    /// Retries for a hundred calls.
+    /// The retry budget, in retries per 100 calls.
     pub retry_percent: u32,
-    /// How a returning locality is ramped.
+    /// The failback settings for recovered localities.
     pub failback: Failback,
-    /// Whether its load is reported to this control plane.
+    /// Whether load is reported to this control plane.
     pub report_load: bool,
 }
 
@@ -119,7 +119,7 @@ fn discovery(proto: &Proto) -> Result<Discovery, Invalid> {
             }
             Ok(Discovery::Aggregate(config.clusters.iter().map(|name| name.as_str().into()).collect()))
         }
-        _ => Err(Invalid::new("type", "only EDS clusters and aggregates of them are supported yet")),
+        _ => Err(Invalid::new("type", "only EDS and aggregate clusters are supported")),
     }
 }
 

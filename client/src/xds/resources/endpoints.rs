@@ -1,4 +1,4 @@
-//! EDS: a cluster's endpoints by priority and locality. The rules are those of gRPC's C-core.
+//! Decodes EDS resources: a cluster's endpoints by priority and locality. Validation follows gRPC's C-core.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::{IpAddr, SocketAddr};
@@ -19,13 +19,13 @@ use crate::xds::model::{AssignedEndpoint, DropOverload, EndpointHealth, Locality
 /// A ClusterLoadAssignment: localities by priority.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Endpoints {
-    /// Highest priority first; none of them empty.
+    /// Localities by priority, highest first. No priority is empty.
     pub priorities: Vec<Vec<LocalityEndpoints>>,
-    /// How much more than it has endpoints a priority may carry, in percent.
+    /// The overprovisioning factor, in percent.
     pub overprovisioning: u32,
-    /// Which endpoints have which shard: those whose metadata has `shard` under `envoy.lb`, where Envoy looks too.
+    /// The endpoints of each shard, from the `shard` key of their `envoy.lb` metadata, which Envoy also uses.
     pub shards: Shards,
-    /// Which requests are not to be sent. Each category draws on what the ones before it left.
+    /// The drop policy. Each category applies to the requests that earlier ones did not drop.
     pub drops: Arc<[DropOverload]>,
 }
 

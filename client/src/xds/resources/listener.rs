@@ -1,4 +1,4 @@
-//! LDS: a Listener with an `api_listener` names a route configuration, or holds one.
+//! Decodes LDS resources: a Listener whose `api_listener` references or contains a route configuration.
 
 use std::time::Duration;
 
@@ -17,18 +17,18 @@ const ROUTER: &str = "type.googleapis.com/envoy.extensions.filters.http.router.v
 /// A Listener.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Listener {
-    /// Where its routes are.
+    /// The source of the routes.
     pub routes: Routes,
-    /// `max_stream_duration`: the timeout of calls whose route sets none. Zero: none.
+    /// `max_stream_duration`: the timeout for calls whose route sets none. Zero means no timeout.
     pub timeout: Option<Duration>,
 }
 
-/// Where routes are.
+/// The source of a Listener's routes.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Routes {
-    /// In a RouteConfiguration of its own.
+    /// The RouteConfiguration with this name.
     Named(String),
-    /// In the Listener itself.
+    /// A route configuration inside the Listener.
     Inline(RouteConfig),
 }
 
@@ -39,8 +39,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<(String, Result<Listener, Invalid>)
 
 fn validate(proto: &Proto) -> Result<Listener, Invalid> {
     let any = proto.api_listener.as_ref().and_then(|api| api.api_listener.as_ref());
-    let any =
-        any.ok_or_else(|| Invalid::new("api_listener.api_listener", "must be set: a client takes no socket listener"))?;
+    let any = any.ok_or_else(|| {
+        Invalid::new("api_listener.api_listener", "must be set: the client does not support socket listeners")
+    })?;
     let manager: HttpConnectionManager = parse_any("api_listener.api_listener", any, CONNECTION_MANAGER)?;
     connection_manager(&manager).map_err(|invalid| invalid.below("api_listener.api_listener"))
 }

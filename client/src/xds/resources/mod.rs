@@ -1,7 +1,7 @@
-//! The four kinds of resources: decoded and validated as gRPC does it, into no more than a balancer needs.
+//! Decodes and validates the four xDS resource types as gRPC does, keeping only what the balancer needs.
 //!
-//! A field that gRPC's clients ignore is ignored here. A field that they obey and we do not yet is refused as "not
-//! supported yet", so that the control plane hears of it. Nothing here keeps state.
+//! Fields that gRPC clients ignore are ignored. Fields that they implement and this client does not are NACKed as "not
+//! supported yet", so the control plane can report them. This module is stateless.
 
 mod balancing;
 pub mod cluster;
@@ -28,7 +28,7 @@ use endpoints::Endpoints;
 use listener::Listener;
 use route::RouteConfig;
 
-/// A kind of resource. The order is the one in which they are asked for.
+/// An xDS resource type. Types are requested in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// LDS.
@@ -42,10 +42,10 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All of them, in order.
+    /// All types, in request order.
     pub const ALL: [Self; 4] = [Self::Listener, Self::RouteConfiguration, Self::Cluster, Self::ClusterLoadAssignment];
 
-    /// The type URL of its resources.
+    /// Returns the type URL.
     #[must_use]
     pub const fn type_url(self) -> &'static str {
         match self {
@@ -56,13 +56,14 @@ impl Kind {
         }
     }
 
-    /// The kind with this type URL.
+    /// Returns the type with this type URL.
     #[must_use]
     pub fn of(type_url: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.type_url() == type_url)
     }
 
-    /// Whether a response holds everything that is subscribed, so that what is left out is gone (LDS and CDS).
+    /// Returns whether a state-of-the-world response lists every subscribed resource, so that omission means deletion
+    /// (LDS and CDS).
     #[must_use]
     pub const fn is_complete_in_sotw(self) -> bool {
         matches!(self, Self::Listener | Self::Cluster)
@@ -93,13 +94,13 @@ pub enum Decoded {
     ClusterLoadAssignment(Arc<Endpoints>),
 }
 
-/// What is wrong with a resource.
+/// A validation error in a resource.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("field:{field} error:{problem}")]
 pub struct Invalid {
     /// The field's path.
     pub field: String,
-    /// What is wrong with it.
+    /// The problem with the field.
     pub problem: String,
 }
 
@@ -117,7 +118,7 @@ impl Invalid {
 
 const WRAPPER: &str = "type.googleapis.com/envoy.service.discovery.v3.Resource";
 
-/// Takes a resource out of its `Resource` wrapper, if it stands in one. Wrappers do not nest.
+/// Removes a resource's `Resource` wrapper, if it has one. Wrappers do not nest.
 pub fn unwrap(any: Any) -> Result<Any, Invalid> {
     if any.type_url != WRAPPER {
         return Ok(any);
@@ -126,13 +127,13 @@ pub fn unwrap(any: Any) -> Result<Any, Invalid> {
     wrapper.resource.ok_or_else(|| Invalid::new("resource", "the Resource wrapper is empty"))
 }
 
-/// The name of a resource and, if it is valid, its content.
+/// A resource's name, with its content or its validation error.
 pub type Named = (String, Result<Decoded, Invalid>);
 
-/// Decodes an unwrapped resource, of which a [`Kind`] is expected. An error means that not even its name is known.
+/// Decodes an unwrapped resource of the expected [`Kind`]. An error means that even the name could not be read.
 pub fn decode(kind: Kind, any: &Any) -> Result<Named, Invalid> {
     if any.type_url != kind.type_url() {
-        return Err(Invalid::new("type_url", format!("`{}` among resources of {kind}", any.type_url)));
+        return Err(Invalid::new("type_url", format!("unexpected type `{}` in a {kind} response", any.type_url)));
     }
     let (name, content) = match kind {
         Kind::Listener => {
@@ -172,7 +173,7 @@ fn duration(field: &str, proto: &ProtoDuration) -> Result<Duration, Invalid> {
     let nanos = u32::try_from(proto.nanos).ok().filter(|nanos| *nanos < 1_000_000_000);
     match (seconds, nanos) {
         (Some(seconds), Some(nanos)) => Ok(Duration::new(seconds, nanos)),
-        _ => Err(Invalid::new(field, format!("{} s {} ns is not a duration", proto.seconds, proto.nanos))),
+        _ => Err(Invalid::new(field, format!("{} s {} ns is not a valid duration", proto.seconds, proto.nanos))),
     }
 }
 

@@ -1,6 +1,6 @@
-//! RDS: whose calls go where, for how long, and when they are retried.
+//! Decodes RDS resources: virtual hosts, routes, timeouts and retry policies.
 //!
-//! A route that matches or acts in a way that no gRPC client has is passed over or refused as gRPC does it.
+//! Routes with matchers or actions that gRPC clients do not support are skipped or rejected as in gRPC.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,21 +26,21 @@ const CHANNEL_ID: &str = "io.grpc.channel_id";
 /// A RouteConfiguration.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RouteConfig {
-    /// Its virtual hosts.
+    /// The virtual hosts.
     pub virtual_hosts: Vec<VirtualHost>,
 }
 
 /// A virtual host.
 #[derive(Debug, Clone, PartialEq)]
 pub struct VirtualHost {
-    /// Whom it is for.
+    /// The domains that select this virtual host.
     pub domains: Vec<Domain>,
-    /// Where its calls go: the first route that fits takes a call.
+    /// The routes. The first match wins.
     pub routes: Arc<[Route]>,
 }
 
-/// A pattern for hosts, in lower case. Better ones are greater: the exact host, then the longest suffix, then the longest
-/// prefix, then everything.
+/// A host pattern, in lower case. An exact host takes precedence, then the longest suffix, then the longest prefix,
+/// then `*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Domain {
     /// `*`
@@ -85,7 +85,7 @@ impl Domain {
 }
 
 impl RouteConfig {
-    /// The virtual host with the best pattern for `host`; of equals the first.
+    /// Returns the virtual host that best matches `host`. The first one wins a tie.
     #[must_use]
     pub fn find(&self, host: &str) -> Option<&VirtualHost> {
         let host = host.to_ascii_lowercase();
@@ -198,9 +198,9 @@ fn header_match(proto: &HeaderMatcher) -> Result<HeaderMatch, Invalid> {
         Some(Specifier::RangeMatch(range)) if range.end >= range.start => {
             HeaderValueMatch::Range(range.start, range.end)
         }
-        Some(Specifier::RangeMatch(_)) => return Err(Invalid::new("range_match", "ends before it begins")),
+        Some(Specifier::RangeMatch(_)) => return Err(Invalid::new("range_match", "end must not be less than start")),
         Some(Specifier::PresentMatch(present)) => HeaderValueMatch::Present(*present),
-        None => return Err(Invalid::new("", "invalid header matcher: it says nothing of the value")),
+        None => return Err(Invalid::new("", "invalid header matcher: no match specifier is set")),
     };
     Ok(HeaderMatch { name: proto.name.to_ascii_lowercase(), value, invert: proto.invert_match })
 }
@@ -294,7 +294,7 @@ fn shares(weighted: &WeightedCluster) -> Result<Vec<Share>, Invalid> {
         shares.push(Share { cluster: cluster.name.as_str().into(), weight });
     }
     match sum {
-        0 => Err(Invalid::new("", "no cluster has weight")),
+        0 => Err(Invalid::new("", "no cluster has a positive weight")),
         sum if sum > u64::from(u32::MAX) => Err(Invalid::new("", "sum of cluster weights exceeds uint32 max")),
         _ => Ok(shares),
     }

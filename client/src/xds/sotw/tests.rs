@@ -241,7 +241,7 @@ fn a_refused_resource_without_a_good_one_before_it_is_an_error_of_its_target() {
     client.received(response(Kind::Listener, "1", "a", vec![bad]));
     let (resource, reason) = not_found(&client, "l");
     assert_eq!(resource, "Listener `l`");
-    assert!(reason.starts_with("it is invalid: field:api_listener"), "{reason}");
+    assert!(reason.starts_with("invalid resource: field:api_listener"), "{reason}");
     give_all(&mut client, "2");
     assert_eq!(addresses(&now(&client, "l")), ["10.0.0.1:80"]);
 }
@@ -264,7 +264,7 @@ fn a_service_that_is_known_not_to_exist_is_not_found_at_once() {
     let (resource, reason) = not_found(&client, "l");
     assert_eq!(
         (resource.as_str(), reason.as_str()),
-        ("Listener `l`", "it has no virtual host: the control plane knows no service `l`")
+        ("Listener `l`", "no virtual hosts: the control plane does not know service `l`")
     );
 
     // The form for clients that cannot take a route configuration without virtual hosts.
@@ -292,7 +292,7 @@ fn silence_ends_when_the_driver_says_so() {
     requests(&mut client);
     assert_eq!(client.unanswered().collect::<Vec<_>>(), [(Kind::Listener, "l")]);
     client.timed_out(Kind::Listener, "l");
-    assert_eq!(not_found(&client, "l").1, "the control plane does not have it");
+    assert_eq!(not_found(&client, "l").1, "not found on the control plane");
     assert_eq!(client.unanswered().count(), 0);
     client.timed_out(Kind::Cluster, "never asked");
     give_all(&mut client, "1");
@@ -406,7 +406,7 @@ fn each_resource_is_asked_of_the_authority_in_its_name() {
     client.received(response(Kind::Listener, "1", "a", vec![listener("l", "r")]));
     requests(&mut client);
     client.received(response(Kind::RouteConfiguration, "1", "b", vec![routes("r", "xdstp://west/C/c")]));
-    let reason = "the bootstrap does not have its authority".to_owned();
+    let reason = "its authority is not defined in the bootstrap".to_owned();
     assert_eq!(not_found(&client, "l"), ("Cluster `xdstp://west/C/c`".to_owned(), reason));
     assert!(!client.sessions[1].is_wanted());
 

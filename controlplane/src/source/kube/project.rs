@@ -249,7 +249,7 @@ mod tests {
     fn a_zone_that_is_no_name_is_told_once_and_the_node_says_where() {
         let endpoint = |address: &str| json!({"addresses": [address], "zone": "DC1", "nodeName": "n"});
         let read = slice_with("endpoints", json!([endpoint("10.1.0.1"), endpoint("10.1.0.2")]));
-        let wrong = "`DC1` is not a zone name: only lower-case letters, digits and `-` may stand in it";
+        let wrong = "`DC1` is not a valid zone name: only lower-case letters, digits and `-` are allowed";
         assert_eq!(read.odd, [format!("its zone is not used: {wrong}")]);
         let endpoints = read.kept.unwrap().unwrap().joined.endpoints;
         assert!(endpoints.iter().all(|endpoint| endpoint.place.node.as_deref() == Some("n")), "{endpoints:?}");

@@ -231,11 +231,11 @@ fn malformed_objects_are_refused_with_their_place() {
     refused("metadata: {name: a}", "test.yaml:1:1: the object has no `kind`; expected a Kubernetes object");
     refused(
         "apiVersion: v1\nkind: Service\nmetadata: {name: Checkout}\n",
-        "test.yaml:3:18: `Checkout` is not a service name: only lower-case letters, digits and `-` may stand in it",
+        "test.yaml:3:18: `Checkout` is not a valid service name: only lower-case letters, digits and `-` are allowed",
     );
     refused(
         "apiVersion: v1\nkind: Service\nmetadata: {name: a, namespace: Shop}\n",
-        "test.yaml:3:32: `Shop` is not a namespace name: only lower-case letters, digits and `-` may stand in it",
+        "test.yaml:3:32: `Shop` is not a valid namespace name: only lower-case letters, digits and `-` are allowed",
     );
     refused(
         "apiVersion: v1\nkind: Service\nmetadata: {name: a}\nspec:\n  ports:\n  - port: 70000\n",

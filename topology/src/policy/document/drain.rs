@@ -43,15 +43,15 @@ impl Checks<'_> {
         if let Some(services) = &spec.services
             && services.is_empty()
         {
-            let message = "the Drain is for no service";
+            let message = "`services` is empty";
             self.report
                 .error(services.span, message)
-                .expected("at least one, or no `services` at all for every service");
+                .expected("at least one service, or omit `services` to drain all of them");
         }
         if spec.reason.trim().is_empty() {
             self.report
                 .error(spec.reason.span, "the reason is empty")
-                .expected("why, for the people who find the Drain");
+                .expected("a note that explains the Drain to other operators");
         }
         if let (Some(start), Some(end)) = (spec.start_time, &spec.end_time)
             && end.value <= start
@@ -83,7 +83,7 @@ impl Checks<'_> {
         .flatten()
         .collect();
         if scopes.len() != 1 {
-            let message = format!("the scope names {} places", scopes.len());
+            let message = format!("`scope` sets {} fields", scopes.len());
             self.report.error(given.span, message).expected("exactly one of `region`, `cluster` and `zone`");
         }
         if let Some(region) = region {

@@ -1,7 +1,7 @@
-//! Policy objects as people write them: YAML or JSON, one or many, to and from the checked types.
+//! Parses and serializes policy objects as YAML or JSON. A file can hold several objects.
 //!
-//! A field whose behaviour does not exist yet is refused as such, never ignored. What a server adds (`status`, the
-//! metadata that Kubernetes fills in) is accepted and dropped, so that what `get -o yaml` prints applies again.
+//! Fields that are not implemented yet are rejected, never ignored. Server-populated fields (`status` and Kubernetes
+//! metadata) are accepted and dropped, so the output of `get -o yaml` can be applied again.
 
 mod drain;
 mod traffic;
@@ -31,7 +31,7 @@ pub fn parse(file: &str, text: &str, topology: Option<&Topology>) -> Result<Vec<
         if let Some(object) = &object
             && !keys.insert(object.key())
         {
-            report.error(document.span(), format!("{} stands in this text twice", object.key()));
+            report.error(document.span(), format!("duplicate object {}", object.key()));
         }
         match (report.finish(), object) {
             (Ok(_), Some(object)) => objects.push(object),
@@ -148,8 +148,10 @@ impl Checks<'_> {
         let name = self.name(metadata);
         match &metadata.namespace {
             None => {
-                let message = "a TrafficPolicy is in a namespace, that of what it targets";
-                self.report.error(metadata.name.span, message).expected("the field `namespace` beside the name");
+                let message = "a TrafficPolicy requires a namespace";
+                self.report
+                    .error(metadata.name.span, message)
+                    .expected("`metadata.namespace` set to the namespace of its targets");
                 (name, String::new())
             }
             Some(namespace) => {
@@ -163,7 +165,8 @@ impl Checks<'_> {
 
     fn cluster_scoped(&mut self, metadata: &Metadata) -> String {
         if let Some(namespace) = &metadata.namespace {
-            self.report.error(namespace.span, "a Drain is in no namespace; its name is unique in the federation");
+            self.report
+                .error(namespace.span, "a Drain must not have a namespace; its name is unique in the federation");
         }
         self.name(metadata)
     }

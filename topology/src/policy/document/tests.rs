@@ -129,12 +129,14 @@ fn what_does_not_exist_yet_is_refused_as_such() {
 fn settings_that_nobody_would_obey_are_refused() {
     check(
         &policy("  loadBalancer: {type: PeakEwma, leastRequest: {}}"),
-        &["6:48: `leastRequest` says nothing of a load balancer of the type PeakEwma; expected `type: LeastRequest`, \
+        &["6:48: `leastRequest` does not apply to load balancer type PeakEwma; expected `type: LeastRequest`, \
          or no `leastRequest`"],
     );
     check(
         &policy("  loadBalancer: {type: PeakEwma, warmup: {}}"),
-        &["6:42: no client warms endpoints up under PeakEwma; expected `LeastRequest` or `RoundRobin`, or no `warmup`"],
+        &[
+            "6:42: `warmup` is not supported with load balancer type PeakEwma; expected `LeastRequest` or `RoundRobin`, or no `warmup`",
+        ],
     );
     for count in [1, 11] {
         check(
@@ -153,19 +155,19 @@ fn a_strategy_of_one_s_own_is_named_with_its_package() {
         check(
             &policy(&format!("  loadBalancer: {{type: Custom, custom: {{name: {name}}}}}")),
             &[&format!(
-                "6:47: `{name}` is no name of a strategy; expected a package and a name, such as `shop.LeastWork`"
+                "6:47: `{name}` is not a valid strategy name; expected a package and a name, such as `shop.LeastWork`"
             )],
         );
     }
     for (spec, problem) in [
-        ("type: Custom", "24: Custom does not say which; expected `custom: {name: NAME}` beside it"),
+        ("type: Custom", "24: load balancer type Custom requires a strategy name; expected `custom: {name: NAME}`"),
         (
             "type: Custom, custom: {name: portolan.Mine}",
-            "47: the package `portolan` holds the strategies that `type` names; expected a package of your own",
+            "47: the package `portolan` is reserved for the built-in strategies, which `type` selects; expected a package of your own",
         ),
         (
             "custom: {name: shop.Mine}",
-            "26: `custom` says nothing of a load balancer of the type LeastRequest; expected `type: Custom`, or no `custom`",
+            "26: `custom` does not apply to load balancer type LeastRequest; expected `type: Custom`, or no `custom`",
         ),
     ] {
         check(&policy(&format!("  loadBalancer: {{{spec}}}")), &[&format!("6:{problem}")]);
@@ -183,26 +185,29 @@ fn who_goes_by_keys_names_the_header_that_holds_them() {
         assert_eq!(policy.spec.load_balancer, Some(LoadBalancer { strategy, hash_header, ..LoadBalancer::default() }));
     }
     for (spec, problem) in [
-        ("type: RingHash", "24: RingHash has no key to go by; expected `ringHash: {header: NAME}` beside it"),
+        (
+            "type: RingHash",
+            "24: load balancer type RingHash requires a header to hash; expected `ringHash: {header: NAME}`",
+        ),
         (
             "type: PeakEwma, maglev: {header: a}",
-            "42: `maglev` says nothing of a load balancer of the type PeakEwma; expected `type: Maglev`, or no `maglev`",
+            "42: `maglev` does not apply to load balancer type PeakEwma; expected `type: Maglev`, or no `maglev`",
         ),
         (
             "type: Maglev, maglev: {header: 'a b'}",
-            "49: `a b` is no name of a header; expected letters, digits and hyphens, such as `x-session`",
+            "49: `a b` is not a valid header name; expected letters, digits and hyphens, such as `x-session`",
         ),
         (
             "type: Maglev, maglev: {header: ':path'}",
-            "49: `:path` is no name of a header; expected letters, digits and hyphens, such as `x-session`",
+            "49: `:path` is not a valid header name; expected letters, digits and hyphens, such as `x-session`",
         ),
         (
             "type: RingHash, ringHash: {header: key-bin}",
-            "53: `key-bin` is a binary header, which no client hashes; expected a header whose value is text",
+            "53: `key-bin` is a binary header, which clients cannot hash; expected a header whose value is text",
         ),
         (
             "type: RingHash, ringHash: {header: a}, warmup: {}",
-            "65: no client warms endpoints up under RingHash; expected `LeastRequest` or `RoundRobin`, or no `warmup`",
+            "65: `warmup` is not supported with load balancer type RingHash; expected `LeastRequest` or `RoundRobin`, or no `warmup`",
         ),
     ] {
         check(&policy(&format!("  loadBalancer: {{{spec}}}")), &[&format!("6:{problem}")]);
@@ -219,9 +224,12 @@ fn a_port_is_named_of_a_service_alone() {
     assert_eq!(policy.spec.target_refs, [grpc]);
     check(
         &target("kind: Service, name: checkout, sectionName: ''}]"),
-        &["5:72: `sectionName` is empty: leave it out for all ports; expected a port's name"],
+        &["5:72: `sectionName` is empty: omit it to target all ports; expected a port name"],
     );
-    check(&target("kind: Namespace, name: shop, sectionName: grpc}]"), &["5:70: only a Service has ports to name"]);
+    check(
+        &target("kind: Namespace, name: shop, sectionName: grpc}]"),
+        &["5:70: `sectionName` is only valid for a Service target"],
+    );
 }
 
 #[test]
@@ -231,11 +239,14 @@ fn wrong_policies() {
         &["6:3: unknown field `timout`; expected `targetRefs`, `locality`, `capacity`, `loadBalancer`, `connection`, \
          `outlierDetection`, `timeout`, `retry` or `rollout`; did you mean `timeout`?"],
     );
-    check(&policy("  timeout: 0s"), &["6:12: a timeout of zero fails every request; expected more than 0s"]);
+    check(
+        &policy("  timeout: 0s"),
+        &["6:12: `timeout` is zero, which would fail every request; expected more than 0s"],
+    );
     check(
         &policy("  timeout: 1s\n  retry: {perTryTimeout: 2s, budgetPercent: 0}"),
         &[
-            "7:26: one try may take longer than the whole request; expected at most `timeout`",
+            "7:26: `retry.perTryTimeout` is longer than `timeout`; expected at most `timeout`",
             "7:45: `retry.budgetPercent` is 0; expected a whole number from 1 to 100",
         ],
     );
@@ -243,7 +254,7 @@ fn wrong_policies() {
         &policy("  loadBalancer: {warmup: {window: 0s, aggression: -1, minPercent: 101}}"),
         &[
             "6:35: `warmup.window` is zero; expected more than 0s",
-            "6:51: `warmup.aggression` is -1; expected more than 0; 1 is a straight line",
+            "6:51: `warmup.aggression` is -1; expected more than 0; 1 is linear",
             "6:67: `warmup.minPercent` is 101; expected a whole number from 1 to 100",
         ],
     );
@@ -264,9 +275,11 @@ fn wrong_policies() {
     );
     check(
         &policy("  loadBalancer: {type: LeastRequests}"),
-        &["6:24: unknown load balancer `LeastRequests`; expected `LeastRequest`, `RoundRobin`, `WeightedRoundRobin`, \
+        &[
+            "6:24: unknown load balancer type `LeastRequests`; expected `LeastRequest`, `RoundRobin`, `WeightedRoundRobin`, \
          `PeakEwma`, `RingHash`, `Maglev`, `HotCold`, `RequestCost`, `PrefixAffinity` or `Custom`; \
-         did you mean `LeastRequest`?"],
+         did you mean `LeastRequest`?",
+        ],
     );
     check(
         &policy("  locality: {targetUtilizationPercent: 0, overprovisioningPercent: 99}"),
@@ -297,7 +310,7 @@ fn wrong_policies() {
     let both = "failover: [{region: us-west, weight: 1}], clusterWeights: [{cluster: use1-a, weight: 1}]";
     check(
         &policy(&format!("  locality: {{{both}}}")),
-        &["6:24: `failover` and `clusterWeights` exclude each other: cluster weights stand instead of tiers"],
+        &["6:24: `failover` and `clusterWeights` are mutually exclusive: cluster weights replace the failover tiers"],
     );
     check(
         &policy("  locality: {preference: Zoen}"),
@@ -313,7 +326,7 @@ fn wrong_policies() {
     );
     check(
         &policy("  retry: {backoff: {base: 2s, max: 1s}}"),
-        &["6:20: the backoff cannot grow; expected 0 < base ≤ max"],
+        &["6:20: invalid `retry.backoff`; expected 0 < base ≤ max"],
     );
     check(
         &policy("").replace("kind: Service", "kind: Sevice"),
@@ -321,12 +334,12 @@ fn wrong_policies() {
     );
     check(
         &policy("").replace("kind: Service, name: checkout", "kind: Namespace, name: bank"),
-        &["5:51: the namespace `bank` is another than the policy's; expected `shop`"],
+        &["5:51: the target namespace `bank` differs from the policy's namespace; expected `shop`"],
     );
     check(
         &policy("").replace(", namespace: shop", ""),
-        &["3:18: a TrafficPolicy is in a namespace, that of what it targets; \
-         expected the field `namespace` beside the name"],
+        &["3:18: a TrafficPolicy requires a namespace; \
+         expected `metadata.namespace` set to the namespace of its targets"],
     );
 }
 
@@ -334,11 +347,11 @@ fn wrong_policies() {
 fn wrong_drains() {
     check(
         &drain("scope: {region: us-east, zone: us-east-1a}, reason: r"),
-        &["4:15: the scope names 2 places; expected exactly one of `region`, `cluster` and `zone`"],
+        &["4:15: `scope` sets 2 fields; expected exactly one of `region`, `cluster` and `zone`"],
     );
     check(
         &drain("scope: {}, reason: r"),
-        &["4:15: the scope names 0 places; expected exactly one of `region`, `cluster` and `zone`"],
+        &["4:15: `scope` sets 0 fields; expected exactly one of `region`, `cluster` and `zone`"],
     );
     check(
         &drain("scope: {zone: us-east-1d}, reason: r"),
@@ -350,7 +363,7 @@ fn wrong_drains() {
     check(&drain("scope: {region: us-east}"), &["4:7: `spec`: the field `reason` is missing"]);
     check(
         &drain("scope: {region: us-east}, reason: ' '"),
-        &["4:42: the reason is empty; expected why, for the people who find the Drain"],
+        &["4:42: the reason is empty; expected a note that explains the Drain to other operators"],
     );
     check(
         &drain("scope: {region: us-east}, reason: r, percent: 101"),
@@ -373,7 +386,7 @@ fn wrong_drains() {
     );
     check(
         &drain("scope: {region: us-east}, reason: r").replace("name: d", "name: d, namespace: shop"),
-        &["3:32: a Drain is in no namespace; its name is unique in the federation"],
+        &["3:32: a Drain must not have a namespace; its name is unique in the federation"],
     );
 }
 
@@ -387,7 +400,7 @@ fn several_objects_a_list_and_json_read_alike() {
         "items": objects.iter().map(PolicyObject::to_json).collect::<Vec<_>>()
     });
     assert_eq!(parse("p", &list.to_string(), None).unwrap(), objects);
-    check(&format!("{two}---\n{}", policy("")), &["13:1: TrafficPolicy/shop/checkout stands in this text twice"]);
+    check(&format!("{two}---\n{}", policy("")), &["13:1: duplicate object TrafficPolicy/shop/checkout"]);
 }
 
 #[test]
@@ -623,6 +636,6 @@ fn region_names_are_checked() {
     assert!("us_east".parse::<RegionName>().is_err());
     check(
         &drain("scope: {region: us_east}, reason: r"),
-        &["4:24: `region`: `us_east` is not a region name: only lower-case letters, digits and `-` may stand in it"],
+        &["4:24: `region`: `us_east` is not a valid region name: only lower-case letters, digits and `-` are allowed"],
     );
 }

@@ -167,13 +167,15 @@ impl Checks<'_> {
         if let Some(timeout) = spec.timeout
             && timeout.0.is_zero()
         {
-            self.report.error(timeout.span, "a timeout of zero fails every request").expected("more than 0s");
+            self.report
+                .error(timeout.span, "`timeout` is zero, which would fail every request")
+                .expected("more than 0s");
         }
         if let (Some(timeout), Some(tried)) =
             (spec.timeout, spec.retry.as_ref().and_then(|retry| retry.per_try_timeout))
             && tried.0 > timeout.0
         {
-            let message = "one try may take longer than the whole request";
+            let message = "`retry.perTryTimeout` is longer than `timeout`";
             self.report.error(tried.span, message).expected("at most `timeout`");
         }
         let spec = TrafficPolicySpec {
@@ -191,7 +193,7 @@ impl Checks<'_> {
 
     fn target_refs(&mut self, namespace: &str, entries: Spanned<List<TargetRefEntry>>) -> Vec<TargetRef> {
         if entries.is_empty() {
-            self.report.error(entries.span, "the policy is for nothing").expected("at least one target");
+            self.report.error(entries.span, "`targetRefs` is empty").expected("at least one target");
         }
         let mut targets: Vec<TargetRef> = Vec::new();
         for entry in entries.value {
@@ -209,19 +211,19 @@ impl Checks<'_> {
                         self.report.error(entry.name.span, error.to_string());
                     }
                     if let Some(port) = entry.section_name.as_ref().filter(|port| port.is_empty()) {
-                        let message = "`sectionName` is empty: leave it out for all ports";
-                        self.report.error(port.span, message).expected("a port's name");
+                        let message = "`sectionName` is empty: omit it to target all ports";
+                        self.report.error(port.span, message).expected("a port name");
                     }
                     let section_name = entry.section_name.map(|port| port.value);
                     TargetRef::Service { name, section_name }
                 }
                 "Namespace" => {
                     if name != namespace {
-                        let message = format!("the namespace `{name}` is another than the policy's");
+                        let message = format!("the target namespace `{name}` differs from the policy's namespace");
                         self.report.error(entry.name.span, message).expected(format!("`{namespace}`"));
                     }
                     if let Some(port) = entry.section_name {
-                        self.report.error(port.span, "only a Service has ports to name");
+                        self.report.error(port.span, "`sectionName` is only valid for a Service target");
                     }
                     TargetRef::Namespace { name }
                 }
@@ -233,7 +235,7 @@ impl Checks<'_> {
                 }
             };
             if targets.contains(&target) {
-                self.report.error(entry.name.span, "this target stands here twice");
+                self.report.error(entry.name.span, "duplicate target");
             }
             targets.push(target);
         }
@@ -243,7 +245,8 @@ impl Checks<'_> {
     fn locality(&mut self, entry: LocalityEntry) -> LocalityPolicy {
         let default = LocalityPolicy::default();
         if let (Some(failover), Some(_)) = (&entry.failover, &entry.cluster_weights) {
-            let message = "`failover` and `clusterWeights` exclude each other: cluster weights stand instead of tiers";
+            let message =
+                "`failover` and `clusterWeights` are mutually exclusive: cluster weights replace the failover tiers";
             self.report.error(failover.span, message);
         }
         let failover = entry.failover.map(|list| {
@@ -254,7 +257,7 @@ impl Checks<'_> {
             for RegionEntry { region, weight } in list.value {
                 self.known_region(region.as_str(), region.span);
                 if seen.iter().any(|target: &WeightedRegion| target.region == region.value) {
-                    self.report.error(region.span, format!("region `{}` stands here twice", region.value));
+                    self.report.error(region.span, format!("duplicate region `{}`", region.value));
                 }
                 seen.push(WeightedRegion { region: region.value, weight });
             }
@@ -262,7 +265,7 @@ impl Checks<'_> {
         });
         let allowed_regions = entry.allowed_regions.map(|list| {
             if list.is_empty() {
-                self.report.error(list.span, "no region is allowed").expected("at least one");
+                self.report.error(list.span, "`allowedRegions` is empty").expected("at least one");
             }
             list.value
                 .into_iter()
@@ -280,7 +283,7 @@ impl Checks<'_> {
             for ClusterEntry { cluster, weight } in list.value {
                 self.known_cluster(cluster.as_str(), cluster.span);
                 if seen.iter().any(|target: &WeightedCluster| target.cluster == cluster.value) {
-                    self.report.error(cluster.span, format!("cluster `{}` stands here twice", cluster.value));
+                    self.report.error(cluster.span, format!("duplicate cluster `{}`", cluster.value));
                 }
                 seen.push(WeightedCluster { cluster: cluster.value, weight });
             }
@@ -315,7 +318,7 @@ impl Checks<'_> {
             }
             None => {
                 if entry.concurrent_requests.is_none() {
-                    self.report.error(entry.span, "the capacity is empty").expected("`requestsPerSecond`");
+                    self.report.error(entry.span, "`capacity` is empty").expected("`requestsPerSecond`");
                 }
                 None
             }
@@ -331,14 +334,14 @@ impl Checks<'_> {
             ("custom", Strategy::Custom, place(&entry.custom)),
         ] {
             if let Some(block) = given.filter(|_| of != strategy) {
-                let message = format!("`{field}` says nothing of a load balancer of the type {}", strategy.as_str());
+                let message = format!("`{field}` does not apply to load balancer type {}", strategy.as_str());
                 self.report.error(block, message).expected(format!("`type: {}`, or no `{field}`", of.as_str()));
             }
         }
         if let Some(warmup) = &entry.warmup
             && !strategy.warms_up()
         {
-            let message = format!("no client warms endpoints up under {}", strategy.as_str());
+            let message = format!("`warmup` is not supported with load balancer type {}", strategy.as_str());
             self.report.error(warmup.span, message).expected("`LeastRequest` or `RoundRobin`, or no `warmup`");
         }
         for (field, given) in [
@@ -366,15 +369,17 @@ impl Checks<'_> {
     fn custom_name(&mut self, entry: &LoadBalancerEntry, strategy: Strategy) -> Option<String> {
         let kind = entry.kind.as_ref().filter(|_| strategy == Strategy::Custom)?;
         let Some(name) = entry.custom.as_ref().map(|block| &block.name) else {
-            self.report.error(kind.span, "Custom does not say which").expected("`custom: {name: NAME}` beside it");
+            self.report
+                .error(kind.span, "load balancer type Custom requires a strategy name")
+                .expected("`custom: {name: NAME}`");
             return None;
         };
         let is_word = |word: &str| !word.is_empty() && word.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_');
         if !name.contains('.') || !name.split('.').all(is_word) {
-            let message = format!("`{}` is no name of a strategy", name.value);
+            let message = format!("`{}` is not a valid strategy name", name.value);
             self.report.error(name.span, message).expected("a package and a name, such as `shop.LeastWork`");
         } else if name.starts_with("portolan.") {
-            let message = "the package `portolan` holds the strategies that `type` names";
+            let message = "the package `portolan` is reserved for the built-in strategies, which `type` selects";
             self.report.error(name.span, message).expected("a package of your own");
         }
         Some(name.value.clone())
@@ -388,8 +393,8 @@ impl Checks<'_> {
         };
         let named = block.map(|block| self.header_name(&block.header));
         if let (None, Some(field), Some(kind)) = (&named, strategy.keyed_by(), &entry.kind) {
-            let message = format!("{} has no key to go by", strategy.as_str());
-            self.report.error(kind.span, message).expected(format!("`{field}: {{header: NAME}}` beside it"));
+            let message = format!("load balancer type {} requires a header to hash", strategy.as_str());
+            self.report.error(kind.span, message).expected(format!("`{field}: {{header: NAME}}`"));
         }
         named
     }
@@ -399,10 +404,10 @@ impl Checks<'_> {
         let name = given.to_ascii_lowercase();
         let token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
         if name.is_empty() || !name.bytes().all(token) {
-            let message = format!("`{}` is no name of a header", given.value);
+            let message = format!("`{}` is not a valid header name", given.value);
             self.report.error(given.span, message).expected("letters, digits and hyphens, such as `x-session`");
         } else if name.ends_with("-bin") {
-            let message = format!("`{}` is a binary header, which no client hashes", given.value);
+            let message = format!("`{}` is a binary header, which clients cannot hash", given.value);
             self.report.error(given.span, message).expected("a header whose value is text");
         }
         name
@@ -413,7 +418,7 @@ impl Checks<'_> {
         if known.is_none() {
             let names = Strategy::ALL.map(Strategy::as_str);
             self.report
-                .error(kind.span, format!("unknown load balancer `{}`", kind.value))
+                .error(kind.span, format!("unknown load balancer type `{}`", kind.value))
                 .expected(one_of(names))
                 .nearest(kind, names);
         }
@@ -425,7 +430,7 @@ impl Checks<'_> {
         let aggression = entry.aggression.map_or(default.aggression, |given| {
             if !given.is_finite() || given.value <= 0.0 {
                 let message = format!("`warmup.aggression` is {}", given.value);
-                self.report.error(given.span, message).expected("more than 0; 1 is a straight line");
+                self.report.error(given.span, message).expected("more than 0; 1 is linear");
             }
             given.value
         });
@@ -483,7 +488,9 @@ impl Checks<'_> {
         let default = Retry::default();
         let on = entry.on.map_or(default.on, |on| {
             if on.is_empty() {
-                self.report.error(on.span, "nothing is retried").expected("at least one status, such as `UNAVAILABLE`");
+                self.report
+                    .error(on.span, "`retry.on` is empty")
+                    .expected("at least one status, such as `UNAVAILABLE`");
             }
             on.value.0
         });
@@ -492,7 +499,7 @@ impl Checks<'_> {
             // A base above the usual cap raises it.
             let max = given.max.map_or(default.backoff.max.max(base), |max| max.0);
             if base.is_zero() || max < base {
-                self.report.error(given.span, "the backoff cannot grow").expected("0 < base ≤ max");
+                self.report.error(given.span, "invalid `retry.backoff`").expected("0 < base ≤ max");
             }
             Backoff { base, max }
         });

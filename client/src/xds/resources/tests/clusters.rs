@@ -146,7 +146,7 @@ fn a_cluster_says_when_an_endpoint_is_broken_and_when_it_is_warm() {
 #[test]
 fn a_cluster_that_we_cannot_do_is_refused() {
     let dns = clustered(|cluster| cluster.cluster_discovery_type = Some(ClusterDiscoveryType::Type(1)));
-    refused(Kind::Cluster, &dns, "type error:only EDS clusters");
+    refused(Kind::Cluster, &dns, "type error:only EDS and aggregate clusters");
     refused(
         Kind::Cluster,
         &clustered(|cluster| cluster.eds_cluster_config = None),
@@ -207,7 +207,7 @@ fn of_a_list_of_policies_the_first_known_one_counts() {
     assert_eq!(read(policies(vec![named("shop.Mine", &[])])), [custom("shop.Mine")]);
     let settings = policies(vec![named("portolan.PeakEwma", &["decay"])]);
     refused(Kind::Cluster, &with(settings), "value.decay error:portolan.PeakEwma has no settings");
-    refused(Kind::Cluster, &with(policies(vec![named("", &[])])), "type_url error:names no policy");
+    refused(Kind::Cluster, &with(policies(vec![named("", &[])])), "type_url error:must name a policy");
     refused(Kind::Cluster, &with(policies(vec![unknown()])), "no supported load balancing policy");
     refused(Kind::Cluster, &with(policies(vec![])), "no supported load balancing policy");
     refused(Kind::Cluster, &with(policies(vec![choices(1)])), "choice_count error:must be at least 2");
@@ -251,5 +251,5 @@ fn an_aggregate_names_its_clusters_in_order() {
     refused(Kind::Cluster, &custom("envoy.clusters.aggregate", None), "cluster_type.typed_config error:must be set");
     let other = Any { type_url: "type.googleapis.com/x.Y".to_owned(), value: Vec::new() };
     refused(Kind::Cluster, &custom("envoy.clusters.aggregate", Some(other.clone())), "unsupported type");
-    refused(Kind::Cluster, &custom("envoy.clusters.redis", Some(other)), "only EDS clusters and aggregates of them");
+    refused(Kind::Cluster, &custom("envoy.clusters.redis", Some(other)), "only EDS and aggregate clusters");
 }

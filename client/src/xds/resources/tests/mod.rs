@@ -111,7 +111,7 @@ fn a_resource_may_come_in_its_wrapper() {
     assert!(unwrap(wrapper(None)).unwrap_err().to_string().contains("is empty"));
     assert_eq!(unwrap(inner.clone()).unwrap(), inner);
     let nested = unwrap(wrapper(Some(wrapper(Some(inner))))).unwrap();
-    assert!(content(Kind::Cluster, &nested).unwrap_err().contains("among resources of Cluster"));
+    assert!(content(Kind::Cluster, &nested).unwrap_err().contains("in a Cluster response"));
 }
 
 fn good() -> Vec<(Kind, Any)> {

@@ -172,8 +172,12 @@ fn what_no_grpc_client_can_match_or_do_is_passed_over_or_refused_as_grpc_does_it
     let good = RegexMatcher { regex: "a".to_owned(), ..RegexMatcher::default() };
     for (name, specifier, problem) in [
         ("", None, "name error:must not be empty"),
-        ("h", None, "says nothing of the value"),
-        ("h", Some(HeaderMatchSpecifier::RangeMatch(Int64Range { start: 2, end: 1 })), "ends before it begins"),
+        ("h", None, "no match specifier is set"),
+        (
+            "h",
+            Some(HeaderMatchSpecifier::RangeMatch(Int64Range { start: 2, end: 1 })),
+            "end must not be less than start",
+        ),
         ("h", Some(text(false, MatchPattern::SafeRegex(regex))), "string_match.safe_regex.regex error:invalid regular"),
         ("h", Some(text(true, MatchPattern::SafeRegex(good))), "ignore_case error:has no effect"),
     ] {
@@ -240,7 +244,7 @@ fn weighted_clusters_are_those_with_weight() {
     };
     assert_eq!(shares(&weighted(&[("a", 0), ("b", 5)])), [("b".to_owned(), 5)]);
     assert_eq!(shares(&weighted(&[("a", 1), ("b", 5)])), [("a".to_owned(), 1), ("b".to_owned(), 5)]);
-    refused(Kind::RouteConfiguration, &weighted(&[("a", 0)]), "no cluster has weight");
+    refused(Kind::RouteConfiguration, &weighted(&[("a", 0)]), "no cluster has a positive weight");
     refused(Kind::RouteConfiguration, &weighted(&[("", 1)]), "weighted_clusters.clusters[0].name error:must not be");
     refused(Kind::RouteConfiguration, &weighted(&[("a", u32::MAX), ("b", 1)]), "exceeds uint32 max");
 }
@@ -278,7 +282,7 @@ fn a_routes_hash_is_of_headers_and_of_the_channel() {
     for (bad, problem) in [
         (header("", None), "header_name error:must not be empty"),
         (header("a", Some(("(", ""))), "regex_rewrite error:invalid regular expression"),
-        (header("a", Some(("a", r"\1"))), "regex_rewrite error:the substitution names no group by"),
+        (header("a", Some(("a", r"\1"))), "regex_rewrite error:the substitution refers to an unknown group"),
     ] {
         refused(Kind::RouteConfiguration, &with(vec![bad]), &format!("{at}{problem}"));
     }
@@ -300,7 +304,7 @@ fn grpcs_stream_duration_goes_before_the_routes_timeout() {
         ProtoDuration { seconds: 0, nanos: 1_000_000_000 },
         ProtoDuration { seconds: i64::MAX, nanos: 0 },
     ] {
-        refused(Kind::RouteConfiguration, &routed(|_, action| action.timeout = Some(bad)), "is not a duration");
+        refused(Kind::RouteConfiguration, &routed(|_, action| action.timeout = Some(bad)), "is not a valid duration");
     }
 }
 

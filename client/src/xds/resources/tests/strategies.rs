@@ -127,7 +127,7 @@ fn weights_come_as_is_asked_for() {
         refused(Kind::Cluster, &with(config), "error_utilization_penalty error:must be greater than or equal to 0");
     }
     let backwards = ClientSideWeightedRoundRobin { blackout_period: seconds(-1), ..plain() };
-    refused(Kind::Cluster, &with(backwards), "blackout_period error:-1 s 0 ns is not a duration");
+    refused(Kind::Cluster, &with(backwards), "blackout_period error:-1 s 0 ns is not a valid duration");
     let oob = ClientSideWeightedRoundRobin { enable_oob_load_report: Some(BoolValue { value: true }), ..plain() };
     refused(Kind::Cluster, &with(oob), "enable_oob_load_report error:not supported yet");
 }

@@ -78,7 +78,7 @@ fn a_cluster_that_is_not_there_fails_its_own_calls_alone() {
     assert_eq!(addresses(&now(&client, "l")), ["10.0.0.1:80"], "a may still come");
     client.timed_out(Kind::Cluster, "a");
     let missing = routing(&client).clusters["a"].clone().unwrap_err();
-    assert_eq!((&*missing.resource, &*missing.reason), ("Cluster `a`", "the control plane does not have it"));
+    assert_eq!((&*missing.resource, &*missing.reason), ("Cluster `a`", "not found on the control plane"));
     assert!(routing(&client).clusters["b"].is_ok());
     client.timed_out(Kind::Cluster, "b");
     client.received(response(Kind::Cluster, "3", "z", vec![]));
@@ -141,7 +141,7 @@ fn an_aggregates_clusters_are_its_priorities_in_order() {
 fn an_aggregate_that_holds_itself_or_nests_too_deep_is_none() {
     let mut client = aggregated(vec![aggregate("all", &["b"]), aggregate("b", &["all"])]);
     let (resource, reason) = not_found(&client, "l");
-    assert_eq!((resource.as_str(), reason.as_str()), ("Cluster `all`", "it is an aggregate that holds itself"));
+    assert_eq!((resource.as_str(), reason.as_str()), ("Cluster `all`", "aggregate cluster contains itself"));
     client.received(response(Kind::Cluster, "2", "x", vec![aggregate("all", &["b"]), cluster("b", "")]));
     requests(&mut client);
     client.received(response(Kind::ClusterLoadAssignment, "1", "e", vec![assignment("b", &["10.0.0.1:80"])]));
@@ -157,7 +157,7 @@ fn an_aggregate_that_holds_itself_or_nests_too_deep_is_none() {
     let deep = aggregated(chain(16));
     assert_eq!(
         not_found(&deep, "l"),
-        ("Cluster `16`".to_owned(), "it stands below more than 15 aggregates".to_owned())
+        ("Cluster `16`".to_owned(), "nested in more than 15 aggregate clusters".to_owned())
     );
     let mut deepest = aggregated(chain(15));
     deepest.received(response(Kind::ClusterLoadAssignment, "1", "e", vec![assignment("15", &["10.0.0.1:80"])]));
