@@ -26,8 +26,8 @@ pub use channel::Channel;
 /// Compiles the Rust examples in the manual as doctests.
 #[cfg(doctest)]
 mod pages {
-    #[doc = include_str!("../../README.md")]
-    struct Readme;
-    #[doc = include_str!("../../docs/clients.md")]
-    struct Clients;
+    #[doc = include_str!("../../docs/quickstart.md")]
+    struct Quickstart;
+    #[doc = include_str!("../../docs/rust-client.md")]
+    struct RustClient;
 }
