@@ -20,6 +20,7 @@ pub mod resources;
 mod run;
 mod slots;
 pub mod source;
+mod tasks;
 pub mod topology_file;
 pub mod xds;
 mod xds_common;

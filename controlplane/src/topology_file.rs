@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::tasks;
+
 /// How often the file is looked at: it is small, and looking finds every kind of replacement.
 const LOOK: Duration = Duration::from_secs(1);
 
@@ -83,7 +85,7 @@ impl TopologyFile {
         let status = status(&name, None, &warnings);
         let (topology_slot, topology) = watch::channel(Arc::new(topology));
         let (status_slot, status) = watch::channel(Arc::new(status));
-        let task = tokio::spawn(async move {
+        let task = tasks::spawn_file_reader("topology watcher", async move {
             let mut refused = None;
             loop {
                 tokio::time::sleep(LOOK).await;
@@ -118,7 +120,7 @@ impl TopologyFile {
                 }
             }
         });
-        Ok(Self { topology, status, _task: AbortOnDropHandle::new(task) })
+        Ok(Self { topology, status, _task: task })
     }
 
     /// The topology in force.

@@ -28,6 +28,7 @@ use crate::resources::cache::ResourceCache;
 use crate::resources::gateway::GatewayResources;
 use crate::resources::gateway::book::{GatewayBook, ServedGateways};
 use crate::slots::changed;
+use crate::tasks::{self, Tasks};
 
 /// The longest wait for the first complete listing before services are served as if none had routes.
 const SETTLE: Duration = Duration::from_secs(30);
@@ -61,7 +62,7 @@ impl Gateways {
     pub fn start(inputs: Inputs) -> Self {
         inputs.services.withhold_routes();
         let (slot, statuses) = watch::channel(Arc::default());
-        Self { statuses, _task: AbortOnDropHandle::new(tokio::spawn(run(inputs, slot))) }
+        Self { statuses, _task: tasks::spawn("gateway planner", run(inputs, slot)) }
     }
 
     /// What is said of gateways and routes.
@@ -153,7 +154,7 @@ impl Followed {
         // Looked at here and not in the task: what comes before that begins is news to whoever plans by this.
         let look = |served: &Served| (known(served), policy(served));
         let mut before = look(&follower.borrow_and_update());
-        let follower = tokio::spawn(async move {
+        let follower = Tasks::current().spawn_finite("gateway backend watch", async move {
             while follower.changed().await.is_ok() {
                 let now = look(&follower.borrow_and_update());
                 if now != before {
@@ -162,7 +163,7 @@ impl Followed {
                 before = now;
             }
         });
-        Self { slot, _follower: AbortOnDropHandle::new(follower) }
+        Self { slot, _follower: follower }
     }
 }
 

@@ -12,6 +12,8 @@ use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::tasks;
+
 /// How many wait to be said.
 const QUEUE: usize = 256;
 /// How long the same is not said again.
@@ -44,7 +46,7 @@ impl Events {
     pub fn start(client: Client, instance: String) -> Self {
         let (sender, queue) = mpsc::channel(QUEUE);
         let reporter = Reporter { controller: "portolan.dev/control-plane".to_owned(), instance: Some(instance) };
-        tokio::spawn(publish(client, reporter, queue));
+        tasks::spawn("Event publisher", publish(client, reporter, queue)).detach();
         Self { queue: Some(sender) }
     }
 

@@ -23,6 +23,7 @@ use super::name::ResourceName;
 use super::{Kind, Lookup};
 use crate::catalog::served::{Catalog, Query, Served};
 use crate::gateway_model::plan::ServiceRoutes;
+use crate::tasks::Tasks;
 
 /// Watchers that are told before those of them that were woken run: few, so that nothing waits until thousands have run,
 /// neither the next change nor whoever hears last, and what they make is sent while it is still in the processor's cache;
@@ -47,6 +48,8 @@ struct Shared {
     routes: Mutex<RoutesKnown>,
     encodes: AtomicU64,
     watches: AtomicU64,
+    /// Supervises the topics, which are created from the unsupervised tasks of client connections.
+    tasks: Tasks,
 }
 
 /// The routes of services, as far as they are known.
@@ -147,6 +150,7 @@ impl ResourceCache {
             routes: Mutex::new(RoutesKnown::Of(None, BTreeMap::new())),
             encodes: AtomicU64::new(0),
             watches: AtomicU64::new(0),
+            tasks: Tasks::current(),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -262,8 +266,9 @@ impl Topic {
         let mut slot = cache.catalog.watch(self.query.clone());
         let latest = slot.borrow_and_update().clone();
         let routes = cache.routes.lock().of(&self.query);
-        let follower = tokio::spawn(follow(Arc::downgrade(self), slot, self.rerouted.clone()));
-        Source { latest, routes, _follower: AbortOnDropHandle::new(follower) }
+        let follower =
+            cache.tasks.spawn_finite("xDS resource cache", follow(Arc::downgrade(self), slot, self.rerouted.clone()));
+        Source { latest, routes, _follower: follower }
     }
 
     /// Takes over a new answer and the routes as they now are.

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::flap::Damper;
 use super::{Source, SourceStatus};
+use crate::tasks::Tasks;
 
 /// `source`, with flapping endpoints held back. Ends with it, or when nobody listens.
 #[must_use]
@@ -19,38 +20,40 @@ pub fn damped(source: Source) -> Source {
     let first = damper.take(&services.borrow_and_update(), Duration::ZERO);
     let (services_slot, services_out) = watch::channel(first);
     let (status_slot, status_out) = watch::channel(status.borrow_and_update().clone());
-    tokio::spawn(async move {
-        loop {
-            let next = damper.next(origin.elapsed()).map(|at| origin + at);
-            let released = async {
-                match next {
-                    Some(at) => tokio::time::sleep_until(at).await,
-                    None => pending().await,
+    Tasks::current()
+        .spawn_finite("flap damping", async move {
+            loop {
+                let next = damper.next(origin.elapsed()).map(|at| origin + at);
+                let released = async {
+                    match next {
+                        Some(at) => tokio::time::sleep_until(at).await,
+                        None => pending().await,
+                    }
+                };
+                tokio::select! {
+                    changed = services.changed() => if changed.is_err() { return },
+                    changed = status.changed() => if changed.is_err() { return },
+                    () = released => {}
+                    () = services_slot.closed() => return,
                 }
-            };
-            tokio::select! {
-                changed = services.changed() => if changed.is_err() { return },
-                changed = status.changed() => if changed.is_err() { return },
-                () = released => {}
-                () = services_slot.closed() => return,
+                let now = origin.elapsed();
+                let shown = damper.take(&services.borrow_and_update(), now);
+                services_slot.send_if_modified(|current| {
+                    let differs = *current != shown;
+                    *current = shown;
+                    differs
+                });
+                let shown = with_held(&status.borrow_and_update(), &damper, now);
+                status_slot.send_if_modified(|current| {
+                    let differs = **current != shown;
+                    if differs {
+                        *current = Arc::new(shown);
+                    }
+                    differs
+                });
             }
-            let now = origin.elapsed();
-            let shown = damper.take(&services.borrow_and_update(), now);
-            services_slot.send_if_modified(|current| {
-                let differs = *current != shown;
-                *current = shown;
-                differs
-            });
-            let shown = with_held(&status.borrow_and_update(), &damper, now);
-            status_slot.send_if_modified(|current| {
-                let differs = **current != shown;
-                if differs {
-                    *current = Arc::new(shown);
-                }
-                differs
-            });
-        }
-    });
+        })
+        .detach();
     Source { services: services_out, gateways, status: status_out }
 }
 

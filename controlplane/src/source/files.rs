@@ -17,6 +17,7 @@ use super::folder::Folder;
 use super::listing::{Lister, is_manifest};
 use super::{Source, SourceStatus};
 use crate::gateway_model::objects::GatewayObjects;
+use crate::tasks;
 
 /// Events that may wait while the folder is read. One that finds no room is made up for by those before it.
 const EVENTS: usize = 64;
@@ -89,8 +90,8 @@ impl FilesSource {
         let (gateways, gateways_out) = watch::channel(state.gateways());
         let source = Source { services: services_out, gateways: gateways_out, status: status_out };
         let shown = Shown { services, gateways, status };
-        let task = tokio::spawn(run(folder, read, (events, seen), watcher, shown));
-        Ok(Self { source, _task: AbortOnDropHandle::new(task) })
+        let task = tasks::spawn_file_reader("files source", run(folder, read, (events, seen), watcher, shown));
+        Ok(Self { source, _task: task })
     }
 
     /// What it shows.

@@ -30,6 +30,7 @@ use crate::catalog::served::Catalog;
 use crate::resources::Kind;
 use crate::resources::cache::ResourceCache;
 use crate::resources::gateway::book::GatewayBook;
+use crate::tasks;
 
 /// The header that says how messages are compressed.
 const ENCODING: &str = "grpc-encoding";
@@ -69,7 +70,7 @@ impl XdsServer {
             counters: Arc::default(),
         };
         let shared = Arc::new(shared);
-        tokio::spawn(open::tend(Arc::downgrade(&shared), topology));
+        tasks::spawn("xDS stream maintenance", open::tend(Arc::downgrade(&shared), topology)).detach();
         Self { shared }
     }
 

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::client::{RENEW_SECONDS, telling};
+use crate::tasks;
 
 /// An object's namespace (empty: none) and name.
 pub(crate) type Name = (String, String);
@@ -140,8 +141,8 @@ impl<T: Send + Sync + 'static> Mirror<T> {
             move || entry.answered()
         });
         let api = Api::all_with(client, resource);
-        let task = tokio::spawn(follow(api, config, project, sender, entry));
-        Self { slot, _task: AbortOnDropHandle::new(task) }
+        let task = tasks::spawn("Kubernetes watch", follow(api, config, project, sender, entry));
+        Self { slot, _task: task }
     }
 
     /// What is known now.

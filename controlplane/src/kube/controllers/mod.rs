@@ -26,6 +26,7 @@ use super::lease::{Claim, Lease, Timing};
 use crate::exports::Exports;
 use crate::gateway::conditions::Statuses;
 use crate::policy::PolicyService;
+use crate::tasks;
 
 /// The inputs of the controllers.
 #[derive(Clone)]
@@ -73,8 +74,13 @@ impl Controllers {
         let (statuses, forbidden) = (context.gateways.clone(), context.forbidden.clone());
         let inputs = gateway::Inputs { client: client.clone(), statuses, forbidden, gateways: *gateways };
         let routes = gateway::run(inputs, lease.standing());
-        let tasks = [tokio::spawn(policy), tokio::spawn(told), tokio::spawn(services), tokio::spawn(routes)];
-        Self { lease, tasks: tasks.into_iter().map(AbortOnDropHandle::new).collect() }
+        let tasks = vec![
+            tasks::spawn("policy controller", policy),
+            tasks::spawn("Event controller", told),
+            tasks::spawn("Multi-Cluster Services controller", services),
+            tasks::spawn("Gateway status controller", routes),
+        ];
+        Self { lease, tasks }
     }
 
     /// Ends it: nothing is written any more, then the Lease is given up.

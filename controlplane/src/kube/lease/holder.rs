@@ -14,6 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::candidate::{Act, Candidate, Record};
 use super::{Claim, Standing};
+use crate::tasks;
 
 /// How long giving it up may take at the end.
 const FAREWELL: Duration = Duration::from_secs(2);
@@ -38,7 +39,7 @@ impl Lease {
             slot,
             written: None,
         };
-        let task = AbortOnDropHandle::new(tokio::spawn(holder.run(release.clone())));
+        let task = tasks::spawn("Lease election", holder.run(release.clone()));
         Self { standing, release, task }
     }
 

@@ -27,6 +27,7 @@ use super::{Source, SourceStatus};
 use crate::gateway_model::objects::GatewayObjects;
 use crate::kube::api::Notes;
 pub use crate::kube::api::config::{KubeConfig, LEASE};
+use crate::tasks;
 
 /// How many changes are taken together when more are waiting: a relist is one.
 const AT_ONCE: usize = 1024;
@@ -51,8 +52,8 @@ impl KubeSource {
         let source = Source { services: services_out, gateways: gateways_out, status: status_out };
         let slots = Slots { services, gateways, status, notes };
         let updates = watch::all(config, StdRng::from_rng(rng));
-        let task = tokio::spawn(run(updates, topology, config.cluster.clone(), state, slots));
-        Self { source, notes: notes_out, _task: AbortOnDropHandle::new(task) }
+        let task = tasks::spawn("Kubernetes source", run(updates, topology, config.cluster.clone(), state, slots));
+        Self { source, notes: notes_out, _task: task }
     }
 
     /// What it shows.

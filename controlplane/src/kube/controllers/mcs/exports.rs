@@ -16,6 +16,7 @@ use crate::exports::{API_SERVER, Exports};
 use crate::kube::api::NOT_IMPORTED;
 use crate::kube::api::config::Exporting;
 use crate::kube::api::mirror::{Forbidden, Mirror, Mirrored};
+use crate::tasks;
 
 /// ServiceExports, as RBAC names them.
 const DECLARATIONS: &str = "serviceexports.multicluster.x-k8s.io";
@@ -49,7 +50,7 @@ pub(crate) fn follow(client: &Client, exporting: Exporting, forbidden: &Forbidde
     let mut unreadable = forbidden.kinds();
     let mut namespaces = Mirror::start(client, &(), watcher::Config::default(), forbidden, labelled);
     let mut declared = declarations(client, forbidden);
-    tokio::spawn(async move {
+    tasks::spawn("service exports", async move {
         // Others that read the same kinds come and go; what was forbidden once need not be waited for again.
         let mut hidden = BTreeMap::new();
         loop {
@@ -70,7 +71,8 @@ pub(crate) fn follow(client: &Client, exporting: Exporting, forbidden: &Forbidde
                 () = slot.closed() => return,
             }
         }
-    });
+    })
+    .detach();
     receiver
 }
 
