@@ -1,7 +1,6 @@
 //! Putting it together: the port, the peers, and the one task that owns what is known of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -15,21 +14,21 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::Server;
 
+use crate::coordinator::{Command, Coordinator, Inputs, Memory};
 use crate::disk::Disk;
-use crate::hub::{Command, Hub, Inputs, Memory};
+use crate::error::StartError;
 use crate::lists::serve::ListService;
 use crate::model::{Local, NodeShown, Remote, Unreachable};
 use crate::net::{Listener, Net};
-use crate::nodes::{self, Demand, MAX_NODES, NodeService, Nodes, RelayLayer, SeatCourier, Siblings, place_of};
+use crate::nodes::{self, Demand, NodeService, Nodes, RelayLayer, SeatCourier, place_of};
 use crate::peers::{self, Links, PeerCourier, PeerService, PolicyService, Shared};
 use crate::policy::{self, Policy};
 use crate::proto::node_server::NodeServer;
 use crate::proto::peer_server::PeerServer;
 use crate::proto::policy_group_server::PolicyGroupServer;
+use crate::replicas::Replicas;
 use crate::store::Records;
-use crate::tls::{
-    ClientCertificates, Credentials, CredentialsError, Incoming, KEEPALIVE, KEEPALIVE_TIMEOUT, Refusals, Rule,
-};
+use crate::tls::{ClientCertificates, Credentials, Incoming, KEEPALIVE, KEEPALIVE_TIMEOUT, Refusals, Rule};
 
 /// Where the peer port is.
 pub enum PeerPort {
@@ -55,66 +54,6 @@ pub struct Config {
     pub nodes: Nodes,
 }
 
-/// Why a federation cannot start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The cluster stands in no region of the topology.
-    #[error("cluster `{cluster}` is not in the topology `{topology}`; it has: {known}")]
-    UnknownCluster {
-        /// Our cluster.
-        cluster: ClusterName,
-        /// The topology's name.
-        topology: String,
-        /// The clusters that it has.
-        known: String,
-    },
-    /// This node is not among the cluster's.
-    #[error("node `{node}` is not among the nodes of its cluster: {known}; see --node and --nodes")]
-    UnknownNode {
-        /// This node.
-        node: NodeName,
-        /// The nodes that there are.
-        known: String,
-    },
-    /// Two nodes with one name.
-    #[error("node `{node}` stands twice among the nodes of its cluster; see --nodes")]
-    NodeTwice {
-        /// The name.
-        node: NodeName,
-    },
-    /// More than there are epochs for.
-    #[error("a cluster has at most {MAX_NODES} nodes; --nodes names {nodes}")]
-    TooManyNodes {
-        /// How many.
-        nodes: usize,
-    },
-    /// The certificate is not this cluster's, or cannot be used.
-    #[error(transparent)]
-    Credentials(#[from] CredentialsError),
-    /// The peer port cannot be opened.
-    #[error("cannot listen for peers at {address}: {source}; another process may have the port, see --peer-addr")]
-    Listen {
-        /// The address.
-        address: SocketAddr,
-        /// Why.
-        source: io::Error,
-    },
-    /// The peer port's address is not known.
-    #[error("the peer port does not say its address")]
-    Address(#[source] io::Error),
-    /// A record in the data directory cannot be read or written.
-    #[error("record `{record}` of the data directory: {source}")]
-    Disk {
-        /// The record.
-        record: String,
-        /// Why.
-        source: io::Error,
-    },
-    /// Policy does not start.
-    #[error(transparent)]
-    Policy(#[from] policy::StartError),
-}
-
 /// A running federation. Dropping it ends it.
 pub struct Federation {
     commands: mpsc::UnboundedSender<Command>,
@@ -132,7 +71,7 @@ pub struct Federation {
 impl Federation {
     /// Tells the other clusters what `local` holds, and what it will hold. A later call replaces an earlier one.
     pub fn publish(&self, local: watch::Receiver<Arc<Local>>) {
-        // The hub ends only with us.
+        // The coordinator ends only with us.
         let _ = self.commands.send(Command::Publish(local));
     }
 
@@ -211,7 +150,7 @@ pub async fn start(
 ) -> Result<Federation, StartError> {
     let Config { cluster, node, topology, credentials, port, nodes } = config;
     let (node_events, node_event_queue) = mpsc::channel(256);
-    let siblings = Siblings::new(node.clone(), nodes.all, node_events)?;
+    let replicas = Replicas::new(node.clone(), nodes.all)?;
     let trust_domain = {
         let topology = topology.borrow();
         if topology.cluster(&cluster).is_none() {
@@ -238,7 +177,7 @@ pub async fn start(
     let shared = Arc::new(Shared {
         cluster,
         node,
-        nodes: siblings,
+        nodes: replicas,
         topology: topology.clone(),
         links: Links::default(),
         events,
@@ -261,8 +200,9 @@ pub async fn start(
         Policy::Copy(copy.map_err(policy::StartError::Store)?)
     };
     let (commands, command_queue) = mpsc::unbounded_channel();
-    let hub_rng = StdRng::seed_from_u64(rng.random());
-    let (hub, remote) = Hub::new(shared.clone(), net.clone(), Records::new(disk), memory, hub_rng)?;
+    let coordinator_rng = StdRng::seed_from_u64(rng.random());
+    let (coordinator, remote) =
+        Coordinator::new(shared.clone(), net.clone(), Records::new(disk), memory, coordinator_rng)?;
     let inputs = Inputs {
         commands: command_queue,
         peers: peer_events,
@@ -270,9 +210,9 @@ pub async fn start(
         nodes: node_event_queue,
         election: nodes.election,
     };
-    let (demand, nacked, needs) = (hub.demand(), hub.nacked(), hub.needs());
+    let (demand, nacked, needs) = (coordinator.demand(), coordinator.nacked(), coordinator.needs());
     let place = place_of(&topology.borrow(), &shared.cluster);
-    let lists = ListService::new(shared.clone(), hub.published(), place);
+    let lists = ListService::new(shared.clone(), coordinator.published(), place);
 
     let server = Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
@@ -280,7 +220,7 @@ pub async fn start(
         .layer(RelayLayer::new(shared.clone()))
         .add_service(PeerServer::new(PeerService::new(shared.clone())))
         .add_service(PolicyGroupServer::new(PolicyService::new(policy.clone())))
-        .add_service(NodeServer::new(NodeService::new(shared.clone(), policy.clone())))
+        .add_service(NodeServer::new(NodeService::new(shared.clone(), policy.clone(), node_events.clone())))
         .add_service(AggregatedDiscoveryServiceServer::new(lists))
         .serve_with_incoming(incoming);
     let (dial_rng, follow_rng) = (StdRng::seed_from_u64(rng.random()), StdRng::seed_from_u64(rng.random()));
@@ -288,7 +228,8 @@ pub async fn start(
         Policy::Copy(copy) => Some(copy.clone()),
         Policy::Seat(_) => None,
     };
-    let following = nodes::keep_following(shared.clone(), net.clone(), credentials.clone(), needs, copy, follow_rng);
+    let following =
+        nodes::keep_following(shared.clone(), net.clone(), credentials.clone(), needs, node_events, copy, follow_rng);
     let tasks = vec![
         AbortOnDropHandle::new(tokio::spawn(following)),
         AbortOnDropHandle::new(tokio::spawn(async move {
@@ -297,7 +238,7 @@ pub async fn start(
             }
         })),
         AbortOnDropHandle::new(tokio::spawn(peers::keep_dialled(shared.clone(), net, credentials, dial_rng))),
-        AbortOnDropHandle::new(tokio::spawn(hub.run(inputs))),
+        AbortOnDropHandle::new(tokio::spawn(coordinator.run(inputs))),
     ];
     let _stop = stop.drop_guard();
     Ok(Federation { commands, remote, peer_addr, refusals, policy, demand, nacked, shared, _stop, _tasks: tasks })

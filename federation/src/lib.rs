@@ -5,12 +5,13 @@
 //! alone, for fleets that are too large for connections.
 
 pub mod certs;
+mod coordinator;
 pub mod disk;
+mod error;
 mod federation;
 #[cfg(test)]
 mod fixtures;
 mod gossip;
-mod hub;
 pub mod identity;
 mod lists;
 mod liveness;
@@ -25,8 +26,10 @@ mod proto {
 }
 mod probe;
 mod remote;
+mod replicas;
 mod store;
 pub mod tls;
 
-pub use federation::{Config, Federation, PeerPort, StartError, start};
-pub use hub::simulated::{GossipMessage, SimulatedMember};
+pub use coordinator::simulated::{GossipMessage, SimulatedMember};
+pub use error::StartError;
+pub use federation::{Config, Federation, PeerPort, start};

@@ -10,6 +10,10 @@ use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+/// How many nodes a cluster may have. Node `n` speaks with epochs that leave the remainder `n`: so two never share one,
+/// whatever they have heard of each other. The only node of a cluster does so, too: others may come.
+pub const MAX_NODES: u64 = 64;
+
 /// What this cluster tells the others.
 #[derive(Debug, Clone, Default)]
 pub struct Local {

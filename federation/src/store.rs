@@ -1,5 +1,5 @@
 //! The records of the data directory: the epoch, and what is known of other clusters. Read once at the start, written
-//! behind the hub's back, so that a slow disk holds up nobody.
+//! behind the coordinator's back, so that a slow disk holds up nobody.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,7 +9,7 @@ use portolan_topology::names::ClusterName;
 use prost::Message;
 
 use crate::disk::Disk;
-use crate::federation::StartError;
+use crate::error::StartError;
 use crate::gossip::facts::{Facts, Incoming};
 use crate::gossip::value;
 use crate::proto;
@@ -22,7 +22,7 @@ const FACTS: &str = "facts/";
 /// A record to write; without bytes, to remove.
 pub(crate) type Record = (String, Option<Vec<u8>>);
 
-/// The records, as the hub uses them.
+/// The records, as the coordinator uses them.
 #[derive(Clone)]
 pub(crate) struct Records {
     disk: Arc<dyn Disk>,

@@ -58,7 +58,7 @@ pub(crate) struct Seen {
     pub(crate) heartbeat: u64,
 }
 
-/// What outlives a run: the way to the peers, and the way of changes to the hub.
+/// What outlives a run: the way to the peers, and the way of changes to the coordinator.
 pub(crate) struct Ground {
     transport: PeerTransport,
     changes: mpsc::UnboundedSender<Change>,
@@ -120,7 +120,7 @@ impl Node {
                     // What we set ourselves comes here, too.
                     let other = parse_id(&event.node.node_id).filter(|(cluster, _)| *cluster != own);
                     let Some((cluster, _)) = other else { return };
-                    // The hub is gone only at the end.
+                    // The coordinator is gone only at the end.
                     let _ = changes.send(Change { cluster, key: event.key.to_owned(), text: event.value.to_owned() });
                 })
             })

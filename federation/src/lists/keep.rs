@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::held::{Gossiped, HeldList};
 use super::resource::{self, List, Place};
 use super::subscribe::{ListEvent, Subscriptions};
-use crate::federation::StartError;
+use crate::error::StartError;
 use crate::gossip::facts::Facts;
 use crate::gossip::key::Key;
 use crate::model::RemoteList;

@@ -16,13 +16,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Status, Streaming};
 
-use super::{MESSAGE, NeedsSlot, NodeEvent, Up, frames};
+use super::{MESSAGE, NeedsSlot, NodeEvent, frames};
 use crate::net::Net;
 use crate::peers::{DialError, HEARTBEAT, SILENCE, Shared, error_chain};
 use crate::policy;
 use crate::proto;
 use crate::proto::follow_response::Frame;
 use crate::proto::node_client::NodeClient;
+use crate::replicas::Up;
 use crate::tls::{self, Credentials};
 
 const BACKOFF_BASE: Duration = Duration::from_millis(100);
@@ -39,6 +40,7 @@ pub(crate) async fn keep_following(
     net: Arc<dyn Net>,
     credentials: Arc<Credentials>,
     needs: NeedsSlot,
+    events: mpsc::Sender<NodeEvent>,
     copy: Option<policy::Copy>,
     mut rng: StdRng,
 ) {
@@ -55,6 +57,7 @@ pub(crate) async fn keep_following(
                 net: net.clone(),
                 credentials: credentials.clone(),
                 needs: needs.clone(),
+                events: events.clone(),
                 copy: copy.clone().filter(|_| node == *shared.nodes.seat()),
                 node,
                 address,
@@ -82,6 +85,7 @@ struct Follow {
     node: NodeName,
     address: String,
     needs: NeedsSlot,
+    events: mpsc::Sender<NodeEvent>,
     copy: Option<policy::Copy>,
 }
 
@@ -207,7 +211,7 @@ impl Follow {
             // A kind of frame that only a newer node knows.
             None => return Ok(()),
         };
-        self.shared.nodes.events.send(event).await.map_err(|_| Status::unavailable("shutting down"))
+        self.events.send(event).await.map_err(|_| Status::unavailable("shutting down"))
     }
 
     fn request(&self, needs: Option<proto::Needs>) -> proto::FollowRequest {
@@ -272,8 +276,8 @@ mod tests {
     use crate::certs;
     use crate::fixtures::{now, topology};
     use crate::net::{BoxStream, Listener};
-    use crate::nodes::Siblings;
     use crate::peers::Links;
+    use crate::replicas::Replicas;
     use crate::tls::Refusals;
 
     /// A network in which nobody answers; it tells who was dialled.
@@ -305,7 +309,7 @@ mod tests {
         let shared = Arc::new(Shared {
             cluster,
             node: own.clone(),
-            nodes: Siblings::new(own, Vec::new(), mpsc::channel(1).0).unwrap(),
+            nodes: Replicas::new(own, Vec::new()).unwrap(),
             topology: watch::channel(Arc::new(topology)).1,
             links: Links::default(),
             events: mpsc::channel(1).0,
@@ -318,7 +322,7 @@ mod tests {
         let (net, needs) = (Arc::new(Nobody(net)), watch::channel(Arc::default()).1);
         shared.nodes.came(1, &newcomer, "old:1");
         let rng = StdRng::seed_from_u64(1);
-        tokio::spawn(keep_following(shared.clone(), net, Arc::new(credentials), needs, None, rng));
+        tokio::spawn(keep_following(shared.clone(), net, Arc::new(credentials), needs, mpsc::channel(1).0, None, rng));
         assert_eq!(dialled.recv().await.as_deref(), Some("old:1"));
         // Its next stream is here before the end of the first one is noticed.
         shared.nodes.came(2, &newcomer, "new:1");

@@ -25,12 +25,13 @@ const FRAMES: usize = 16;
 pub(crate) struct NodeService {
     shared: Arc<Shared>,
     policy: Policy,
+    events: mpsc::Sender<NodeEvent>,
     streams: AtomicU64,
 }
 
 impl NodeService {
-    pub(crate) fn new(shared: Arc<Shared>, policy: Policy) -> Self {
-        Self { shared, policy, streams: AtomicU64::new(0) }
+    pub(crate) fn new(shared: Arc<Shared>, policy: Policy, events: mpsc::Sender<NodeEvent>) -> Self {
+        Self { shared, policy, events, streams: AtomicU64::new(0) }
     }
 }
 
@@ -68,16 +69,18 @@ impl proto::node_server::Node for NodeService {
             Policy::Seat(seat) => Some(seat.feed()),
             Policy::Copy(_) => None,
         };
+        let events = self.events.clone();
         tokio::spawn(async move {
             let status = match tokio::time::timeout(SILENCE, requests.message()).await {
                 Ok(Ok(Some(first))) => match admit(&shared, &peer, first.sender.as_ref()) {
                     Ok(node) => {
                         shared.nodes.came(id, &node, &first.address);
-                        let stream = Stream { shared: &shared, node: node.clone(), id, out: &out, feed };
+                        let stream =
+                            Stream { shared: &shared, events: &events, node: node.clone(), id, out: &out, feed };
                         let status = stream.run(first, requests).await;
                         shared.nodes.left(id);
-                        // The hub is gone only at the end.
-                        let _ = shared.nodes.events.send(NodeEvent::Left { node, id }).await;
+                        // The coordinator is gone only at the end.
+                        let _ = events.send(NodeEvent::Left { node, id }).await;
                         status
                     }
                     Err(status) => status,
@@ -110,6 +113,7 @@ impl proto::node_server::Node for NodeService {
 /// One node that follows us.
 struct Stream<'a> {
     shared: &'a Shared,
+    events: &'a mpsc::Sender<NodeEvent>,
     node: NodeName,
     id: u64,
     out: &'a mpsc::Sender<Result<proto::FollowResponse, Status>>,
@@ -120,7 +124,7 @@ impl Stream<'_> {
     async fn run(mut self, first: proto::FollowRequest, mut requests: Streaming<proto::FollowRequest>) -> Status {
         let (outbox, mut batches) = mpsc::channel(OUTBOX);
         let follows = NodeEvent::Follows { node: self.node.clone(), id: self.id, outbox };
-        if self.shared.nodes.events.send(follows).await.is_err() {
+        if self.events.send(follows).await.is_err() {
             return Status::unavailable("shutting down");
         }
         if let Err(status) = self.take(first).await {
@@ -173,7 +177,7 @@ impl Stream<'_> {
         let needs =
             needs.map(|needs| NodeEvent::Needs { node: self.node.clone(), id: self.id, needs: Needs::of_proto(needs) });
         for event in newest.into_iter().chain(needs) {
-            self.shared.nodes.events.send(event).await.map_err(|_| Status::unavailable("shutting down"))?;
+            self.events.send(event).await.map_err(|_| Status::unavailable("shutting down"))?;
         }
         Ok(())
     }

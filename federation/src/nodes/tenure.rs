@@ -6,11 +6,8 @@
 use portolan_topology::names::NodeName;
 use tokio::time::Instant;
 
+use crate::model::MAX_NODES;
 use crate::proto::Publisher;
-
-/// How many nodes a cluster may have. Node `n` speaks with epochs that leave the remainder `n`: so two never share one,
-/// whatever they have heard of each other. The only node of a cluster does so, too: others may come.
-pub const MAX_NODES: u64 = 64;
 
 /// What an election says of who publishes for the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]

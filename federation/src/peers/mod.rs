@@ -25,8 +25,8 @@ pub(crate) use policy::{PeerCourier, PolicyService};
 pub(crate) use server::{PeerService, identity};
 
 use crate::identity::IdentityError;
-use crate::nodes::Siblings;
 use crate::proto;
+use crate::replicas::Replicas;
 use crate::tls::{PeerIdentity, Refusal, Refusals};
 
 /// Every side of a gossip stream says something this often.
@@ -48,7 +48,7 @@ pub(crate) struct Shared {
     pub(crate) cluster: ClusterName,
     pub(crate) node: NodeName,
     /// The other nodes of our cluster, and whether this one publishes.
-    pub(crate) nodes: Siblings,
+    pub(crate) nodes: Replicas,
     pub(crate) topology: watch::Receiver<Arc<Topology>>,
     pub(crate) links: Links,
     pub(crate) events: mpsc::Sender<PeerEvent>,

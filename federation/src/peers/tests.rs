@@ -35,7 +35,7 @@ fn shared(
     gossip: mpsc::Sender<(ClusterName, Bytes)>,
 ) -> Arc<Shared> {
     let own = NodeName::new("0").unwrap();
-    let nodes = Siblings::new(own.clone(), Vec::new(), mpsc::channel(1).0).unwrap();
+    let nodes = Replicas::new(own.clone(), Vec::new()).unwrap();
     nodes.stand(proto::Publisher { epoch: 1, incarnation: 1 }, true);
     Arc::new(Shared {
         cluster: name(cluster),

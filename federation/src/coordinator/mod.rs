@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::federation::StartError;
+use crate::error::StartError;
 use crate::gossip::facts::Facts;
 use crate::gossip::node::{Change, Ground, Node};
 use crate::gossip::publish::{Published, Publisher};
@@ -69,7 +69,7 @@ impl Memory {
     }
 }
 
-/// The ends of the hub's pipes.
+/// The ends of the coordinator's pipes.
 pub(crate) struct Inputs {
     pub(crate) commands: mpsc::UnboundedReceiver<Command>,
     pub(crate) peers: mpsc::Receiver<PeerEvent>,
@@ -79,7 +79,7 @@ pub(crate) struct Inputs {
 }
 
 /// What is known of the other clusters, and what is told to them.
-pub(crate) struct Hub {
+pub(crate) struct Coordinator {
     shared: Arc<Shared>,
     net: Arc<dyn Net>,
     records: Records,
@@ -126,7 +126,7 @@ pub(crate) struct Hub {
     saving: JoinSet<Saved>,
 }
 
-impl Hub {
+impl Coordinator {
     /// Reads what is on disk: it is handed out at once.
     pub(crate) fn new(
         shared: Arc<Shared>,
@@ -135,12 +135,12 @@ impl Hub {
         memory: Memory,
         rng: StdRng,
     ) -> Result<(Self, watch::Receiver<Arc<Remote>>), StartError> {
-        let tenure = shared.nodes.tenure(records.epoch()?);
+        let tenure = Tenure::new(shared.nodes.position(), records.epoch()?);
         let facts = records.facts()?;
         let (events, list_events) = mpsc::channel(64);
         let lists = Lists::load(&records, Subscriptions::new(shared.clone(), events), Instant::now())?;
         let (remote, receiver) = watch::channel(Arc::default());
-        let mut hub = Self {
+        let mut coordinator = Self {
             shared,
             net,
             records,
@@ -174,9 +174,9 @@ impl Hub {
             probes: JoinSet::new(),
             saving: JoinSet::new(),
         };
-        hub.follow_topology();
-        hub.hand_out();
-        Ok((hub, receiver))
+        coordinator.follow_topology();
+        coordinator.hand_out();
+        Ok((coordinator, receiver))
     }
 
     /// Runs until it is dropped.

@@ -1,11 +1,11 @@
-//! What the hub knows, to the disk: facts, lists and the epoch. At most one write at a time: a slow disk holds up nobody.
+//! What the coordinator knows, to the disk: facts, lists and the epoch. At most one write at a time: a slow disk holds up nobody.
 
 use std::collections::BTreeSet;
 use std::io;
 
 use portolan_topology::names::ClusterName;
 
-use super::Hub;
+use super::Coordinator;
 use crate::lists::keep::ListKey;
 use crate::store::Records;
 
@@ -18,7 +18,7 @@ pub(super) struct Saved {
     outcome: io::Result<()>,
 }
 
-impl Hub {
+impl Coordinator {
     pub(super) fn save(&mut self) {
         if !self.saving.is_empty() {
             return;

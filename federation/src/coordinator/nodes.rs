@@ -1,4 +1,4 @@
-//! The hub among the nodes of its cluster: whether it publishes, what it tells those that follow it, and what it takes from
+//! The coordinator among the nodes of its cluster: whether it publishes, what it tells those that follow it, and what it takes from
 //! the one that it follows.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use portolan_topology::view::Liveness;
 use rand::RngExt;
 use tokio::time::Instant;
 
-use super::{Hub, RAISE_EVERY};
+use super::{Coordinator, RAISE_EVERY};
 use crate::gossip::publish::Publisher;
 use crate::lists::subscribe::ListEvent;
 use crate::nodes::frames::{self, FactsOf, Needs};
@@ -38,7 +38,7 @@ impl Followed {
     }
 }
 
-impl Hub {
+impl Coordinator {
     pub(super) fn elected(&mut self, election: Election) {
         self.tenure.elected(election, Instant::now(), self.rng.random());
         self.turn();

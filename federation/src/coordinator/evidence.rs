@@ -3,10 +3,10 @@
 use portolan_topology::names::ClusterName;
 use tokio::time::Instant;
 
-use super::Hub;
+use super::Coordinator;
 use crate::probe;
 
-impl Hub {
+impl Coordinator {
     /// Begins the rounds of probes that are due.
     pub(super) fn probe(&mut self, now: Instant) {
         if self.followed.states(now).is_some() {

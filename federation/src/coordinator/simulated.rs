@@ -14,15 +14,16 @@ use rand::seq::IndexedRandom;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::{Hub, Memory};
+use super::{Coordinator, Memory};
 use crate::disk::MemoryDisk;
 use crate::gossip::node::{Change, Ground, Node, ROUND};
 use crate::model::{Local, Remote};
 use crate::net::TokioNet;
-use crate::nodes::{Election, Siblings};
+use crate::nodes::Election;
 use crate::peers::{HEARTBEAT, Links, Shared};
 use crate::proto::GossipFrame;
 use crate::proto::gossip_frame::Frame;
+use crate::replicas::Replicas;
 use crate::store::Records;
 use crate::tls::Refusals;
 
@@ -48,7 +49,7 @@ pub struct GossipMessage {
 pub struct SimulatedMember {
     shared: Arc<Shared>,
     others: Vec<ClusterName>,
-    hub: Hub,
+    coordinator: Coordinator,
     node: Node,
     /// What gossip sends.
     outbox: mpsc::Receiver<Bytes>,
@@ -71,7 +72,7 @@ impl SimulatedMember {
         let (gossip, messages) = mpsc::channel(1);
         let shared = Arc::new(Shared {
             cluster,
-            nodes: Siblings::new(node.clone(), Vec::new(), mpsc::channel(1).0)?,
+            nodes: Replicas::new(node.clone(), Vec::new())?,
             node,
             topology: watch::channel(topology).1,
             links: Links::default(),
@@ -83,26 +84,26 @@ impl SimulatedMember {
         });
         let mut outbox = shared.links.gather(&others);
         let records = Records::new(Arc::new(MemoryDisk::default()));
-        let (mut hub, remote) = Hub::new(shared.clone(), Arc::new(TokioNet), records, memory, rng)?;
+        let (mut coordinator, remote) = Coordinator::new(shared.clone(), Arc::new(TokioNet), records, memory, rng)?;
         let (mut ground, changes) = Ground::new(shared.clone(), messages);
         ground.round = NEVER;
-        hub.elected(Election::Us { until: None });
-        hub.raised = None;
-        let node = hub.join(&ground).await.context("gossip does not start")?;
+        coordinator.elected(Election::Us { until: None });
+        coordinator.raised = None;
+        let node = coordinator.join(&ground).await.context("gossip does not start")?;
         // chitchat begins with a round, for which it knows one seed alone. That message is lost.
         outbox.recv().await;
-        Ok(Self { shared, others, hub, node, outbox, changes, remote })
+        Ok(Self { shared, others, coordinator, node, outbox, changes, remote })
     }
 
     /// Tells the others what the cluster has from now on.
     pub async fn tell(&mut self, local: Arc<Local>) {
-        self.hub.local = local;
-        self.hub.publish(Some(&mut self.node)).await;
+        self.coordinator.local = local;
+        self.coordinator.publish(Some(&mut self.node)).await;
     }
 
     /// Makes a round: gives the first message of each of its exchanges.
     pub async fn round(&mut self) -> Vec<GossipMessage> {
-        let peers: Vec<_> = self.others.sample(&mut self.hub.rng, PEERS).cloned().collect();
+        let peers: Vec<_> = self.others.sample(&mut self.coordinator.rng, PEERS).cloned().collect();
         let mut messages = Vec::new();
         for peer in peers {
             self.node.greet(&peer);
@@ -123,10 +124,10 @@ impl SimulatedMember {
         // so has dealt with this one.
         drop(self.shared.gossip.reserve().await.ok()?);
         while let Ok(change) = self.changes.try_recv() {
-            self.hub.apply(change);
+            self.coordinator.apply(change);
         }
-        if !self.hub.changed.is_empty() {
-            self.hub.hand_out();
+        if !self.coordinator.changed.is_empty() {
+            self.coordinator.hand_out();
         }
         let answer = self.outbox.try_recv().ok()?;
         Some(self.message(from, answer))
