@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_server::AggregatedDiscoveryServiceServer;
 use portolan_topology::names::{ClusterName, NodeName, ServicePort};
@@ -17,6 +18,8 @@ use tonic::transport::Server;
 use crate::coordinator::{Command, Coordinator, Inputs, Memory};
 use crate::disk::Disk;
 use crate::error::StartError;
+use crate::fleet::Fleet;
+use crate::gossip::node::Ground;
 use crate::lists::serve::ListService;
 use crate::model::{Local, NodeShown, Remote, Unreachable};
 use crate::net::{Listener, Net};
@@ -28,6 +31,7 @@ use crate::proto::peer_server::PeerServer;
 use crate::proto::policy_group_server::PolicyGroupServer;
 use crate::replicas::Replicas;
 use crate::store::Records;
+use crate::supervisor::{Progress, Supervisor, TaskFailure};
 use crate::tls::{ClientCertificates, Credentials, Incoming, KEEPALIVE, KEEPALIVE_TIMEOUT, Refusals, Rule};
 
 /// Where the peer port is.
@@ -63,6 +67,7 @@ pub struct Federation {
     policy: Policy,
     demand: watch::Receiver<Arc<Demand>>,
     nacked: watch::Receiver<u32>,
+    progress: Progress,
     shared: Arc<Shared>,
     _stop: DropGuard,
     _tasks: Vec<AbortOnDropHandle<()>>,
@@ -128,6 +133,26 @@ impl Federation {
         self.shared.nodes.deposed().await;
     }
 
+    /// The version, features and gossip lag of every cluster. Available on every replica.
+    #[must_use]
+    pub fn fleet(&self) -> watch::Receiver<Arc<Fleet>> {
+        self.shared.fleet.subscribe()
+    }
+
+    /// Resolves when a core task panics or exits. State is then no longer updated, so the process should exit.
+    ///
+    /// The gossip library's task is an exception. A peer's malformed message can end it, so it is restarted instead.
+    pub fn failed(&self) -> impl Future<Output = TaskFailure> + Send + use<> {
+        self.shared.supervisor.failed()
+    }
+
+    /// The time since the coordinator last completed an iteration. It runs at least four times a second and never waits for
+    /// a peer, so a value of many seconds means that it has stalled.
+    #[must_use]
+    pub fn stalled_for(&self) -> Duration {
+        self.progress.stalled_for()
+    }
+
     /// Where the peer port is.
     #[must_use]
     pub fn peer_addr(&self) -> SocketAddr {
@@ -185,6 +210,8 @@ pub async fn start(
         refusals: refusals.clone(),
         remembered: memory.lookup(),
         stop: stop.clone(),
+        fleet: watch::Sender::default(),
+        supervisor: Supervisor::default(),
     });
     let policy = if shared.nodes.is_seat() {
         let seat = policy::Config {
@@ -206,7 +233,7 @@ pub async fn start(
     let inputs = Inputs {
         commands: command_queue,
         peers: peer_events,
-        gossip: messages,
+        gossip: Ground::new(shared.clone(), messages),
         nodes: node_event_queue,
         election: nodes.election,
     };
@@ -230,16 +257,25 @@ pub async fn start(
     };
     let following =
         nodes::keep_following(shared.clone(), net.clone(), credentials.clone(), needs, node_events, copy, follow_rng);
+    let (supervisor, progress) = (&shared.supervisor, coordinator.progress());
     let tasks = vec![
-        AbortOnDropHandle::new(tokio::spawn(following)),
-        AbortOnDropHandle::new(tokio::spawn(async move {
-            if let Err(error) = server.await {
-                tracing::error!(%error, "the peer port is closed");
-            }
-        })),
-        AbortOnDropHandle::new(tokio::spawn(peers::keep_dialled(shared.clone(), net, credentials, dial_rng))),
-        AbortOnDropHandle::new(tokio::spawn(coordinator.run(inputs))),
+        supervisor.spawn("replica follower", following),
+        supervisor.spawn_fallible("peer server", server),
+        supervisor.spawn("peer dialer", peers::keep_dialled(shared.clone(), net, credentials, dial_rng)),
+        supervisor.spawn("federation coordinator", coordinator.run(inputs)),
     ];
     let _stop = stop.drop_guard();
-    Ok(Federation { commands, remote, peer_addr, refusals, policy, demand, nacked, shared, _stop, _tasks: tasks })
+    Ok(Federation {
+        commands,
+        remote,
+        peer_addr,
+        refusals,
+        policy,
+        demand,
+        nacked,
+        progress,
+        shared,
+        _stop,
+        _tasks: tasks,
+    })
 }

@@ -11,6 +11,7 @@ mod error;
 mod federation;
 #[cfg(test)]
 mod fixtures;
+pub mod fleet;
 mod gossip;
 pub mod identity;
 mod lists;
@@ -28,6 +29,7 @@ mod probe;
 mod remote;
 mod replicas;
 mod store;
+pub mod supervisor;
 pub mod tls;
 
 pub use coordinator::simulated::{GossipMessage, SimulatedMember};

@@ -52,6 +52,8 @@ pub(crate) struct StateOf {
     pub(crate) heard: bool,
     /// Whether clients' calls stayed open there when it was last probed.
     pub(crate) hangs: bool,
+    /// For how long its gossiped state has been lagging, if it is.
+    pub(crate) lagging: Option<Duration>,
 }
 
 #[derive(Debug, Clone)]
@@ -138,6 +140,7 @@ impl Monitor {
             quiet: peer.map(|peer| now.duration_since(peer.since)).unwrap_or_default(),
             heard: peer.is_some_and(|peer| peer.heard.is_some()),
             hangs: peer.is_some_and(|peer| peer.hangs),
+            lagging: None,
         }
     }
 

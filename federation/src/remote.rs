@@ -8,6 +8,7 @@ use portolan_topology::service::{EndpointCounts, Export, ExportedPort, Port};
 use portolan_topology::view::Liveness;
 use tokio::time::Instant;
 
+use crate::fleet::Build;
 use crate::gossip::facts::Facts;
 use crate::gossip::key::Key;
 use crate::model::{Fact, PolicyStanding, RemoteCluster, RemoteService, Role};
@@ -63,6 +64,12 @@ pub(crate) fn cluster(
     // Facts without ports are the half of a service whose other half is on its way.
     cluster.services.retain(|_, service| !service.ports.is_empty());
     cluster
+}
+
+/// The build that the cluster advertises, once its description of itself has arrived.
+pub(crate) fn build(facts: &Facts) -> Option<Build> {
+    let Body::About(about) = facts.get(&Key::About)? else { return None };
+    Some(Build::from_proto(about.build.clone()))
 }
 
 /// Whether the cluster says itself that it cannot serve.
@@ -159,6 +166,16 @@ mod tests {
         let local = Local { topology_hash: 7, policy: Some(policy), nacked: 3, ..Local::default() };
         let seen = seen(&local, |_| {});
         assert_eq!((seen.topology_hash, seen.policy, seen.nacked), (Some(7), Some(policy), Some(3)));
+    }
+
+    #[test]
+    fn a_peer_that_advertises_no_build_is_the_first_release() {
+        let mut facts = Facts::default();
+        assert_eq!(build(&facts), None);
+        for said in Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 }).update(&Local::default()) {
+            facts.apply(Incoming { key: said.key, raw: said.value.encode_to_vec().into(), value: said.value });
+        }
+        assert_eq!(build(&facts), Some(Build { versions: ["0.1.0".to_owned()].into(), features: [].into() }));
     }
 
     #[test]

@@ -8,14 +8,16 @@ mod followers;
 mod nodes;
 mod save;
 pub(crate) mod simulated;
+mod status;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
-use portolan_topology::names::{ClusterName, ServicePort};
+use portolan_topology::names::{ClusterName, NodeName, ServicePort};
 use portolan_topology::view::Liveness;
 use rand::rngs::StdRng;
 use tokio::sync::{mpsc, watch};
@@ -23,8 +25,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::error::StartError;
+use crate::fleet::Build;
 use crate::gossip::facts::Facts;
-use crate::gossip::node::{Change, Ground, Node};
+use crate::gossip::lag::Lag;
+use crate::gossip::node::{Change, Ground, Node, Seen};
 use crate::gossip::publish::{Published, Publisher};
 use crate::lists::keep::Lists;
 use crate::lists::subscribe::{ListEvent, Subscriptions};
@@ -35,6 +39,7 @@ use crate::nodes::frames::Needs;
 use crate::nodes::{Demand, Election, NeedsSlot, NodeEvent, OfClients, Tenure};
 use crate::peers::{PeerEvent, Remembered, Shared};
 use crate::store::Records;
+use crate::supervisor::{Progress, joined};
 use crate::{proto, remote};
 use followers::Followers;
 use nodes::Followed;
@@ -73,7 +78,7 @@ impl Memory {
 pub(crate) struct Inputs {
     pub(crate) commands: mpsc::UnboundedReceiver<Command>,
     pub(crate) peers: mpsc::Receiver<PeerEvent>,
-    pub(crate) gossip: mpsc::Receiver<(ClusterName, Bytes)>,
+    pub(crate) gossip: (Ground, mpsc::UnboundedReceiver<Change>),
     pub(crate) nodes: mpsc::Receiver<NodeEvent>,
     pub(crate) election: watch::Receiver<Election>,
 }
@@ -124,6 +129,13 @@ pub(crate) struct Coordinator {
     probes: JoinSet<(ClusterName, Round)>,
     /// At most one write at a time: a slow disk holds up nobody.
     saving: JoinSet<Saved>,
+    /// The lag of each cluster whose heartbeats arrive.
+    lags: BTreeMap<ClusterName, Lag>,
+    /// What each other replica last reported. Kept while it is down, because it may come back unchanged.
+    replica_builds: BTreeMap<NodeName, Build>,
+    /// The combined build of this cluster's replicas.
+    build: Build,
+    progress: Progress,
 }
 
 impl Coordinator {
@@ -165,7 +177,7 @@ impl Coordinator {
             own_wanted: BTreeSet::new(),
             demand: watch::Sender::default(),
             nacked: watch::Sender::default(),
-            needs: watch::Sender::default(),
+            needs: watch::Sender::new(Arc::new(Needs { build: Build::own(), ..Needs::default() })),
             followers: Followers::default(),
             followed: Followed::default(),
             published: watch::Sender::default(),
@@ -173,27 +185,32 @@ impl Coordinator {
             list_events,
             probes: JoinSet::new(),
             saving: JoinSet::new(),
+            lags: BTreeMap::new(),
+            replica_builds: BTreeMap::new(),
+            build: Build::default(),
+            progress: Progress::default(),
         };
         coordinator.follow_topology();
+        coordinator.combine_builds();
         coordinator.hand_out();
         Ok((coordinator, receiver))
     }
 
     /// Runs until it is dropped.
     pub(crate) async fn run(mut self, inputs: Inputs) {
-        let Inputs { mut commands, mut peers, gossip, mut nodes, mut election } = inputs;
+        let Inputs { mut commands, mut peers, gossip: (ground, mut changes), mut nodes, mut election } = inputs;
         let mut topology = self.shared.topology.clone();
-        let (ground, mut changes) = Ground::new(self.shared.clone(), gossip);
         let mut local: Option<watch::Receiver<Arc<Local>>> = None;
         let mut wanted: Option<watch::Receiver<BTreeSet<ServicePort>>> = None;
         let mut look = interval(LOOK);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut save = interval(SAVE_EVERY);
         save.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut node = None;
+        let mut node: Option<Node> = None;
         election.mark_changed();
         let mut hand_out_at: Option<Instant> = None;
         loop {
+            self.progress.record();
             if self.changed.is_empty() && !self.lists.has_changed() {
                 hand_out_at = None;
             } else {
@@ -243,21 +260,25 @@ impl Coordinator {
                     let facts = self.facts.get(&event.cluster);
                     self.lists.receive(event, facts, Instant::now());
                 }
-                Some(Ok((cluster, round))) = self.probes.join_next() => {
+                Some(probed) = self.probes.join_next() => if let Some((cluster, round)) = joined(probed) {
                     let now = Instant::now();
                     let hangs = self.hanging.borrow().contains(&cluster);
                     tracing::debug!(%cluster, ?round, hangs, "probed a silent cluster's endpoints");
                     self.monitor.probed(&cluster, round, hangs, now);
                     self.judge(now);
-                }
+                },
                 Ok(()) = topology.changed() => self.follow_topology(),
                 _ = look.tick() => {
                     let now = Instant::now();
+                    let mut seen = Vec::new();
                     if let Some(node) = &mut node {
-                        self.look(node, now).await;
+                        seen = node.look().await;
+                        self.look(node, &seen, now).await;
                         node.forget_removed().await;
                     }
                     self.judge(now);
+                    self.sample_lag(&seen, now);
+                    self.combine_builds();
                     self.tell_states(now);
                     self.probe(now);
                     self.republish |= self.publisher.as_ref().is_some_and(|publisher| publisher.is_due(now));
@@ -266,7 +287,7 @@ impl Coordinator {
                     }
                 }
                 _ = save.tick() => self.save(),
-                Some(Ok(saved)) = self.saving.join_next() => self.saved(saved),
+                Some(saved) = self.saving.join_next() => joined(saved).into_iter().for_each(|saved| self.saved(saved)),
                 () = ended(node.as_ref()) => {
                     tracing::error!("gossip ended by itself; it begins again with a new epoch");
                     node = None;
@@ -293,7 +314,7 @@ impl Coordinator {
         let publisher = self.publisher.as_ref()?.publisher();
         // A write under way may bring a lower epoch to the disk.
         while let Some(saved) = self.saving.join_next().await {
-            saved.into_iter().for_each(|saved| self.saved(saved));
+            joined(saved).into_iter().for_each(|saved| self.saved(saved));
         }
         let written = self.records.raise_epoch(publisher.epoch).await;
         self.epoch_unsaved = written.is_err();
@@ -321,6 +342,7 @@ impl Coordinator {
         }
         let local = Local { demand, nacked, ..Local::clone(&self.local) };
         let now = Instant::now();
+        publisher.advertise(self.build.to_proto());
         node.set(|set| publisher.tell(&local, now, set)).await;
         self.published.send_replace(Arc::new(publisher.published(&local)));
     }
@@ -370,8 +392,8 @@ impl Coordinator {
     }
 
     /// Reads gossip's heartbeats, and the whole state of those whose facts went on disagreeing.
-    async fn look(&mut self, node: &Node, now: Instant) {
-        for seen in node.look().await {
+    async fn look(&mut self, node: &Node, seen: &[Seen], now: Instant) {
+        for seen in seen {
             if seen.cluster == self.shared.cluster {
                 self.remembered(seen.publisher);
                 continue;
@@ -431,6 +453,7 @@ impl Coordinator {
         self.monitor.follow(&topology, &self.shared.cluster, Instant::now());
         self.judge(Instant::now());
         self.facts.retain(|cluster, _| self.states.contains_key(cluster));
+        self.list_fleet();
         self.clusters.retain(|cluster, _| self.states.contains_key(cluster));
         self.lists.retain(|cluster| self.states.contains_key(cluster));
         for cluster in self.facts.keys().cloned().collect::<Vec<_>>() {
@@ -455,6 +478,7 @@ impl Coordinator {
         for cluster in changed {
             let Some(state) = self.states.get(&cluster) else { continue };
             let facts = self.facts.get(&cluster).unwrap_or(&nothing);
+            self.edit_status(&cluster, |status| status.build = remote::build(facts));
             let (heard, before) = (self.monitor.last_heard(&cluster), self.clusters.get(&cluster).map(AsRef::as_ref));
             let known = remote::cluster(&cluster, facts, *state, heard, before, Instant::now());
             self.clusters.insert(cluster, Arc::new(known));
@@ -477,6 +501,11 @@ impl Coordinator {
     /// What our own clients need of the publisher, for the streams to the other nodes.
     pub(crate) fn needs(&self) -> NeedsSlot {
         self.needs.subscribe()
+    }
+
+    /// When the loop of [`Coordinator::run`] last completed an iteration.
+    pub(crate) fn progress(&self) -> Progress {
+        self.progress.clone()
     }
 
     /// What is published, for those who serve it.

@@ -11,8 +11,10 @@ use rand::RngExt;
 use tokio::time::Instant;
 
 use super::{Coordinator, RAISE_EVERY};
+use crate::fleet::Build;
 use crate::gossip::publish::Publisher;
 use crate::lists::subscribe::ListEvent;
+use crate::liveness::StateOf;
 use crate::nodes::frames::{self, FactsOf, Needs};
 use crate::nodes::{Election, NodeEvent, OfClients, Told, place_of};
 use crate::proto;
@@ -113,7 +115,10 @@ impl Coordinator {
                 }
             }
             NodeEvent::Needs { node, id, needs } => {
+                let build = needs.build.clone();
                 let Some(new) = self.followers.needs(&node, id, needs) else { return };
+                self.replica_builds.insert(node.clone(), build);
+                self.combine_builds();
                 if self.publisher.is_some() {
                     let lists = self.list_frames(&new);
                     self.followers.tell(&node, lists);
@@ -152,7 +157,10 @@ impl Coordinator {
                 }
             }
             Told::States(states) => {
-                states.iter().for_each(|state| self.monitor.adopt(state, now));
+                for state in states.iter().filter(|state| self.states.contains_key(&state.cluster)) {
+                    self.monitor.adopt(state, now);
+                    self.set_lagging(&state.cluster, state.lagging.map(|lag| now.checked_sub(lag).unwrap_or(now)));
+                }
                 self.followed.states = states.into_iter().map(|state| (state.cluster, state.liveness)).collect();
                 self.followed.at = Some(now);
                 self.judge(now);
@@ -205,7 +213,10 @@ impl Coordinator {
     }
 
     fn states_frame(&self, now: Instant) -> Frame {
-        let states = self.states.iter().map(|(cluster, liveness)| self.monitor.state_of(cluster, *liveness, now));
+        let states = self.states.iter().map(|(cluster, liveness)| StateOf {
+            lagging: self.lagging_since(cluster).map(|since| now.duration_since(since)),
+            ..self.monitor.state_of(cluster, *liveness, now)
+        });
         frames::states(&states.collect::<Vec<_>>())
     }
 
@@ -257,7 +268,7 @@ impl Coordinator {
     fn need(&self) {
         self.needs.send_if_modified(|needs| {
             let lists = self.own_wanted.iter().chain(self.lists.ports()).cloned().collect();
-            let now = Needs { lists, clients: self.own_clients() };
+            let now = Needs { lists, clients: self.own_clients(), build: Build::own() };
             let differs = **needs != now;
             if differs {
                 *needs = Arc::new(now);

@@ -25,6 +25,7 @@ use crate::proto::GossipFrame;
 use crate::proto::gossip_frame::Frame;
 use crate::replicas::Replicas;
 use crate::store::Records;
+use crate::supervisor::Supervisor;
 use crate::tls::Refusals;
 
 /// With how many others a round is, while all are alive, as chitchat has it.
@@ -81,6 +82,8 @@ impl SimulatedMember {
             refusals: Arc::new(Refusals::new("peer")),
             remembered: memory.lookup(),
             stop: CancellationToken::new(),
+            fleet: watch::Sender::default(),
+            supervisor: Supervisor::default(),
         });
         let mut outbox = shared.links.gather(&others);
         let records = Records::new(Arc::new(MemoryDisk::default()));

@@ -99,6 +99,12 @@ impl Facts {
             .is_some_and(|(held, sum)| held.version.epoch == self.publisher.epoch && *sum == self.sum)
     }
 
+    /// Whether values are missing although the inventory that lists them has arrived. A value newer than the inventory proves
+    /// nothing: a publisher whose source is not synced sends no inventory.
+    pub(crate) fn contradicts_inventory(&self) -> bool {
+        !self.agrees() && self.inventory.as_ref().is_some_and(|(held, _)| held.version == self.version())
+    }
+
     /// Whether everything of the newest publisher was known at some point: since then, what is not here does not exist
     /// there or is on its way.
     pub(crate) fn complete(&self) -> bool {

@@ -2,8 +2,10 @@
 //!
 //! [`publish`] and [`facts`] are pure; [`transport`] carries chitchat over the peer port; [`node`] runs it.
 
+mod digest;
 pub(crate) mod facts;
 pub(crate) mod key;
+pub(crate) mod lag;
 pub(crate) mod node;
 pub(crate) mod publish;
 mod transport;

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::facts::Incoming;
 use super::publish::Outgoing;
-use super::transport::{PeerTransport, address_of};
+use super::transport::{Inbox, Observed, PeerTransport, address_of};
 use super::value::{self, ValueError};
 use crate::peers::Shared;
 use crate::proto;
@@ -56,11 +56,16 @@ pub(crate) struct Seen {
     pub(crate) cluster: ClusterName,
     pub(crate) publisher: proto::Publisher,
     pub(crate) heartbeat: u64,
+    /// chitchat's version of the state that is held here.
+    pub(crate) version: u64,
+    /// The highest version that a peer announced since the last look; 0 if none did.
+    pub(crate) announced: u64,
 }
 
 /// What outlives a run: the way to the peers, and the way of changes to the coordinator.
 pub(crate) struct Ground {
-    transport: PeerTransport,
+    shared: Arc<Shared>,
+    inbox: Inbox,
     changes: mpsc::UnboundedSender<Change>,
     /// The time between two rounds.
     pub(crate) round: Duration,
@@ -73,8 +78,7 @@ impl Ground {
         messages: mpsc::Receiver<(ClusterName, Bytes)>,
     ) -> (Self, mpsc::UnboundedReceiver<Change>) {
         let (changes, receiver) = mpsc::unbounded_channel();
-        let transport = PeerTransport { shared, inbox: Arc::new(Mutex::new(messages)) };
-        (Self { transport, changes, round: ROUND }, receiver)
+        (Self { shared, inbox: Arc::new(Mutex::new(messages)), changes, round: ROUND }, receiver)
     }
 }
 
@@ -83,13 +87,14 @@ pub(crate) struct Node {
     handle: ChitchatHandle,
     /// Removed keys, until they can be deleted: a listener is not told of a deletion, so a value says it first.
     removed: VecDeque<(Instant, String)>,
+    observed: Arc<parking_lot::Mutex<Observed>>,
     _listener: ListenerHandle,
 }
 
 impl Node {
     /// Starts a run that speaks as `publisher`.
     pub(crate) async fn start(ground: &Ground, publisher: proto::Publisher) -> anyhow::Result<Self> {
-        let shared = &ground.transport.shared;
+        let shared = &ground.shared;
         let address = address_of(&shared.cluster);
         let seeds = {
             let topology = shared.topology.borrow();
@@ -112,7 +117,8 @@ impl Node {
             // Keeps a copy of all states of the living empty, which chitchat makes for watchers that we do not have.
             extra_liveness_predicate: Some(Box::new(|_| false)),
         };
-        let handle = spawn_chitchat(config, Vec::new(), &ground.transport).await?;
+        let transport = PeerTransport { shared: shared.clone(), inbox: ground.inbox.clone(), observed: Arc::default() };
+        let handle = spawn_chitchat(config, Vec::new(), &transport).await?;
         let listener = handle
             .with_chitchat(|chitchat| {
                 let (changes, own) = (ground.changes.clone(), shared.cluster.clone());
@@ -125,7 +131,7 @@ impl Node {
                 })
             })
             .await;
-        Ok(Self { handle, removed: VecDeque::new(), _listener: listener })
+        Ok(Self { handle, removed: VecDeque::new(), observed: transport.observed, _listener: listener })
     }
 
     /// Sets the values that `tell` hands over, in order. One that is too long is left out and logged.
@@ -179,6 +185,7 @@ impl Node {
 
     /// Everyone that gossip knows, us and the dead included.
     pub(crate) async fn look(&self) -> Vec<Seen> {
+        let announced = std::mem::take(&mut self.observed.lock().announced);
         self.handle
             .with_chitchat(|chitchat| {
                 let nodes = chitchat.node_states().iter();
@@ -186,7 +193,13 @@ impl Node {
                     .filter_map(|(id, state)| {
                         let (cluster, incarnation) = parse_id(&id.node_id)?;
                         let publisher = proto::Publisher { epoch: id.generation_id, incarnation };
-                        Some(Seen { cluster, publisher, heartbeat: state.heartbeat().into() })
+                        Some(Seen {
+                            cluster,
+                            publisher,
+                            heartbeat: state.heartbeat().into(),
+                            version: state.max_version(),
+                            announced: announced.get(id).copied().unwrap_or_default(),
+                        })
                     })
                     .collect()
             })

@@ -55,6 +55,10 @@ pub(crate) struct Publisher {
     sequence: u64,
     /// The state that was told last.
     last: Local,
+    /// What the cluster's replicas run.
+    build: Option<proto::Build>,
+    /// The last published description of the cluster itself.
+    about: Option<Body>,
     /// By which sequence each of its values was said.
     said: BTreeMap<Key, u64>,
     newest: Newest,
@@ -70,6 +74,8 @@ impl Publisher {
             publisher,
             sequence: 0,
             last: Local::default(),
+            build: None,
+            about: None,
             said: BTreeMap::new(),
             newest: Newest::default(),
             sum: Sum::default(),
@@ -80,6 +86,11 @@ impl Publisher {
     /// The epoch and incarnation that it speaks with.
     pub(crate) fn publisher(&self) -> proto::Publisher {
         self.publisher
+    }
+
+    /// Sets the build that the next [`Publisher::tell`] publishes.
+    pub(crate) fn advertise(&mut self, build: proto::Build) {
+        self.build = Some(build);
     }
 
     /// Whether there is something to say though nothing changed: a place has recovered.
@@ -98,8 +109,10 @@ impl Publisher {
             now.demand = before.demand.clone();
         }
         let first = self.sequence;
-        if !self.said.contains_key(&Key::About) || about(&before) != about(&now) {
-            set(self.say(Key::About, Some(about(&now))));
+        let about = Some(about(&now, self.build.clone()));
+        if self.about != about {
+            self.about.clone_from(&about);
+            set(self.say(Key::About, about));
         }
         // What shares its allocation with what it was is as it was.
         let services = changes(&before.services.services, &now.services.services, Arc::ptr_eq).map(|change| change.key);
@@ -230,7 +243,7 @@ impl Publisher {
     }
 }
 
-fn about(local: &Local) -> Body {
+fn about(local: &Local, build: Option<proto::Build>) -> Body {
     let role = |role| match role {
         Role::Leader => proto::Role::Leader,
         Role::Voter => proto::Role::Voter,
@@ -243,6 +256,7 @@ fn about(local: &Local) -> Body {
         policy,
         failed: local.failed,
         nacked: Some(local.nacked),
+        build,
     })
 }
 

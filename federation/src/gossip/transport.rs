@@ -3,17 +3,19 @@
 //! chitchat knows nodes by socket address. Ours are made up, one for each cluster, and stable: a real one would make a
 //! new node of a cluster whose address changes.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use chitchat::transport::{Socket, Transport};
-use chitchat::{ChitchatMessage, Deserializable, Serializable};
+use chitchat::{ChitchatId, ChitchatMessage, Deserializable, Serializable};
 use portolan_topology::names::ClusterName;
 use tokio::sync::{Mutex, mpsc};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::digest;
 use crate::peers::Shared;
 use crate::tls::Refusal;
 
@@ -27,11 +29,19 @@ pub(super) fn address_of(cluster: &ClusterName) -> SocketAddr {
 /// Messages from peers, and whom they came from. Lives longer than one run of chitchat.
 pub(super) type Inbox = Arc<Mutex<mpsc::Receiver<(ClusterName, Bytes)>>>;
 
-/// The peer port as a transport.
+/// What the transport observes in received messages, until the run's [`Node`](super::node::Node) takes it.
+#[derive(Debug, Default)]
+pub(super) struct Observed {
+    /// The highest version of each generation that a peer's digest announced.
+    pub(super) announced: BTreeMap<ChitchatId, u64>,
+}
+
+/// The peer port as the transport of one run.
 #[derive(Clone)]
 pub(super) struct PeerTransport {
     pub(super) shared: Arc<Shared>,
     pub(super) inbox: Inbox,
+    pub(super) observed: Arc<parking_lot::Mutex<Observed>>,
 }
 
 #[async_trait]
@@ -56,10 +66,8 @@ impl Socket for PeerTransport {
         let mut inbox = self.inbox.lock().await;
         loop {
             let (cluster, bytes) = inbox.recv().await.ok_or_else(|| anyhow::anyhow!("shutting down"))?;
-            let mut rest = &bytes[..];
-            match ChitchatMessage::deserialize(&mut rest) {
-                Ok(message) if rest.is_empty() => return Ok((address_of(&cluster), message)),
-                Ok(_) => self.malformed(&cluster, "bytes are left over"),
+            match self.decode(&bytes) {
+                Ok(message) => return Ok((address_of(&cluster), message)),
                 Err(error) => self.malformed(&cluster, &error.to_string()),
             }
         }
@@ -67,6 +75,20 @@ impl Socket for PeerTransport {
 }
 
 impl PeerTransport {
+    fn decode(&self, mut bytes: &[u8]) -> anyhow::Result<ChitchatMessage> {
+        let message = ChitchatMessage::deserialize(&mut bytes)?;
+        anyhow::ensure!(bytes.is_empty(), "trailing bytes");
+        if let ChitchatMessage::Syn { digest, .. } | ChitchatMessage::SynAck { digest, .. } = &message {
+            let entries = digest::read(digest)?;
+            let mut observed = self.observed.lock();
+            for (id, entry) in entries {
+                let announced = observed.announced.entry(id).or_default();
+                *announced = entry.max_version.max(*announced);
+            }
+        }
+        Ok(message)
+    }
+
     fn malformed(&self, cluster: &ClusterName, why: &str) {
         let why = format!("a malformed gossip message from `{cluster}`: {why}");
         self.shared.refusals.refuse(address_of(cluster).ip(), Refusal::Malformed, &why);

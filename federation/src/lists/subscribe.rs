@@ -91,7 +91,8 @@ impl Subscriptions {
             channels: self.shared.links.channels(),
             events: self.events.clone(),
         };
-        Subscription { wanted, _task: AbortOnDropHandle::new(tokio::spawn(asking.run())) }
+        let name = format!("endpoint list subscription to cluster {cluster}");
+        Subscription { wanted, _task: self.shared.supervisor.spawn(name, asking.run()) }
     }
 }
 

@@ -24,6 +24,7 @@ use crate::proto;
 use crate::proto::follow_response::Frame;
 use crate::proto::node_client::NodeClient;
 use crate::replicas::Up;
+use crate::supervisor::joined;
 use crate::tls::{self, Credentials};
 
 const BACKOFF_BASE: Duration = Duration::from_millis(100);
@@ -67,9 +68,9 @@ pub(crate) async fn keep_following(
         tokio::select! {
             Ok(()) = newcomers.changed() => {}
             // If it has come back meanwhile, it is followed again.
-            Some(Ok(node)) = following.join_next() => {
+            Some(ended) = following.join_next() => if let Some(node) = joined(ended) {
                 followed.remove(&node);
-            }
+            },
         }
     }
 }
@@ -278,6 +279,7 @@ mod tests {
     use crate::net::{BoxStream, Listener};
     use crate::peers::Links;
     use crate::replicas::Replicas;
+    use crate::supervisor::Supervisor;
     use crate::tls::Refusals;
 
     /// A network in which nobody answers; it tells who was dialled.
@@ -317,6 +319,8 @@ mod tests {
             refusals: Arc::new(Refusals::new("peer")),
             remembered: Box::new(|_| None),
             stop: CancellationToken::new(),
+            fleet: watch::Sender::default(),
+            supervisor: Supervisor::default(),
         });
         let (net, mut dialled) = mpsc::unbounded_channel();
         let (net, needs) = (Arc::new(Nobody(net)), watch::channel(Arc::default()).1);

@@ -10,6 +10,7 @@ use portolan_topology::view::Liveness;
 use prost::Message;
 
 use super::{Demand, OfClients, Told};
+use crate::fleet::Build;
 use crate::gossip::facts::{Facts, Incoming};
 use crate::gossip::key::Key;
 use crate::gossip::value;
@@ -24,6 +25,8 @@ use crate::proto::follow_response::Frame;
 pub(crate) struct Needs {
     pub(crate) lists: BTreeSet<ServicePort>,
     pub(crate) clients: OfClients,
+    /// What the node runs.
+    pub(crate) build: Build,
 }
 
 /// Facts of another cluster.
@@ -53,6 +56,7 @@ impl Needs {
             lists: self.lists.iter().map(ToString::to_string).collect(),
             demand: demand_to_proto(&self.clients.demand),
             nacked: self.clients.nacked,
+            build: Some(self.build.to_proto()),
         }
     }
 
@@ -61,6 +65,7 @@ impl Needs {
         Self {
             lists: needs.lists.iter().filter_map(|name| name.parse().ok()).collect(),
             clients: OfClients { demand: demand_of_proto(needs.demand), nacked: needs.nacked },
+            build: Build::from_proto(needs.build),
         }
     }
 }
@@ -118,6 +123,7 @@ pub(crate) fn states(states: &[StateOf]) -> Frame {
         quiet_millis: u64::try_from(state.quiet.as_millis()).unwrap_or(u64::MAX),
         heard: state.heard,
         hangs: state.hangs,
+        lagging_millis: state.lagging.map(|lag| u64::try_from(lag.as_millis()).unwrap_or(u64::MAX)),
     });
     Frame::States(proto::ClusterStates { states: states.collect() })
 }
@@ -175,7 +181,8 @@ fn state_of(state: proto::ClusterState) -> Option<StateOf> {
     };
     let quiet = Duration::from_millis(state.quiet_millis);
     let (heard, hangs) = (state.heard, state.hangs);
-    Some(StateOf { cluster: ClusterName::new(&state.cluster).ok()?, liveness, quiet, heard, hangs })
+    let lagging = state.lagging_millis.map(Duration::from_millis);
+    Some(StateOf { cluster: ClusterName::new(&state.cluster).ok()?, liveness, quiet, heard, hangs, lagging })
 }
 
 fn list_of(said: proto::ClusterList) -> Result<ListEvent, FrameError> {
@@ -220,7 +227,8 @@ mod tests {
 
     #[test]
     fn needs_round_trip() {
-        let needs = Needs { lists: ["checkout.shop:8080".parse().unwrap()].into(), clients: of_clients() };
+        let needs =
+            Needs { lists: ["checkout.shop:8080".parse().unwrap()].into(), clients: of_clients(), build: Build::own() };
         assert_eq!(Needs::of_proto(needs.to_proto()), needs);
     }
 
@@ -232,7 +240,8 @@ mod tests {
             requests_per_second: rate,
         };
         let said = vec![of("a.b", f64::NAN), of("a.b", -1.0), of("", 3.0), of("c.d", 4.0)];
-        let read = Needs::of_proto(proto::Needs { lists: vec!["?".to_owned()], demand: said, nacked: 0 });
+        let read =
+            Needs::of_proto(proto::Needs { lists: vec!["?".to_owned()], demand: said, ..proto::Needs::default() });
         assert_eq!(read.clients.demand, BTreeMap::from([(("c.d".parse().unwrap(), None), 4.0)]));
         assert!(read.lists.is_empty());
     }
@@ -258,11 +267,11 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn states_round_trip(quiet in 0_u64..1 << 40, heard: bool, hangs: bool, kind in 0_usize..5) {
+        fn states_round_trip(quiet in 0_u64..1 << 40, heard: bool, hangs: bool, lagging: Option<u32>, kind in 0_usize..5) {
             let liveness =
                 [Liveness::Fresh, Liveness::Suspect, Liveness::Stale, Liveness::Failed, Liveness::Isolated][kind];
-            let quiet = Duration::from_millis(quiet);
-            let state = StateOf { cluster: cluster("b"), liveness, quiet, heard, hangs };
+            let (quiet, lagging) = (Duration::from_millis(quiet), lagging.map(|lag| Duration::from_millis(lag.into())));
+            let state = StateOf { cluster: cluster("b"), liveness, quiet, heard, hangs, lagging };
             let Ok(Some(Told::States(read))) = told(states(std::slice::from_ref(&state))) else { panic!("no states") };
             proptest::prop_assert_eq!(read, vec![state]);
         }

@@ -79,7 +79,7 @@ pub(crate) async fn keep_dialled(
                     purpose: *purpose,
                 };
                 let rng = StdRng::seed_from_u64(rng.random());
-                (target, AbortOnDropHandle::new(tokio::spawn(peer.keep(rng))))
+                (target, shared.supervisor.spawn(format!("connection to cluster {cluster}"), peer.keep(rng)))
             });
         }
         tokio::select! {

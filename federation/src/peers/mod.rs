@@ -24,9 +24,11 @@ pub(crate) use links::{Dialled, Links};
 pub(crate) use policy::{PeerCourier, PolicyService};
 pub(crate) use server::{PeerService, identity};
 
+use crate::fleet::Fleet;
 use crate::identity::IdentityError;
 use crate::proto;
 use crate::replicas::Replicas;
+use crate::supervisor::Supervisor;
 use crate::tls::{PeerIdentity, Refusal, Refusals};
 
 /// Every side of a gossip stream says something this often.
@@ -59,6 +61,9 @@ pub(crate) struct Shared {
     pub(crate) remembered: Remembered,
     /// Ends the streams: the server's tasks outlive its own.
     pub(crate) stop: CancellationToken,
+    /// Each cluster's build and lag. Only the coordinator writes it.
+    pub(crate) fleet: watch::Sender<Arc<Fleet>>,
+    pub(crate) supervisor: Supervisor,
 }
 
 /// Looks up the newest publisher of a cluster that is remembered here.

@@ -48,6 +48,8 @@ fn shared(
         refusals: Arc::new(Refusals::new("peer")),
         remembered: Box::new(|_| Some(proto::Publisher { epoch: 4, incarnation: 2 })),
         stop: CancellationToken::new(),
+        fleet: watch::Sender::default(),
+        supervisor: Supervisor::default(),
     })
 }
 
@@ -198,4 +200,37 @@ async fn a_peer_that_refuses_us_stays_unreachable_however_often_we_call() {
     let (first, later) = tokio::time::timeout(Duration::from_secs(30), calls).await.unwrap();
     assert!(first.is_some());
     assert_eq!(first, later);
+}
+
+/// An aborted task is dropped only when its current poll returns, which can be after its successor has connected.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replaced_dial_task_does_not_remove_its_successors_channel() {
+    let port = Port::open().await;
+    let mut known = topology(&["a", "b"]);
+    known.regions[0].clusters[0].control_plane.port = port.address.parse::<SocketAddr>().unwrap().port();
+    let mut shared = shared("b", known, mpsc::channel(1).0, mpsc::channel(1).0);
+    // The gossip task calls this after it has registered its channel. Blocking here stands for a descheduled thread.
+    let (blocked, mut is_blocked) = mpsc::unbounded_channel();
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let released = parking_lot::Mutex::new(released);
+    Arc::get_mut(&mut shared).unwrap().remembered = Box::new(move |_| {
+        let _ = blocked.send(());
+        let _ = tokio::task::block_in_place(|| released.lock().recv());
+        None
+    });
+    let credentials = Arc::new(port.credentials("b"));
+    tokio::spawn(keep_dialled(shared.clone(), Arc::new(TokioNet), credentials.clone(), StdRng::seed_from_u64(1)));
+    is_blocked.recv().await.unwrap();
+    let mut channels = shared.links.channels();
+    let old = channels.borrow()[&name("a")].id;
+
+    shared.nodes.stand(proto::Publisher { epoch: 2, incarnation: 1 }, false);
+    channels.wait_for(|channels| channels.get(&name("a")).is_some_and(|dialled| dialled.id != old)).await.unwrap();
+    // Each dial task holds the credentials, which shows when the old one has been dropped.
+    let holders = Arc::strong_count(&credentials);
+    drop(release);
+    while Arc::strong_count(&credentials) >= holders {
+        tokio::task::yield_now().await;
+    }
+    assert!(channels.borrow().contains_key(&name("a")), "Raft has no channel to a connected peer");
 }

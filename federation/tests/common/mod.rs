@@ -108,6 +108,15 @@ pub struct Member {
 }
 
 impl Member {
+    pub fn new(federation: Federation) -> Self {
+        let (local, receiver) = watch::channel(Arc::default());
+        federation.publish(receiver);
+        let (want, receiver) = watch::channel(BTreeSet::new());
+        federation.want(receiver);
+        let remote = federation.remote();
+        Self { federation, local, want, remote }
+    }
+
     /// Waits until what the others tell satisfies `condition`.
     pub async fn until(&mut self, what: &str, condition: impl FnMut(&Arc<Remote>) -> bool) -> Arc<Remote> {
         let reached = tokio::time::timeout(Duration::from_secs(30), self.remote.wait_for(condition)).await;
@@ -190,11 +199,6 @@ impl Ground {
                 Err(error) => panic!("{error}"),
             }
         };
-        let (local, receiver) = watch::channel(Arc::default());
-        federation.publish(receiver);
-        let (want, receiver) = watch::channel(BTreeSet::new());
-        federation.want(receiver);
-        let remote = federation.remote();
-        Member { federation, local, want, remote }
+        Member::new(federation)
     }
 }

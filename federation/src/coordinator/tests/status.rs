@@ -1,0 +1,113 @@
+//! Builds and lag, as publishers and followers report them.
+
+use tonic::transport::Endpoint;
+
+use super::*;
+use crate::fleet::{FEATURES, POLICY_RESTORE, VERSION};
+use crate::nodes::frames;
+use crate::replicas::Up;
+
+const SETTLE: Duration = Duration::from_secs(3);
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_supports_only_what_all_its_replicas_do() {
+    let mut simulation = Simulation::new(1, &[("a", 1), ("b", 1), ("never-started", 1)]);
+    simulation.site("b").replicas = vec!["0", "1"];
+    simulation.start("a");
+    simulation.start("b");
+    let (a, b) = (&simulation.running["a"], &simulation.running["b"]);
+    let check = async |versions: &[&str], features: &[&str]| {
+        sleep(SETTLE).await;
+        let set = |names: &[&str]| names.iter().map(ToString::to_string).collect();
+        let expected = Some(Build { versions: set(versions), features: set(features) });
+        assert_eq!(a.fleet().clusters[&name("b")].build, expected);
+        assert_eq!(b.fleet().clusters[&name("b")].build, expected);
+    };
+    check(&[VERSION], &[]).await;
+    assert_eq!(a.fleet().lacking(POLICY_RESTORE), [name("b"), name("never-started")]);
+
+    let node: NodeName = "1".parse().unwrap();
+    let newer =
+        proto::Build { versions: vec!["9.0.0".into()], features: vec![POLICY_RESTORE.into(), "unknown".into()] };
+    for (id, build, versions, features) in [
+        (1, Some(Build::own().to_proto()), &[VERSION][..], FEATURES),
+        (2, None, &[VERSION, "0.1.0"], &[]),
+        (3, Some(newer), &[VERSION, "9.0.0"], &[POLICY_RESTORE]),
+    ] {
+        let needs = Needs::of_proto(proto::Needs { build, ..proto::Needs::default() });
+        let (outbox, _frames) = mpsc::channel(256);
+        b.nodes.send(NodeEvent::Follows { node: node.clone(), id, outbox }).await.unwrap();
+        b.nodes.send(NodeEvent::Needs { node: node.clone(), id, needs }).await.unwrap();
+        check(versions, features).await;
+        b.nodes.send(NodeEvent::Left { node: node.clone(), id }).await.unwrap();
+        check(versions, features).await;
+    }
+    assert_eq!(a.fleet().lacking(POLICY_RESTORE), [name("never-started")]);
+}
+
+/// Starts replica `1` of `cluster`, and passes it what the publisher sends to followers.
+async fn follow(simulation: &mut Simulation, cluster: &str) -> Replica {
+    let mut follower = simulation.replica(cluster, "1", Election::Another(None));
+    let publisher = &simulation.running[cluster];
+    let (node, standing) = (publisher.shared.node.clone(), *publisher.shared.nodes.standing().borrow());
+    // Never used, so it never connects.
+    let channel = Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
+    follower.shared.nodes.set_up(&node, Some(Up { channel, standing }));
+    let events = follower.nodes.clone();
+    events.send(NodeEvent::Standing { newest: standing.newest.unwrap() }).await.unwrap();
+    let (outbox, mut batches) = mpsc::channel(256);
+    publisher.nodes.send(NodeEvent::Follows { node: follower.shared.node.clone(), id: 1, outbox }).await.unwrap();
+    follower.tasks.push(AbortOnDropHandle::new(tokio::spawn(async move {
+        while let Some(batch) = batches.recv().await {
+            for told in batch.into_iter().filter_map(|frame| frames::told(frame).unwrap()) {
+                events.send(NodeEvent::Told { node: node.clone(), told }).await.unwrap();
+            }
+        }
+    })));
+    follower
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_replica_reports_lag_while_only_heartbeats_arrive() {
+    let mut simulation = Simulation::new(1, &[("a", 1), ("b", 1)]);
+    simulation.site("a").replicas = vec!["0", "1"];
+    simulation.start_all();
+    sleep(SETTLE).await;
+    let follower = follow(&mut simulation, "a").await;
+    let lagging = |simulation: &Simulation| [&simulation.running["a"], &follower].map(|a| a.lagging_since("b"));
+    sleep(minutes(1)).await;
+    assert_eq!(lagging(&simulation), [None, None]);
+    assert!(follower.fleet().supports(&name("b"), POLICY_RESTORE));
+
+    for end_by_stopping in [false, true] {
+        simulation.network.drops_gossip.store(true, Ordering::Relaxed);
+        let dropped = Instant::now();
+        sleep(Duration::from_secs(30)).await;
+        for since in lagging(&simulation) {
+            let since = since.expect("b is lagging");
+            assert!(since.max(dropped) - since.min(dropped) < Duration::from_secs(1));
+        }
+        // A cluster that is down is unreachable, not lagging.
+        if end_by_stopping {
+            simulation.stop("b");
+        } else {
+            simulation.network.drops_gossip.store(false, Ordering::Relaxed);
+        }
+        sleep(SETTLE).await;
+        assert_eq!(lagging(&simulation), [None, None]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_whose_source_is_not_synced_is_not_lagging() {
+    let mut simulation = Simulation::new(1, &[("a", 1), ("b", 1)]);
+    simulation.start_all();
+    sleep(SETTLE).await;
+    simulation.edit("b", |services| services.synced = false);
+    simulation.sites["b"].local.send_modify(|local| Arc::make_mut(local).nacked = 1);
+    for _ in 0..2 {
+        sleep(minutes(1)).await;
+        assert_eq!(simulation.running["a"].lagging_since("b"), None);
+        simulation.start("b");
+    }
+}
