@@ -245,6 +245,9 @@ impl Coordinator {
                     while let Ok(change) = changes.try_recv() {
                         self.apply(change);
                     }
+                    if let Some(node) = &node {
+                        node.fetch_more();
+                    }
                 }
                 () = next(&mut local) => if let Some(local) = &mut local {
                     self.local = local.borrow_and_update().clone();

@@ -171,8 +171,8 @@ impl Simulation {
         let (coordinator, remote) = Coordinator::new(shared.clone(), Arc::new(TokioNet), records, memory, rng).unwrap();
         let ((publish, commands), (node_events, nodes)) = (mpsc::unbounded_channel(), mpsc::channel(256));
         publish.send(Command::Publish(site.local.subscribe())).unwrap();
-        let gossip = Ground::new(shared.clone(), messages);
-        let _ = site.released;
+        let mut gossip = Ground::new(shared.clone(), messages);
+        gossip.0.first_release = site.released;
         let inputs = Inputs { commands, peers, gossip, nodes, election: watch::channel(election).1 };
         let progress = coordinator.progress();
         let tasks = vec![shared.supervisor.spawn("coordinator", coordinator.run(inputs))];

@@ -1,6 +1,18 @@
-//! chitchat's digests, in a form that can be read and edited. chitchat keeps their fields private, but not their encoding.
+//! Edits chitchat's digests so that dead generations cannot crowd live ones out of gossip. Pure.
+//!
+//! A digest lists how much of each generation's state its sender has. The answer is a delta of at most 64 KB, in which the
+//! generations that the digest omits come first. But each member stops listing a dead generation by its own clock, 7.5 minutes
+//! after it first saw it dead, and a restart begins that time again. Until the last member stops, it resends the dead state
+//! in every delta, the others discard it, and changes never fit in. chitchat cannot remove a generation, so [`Filter`] applies
+//! three rules between it and the network:
+//!
+//! 1. A peer is sent only the generations that its digest lists. It learns of new ones from our digest.
+//! 2. A generation that a peer lists and we omit is declined explicitly, because release 0.1.0 does not follow rule 1.
+//! 3. A generation that a higher epoch of its cluster has replaced is removed from digests in both directions. A member that
+//!    starts later never fetches it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use chitchat::{ChitchatId, Deserializable, Serializable};
 
@@ -12,10 +24,13 @@ pub(super) struct Entry {
     pub(super) max_version: u64,
 }
 
+/// Claims to have everything, so that nothing is sent. Its heartbeat revives nobody.
+const DECLINED: Entry = Entry { heartbeat: 0, last_gc_version: u64::MAX, max_version: u64::MAX };
+
 /// An entry for each generation: one run of one cluster's publisher.
 pub(super) type Digest = BTreeMap<ChitchatId, Entry>;
 
-/// Reads chitchat's digest.
+/// Reads chitchat's digest. Its fields are private, but its encoding is part of the peer protocol.
 pub(super) fn read(digest: &impl Serializable) -> anyhow::Result<Digest> {
     let bytes = digest.serialize_to_vec();
     let rest = &mut bytes.as_slice();
@@ -25,4 +40,124 @@ pub(super) fn read(digest: &impl Serializable) -> anyhow::Result<Digest> {
         Ok((id, Entry { heartbeat: next()?, last_gc_version: next()?, max_version: next()? }))
     });
     entries.collect()
+}
+
+/// The inverse of [`read`].
+pub(super) fn write<D: Deserializable>(digest: &Digest) -> anyhow::Result<D> {
+    let mut bytes = u16::try_from(digest.len())?.serialize_to_vec();
+    for (id, entry) in digest {
+        id.serialize(&mut bytes);
+        for number in [entry.heartbeat, entry.last_gc_version, entry.max_version] {
+            number.serialize(&mut bytes);
+        }
+    }
+    D::deserialize(&mut bytes.as_slice())
+}
+
+/// The digest filter of one run of chitchat.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Filter {
+    /// The generations in chitchat's last digest, which are those that it would put into a delta.
+    offered: BTreeSet<ChitchatId>,
+    /// The generations that each peer last offered and that we did not list at the time.
+    unlisted: BTreeMap<SocketAddr, Vec<ChitchatId>>,
+}
+
+impl Filter {
+    /// Edits chitchat's digest before it is sent to `peer`.
+    pub(super) fn outgoing(&mut self, peer: SocketAddr, digest: &mut Digest) {
+        if !self.offered.iter().eq(digest.keys()) {
+            self.offered = digest.keys().cloned().collect();
+        }
+        let newest = Newest::of(digest.keys());
+        digest.retain(|id, _| !newest.replaces(id));
+        decline(digest, self.unlisted.get(&peer).into_iter().flatten());
+    }
+
+    /// Edits a digest from `peer` before chitchat reads it.
+    pub(super) fn incoming(&mut self, peer: SocketAddr, digest: &mut Digest) {
+        digest.retain(|_, entry| *entry != DECLINED);
+        let newest = Newest::of(digest.keys().chain(&self.offered));
+        let unlisted = digest
+            .iter()
+            .filter(|(id, entry)| entry.max_version > 0 && (newest.replaces(id) || !self.offered.contains(id)));
+        self.unlisted.insert(peer, unlisted.map(|(id, _)| id.clone()).collect());
+        digest.retain(|id, _| !newest.replaces(id));
+        decline(digest, &self.offered);
+    }
+}
+
+/// The versions that the sender of a digest has.
+pub(super) fn versions(digest: Digest) -> impl Iterator<Item = (ChitchatId, u64)> {
+    digest.into_iter().filter(|(_, entry)| *entry != DECLINED).map(|(id, entry)| (id, entry.max_version))
+}
+
+/// Declines those of `ids` that the digest does not list.
+fn decline<'a>(digest: &mut Digest, ids: impl IntoIterator<Item = &'a ChitchatId>) {
+    for id in ids {
+        if !digest.contains_key(id) {
+            digest.insert(id.clone(), DECLINED);
+        }
+    }
+}
+
+/// The highest epoch of each cluster, by the cluster's gossip address.
+///
+/// Only current digests count. A publisher that lost its disk starts with a low epoch, and must be able to learn of the
+/// higher one that hides it.
+struct Newest(BTreeMap<SocketAddr, u64>);
+
+impl Newest {
+    fn of<'a>(known: impl Iterator<Item = &'a ChitchatId>) -> Self {
+        let mut newest = BTreeMap::new();
+        for id in known {
+            let epoch = newest.entry(id.gossip_advertise_addr).or_insert(0);
+            *epoch = id.generation_id.max(*epoch);
+        }
+        Self(newest)
+    }
+
+    fn replaces(&self, id: &ChitchatId) -> bool {
+        self.0.get(&id.gossip_advertise_addr).is_some_and(|epoch| id.generation_id < *epoch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HELD: Entry = Entry { heartbeat: 9, last_gc_version: 2, max_version: 5 };
+
+    fn address(cluster: u8) -> SocketAddr {
+        ([10, 0, 0, cluster], 1).into()
+    }
+
+    /// A digest of (cluster, epoch, entry).
+    fn digest(entries: &[(u8, u64, Entry)]) -> Digest {
+        entries
+            .iter()
+            .map(|(cluster, epoch, entry)| (ChitchatId::new("id", *epoch, address(*cluster)), *entry))
+            .collect()
+    }
+
+    fn edited(mut digest: Digest, edit: impl FnOnce(&mut Digest)) -> Digest {
+        edit(&mut digest);
+        digest
+    }
+
+    #[test]
+    fn replaced_and_omitted_generations_are_neither_sent_nor_fetched() {
+        let mut filter = Filter::default();
+        let ours = digest(&[(1, 64, HELD), (1, 128, HELD), (2, 64, HELD)]);
+        assert_eq!(edited(ours.clone(), |d| filter.outgoing(address(9), d)), digest(&[(1, 128, HELD), (2, 64, HELD)]));
+
+        let theirs = digest(&[(1, 1, HELD), (1, 64, HELD), (1, 128, HELD), (3, 64, HELD), (4, 64, DECLINED)]);
+        let read = edited(theirs, |d| filter.incoming(address(9), d));
+        assert_eq!(read, digest(&[(1, 64, DECLINED), (1, 128, HELD), (2, 64, DECLINED), (3, 64, HELD)]));
+
+        // chitchat still omits cluster 3, as it does after it has dropped a generation.
+        let answer = digest(&[(1, 1, DECLINED), (1, 64, DECLINED), (1, 128, HELD), (2, 64, HELD), (3, 64, DECLINED)]);
+        assert_eq!(edited(ours.clone(), |d| filter.outgoing(address(9), d)), answer);
+        assert_eq!(edited(ours, |d| filter.outgoing(address(8), d)).len(), 2, "other peers did not offer them");
+    }
 }

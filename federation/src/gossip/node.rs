@@ -10,6 +10,7 @@ use portolan_topology::names::ClusterName;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 
+use super::digest::Filter;
 use super::facts::Incoming;
 use super::publish::Outgoing;
 use super::transport::{Inbox, Observed, PeerTransport, address_of};
@@ -23,6 +24,9 @@ pub(crate) const ROUND: Duration = Duration::from_millis(500);
 /// How long chitchat remembers the dead and the deleted. Its day by default would fill every round's digest with dead
 /// generations.
 const GRACE: Duration = Duration::from_secs(15 * 60);
+/// Removed keys are deleted in batches, this far apart. Whenever chitchat collects a tombstone, a peer that is still catching
+/// up must start over, so a steady trickle of deletions would keep it from ever finishing.
+const DELETE_EVERY: Duration = Duration::from_secs(5 * 60);
 
 /// A value that reached us, as text.
 #[derive(Debug)]
@@ -69,6 +73,8 @@ pub(crate) struct Ground {
     changes: mpsc::UnboundedSender<Change>,
     /// The time between two rounds.
     pub(crate) round: Duration,
+    /// Leaves digests unfiltered, as release 0.1.0 does. For tests of mixed fleets.
+    pub(crate) first_release: bool,
 }
 
 impl Ground {
@@ -78,7 +84,7 @@ impl Ground {
         messages: mpsc::Receiver<(ClusterName, Bytes)>,
     ) -> (Self, mpsc::UnboundedReceiver<Change>) {
         let (changes, receiver) = mpsc::unbounded_channel();
-        (Self { shared, inbox: Arc::new(Mutex::new(messages)), changes, round: ROUND }, receiver)
+        (Self { shared, inbox: Arc::new(Mutex::new(messages)), changes, round: ROUND, first_release: false }, receiver)
     }
 }
 
@@ -117,7 +123,12 @@ impl Node {
             // Keeps a copy of all states of the living empty, which chitchat makes for watchers that we do not have.
             extra_liveness_predicate: Some(Box::new(|_| false)),
         };
-        let transport = PeerTransport { shared: shared.clone(), inbox: ground.inbox.clone(), observed: Arc::default() };
+        let transport = PeerTransport {
+            shared: shared.clone(),
+            inbox: ground.inbox.clone(),
+            observed: Arc::default(),
+            filter: (!ground.first_release).then(Filter::default),
+        };
         let handle = spawn_chitchat(config, Vec::new(), &transport).await?;
         let listener = handle
             .with_chitchat(|chitchat| {
@@ -159,14 +170,23 @@ impl Node {
         let _ = self.handle.gossip(address_of(cluster));
     }
 
+    /// Asks for the rest of a truncated delta without waiting for the next round. Call it only when a delta brought changes,
+    /// so that the exchanges stop when they make no progress.
+    pub(crate) fn fetch_more(&self) {
+        let peer = self.observed.lock().has_more.take();
+        if let Some(peer) = peer {
+            self.greet(&peer);
+        }
+    }
+
     /// Deletes what was removed so long ago that everyone has heard.
     pub(crate) async fn forget_removed(&mut self) {
+        if self.removed.front().is_none_or(|(at, _)| at.elapsed() < GRACE + DELETE_EVERY) {
+            return;
+        }
         let mut due = Vec::new();
         while self.removed.front().is_some_and(|(at, _)| at.elapsed() >= GRACE) {
             due.extend(self.removed.pop_front());
-        }
-        if due.is_empty() {
-            return;
         }
         self.handle
             .with_chitchat(|chitchat| {

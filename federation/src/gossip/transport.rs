@@ -15,9 +15,13 @@ use portolan_topology::names::ClusterName;
 use tokio::sync::{Mutex, mpsc};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::digest;
+use super::digest::{self, Filter};
 use crate::peers::Shared;
 use crate::tls::Refusal;
+
+/// A delta of this size was probably truncated. chitchat's limit is 64 KB, less the digest and up to 16 KB that it has not
+/// compressed yet.
+const FULL_DELTA: usize = 32 * 1024;
 
 /// The made-up address of a cluster: unique-local IPv6 with 120 bits of the name's hash.
 pub(super) fn address_of(cluster: &ClusterName) -> SocketAddr {
@@ -34,6 +38,8 @@ pub(super) type Inbox = Arc<Mutex<mpsc::Receiver<(ClusterName, Bytes)>>>;
 pub(super) struct Observed {
     /// The highest version of each generation that a peer's digest announced.
     pub(super) announced: BTreeMap<ChitchatId, u64>,
+    /// The last peer whose delta was full, and which therefore has more to send.
+    pub(super) has_more: Option<ClusterName>,
 }
 
 /// The peer port as the transport of one run.
@@ -42,6 +48,8 @@ pub(super) struct PeerTransport {
     pub(super) shared: Arc<Shared>,
     pub(super) inbox: Inbox,
     pub(super) observed: Arc<parking_lot::Mutex<Observed>>,
+    /// `None` only in tests, which then gossip as release 0.1.0 does.
+    pub(super) filter: Option<Filter>,
 }
 
 #[async_trait]
@@ -57,16 +65,17 @@ impl Socket for PeerTransport {
         let topology = self.shared.topology.borrow().clone();
         // An error would end chitchat. A peer that is away or not in the topology any more just does not get it.
         if let Some(cluster) = topology.clusters().find(|cluster| address_of(&cluster.name) == to) {
-            self.shared.links.send(&cluster.name, &message.serialize_to_vec().into());
+            let bytes = self.encode(to, message)?;
+            self.shared.links.send(&cluster.name, &bytes);
         }
         Ok(())
     }
 
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
-        let mut inbox = self.inbox.lock().await;
+        let mut inbox = self.inbox.clone().lock_owned().await;
         loop {
             let (cluster, bytes) = inbox.recv().await.ok_or_else(|| anyhow::anyhow!("shutting down"))?;
-            match self.decode(&bytes) {
+            match self.decode(&cluster, &bytes) {
                 Ok(message) => return Ok((address_of(&cluster), message)),
                 Err(error) => self.malformed(&cluster, &error.to_string()),
             }
@@ -75,15 +84,35 @@ impl Socket for PeerTransport {
 }
 
 impl PeerTransport {
-    fn decode(&self, mut bytes: &[u8]) -> anyhow::Result<ChitchatMessage> {
-        let message = ChitchatMessage::deserialize(&mut bytes)?;
+    fn encode(&mut self, to: SocketAddr, mut message: ChitchatMessage) -> anyhow::Result<Bytes> {
+        if let ChitchatMessage::Syn { digest, .. } | ChitchatMessage::SynAck { digest, .. } = &mut message
+            && let Some(filter) = &mut self.filter
+        {
+            let mut entries = digest::read(digest)?;
+            filter.outgoing(to, &mut entries);
+            *digest = digest::write(&entries)?;
+        }
+        Ok(message.serialize_to_vec().into())
+    }
+
+    fn decode(&mut self, from: &ClusterName, mut bytes: &[u8]) -> anyhow::Result<ChitchatMessage> {
+        let mut message = ChitchatMessage::deserialize(&mut bytes)?;
         anyhow::ensure!(bytes.is_empty(), "trailing bytes");
-        if let ChitchatMessage::Syn { digest, .. } | ChitchatMessage::SynAck { digest, .. } = &message {
-            let entries = digest::read(digest)?;
-            let mut observed = self.observed.lock();
-            for (id, entry) in entries {
+        let mut observed = self.observed.lock();
+        if let ChitchatMessage::SynAck { delta, .. } | ChitchatMessage::Ack { delta } = &message
+            && delta.serialized_len() >= FULL_DELTA
+        {
+            observed.has_more = Some(from.clone());
+        }
+        if let ChitchatMessage::Syn { digest, .. } | ChitchatMessage::SynAck { digest, .. } = &mut message {
+            let mut entries = digest::read(digest)?;
+            if let Some(filter) = &mut self.filter {
+                filter.incoming(address_of(from), &mut entries);
+                *digest = digest::write(&entries)?;
+            }
+            for (id, version) in digest::versions(entries) {
                 let announced = observed.announced.entry(id).or_default();
-                *announced = entry.max_version.max(*announced);
+                *announced = version.max(*announced);
             }
         }
         Ok(message)
