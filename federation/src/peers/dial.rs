@@ -21,7 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-use super::links::End;
+use super::links::Claim;
 use super::{HEARTBEAT, SILENCE, Shared, stream};
 use crate::identity::SpiffeId;
 use crate::net::Net;
@@ -77,6 +77,7 @@ pub(crate) async fn keep_dialled(
                     cluster: cluster.clone(),
                     address: address(at),
                     purpose: *purpose,
+                    claim: shared.links.claim(cluster),
                 };
                 let rng = StdRng::seed_from_u64(rng.random());
                 (target, shared.supervisor.spawn(format!("connection to cluster {cluster}"), peer.keep(rng)))
@@ -105,6 +106,7 @@ struct Dial {
     cluster: ClusterName,
     address: String,
     purpose: Purpose,
+    claim: Claim,
 }
 
 impl Dial {
@@ -115,7 +117,7 @@ impl Dial {
         loop {
             let begun = Instant::now();
             let why = self.once().await;
-            self.shared.links.missed(&self.cluster, &self.address, why.message());
+            self.shared.links.missed(&self.claim, &self.address, why.message());
             // Said again only when it changes: a cluster may be away for hours.
             let why = format!("{}: {}", why.code(), why.message());
             if why != said {
@@ -153,7 +155,7 @@ impl Dial {
             let ping = client.ping(proto::PingRequest { sender: Some(self.shared.sender()) });
             match tokio::time::timeout(SILENCE, ping).await {
                 Ok(Ok(_)) => {
-                    self.shared.links.reached(&self.cluster);
+                    self.shared.links.reached(&self.claim);
                     tokio::time::sleep(HEARTBEAT).await;
                 }
                 Ok(Err(status)) => return status,
@@ -177,7 +179,8 @@ impl Dial {
                 };
                 tracing::info!(cluster = %self.cluster, address = %self.address, "peer connected");
                 let send = |frame| stream::offer(&out, frame);
-                stream::run(&self.shared, End::Dialled, &peer, &self.cluster, None, response.into_inner(), send).await
+                stream::run(&self.shared, Some(&self.claim), &peer, &self.cluster, None, response.into_inner(), send)
+                    .await
             }
             Ok(Err(status)) => status,
             Err(_) => Status::deadline_exceeded("no answer to the gossip call"),
@@ -200,7 +203,7 @@ impl Dial {
 
 impl Drop for Dial {
     fn drop(&mut self) {
-        self.shared.links.reached(&self.cluster);
+        self.shared.links.reached(&self.claim);
     }
 }
 
@@ -231,13 +234,13 @@ struct Up<'a> {
 
 impl<'a> Up<'a> {
     fn new(dial: &'a Dial, channel: Channel) -> Self {
-        dial.shared.links.set_channel(&dial.cluster, Some(channel));
+        dial.shared.links.set_channel(&dial.claim, Some(channel));
         Self { dial }
     }
 }
 
 impl Drop for Up<'_> {
     fn drop(&mut self) {
-        self.dial.shared.links.set_channel(&self.dial.cluster, None);
+        self.dial.shared.links.set_channel(&self.dial.claim, None);
     }
 }

@@ -42,8 +42,23 @@ pub(crate) struct Links {
     /// Told when a cluster has come to us: what waits to dial it need not wait any more.
     arrivals: Mutex<BTreeMap<ClusterName, Arc<Notify>>>,
     channels: watch::Sender<BTreeMap<ClusterName, Dialled>>,
-    /// The clusters that do not answer our calls.
-    unreachable: Mutex<BTreeMap<ClusterName, Unreachable>>,
+    dialers: Mutex<BTreeMap<ClusterName, Dialer>>,
+}
+
+/// The task that currently dials a cluster.
+struct Dialer {
+    claim: u64,
+    /// Set while the cluster does not answer.
+    unreachable: Option<Unreachable>,
+}
+
+/// The right to set a cluster's channel and reachability, until the next claim for that cluster.
+///
+/// An aborted task runs on until its current poll returns, and is dropped only then. By that time its successor may have
+/// connected, so everything done with a replaced claim is ignored.
+pub(super) struct Claim {
+    cluster: ClusterName,
+    id: u64,
 }
 
 impl Links {
@@ -81,21 +96,10 @@ impl Links {
         streams.values().any(|outbox| outbox.try_send(message.clone()).is_ok())
     }
 
-    /// `cluster` does not answer at `address`; the last reason counts.
-    pub(super) fn missed(&self, cluster: &ClusterName, address: &str, why: &str) {
-        let mut all = self.unreachable.lock();
-        let since = all.get(cluster).map_or_else(Instant::now, |before| before.since);
-        all.insert(cluster.clone(), Unreachable { address: address.to_owned(), since, why: why.to_owned() });
-    }
-
-    /// `cluster` answers, or is not called any more.
-    pub(super) fn reached(&self, cluster: &ClusterName) {
-        self.unreachable.lock().remove(cluster);
-    }
-
     /// The clusters that do not answer our calls.
     pub(crate) fn unreachable(&self) -> BTreeMap<ClusterName, Unreachable> {
-        self.unreachable.lock().clone()
+        let dialers = self.dialers.lock();
+        dialers.iter().filter_map(|(cluster, dialer)| Some((cluster.clone(), dialer.unreachable.clone()?))).collect()
     }
 
     /// The channels that are up, as they come and go.
@@ -103,15 +107,45 @@ impl Links {
         self.channels.subscribe()
     }
 
-    pub(super) fn set_channel(&self, cluster: &ClusterName, channel: Option<Channel>) {
-        self.channels.send_modify(|channels| {
-            match channel {
-                Some(channel) => {
-                    let id = self.next.fetch_add(1, Ordering::Relaxed);
-                    channels.insert(cluster.clone(), Dialled { channel, id })
-                }
-                None => channels.remove(cluster),
-            };
+    /// Takes `cluster` over from the previous dial task, if there is one.
+    pub(super) fn claim(&self, cluster: &ClusterName) -> Claim {
+        let id = self.next.fetch_add(1, Ordering::Relaxed);
+        self.dialers.lock().insert(cluster.clone(), Dialer { claim: id, unreachable: None });
+        let claim = Claim { cluster: cluster.clone(), id };
+        self.set_channel(&claim, None);
+        claim
+    }
+
+    /// Runs `edit` if `claim` is current. No other claim can be made meanwhile.
+    fn if_current(&self, claim: &Claim, edit: impl FnOnce(&mut Dialer)) {
+        if let Some(dialer) = self.dialers.lock().get_mut(&claim.cluster).filter(|dialer| dialer.claim == claim.id) {
+            edit(dialer);
+        }
+    }
+
+    /// The cluster does not answer at `address`. The last reason is kept.
+    pub(super) fn missed(&self, claim: &Claim, address: &str, why: &str) {
+        self.if_current(claim, |dialer| {
+            let since = dialer.unreachable.as_ref().map_or_else(Instant::now, |before| before.since);
+            dialer.unreachable = Some(Unreachable { address: address.to_owned(), since, why: why.to_owned() });
+        });
+    }
+
+    /// The cluster answers, or is no longer dialed.
+    pub(super) fn reached(&self, claim: &Claim) {
+        self.if_current(claim, |dialer| dialer.unreachable = None);
+    }
+
+    /// Registers or removes the channel to the cluster.
+    pub(super) fn set_channel(&self, claim: &Claim, channel: Option<Channel>) {
+        let dialled = channel.map(|channel| Dialled { channel, id: self.next.fetch_add(1, Ordering::Relaxed) });
+        self.if_current(claim, |_| {
+            self.channels.send_modify(|channels| {
+                match dialled {
+                    Some(dialled) => channels.insert(claim.cluster.clone(), dialled),
+                    None => channels.remove(&claim.cluster),
+                };
+            });
         });
     }
 }

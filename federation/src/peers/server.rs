@@ -7,7 +7,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::links::End;
 use super::{SILENCE, Shared, stream};
 use crate::proto;
 use crate::tls::PeerIdentity;
@@ -50,7 +49,7 @@ impl proto::peer_server::Peer for PeerService {
                     Ok(cluster) => {
                         let _ = out.try_send(Ok(shared.hello(&cluster)));
                         let send = |frame| stream::offer(&out, Ok(frame));
-                        stream::run(&shared, End::Accepted, &peer, &cluster, Some(first), frames, send).await
+                        stream::run(&shared, None, &peer, &cluster, Some(first), frames, send).await
                     }
                     Err(status) => status,
                 },

@@ -7,24 +7,24 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, timeout_at};
 use tonic::{Status, Streaming};
 
-use super::links::End;
+use super::links::{Claim, End};
 use super::{HEARTBEAT, PeerEvent, SILENCE, Shared};
 use crate::proto::GossipFrame;
 use crate::proto::gossip_frame::Frame;
 use crate::tls::PeerIdentity;
 
 /// Runs a stream with `peer` until it ends, and says why it did. `first` is a frame that was read before, if one was;
-/// `send` takes a frame without waiting and says whether the stream is still open.
+/// `send` takes a frame without waiting and says whether the stream is still open. `dialled` is `None` on the accepting end.
 pub(super) async fn run(
     shared: &Arc<Shared>,
-    end: End,
+    dialled: Option<&Claim>,
     peer: &PeerIdentity,
     cluster: &ClusterName,
     first: Option<GossipFrame>,
     mut frames: Streaming<GossipFrame>,
     send: impl Fn(GossipFrame) -> bool,
 ) -> Status {
-    let mut link = shared.links.add(cluster, end);
+    let mut link = shared.links.add(cluster, if dialled.is_some() { End::Dialled } else { End::Accepted });
     let mut heartbeat = interval(HEARTBEAT);
     // A heartbeat that was late is not made good: only the newest says anything.
     heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -44,8 +44,8 @@ pub(super) async fn run(
                         return status;
                     }
                     // One that refuses us takes the call as well, and then says nothing but why.
-                    if end == End::Dialled {
-                        shared.links.reached(cluster);
+                    if let Some(claim) = dialled {
+                        shared.links.reached(claim);
                     }
                     continue;
                 }
