@@ -95,7 +95,7 @@ fn files_named(folder: &Path, name: &str) -> CredentialFiles {
 /// alone.
 ///
 /// A later run, for one more cluster say, replaces all of them but the CA's key, so that certificates of both runs trust
-/// each other. Returns the files in the order in which they were written.
+/// each other. Returns the files in the order in which they were written; all are on disk by then.
 pub fn dev(
     folder: &Path,
     topology: &Topology,
@@ -105,7 +105,9 @@ pub fn dev(
     if let Some(taken) = topology.clusters().find(|cluster| TAKEN.contains(&cluster.name.as_str())) {
         return Err(CertsError::Taken { cluster: taken.name.clone() });
     }
-    fs::create_dir_all(folder).map_err(|source| CertsError::Write { path: folder.to_owned(), source })?;
+    let unwritable = |source| CertsError::Write { path: folder.to_owned(), source };
+    let created = folder.ancestors().take_while(|folder| !folder.exists()).count();
+    fs::create_dir_all(folder).map_err(unwritable)?;
     let mut written = Vec::new();
     let mut write = |path: PathBuf, text: &str, secret| {
         write_file(&path, text, secret).map_err(|source| CertsError::Write { path: path.clone(), source })?;
@@ -137,6 +139,7 @@ pub fn dev(
     let files = client_files(folder);
     write(files.cert, &certificate, false)?;
     write(files.key, &key, true)?;
+    sync_folders(folder, created).map_err(unwritable)?;
     Ok(written)
 }
 
@@ -235,7 +238,20 @@ fn write_file(path: &Path, text: &str, secret: bool) -> io::Result<()> {
         use std::os::unix::fs::OpenOptionsExt;
         options.mode(0o600);
     }
-    options.open(path)?.write_all(text.as_bytes())
+    let mut file = options.open(path)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()
+}
+
+/// Makes the entries of `folder` durable, and its own entry in each ancestor that was created for it.
+fn sync_folders(folder: &Path, created: usize) -> io::Result<()> {
+    // Only Unix can open a directory as a file.
+    if cfg!(unix) {
+        for folder in std::path::absolute(folder)?.ancestors().take(created + 1) {
+            fs::File::open(folder)?.sync_all()?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

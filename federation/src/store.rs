@@ -46,11 +46,6 @@ impl Records {
         }
     }
 
-    /// Raises the epoch: before anything is said with it, if the disk takes it.
-    pub(crate) async fn raise_epoch(&self, epoch: u64) -> io::Result<()> {
-        self.write(vec![Self::epoch_record(epoch)]).await
-    }
-
     /// The record of the highest epoch that our cluster is known to have published with.
     pub(crate) fn epoch_record(epoch: u64) -> Record {
         (EPOCH.to_owned(), Some(proto::StoredEpoch { format: FORMAT, epoch }.encode_to_vec()))
@@ -93,8 +88,10 @@ impl Records {
         Ok(all)
     }
 
-    /// Writes records, or removes those without bytes, away from the runtime's threads.
-    pub(crate) async fn write(&self, records: Vec<Record>) -> io::Result<()> {
+    /// Writes records, or removes those without bytes, on a blocking thread. Stops at the first error.
+    pub(crate) async fn write(&self, mut records: Vec<Record>) -> io::Result<()> {
+        // Removals come first, because they free space on a full disk.
+        records.sort_by_key(|(_, bytes)| bytes.is_some());
         let disk = self.disk.clone();
         let write = move || {
             records.into_iter().try_for_each(|(record, bytes)| match bytes {

@@ -151,21 +151,41 @@ fn full(disk: &MemoryDisk) -> impl Disk + use<> {
     FaultyDisk(disk.clone(), || Err(io::ErrorKind::StorageFull.into()))
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_blocked_coordinator_is_stalled_until_it_continues() {
-    let ground = Ground::new(&["a"]).await;
+    let mut ground = Ground::new(&["a"]).await;
+    let a = ground.start("a").await;
+    {
+        // The coordinator cannot replace a snapshot that is borrowed.
+        let fleet = a.federation.fleet();
+        let _borrowed = fleet.borrow();
+        ground.topology.send_modify(|_| {});
+        let start = tokio::time::Instant::now();
+        while a.federation.stalled_for() < Duration::from_secs(1) {
+            assert!(start.elapsed() < PATIENCE, "the stall does not show");
+            std::thread::park_timeout(Duration::from_millis(10));
+        }
+    }
+    until("the stall ends", || a.federation.stalled_for() < Duration::from_secs(1)).await;
+}
+
+#[tokio::test]
+async fn a_hung_disk_does_not_stop_the_coordinator() {
+    let mut ground = Ground::new(&["a", "b"]).await;
     let (release, released) = std::sync::mpsc::channel::<()>();
-    let released = Mutex::new(released);
-    // The coordinator waits for the write of a new epoch.
-    let disk = FaultyDisk(MemoryDisk::default(), move || {
+    let (stored, released) = (MemoryDisk::default(), Mutex::new(released));
+    let hung = FaultyDisk(stored.clone(), move || {
         let _ = released.lock().recv();
         Ok(())
     });
-    let nodes = pair(["own:1", "replica:1"].map(str::to_owned), Election::Us { until: None });
-    let a = replica(&ground, "1", nodes, port().await, Buggy("nothing"), disk).await;
-    until("the stall shows", || a.stalled_for() > Duration::from_secs(1)).await;
+    let (mut a, mut b) = (ground.start_on("a", Arc::new(hung)).await, ground.start("b").await);
+    a.local.send_replace(local(&[("checkout", 1, 1)]));
+    b.local.send_replace(local(&[("checkout", 2, 2)]));
+    sees(&mut a, "b", 2).await;
+    sees(&mut b, "a", 1).await;
     drop(release);
-    until("the stall ends", || a.stalled_for() < Duration::from_secs(1)).await;
+    until("the writes complete", || ["epoch", "facts/b"].iter().all(|record| stored.read(record).unwrap().is_some()))
+        .await;
 }
 
 fn checkout() -> ServicePort {
@@ -220,4 +240,20 @@ async fn replicas_restarted_on_full_disks_serve_what_they_stored_then_publish_an
         let fleet = member.federation.fleet();
         until("every replica knows every build", || fleet.borrow().lacking(POLICY_RESTORE).is_empty()).await;
     }
+}
+
+#[tokio::test]
+async fn a_full_disk_does_not_keep_obsolete_lists_from_being_removed() {
+    let mut ground = Ground::new(&["a", "b"]).await;
+    let (disk, is_full) = (MemoryDisk::default(), Arc::new(Mutex::new(false)));
+    let fills = is_full.clone();
+    let filling =
+        FaultyDisk(disk.clone(), move || if *fills.lock() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) });
+    let (mut a, b) = (ground.start_on("a", Arc::new(filling)).await, ground.start("b").await);
+    b.local.send_replace(local(&[("checkout", 1, 1)]));
+    sees(&mut a, "b", 1).await;
+    until("the list is stored", || !disk.list("lists/").unwrap().is_empty()).await;
+    *is_full.lock() = true;
+    b.local.send_replace(local(&[("cart", 1, 1)]));
+    until("the list is removed", || disk.list("lists/").unwrap().is_empty()).await;
 }

@@ -22,7 +22,7 @@ use portolan_topology::view::Liveness;
 use rand::rngs::StdRng;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use crate::error::StartError;
 use crate::fleet::Build;
@@ -53,6 +53,8 @@ const RECONCILE_AFTER: Duration = Duration::from_secs(2);
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 /// A second process of our cluster must not make us raise epochs in a circle.
 const RAISE_EVERY: Duration = Duration::from_secs(1);
+/// How long a new publisher waits for its epoch to reach the disk.
+const EPOCH_WAIT: Duration = Duration::from_secs(2);
 /// What changes within this time is handed out together.
 const BATCH: Duration = Duration::from_millis(10);
 
@@ -129,6 +131,8 @@ pub(crate) struct Coordinator {
     probes: JoinSet<(ClusterName, Round)>,
     /// At most one write at a time: a slow disk holds up nobody.
     saving: JoinSet<Saved>,
+    /// Whether the last write failed.
+    save_failed: bool,
     /// The lag of each cluster whose heartbeats arrive.
     lags: BTreeMap<ClusterName, Lag>,
     /// What each other replica last reported. Kept while it is down, because it may come back unchanged.
@@ -185,6 +189,7 @@ impl Coordinator {
             list_events,
             probes: JoinSet::new(),
             saving: JoinSet::new(),
+            save_failed: false,
             lags: BTreeMap::new(),
             replica_builds: BTreeMap::new(),
             build: Build::default(),
@@ -312,19 +317,13 @@ impl Coordinator {
         }
     }
 
-    /// Begins to gossip as the current publisher, once its epoch is on disk or the disk has refused it.
+    /// Begins to gossip as the current publisher, once its epoch is on disk or the disk has failed to take it in time.
     async fn join(&mut self, ground: &Ground) -> Option<Node> {
         let publisher = self.publisher.as_ref()?.publisher();
-        // A write under way may bring a lower epoch to the disk.
-        while let Some(saved) = self.saving.join_next().await {
-            joined(saved).into_iter().for_each(|saved| self.saved(saved));
-        }
-        let written = self.records.raise_epoch(publisher.epoch).await;
-        self.epoch_unsaved = written.is_err();
-        if let Err(error) = written {
-            // Silence would leave the others with old endpoints. After the next start it is as after a wiped disk: they tell
-            // which epoch they remember, and we go above it.
-            tracing::warn!(%error, epoch = publisher.epoch, "the epoch cannot be written; this node publishes with it");
+        // Silence would leave peers with old endpoints. If the epoch is lost, the next start is like one with an empty
+        // disk: peers report the epoch that they remember, and this replica goes above it.
+        if timeout(EPOCH_WAIT, self.save_epoch()).await.is_err() || self.epoch_unsaved {
+            tracing::warn!(epoch = publisher.epoch, "the epoch is not on disk yet; publishing anyway");
         }
         match Node::start(ground, publisher).await {
             Ok(node) => Some(node),

@@ -8,6 +8,7 @@ use portolan_topology::names::ClusterName;
 use super::Coordinator;
 use crate::lists::keep::ListKey;
 use crate::store::Records;
+use crate::supervisor::joined;
 
 /// What was written, and how that went.
 pub(super) struct Saved {
@@ -39,9 +40,35 @@ impl Coordinator {
         self.saving.spawn(async move { Saved { outcome: store.write(records).await, facts: unsaved, lists, epoch } });
     }
 
+    /// Writes the epoch now. If this is cancelled, the epoch is still written in the background.
+    pub(super) async fn save_epoch(&mut self) {
+        self.epoch_unsaved = true;
+        // A write in progress may hold a lower epoch.
+        self.finish_saving().await;
+        self.epoch_unsaved = false;
+        let (store, record) = (self.records.clone(), Records::epoch_record(self.tenure.newest().epoch));
+        self.saving.spawn(async move {
+            Saved { outcome: store.write(vec![record]).await, facts: [].into(), lists: [].into(), epoch: true }
+        });
+        self.finish_saving().await;
+    }
+
+    async fn finish_saving(&mut self) {
+        while let Some(saved) = self.saving.join_next().await {
+            joined(saved).into_iter().for_each(|saved| self.saved(saved));
+        }
+    }
+
     pub(super) fn saved(&mut self, saved: Saved) {
-        if let Err(error) = saved.outcome {
-            tracing::warn!(%error, "what is known of other clusters cannot be written; it is served from memory");
+        // Retried every second, so only a change is logged.
+        match (std::mem::replace(&mut self.save_failed, saved.outcome.is_err()), &saved.outcome) {
+            (false, Err(error)) => {
+                tracing::warn!(%error, "cannot write remote state to the data directory; serving it from memory and retrying")
+            }
+            (true, Ok(())) => tracing::info!("remote state is written to the data directory again"),
+            _ => {}
+        }
+        if saved.outcome.is_err() {
             self.epoch_unsaved |= saved.epoch;
             self.unsaved.extend(saved.facts);
             self.lists.save_again(saved.lists);
