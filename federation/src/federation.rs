@@ -247,7 +247,10 @@ pub async fn start(
         .layer(RelayLayer::new(shared.clone()))
         .add_service(PeerServer::new(PeerService::new(shared.clone())))
         .add_service(PolicyGroupServer::new(PolicyService::new(policy.clone())))
-        .add_service(NodeServer::new(NodeService::new(shared.clone(), policy.clone(), node_events.clone())))
+        .add_service(
+            NodeServer::new(NodeService::new(shared.clone(), policy.clone(), node_events.clone()))
+                .max_decoding_message_size(nodes::REQUEST),
+        )
         .add_service(AggregatedDiscoveryServiceServer::new(lists))
         .serve_with_incoming(incoming);
     let (dial_rng, follow_rng) = (StdRng::seed_from_u64(rng.random()), StdRng::seed_from_u64(rng.random()));

@@ -245,8 +245,8 @@ impl SeatCourier {
     }
 }
 
-/// Longer than the seat itself waits for a leader and for its own state machine.
-const ANSWER: Duration = Duration::from_secs(25);
+/// Longer than the Raft member takes to find a leader, replicate the largest write over a slow link and apply it.
+const ANSWER: Duration = Duration::from_secs(180);
 
 #[async_trait::async_trait]
 impl policy::ToSeat for SeatCourier {

@@ -88,6 +88,8 @@ pub(crate) type Outbox = mpsc::Sender<Vec<proto::follow_response::Frame>>;
 const OUTBOX: usize = 256;
 /// The largest message between nodes: all facts of a cluster, all policy.
 const MESSAGE: usize = 256 << 20;
+/// The largest request between nodes: a policy backup to restore.
+pub(crate) const REQUEST: usize = 64 << 20;
 
 /// What a node needs of its publisher, as it changes; shared with the streams that tell it.
 pub(crate) type NeedsSlot = watch::Receiver<Arc<frames::Needs>>;
