@@ -1,5 +1,5 @@
-//! Throw-away certificates for a trial: a CA, one certificate for each cluster of a topology, one for clients. Never for
-//! production: the CA's key lies in the same folder.
+//! Generates development certificates: a CA, one certificate for each cluster of a topology, and one for clients. Do not use
+//! them in production, because the CA's key is stored in the same directory.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -27,17 +27,17 @@ const TAKEN: [&str; 4] = ["ca", "ca-key", "client", "client-key"];
 #[derive(Debug, thiserror::Error)]
 pub enum CertsError {
     /// A name cannot stand in a certificate.
-    #[error("`{name}` cannot stand in a certificate; expected a DNS name or an IP address")]
+    #[error("`{name}` is not a valid certificate name; expected a DNS name or an IP address")]
     Name {
         /// The name.
         name: String,
     },
     /// The topology's name is no trust domain.
-    #[error("the topology's name cannot be a trust domain")]
+    #[error("the topology's name is not a valid SPIFFE trust domain")]
     TrustDomain(#[from] IdentityError),
     /// A cluster's files would be taken for others.
     #[error(
-        "a cluster called `{cluster}` would replace {cluster}.pem, which is something else; make its certificate by hand"
+        "the certificate of cluster `{cluster}` would overwrite {cluster}.pem, a reserved file name; create it manually"
     )]
     Taken {
         /// The cluster.
@@ -45,8 +45,8 @@ pub enum CertsError {
     },
     /// The folder has a CA that cannot sign anything more.
     #[error(
-        "{}: the CA's key cannot be used: {why}; put it back, or delete it and ca.pem for a new CA, which nobody who \
-         trusts this one will trust",
+        "{}: the CA's key cannot be used: {why}; restore it, or delete it and ca.pem to create a new CA, which holders \
+         of the old ca.pem will not trust",
         path.display()
     )]
     CaKey {
@@ -65,7 +65,7 @@ pub enum CertsError {
         source: io::Error,
     },
     /// Making or signing failed.
-    #[error("cannot make a certificate")]
+    #[error("cannot generate a certificate")]
     Make(#[from] rcgen::Error),
 }
 

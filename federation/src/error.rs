@@ -13,7 +13,7 @@ use crate::tls::CredentialsError;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The cluster stands in no region of the topology.
-    #[error("cluster `{cluster}` is not in the topology `{topology}`; it has: {known}")]
+    #[error("cluster `{cluster}` is not in the topology `{topology}`; its clusters are: {known}")]
     UnknownCluster {
         /// Our cluster.
         cluster: ClusterName,
@@ -23,7 +23,7 @@ pub enum StartError {
         known: String,
     },
     /// This node is not among the cluster's.
-    #[error("node `{node}` is not among the nodes of its cluster: {known}; see --node and --nodes")]
+    #[error("replica `{node}` is not in the cluster's replica list ({known}); check --node and --nodes")]
     UnknownNode {
         /// This node.
         node: NodeName,
@@ -31,13 +31,13 @@ pub enum StartError {
         known: String,
     },
     /// Two nodes with one name.
-    #[error("node `{node}` stands twice among the nodes of its cluster; see --nodes")]
+    #[error("duplicate replica `{node}` in the cluster's replica list; check --nodes")]
     NodeTwice {
         /// The name.
         node: NodeName,
     },
     /// More than there are epochs for.
-    #[error("a cluster has at most {MAX_NODES} nodes; --nodes names {nodes}")]
+    #[error("a cluster can have at most {MAX_NODES} replicas, but --nodes lists {nodes}")]
     TooManyNodes {
         /// How many.
         nodes: usize,
@@ -46,7 +46,9 @@ pub enum StartError {
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The peer port cannot be opened.
-    #[error("cannot listen for peers at {address}: {source}; another process may have the port, see --peer-addr")]
+    #[error(
+        "cannot listen for peers at {address}: {source}; stop the process that uses the port, or change --peer-addr"
+    )]
     Listen {
         /// The address.
         address: SocketAddr,
@@ -54,10 +56,10 @@ pub enum StartError {
         source: io::Error,
     },
     /// The peer port's address is not known.
-    #[error("the peer port does not say its address")]
+    #[error("cannot get the peer port's local address")]
     Address(#[source] io::Error),
     /// A record in the data directory cannot be read or written.
-    #[error("record `{record}` of the data directory: {source}")]
+    #[error("cannot read record `{record}` in the data directory: {source}")]
     Disk {
         /// The record.
         record: String,

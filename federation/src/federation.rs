@@ -1,4 +1,4 @@
-//! Putting it together: the port, the peers, and the one task that owns what is known of them.
+//! Starts a federation: the peer port, the connections to peers and replicas, and the coordinator that owns their state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

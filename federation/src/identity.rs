@@ -1,5 +1,5 @@
-//! Who a peer is: SPIFFE ids, as they stand in the URI names of certificates. No I/O and no trust decision: a name is
-//! worth what the certificate's chain is worth, and that is checked elsewhere.
+//! Peer identity: the SPIFFE ID in a certificate's URI SAN. This module does no I/O and makes no trust decision. An ID can
+//! be trusted only after [`crate::tls`] has verified the certificate chain.
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,14 +18,14 @@ pub enum IdentityError {
     MalformedCertificate,
     /// SPIFFE wants exactly one URI name.
     #[error(
-        "the certificate has {found} SPIFFE ids among its URI names; expected one, such as spiffe://DOMAIN/cluster/NAME"
+        "the certificate has {found} SPIFFE IDs in its URI SANs; expected one, such as spiffe://DOMAIN/cluster/NAME"
     )]
     NotOneId {
         /// How many there are.
         found: usize,
     },
     /// The text is no SPIFFE id.
-    #[error("`{text}` is not a SPIFFE id: {why}")]
+    #[error("`{text}` is not a SPIFFE ID: {why}")]
     Malformed {
         /// The text.
         text: String,
@@ -125,14 +125,14 @@ impl FromStr for SpiffeId {
         };
         let sound = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'.' | b'-' | b'_');
         if trust_domain.is_empty() || trust_domain.len() > 255 || !trust_domain.bytes().all(sound) {
-            return Err(malformed("its trust domain has 1 to 255 lower-case letters, digits, `.`, `-` and `_`"));
+            return Err(malformed("its trust domain must have 1 to 255 lower-case letters, digits, `.`, `-` and `_`"));
         }
         let segment_is_sound = |segment: &str| {
             !matches!(segment, "" | "." | "..")
                 && segment.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_'))
         };
         if !path.is_empty() && !path.split('/').skip(1).all(segment_is_sound) {
-            return Err(malformed("its path has segments of letters, digits, `.`, `-` and `_`"));
+            return Err(malformed("its path must have segments of letters, digits, `.`, `-` and `_`"));
         }
         Ok(Self { trust_domain: Arc::from(trust_domain), path: Arc::from(path) })
     }

@@ -1,8 +1,8 @@
-//! What control planes are to each other: identity, gossip, policy, endpoint lists and evidence of failure.
+//! Communication between control planes: identity and mTLS, gossip, endpoint lists, policy in Raft, and failure detection.
 //!
-//! [`start`] is the whole of it: facts and lists of this cluster go in, those of the others come out. Sockets, disk and
-//! randomness are handed in; time is tokio's. Wall clocks are never compared. [`SimulatedMember`] is the gossiping part of it
-//! alone, for fleets that are too large for connections.
+//! [`start`] runs all of it. The caller publishes this cluster's state and endpoint lists, and receives those of the other
+//! clusters. The network, the disk and the random source are injected, and time comes from tokio. Wall clocks are never
+//! compared. [`SimulatedMember`] runs only the gossip, for simulated fleets that are too large for real connections.
 
 pub mod certs;
 mod coordinator;

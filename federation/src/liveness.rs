@@ -1,7 +1,7 @@
-//! How much each other cluster's state is trusted. A silent control plane is not a dead cluster: silence alone makes
-//! nobody fail, only first-hand evidence does, or the cluster's own word.
+//! Failure detection for other clusters. A silent control plane does not mean that its cluster is down: a cluster is marked
+//! failed only when probes of its endpoints fail, or when it reports a failure itself.
 //!
-//! Pure: what was heard and probed goes in with its time, states come out.
+//! Pure: heartbeats and probe results go in with their times, and liveness states come out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

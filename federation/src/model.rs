@@ -1,4 +1,4 @@
-//! What a federation hands to the rest of its control plane and takes from it: immutable snapshots, nothing else.
+//! The immutable snapshots that a federation exchanges with the rest of its control plane.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

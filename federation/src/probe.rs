@@ -1,4 +1,4 @@
-//! First-hand evidence: connections to a silent cluster's endpoints.
+//! Opens TCP connections to the endpoints of a cluster whose control plane is silent, to find out whether they are down.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! From gossiped facts to what the rest of the control plane sees of a cluster. Pure.
+//! Converts a cluster's gossiped state into the snapshot that the rest of the control plane reads. Pure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

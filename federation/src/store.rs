@@ -1,5 +1,5 @@
-//! The records of the data directory: the epoch, and what is known of other clusters. Read once at the start, written
-//! behind the coordinator's back, so that a slow disk holds up nobody.
+//! The records in the data directory: the epoch and the last known state of other clusters. They are read once at startup
+//! and written in the background, so a slow disk does not block the coordinator.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -41,7 +41,7 @@ impl Records {
             Ok(stored) if stored.format == FORMAT => Ok(stored.epoch),
             _ => Err(failed(io::Error::new(
                 io::ErrorKind::InvalidData,
-                "it is damaged or of a newer version; remove it, and the others will tell which epochs they remember",
+                "it is corrupt or from a newer version; delete it, and the epoch will be recovered from peers",
             ))),
         }
     }
@@ -60,7 +60,7 @@ impl Records {
             };
             match read_facts(&bytes) {
                 Ok(facts) => drop(known.insert(cluster, facts)),
-                Err(error) => tracing::warn!(record, error, "a record is left alone"),
+                Err(error) => tracing::warn!(record, error, "ignoring an unreadable record in the data directory"),
             }
         }
         Ok(known)

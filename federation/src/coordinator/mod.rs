@@ -1,7 +1,7 @@
-//! The one task that owns what is known of the other clusters and what is told to them, and hands it out as snapshots.
+//! The task that owns the state received from other clusters and the state published to them, and hands both out as snapshots.
 //!
-//! On the node that publishes, facts come by gossip and lists from the other clusters. On every other node both come from
-//! the publisher, see [`nodes`].
+//! The publisher receives cluster state by gossip, and endpoint lists from the other clusters. Every other replica receives
+//! both from the publisher; see [`nodes`].
 
 mod evidence;
 mod followers;
@@ -297,7 +297,7 @@ impl Coordinator {
                 _ = save.tick() => self.save(),
                 Some(saved) = self.saving.join_next() => joined(saved).into_iter().for_each(|saved| self.saved(saved)),
                 () = ended(node.as_ref()) => {
-                    tracing::error!("gossip ended by itself; it begins again with a new epoch");
+                    tracing::error!("the gossip task exited unexpectedly; restarting it with a new epoch");
                     node = None;
                     self.gossip_ended();
                 }
@@ -328,7 +328,7 @@ impl Coordinator {
         match Node::start(ground, publisher).await {
             Ok(node) => Some(node),
             Err(error) => {
-                tracing::error!(%error, "gossip cannot start");
+                tracing::error!(%error, "cannot start gossip; retrying");
                 self.raised = Some(Instant::now() + RAISE_EVERY);
                 None
             }
@@ -442,7 +442,7 @@ impl Coordinator {
         }
         for (cluster, state) in &states {
             if self.states.get(cluster) != Some(state) {
-                tracing::info!(%cluster, ?state, "a cluster's state changed");
+                tracing::info!(%cluster, ?state, "cluster liveness changed");
                 self.changed.insert(cluster.clone());
             }
         }

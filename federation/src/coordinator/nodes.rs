@@ -51,7 +51,7 @@ impl Coordinator {
         let before = self.tenure.newest();
         self.tenure.heard(publisher, Instant::now(), self.rng.random());
         if self.tenure.newest() != before {
-            tracing::info!(epoch = publisher.epoch, "a newer publisher of our own cluster is known");
+            tracing::info!(epoch = publisher.epoch, "learned of a newer publisher epoch for this cluster");
             self.epoch_unsaved = true;
             self.turn();
         }
@@ -75,12 +75,15 @@ impl Coordinator {
         let now = Instant::now();
         match (before, ours) {
             (_, None) => {
-                tracing::info!(epoch = self.tenure.newest().epoch, "another node publishes; this one follows");
+                tracing::info!(
+                    epoch = self.tenure.newest().epoch,
+                    "this replica stopped publishing and is now a follower"
+                );
                 self.raised = None;
                 self.followers.forget_news();
             }
             (None, Some(ours)) => {
-                tracing::info!(epoch = ours.epoch, "this node publishes for its cluster");
+                tracing::info!(epoch = ours.epoch, "this replica is now the cluster's publisher");
                 self.raised = Some(now);
                 self.monitor.resume(now);
                 self.followed = Followed::default();
@@ -89,7 +92,7 @@ impl Coordinator {
                 }
             }
             (Some(_), Some(ours)) => {
-                tracing::info!(epoch = ours.epoch, "a newer epoch begins");
+                tracing::info!(epoch = ours.epoch, "publishing with a new epoch");
                 self.raised.get_or_insert(now + RAISE_EVERY);
             }
         }

@@ -63,7 +63,7 @@ impl Coordinator {
         // Retried every second, so only a change is logged.
         match (std::mem::replace(&mut self.save_failed, saved.outcome.is_err()), &saved.outcome) {
             (false, Err(error)) => {
-                tracing::warn!(%error, "cannot write remote state to the data directory; serving it from memory and retrying")
+                tracing::warn!(%error, "cannot write remote state to the data directory; serving it from memory")
             }
             (true, Ok(())) => tracing::info!("remote state is written to the data directory again"),
             _ => {}

@@ -92,7 +92,7 @@ impl SimulatedMember {
         ground.round = NEVER;
         coordinator.elected(Election::Us { until: None });
         coordinator.raised = None;
-        let node = coordinator.join(&ground).await.context("gossip does not start")?;
+        let node = coordinator.join(&ground).await.context("cannot start gossip")?;
         // chitchat begins with a round, for which it knows one seed alone. That message is lost.
         outbox.recv().await;
         Ok(Self { shared, others, coordinator, node, outbox, changes, remote })

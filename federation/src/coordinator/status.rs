@@ -85,7 +85,7 @@ impl Coordinator {
     pub(super) fn set_lagging(&self, cluster: &ClusterName, since: Option<Instant>) {
         match (self.lagging_since(cluster), since) {
             (None, Some(_)) => {
-                tracing::warn!(%cluster, "cluster is lagging: its heartbeats arrive, but its gossiped state is out of date")
+                tracing::warn!(%cluster, "cluster is lagging: its heartbeats arrive, but its state is out of date")
             }
             (Some(_), None) => tracing::info!(%cluster, "cluster is no longer reported as lagging"),
             _ => return,

@@ -1,6 +1,7 @@
-//! Facts, gossiped: what a cluster says of itself, how it spreads, and how what the others say is put together.
+//! Gossiped cluster state ("facts"): what a cluster publishes, how it spreads, and how received values are merged.
 //!
-//! [`publish`] and [`facts`] are pure; [`transport`] carries chitchat over the peer port; [`node`] runs it.
+//! [`publish`], [`facts`], [`digest`] and [`lag`] are pure. [`transport`] carries chitchat's messages over the peer port, and
+//! [`node`] runs chitchat.
 
 mod digest;
 pub(crate) mod facts;

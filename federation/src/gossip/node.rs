@@ -47,7 +47,7 @@ impl Change {
         match read() {
             Ok(incoming) => Some(incoming),
             Err(error) => {
-                tracing::debug!(cluster = %self.cluster, key = self.key, %error, "a gossiped value is left alone");
+                tracing::debug!(cluster = %self.cluster, key = self.key, %error, "ignoring an unreadable gossip value");
                 None
             }
         }
@@ -154,7 +154,7 @@ impl Node {
                 tell(&mut |Outgoing { key, value }| {
                     match value::encode(&key, &value) {
                         Ok(text) => state.set(&key, text),
-                        Err(error) => tracing::error!(%error, "a fact cannot be gossiped"),
+                        Err(error) => tracing::error!(%error, "cannot publish a gossip value"),
                     }
                     if matches!(value.body, Some(Body::Removed(_))) {
                         removed.push_back((Instant::now(), key.to_string()));

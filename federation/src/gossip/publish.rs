@@ -125,8 +125,8 @@ impl Publisher {
             if lacks_ports(&sayable) && !lacks_ports(&said) {
                 tracing::warn!(
                     service = %id,
-                    "it has too many ports to be gossiped: other clusters cannot find it; split it into services with \
-                     fewer ports"
+                    "the service has too many ports to be gossiped, so other clusters cannot discover it; \
+                     split it into services with fewer ports"
                 );
             }
             for Change { key, before, now } in changes(&said, &sayable, PartialEq::eq) {
@@ -135,8 +135,8 @@ impl Publisher {
                 {
                     tracing::warn!(
                         service = %id,
-                        "its export has too many ports to be gossiped: other clusters reach the service, but make no \
-                         ServiceImport of it; split it into services with fewer ports"
+                        "the ServiceExport has too many ports to be gossiped: other clusters reach the service, but \
+                         create no ServiceImport for it; split it into services with fewer ports"
                     );
                 }
                 let body = self.aged(key, before, now, at);

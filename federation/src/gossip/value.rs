@@ -50,7 +50,7 @@ pub(crate) fn bytes(text: &str) -> Result<Vec<u8>, ValueError> {
     text.chars()
         .map(|c| u8::try_from(u32::from(c)))
         .collect::<Result<_, _>>()
-        .map_err(|_| ValueError::Malformed("a character stands for no byte".to_owned()))
+        .map_err(|_| ValueError::Malformed("a character is outside the byte range".to_owned()))
 }
 
 /// Reads a value.

@@ -72,7 +72,7 @@ impl Lists {
                     lists.put(&(cluster, port), entry);
                 }
                 (None, _) => {}
-                (_, Err(error)) => tracing::warn!(record, error, "a record is left alone"),
+                (_, Err(error)) => tracing::warn!(record, error, "ignoring an unreadable record in the data directory"),
             }
         }
         lists.unsaved.clear();

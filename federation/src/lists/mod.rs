@@ -1,6 +1,7 @@
-//! Endpoint lists of other clusters: delta EDS between control planes, only for what somebody here asks for.
+//! Endpoint lists of other clusters, fetched with delta EDS between control planes, and only for services that a local client
+//! requests.
 //!
-//! [`resource`] and [`held`] are pure; [`serve`] is the answering end, [`subscribe`] the asking end.
+//! [`resource`] and [`held`] are pure. [`serve`] is the server, [`subscribe`] the client, and [`keep`] the cache.
 
 mod held;
 pub(crate) mod keep;

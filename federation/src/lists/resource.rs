@@ -100,7 +100,7 @@ pub(crate) fn encode(name: &ServicePort, list: &List, place: &Place) -> Resource
 /// Reads a resource.
 pub(crate) fn decode(resource: &Resource) -> Result<(ServicePort, List), ListError> {
     let name = resource.name.parse().map_err(|_| ListError::Name(resource.name.clone()))?;
-    let body = resource.resource.as_ref().ok_or_else(|| ListError::Malformed("it has no body".to_owned()))?;
+    let body = resource.resource.as_ref().ok_or_else(|| ListError::Malformed("the resource is empty".to_owned()))?;
     let mut list = List { endpoints: endpoints(body)?, ..List::default() };
     let metadata = resource.metadata.as_ref().and_then(|metadata| metadata.filter_metadata.get(METADATA));
     let field = |key| metadata.and_then(|metadata| metadata.fields.get(key)?.kind.as_ref());
@@ -197,10 +197,10 @@ fn endpoint(endpoint: LbEndpoint) -> Result<Endpoint, ListError> {
     let shard = shard(endpoint.metadata.as_ref());
     let unusable = |what: &str| ListError::Address(what.to_owned());
     let Some(HostIdentifier::Endpoint(endpoint)) = endpoint.host_identifier else {
-        return Err(unusable("there is none"));
+        return Err(unusable("the address is missing"));
     };
     let Some(AddressKind::SocketAddress(socket)) = endpoint.address.and_then(|address| address.address) else {
-        return Err(unusable("it is no socket address"));
+        return Err(unusable("it is not a socket address"));
     };
     let ip: IpAddr = socket.address.parse().map_err(|_| unusable(&socket.address))?;
     let Some(PortSpecifier::PortValue(port)) = socket.port_specifier else {

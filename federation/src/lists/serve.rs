@@ -47,7 +47,9 @@ impl AggregatedDiscoveryService for ListService {
         &self,
         _request: Request<Streaming<DiscoveryRequest>>,
     ) -> Result<Response<Self::StreamAggregatedResourcesStream>, Status> {
-        Err(Status::unimplemented("the peer port serves delta alone; xDS clients have a port of their own"))
+        Err(Status::unimplemented(
+            "the peer port serves only delta xDS to other control planes; connect xDS clients to the xDS port",
+        ))
     }
 
     async fn delta_aggregated_resources(
@@ -75,7 +77,7 @@ impl AggregatedDiscoveryService for ListService {
             let ended = tokio::select! {
                 ended = run => ended,
                 () = shared.stop.cancelled() => Err(Status::unavailable("shutting down")),
-                () = shared.nodes.deposed() => Err(Status::unavailable("another node publishes now")),
+                () = shared.nodes.deposed() => Err(Status::unavailable("this replica is no longer the publisher")),
             };
             if let Err(status) = ended {
                 // Nobody may be there any more to be told.
@@ -132,10 +134,10 @@ impl ListStream {
 
     fn take(&mut self, request: DeltaDiscoveryRequest) -> Result<(), Status> {
         if request.type_url != TYPE_URL {
-            return Err(Status::unimplemented(format!("the peer port serves {TYPE_URL} alone")));
+            return Err(Status::unimplemented(format!("the peer port serves only {TYPE_URL}")));
         }
         if let Some(error) = request.error_detail {
-            tracing::warn!(error = error.message, "a peer refused an endpoint list");
+            tracing::warn!(error = error.message, "a peer NACKed an endpoint list");
         }
         for name in request.resource_names_subscribe {
             let sent = request.initial_resource_versions.get(&name).map_or(Sent::Nothing, |v| Sent::Version(v.clone()));

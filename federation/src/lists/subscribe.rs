@@ -113,7 +113,7 @@ impl Asking {
             let Some(dialled) = up(&mut channels, &cluster).await else { return };
             let why = tokio::select! {
                 why = self.stream(dialled.clone()) => why,
-                () = gone(&mut channels, &cluster, dialled.id) => Status::unavailable("the connection is gone"),
+                () = gone(&mut channels, &cluster, dialled.id) => Status::unavailable("the connection was lost"),
             };
             self.delta.disconnected();
             tracing::debug!(cluster = %self.cluster, status = %why, "the stream of endpoint lists ended");
@@ -173,13 +173,13 @@ impl Asking {
                 DeltaEvent::Updated(resource) => match resource::decode(&resource) {
                     Ok((port, list)) => Some((port, Some((list, resource.version.clone())))),
                     Err(error) => {
-                        tracing::warn!(cluster = %self.cluster, name = resource.name, %error, "an endpoint list is left alone");
+                        tracing::warn!(cluster = %self.cluster, name = resource.name, %error, "ignoring an unreadable endpoint list");
                         None
                     }
                 },
                 DeltaEvent::Removed { name } => name.parse().ok().map(|port| (port, None)),
                 DeltaEvent::Rejected { name, reason } => {
-                    tracing::warn!(cluster = %self.cluster, name, reason, "an endpoint list is refused");
+                    tracing::warn!(cluster = %self.cluster, name, reason, "NACKed an invalid endpoint list");
                     None
                 }
             };

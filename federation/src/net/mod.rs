@@ -1,6 +1,6 @@
-//! The network as everything here sees it: dial, listen, and what names stand for. Handed in, so that a whole fleet can run in one process.
+//! The network interface: dial, listen and resolve. It is injected, so that a whole fleet can run in one process.
 //!
-//! Nothing but an implementation of [`Net`] opens a socket. TLS is above it.
+//! Only implementations of [`Net`] open sockets. TLS is layered on top.
 
 mod tokio_net;
 

@@ -104,7 +104,7 @@ impl Follow {
             // Said again only when it changes: a node may be away for hours.
             let why = format!("{}: {}", why.code(), why.message());
             if why != said {
-                tracing::warn!(node = %self.node, address = self.address, why, "no stream to another node of our cluster");
+                tracing::warn!(node = %self.node, address = self.address, why, "replica is unreachable; retrying");
                 said = why;
             }
             backoff = if begun.elapsed() >= GOOD { BACKOFF_BASE } else { (backoff * 2).min(BACKOFF_MAX) };
@@ -133,7 +133,7 @@ impl Follow {
             let mut stream = match tokio::time::timeout(tls::HANDSHAKE_TIMEOUT, call).await {
                 Ok(Ok(response)) => (response.into_inner(), requests),
                 Ok(Err(status)) => return status,
-                Err(_) => return Status::deadline_exceeded("no answer to the call"),
+                Err(_) => return Status::deadline_exceeded("the follow call timed out"),
             };
             tokio::select! {
                 status = self.read(&channel, &mut stream, before) => return status,
@@ -162,7 +162,7 @@ impl Follow {
                     }
                     Ok(Ok(None)) => return Status::unavailable("the stream is closed"),
                     Ok(Err(status)) => return status,
-                    Err(_) => return Status::deadline_exceeded(format!("nothing came for {SILENCE:?}")),
+                    Err(_) => return Status::deadline_exceeded(format!("no heartbeat received for {SILENCE:?}")),
                 },
                 _ = heartbeat.tick() => self.request(None),
                 Ok(()) = standing.changed() => self.request(None),
@@ -175,7 +175,7 @@ impl Follow {
             // A heartbeat that finds no room is late anyway; needs must not be lost.
             match requests.try_send(request) {
                 Err(mpsc::error::TrySendError::Full(_)) if needs => {
-                    return Status::resource_exhausted("it does not read what we send");
+                    return Status::resource_exhausted("the replica is not reading its stream");
                 }
                 Err(mpsc::error::TrySendError::Closed(_)) => return Status::unavailable("the stream is closed"),
                 _ => {}
@@ -186,7 +186,7 @@ impl Follow {
     async fn take(&self, channel: &Channel, response: proto::FollowResponse) -> Result<(), Status> {
         let sender = response.sender.unwrap_or_default();
         if sender.node != self.node.as_str() {
-            let why = format!("{} answers as node `{}`, not `{}`: see --nodes", self.address, sender.node, self.node);
+            let why = format!("{} is replica `{}`, not `{}`; check --nodes", self.address, sender.node, self.node);
             return Err(Status::permission_denied(why));
         }
         let event = match response.frame {
@@ -197,7 +197,7 @@ impl Follow {
             }
             Some(Frame::Policy(news)) => {
                 if let Some(Err(error)) = self.copy.as_ref().map(|copy| copy.take(&news)) {
-                    tracing::warn!(node = %self.node, %error, "the news of policy is left alone");
+                    tracing::warn!(node = %self.node, %error, "ignoring an unreadable policy update");
                 }
                 return Ok(());
             }
@@ -205,7 +205,7 @@ impl Follow {
                 Ok(Some(told)) => NodeEvent::Told { node: self.node.clone(), told },
                 Ok(None) => return Ok(()),
                 Err(error) => {
-                    tracing::warn!(node = %self.node, %error, "what the publisher tells is left alone");
+                    tracing::warn!(node = %self.node, %error, "ignoring an unreadable update from the publisher");
                     return Ok(());
                 }
             },
@@ -252,14 +252,14 @@ const ANSWER: Duration = Duration::from_secs(180);
 impl policy::ToSeat for SeatCourier {
     async fn call(&self, body: Vec<u8>) -> io::Result<Vec<u8>> {
         let nodes = &self.shared.nodes;
-        let away = || io::Error::new(io::ErrorKind::NotConnected, "no stream to it is up");
+        let away = || io::Error::new(io::ErrorKind::NotConnected, "not connected to that replica");
         let channel = nodes.channel(nodes.seat()).ok_or_else(away)?;
         let mut client = NodeClient::new(channel).max_decoding_message_size(MESSAGE);
         let call = client.policy(proto::PolicyCall { body: body.into() });
         match tokio::time::timeout(ANSWER, call).await {
             Ok(Ok(answer)) => Ok(answer.into_inner().body.to_vec()),
             Ok(Err(status)) => Err(io::Error::other(status.message().to_owned())),
-            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {ANSWER:?}"))),
+            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {ANSWER:?}"))),
         }
     }
 }

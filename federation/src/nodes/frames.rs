@@ -267,10 +267,11 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn states_round_trip(quiet in 0_u64..1 << 40, heard: bool, hangs: bool, lagging: Option<u32>, kind in 0_usize..5) {
+        fn states_round_trip(quiet in 0_u64..1 << 40, heard: bool, hangs: bool, lag: Option<u32>, kind in 0_usize..5) {
             let liveness =
                 [Liveness::Fresh, Liveness::Suspect, Liveness::Stale, Liveness::Failed, Liveness::Isolated][kind];
-            let (quiet, lagging) = (Duration::from_millis(quiet), lagging.map(|lag| Duration::from_millis(lag.into())));
+            let quiet = Duration::from_millis(quiet);
+            let lagging = lag.map(|lag| Duration::from_millis(lag.into()));
             let state = StateOf { cluster: cluster("b"), liveness, quiet, heard, hangs, lagging };
             let Ok(Some(Told::States(read))) = told(states(std::slice::from_ref(&state))) else { panic!("no states") };
             proptest::prop_assert_eq!(read, vec![state]);

@@ -1,8 +1,9 @@
-//! The nodes of one cluster: control-plane processes that serve the same clients. One publishes, and is the cluster's only
-//! gossip member; the first by place holds its seat in the policy group; the others follow both, by a stream from each.
+//! Coordination between the replicas (nodes) of one cluster, which serve the same clients. One replica is the publisher, the
+//! cluster's only gossip member. The first replica in the list is the cluster's Raft member. The others follow both, over a
+//! stream from each.
 //!
-//! [`tenure`] is pure: who publishes, with which epoch. [`dial`] and [`serve`] are the two ends of the streams, [`relay`]
-//! passes what other clusters say to the node that it is for.
+//! `tenure` decides which replica publishes and with which epoch, without I/O. `dial` and `serve` are the two ends of the
+//! streams. `relay` forwards calls from other clusters to the replica that handles them.
 
 mod dial;
 pub(crate) mod frames;

@@ -135,13 +135,13 @@ impl Shared {
                 Ok(there)
             }
             Way::Refused if owner == Owner::Seat => Err(Status::failed_precondition(format!(
-                "the seat of cluster `{}` in the policy group is on node {}, which does not answer node {}",
+                "the Raft member of cluster `{}` is replica {}, which is unreachable from replica {}",
                 self.cluster,
                 self.nodes.seat(),
                 self.node
             ))),
             Way::Refused => Err(Status::unavailable(format!(
-                "node {} of cluster `{}` does not publish, and knows of no node that does",
+                "replica {} of cluster `{}` is not the publisher and cannot reach one",
                 self.node, self.cluster
             ))),
         }
@@ -153,13 +153,14 @@ impl Shared {
         let peer: Option<Arc<PeerIdentity>> = request.extensions().get().cloned();
         let peer = peer.ok_or_else(|| Status::unauthenticated("no verified identity"))?;
         if peer.cluster.as_ref() != Some(&self.cluster) {
-            let who = peer.cluster.as_ref().map_or("nobody", |cluster| cluster.as_str());
-            let why = format!("`{who}` relayed a call; only nodes of cluster `{}` may", self.cluster);
+            let who = peer.cluster.as_ref().map_or("an unidentified client", |cluster| cluster.as_str());
+            let why = format!("`{who}` relayed a call; only replicas of cluster `{}` may do that", self.cluster);
             self.refusals.refuse(peer.remote.ip(), Refusal::Impersonation, &why);
             return Err(Status::permission_denied(why));
         }
         let cluster = origin.to_str().ok().and_then(|name| ClusterName::new(name).ok());
-        let cluster = cluster.ok_or_else(|| Status::invalid_argument("a relayed call names no cluster"))?;
+        let cluster =
+            cluster.ok_or_else(|| Status::invalid_argument("the relayed call has no valid origin cluster"))?;
         let origin = PeerIdentity { remote: peer.remote, spiffe: None, cluster: Some(cluster) };
         request.extensions_mut().insert(Arc::new(origin));
         Ok(true)
@@ -182,7 +183,9 @@ async fn relay(channel: Channel, request: Request<Body>) -> Result<Response<Body
     *onwards.method_mut() = parts.method;
     *onwards.uri_mut() = parts.uri;
     *onwards.headers_mut() = parts.headers;
-    let failed = |error: tonic::transport::Error| Status::unavailable(format!("the node that it is for: {error}"));
+    let failed = |error: tonic::transport::Error| {
+        Status::unavailable(format!("cannot relay the call to the responsible replica: {error}"))
+    };
     let mut channel = channel;
     channel.ready().await.map_err(failed)?.call(onwards).await.map_err(failed)
 }

@@ -43,13 +43,16 @@ fn admit(shared: &Shared, peer: &PeerIdentity, sender: Option<&proto::Sender>) -
         Err(Status::permission_denied(why))
     };
     if peer.cluster.as_ref() != Some(&shared.cluster) {
-        let who = peer.cluster.as_ref().map_or("nobody", |cluster| cluster.as_str());
-        return refuse(Refusal::Impersonation, format!("{who} spoke as a node of cluster `{}`", shared.cluster));
+        let who = peer.cluster.as_ref().map_or("an unidentified client", |cluster| cluster.as_str());
+        return refuse(
+            Refusal::Impersonation,
+            format!("{who} claimed to be a replica of cluster `{}`", shared.cluster),
+        );
     }
     let node = sender.map_or("", |sender| sender.node.as_str());
     match NodeName::new(node) {
         Ok(node) if node != shared.node => Ok(node),
-        _ => refuse(Refusal::Identity, format!("`{node}` is not another node of cluster `{}`", shared.cluster)),
+        _ => refuse(Refusal::Identity, format!("`{node}` is not another replica of cluster `{}`", shared.cluster)),
     }
 }
 
@@ -87,9 +90,9 @@ impl proto::node_server::Node for NodeService {
                 },
                 Ok(Ok(None)) => return,
                 Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("no first message came"),
+                Err(_) => Status::deadline_exceeded("timed out waiting for the first message"),
             };
-            tracing::debug!(peer = %peer.remote, %status, "a node's stream ended");
+            tracing::debug!(peer = %peer.remote, %status, "a replica's stream ended");
             // Nobody may be there any more to be told.
             let _ = out.try_send(Err(status));
         });
@@ -99,10 +102,10 @@ impl proto::node_server::Node for NodeService {
     async fn policy(&self, request: Request<proto::PolicyCall>) -> Result<Response<proto::PolicyAnswer>, Status> {
         let peer = identity(&request)?;
         if peer.cluster.as_ref() != Some(&self.shared.cluster) {
-            return Err(Status::permission_denied("only a node of our own cluster may ask this"));
+            return Err(Status::permission_denied("only replicas of this cluster may call this method"));
         }
         let Policy::Seat(seat) = &self.policy else {
-            return Err(Status::failed_precondition("the cluster's seat in the policy group is on another node"));
+            return Err(Status::failed_precondition("this replica is not the cluster's Raft member"));
         };
         let answer = seat.answer_node(&request.get_ref().body).await;
         let body = answer.map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -151,7 +154,7 @@ impl Stream<'_> {
                     }
                     Ok(Ok(None)) => return Status::unavailable("the stream is closed"),
                     Ok(Err(status)) => return status,
-                    Err(_) => return Status::deadline_exceeded(format!("nothing came for {SILENCE:?}")),
+                    Err(_) => return Status::deadline_exceeded(format!("no heartbeat received for {SILENCE:?}")),
                 },
                 news = news(&mut self.feed) => match news {
                     Ok(news) => vec![Frame::Policy(news.into())],
@@ -159,7 +162,7 @@ impl Stream<'_> {
                 },
                 batch = batches.recv() => match batch {
                     Some(batch) => batch,
-                    None => return Status::resource_exhausted("what was told was not read; begin anew"),
+                    None => return Status::resource_exhausted("the follower fell too far behind; reconnect"),
                 },
             };
             for frame in frames {

@@ -121,7 +121,7 @@ impl Dial {
             // Said again only when it changes: a cluster may be away for hours.
             let why = format!("{}: {}", why.code(), why.message());
             if why != said {
-                tracing::warn!(cluster = %self.cluster, address = %self.address, why, "no connection to a peer");
+                tracing::warn!(cluster = %self.cluster, address = %self.address, why, "peer is unreachable; retrying");
                 said = why;
             }
             backoff = if begun.elapsed() >= GOOD { BACKOFF_BASE } else { (backoff * 2).min(BACKOFF_MAX) };
@@ -159,7 +159,7 @@ impl Dial {
                     tokio::time::sleep(HEARTBEAT).await;
                 }
                 Ok(Err(status)) => return status,
-                Err(_) => return Status::deadline_exceeded(format!("no answer to a ping for {SILENCE:?}")),
+                Err(_) => return Status::deadline_exceeded(format!("no response to a ping within {SILENCE:?}")),
             }
         }
     }
@@ -183,7 +183,7 @@ impl Dial {
                     .await
             }
             Ok(Err(status)) => status,
-            Err(_) => Status::deadline_exceeded("no answer to the gossip call"),
+            Err(_) => Status::deadline_exceeded("the gossip call timed out"),
         }
     }
 

@@ -1,6 +1,6 @@
-//! The peer port and the connections to every other cluster: who is connected, who speaks, and whether they are heard.
+//! The peer port and the connections to other clusters: authentication, heartbeats and reconnection.
 //!
-//! Knows nothing of what is said: gossip messages pass through as bytes.
+//! Gossip messages pass through as opaque bytes.
 
 mod dial;
 mod links;
@@ -106,13 +106,15 @@ impl Shared {
         if claimed != cluster.as_str() {
             return Err(refuse(
                 Refusal::Impersonation,
-                format!("a control plane of cluster `{cluster}` spoke for `{claimed}`; it may only speak for itself"),
+                format!(
+                    "a control plane with the certificate of cluster `{cluster}` claimed to be cluster `{claimed}`"
+                ),
             ));
         }
         if *cluster == self.cluster || self.topology.borrow().cluster(cluster).is_none() {
             return Err(refuse(
                 Refusal::Identity,
-                format!("cluster `{cluster}` is not another cluster of the topology that {} runs", self.cluster),
+                format!("cluster `{cluster}` is not a peer in the topology of cluster {}", self.cluster),
             ));
         }
         Ok(cluster.clone())

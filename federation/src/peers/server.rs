@@ -55,7 +55,7 @@ impl proto::peer_server::Peer for PeerService {
                 },
                 Ok(Ok(None)) => return,
                 Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("no hello came"),
+                Err(_) => Status::deadline_exceeded("timed out waiting for the first gossip frame"),
             };
             tracing::debug!(peer = %peer.remote, cluster = ?peer.cluster, %status, "gossip stream ended");
             // Nobody may be there any more to be told.

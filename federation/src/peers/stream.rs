@@ -51,11 +51,11 @@ pub(super) async fn run(
                 }
                 Ok(Ok(None)) => return gone(),
                 Ok(Err(status)) => return status,
-                Err(_) => return Status::deadline_exceeded(format!("nothing came for {SILENCE:?}")),
+                Err(_) => return Status::deadline_exceeded(format!("no heartbeat received for {SILENCE:?}")),
             },
             _ = heartbeat.tick() => shared.heartbeat(cluster),
             () = shared.stop.cancelled() => return Status::unavailable("shutting down"),
-            () = shared.nodes.deposed() => return Status::unavailable("another node publishes now"),
+            () = shared.nodes.deposed() => return Status::unavailable("this replica is no longer the publisher"),
             Some(message) = link.messages.recv() => shared.frame(Frame::Gossip(message)),
         };
         // A peer that does not read loses frames; it is its own silence that ends the stream.

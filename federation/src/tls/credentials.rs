@@ -45,7 +45,7 @@ pub enum CredentialsError {
         why: String,
     },
     /// The certificate names nobody.
-    #[error("{}: {source}; `portolan certs dev` makes certificates for a trial", file.display())]
+    #[error("{}: {source}; `portolan certs dev` generates development certificates", file.display())]
     Identity {
         /// The certificate's file.
         file: PathBuf,
@@ -145,10 +145,10 @@ impl Credentials {
             let error = reloaded.as_ref().err().map(ToString::to_string);
             match &reloaded {
                 Ok(true) => {
-                    tracing::info!(expires = %self.status.borrow().expires, "the renewed certificate is in force")
+                    tracing::info!(expires = %self.status.borrow().expires, "loaded the renewed certificate")
                 }
                 Err(error) if said != Some(error.to_string()) => {
-                    tracing::warn!(%error, "the certificate files do not fit; what was in force stays");
+                    tracing::warn!(%error, "the certificate files are invalid; keeping the current certificate");
                 }
                 _ => {}
             }

@@ -242,8 +242,8 @@ async fn accept(
                 // Whoever has answered goes on, however late we come to read it.
                 biased;
                 admitted = admit(stream, remote, &rule) => admitted,
-                () = tokio::time::sleep(PATIENCE) => late(format!("no HTTP/2 within {PATIENCE:?}")),
-                () = give_way(&crowded, grace) => late("no HTTP/2 yet, and others wait for its place".to_owned()),
+                () = tokio::time::sleep(PATIENCE) => late(format!("no HTTP/2 preface within {PATIENCE:?}")),
+                () = give_way(&crowded, grace) => late("no HTTP/2 preface yet, and too many are pending".to_owned()),
             };
             match admitted {
                 // The receiver is gone only when the port is closed.
@@ -276,7 +276,7 @@ async fn admit(stream: BoxStream, remote: SocketAddr, rule: &Rule) -> Result<Opt
             Ok(more) => read += more,
         }
         if said[..read] != PREFACE[..read] {
-            return Err((Refusal::Malformed, "it does not speak HTTP/2".to_owned()));
+            return Err((Refusal::Malformed, "the client does not use HTTP/2".to_owned()));
         }
     }
     Ok(Some(Accepted { preface: PREFACE, io: stream, peer: Arc::new(peer) }))

@@ -83,11 +83,11 @@ pub fn check_pair(chain: &[u8], key: &[u8]) -> Result<(), String> {
         .collect::<Result<_, _>>()
         .map_err(|error| format!("the certificate is not PEM: {error}"))?;
     if chain.is_empty() {
-        return Err("it holds no certificate".to_owned());
+        return Err("it contains no certificate".to_owned());
     }
     let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| format!("the private key is not PEM: {error}"))?;
     let checked = CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider());
-    checked.map(drop).map_err(|error| format!("certificate and key do not fit: {error}"))
+    checked.map(drop).map_err(|error| format!("certificate and key do not match: {error}"))
 }
 
 impl std::fmt::Debug for Material {
@@ -114,5 +114,5 @@ fn certificates(
     let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem)
         .collect::<Result<_, _>>()
         .map_err(|error| unreadable(file, expected, error.to_string()))?;
-    if certificates.is_empty() { Err(unreadable(file, expected, "there is none".to_owned())) } else { Ok(certificates) }
+    if certificates.is_empty() { Err(unreadable(file, expected, "none found".to_owned())) } else { Ok(certificates) }
 }

@@ -1,6 +1,6 @@
-//! TLS on the ports of a control plane: who may come in, and whom we take a dialled peer for.
+//! TLS for a control plane's ports and outgoing connections: authenticates clients and verifies dialed peers.
 //!
-//! Peers always prove who they are, both ways; a peer's name is the SPIFFE id in its certificate, never its address.
+//! Peers always use mutual TLS. A peer is identified by the SPIFFE ID in its certificate, never by its address.
 
 mod credentials;
 mod current;
