@@ -5,18 +5,16 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Duration;
 
-use backon::ExponentialBuilder;
 use futures::StreamExt as _;
 use kube::runtime::WatchStreamExt as _;
-use kube::runtime::utils::{Backoff, ResetTimerBackoff};
-use kube::runtime::watcher::{self, ExponentialBackoff, watcher};
+use kube::runtime::watcher::{self, watcher};
 use kube::{Api, Client, ResourceExt as _};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::backoff::WatchBackoff;
 use super::client::{RENEW_SECONDS, telling};
 use crate::tasks;
 
@@ -158,17 +156,6 @@ impl<T: Send + Sync + 'static> Mirror<T> {
     }
 }
 
-/// As soon again as the watches of Services: a library's default waits up to 40 s after an API server was away for ten.
-fn retry() -> impl Backoff {
-    let tries = ExponentialBuilder::new()
-        .with_min_delay(Duration::from_millis(50))
-        // The jitter adds up to as much again.
-        .with_max_delay(Duration::from_secs(5))
-        .with_jitter()
-        .without_max_times();
-    ResetTimerBackoff::new(ExponentialBackoff::from(tries), Duration::from_secs(30))
-}
-
 async fn follow<K, T>(
     api: Api<K>,
     config: watcher::Config,
@@ -178,7 +165,7 @@ async fn follow<K, T>(
 ) where
     K: kube::Resource + Clone + DeserializeOwned + Debug + Send + 'static,
 {
-    let mut events = watcher(api, config.timeout(RENEW_SECONDS)).backoff(retry()).boxed();
+    let mut events = watcher(api, config.timeout(RENEW_SECONDS)).backoff(WatchBackoff::new(None)).boxed();
     let mut listing: BTreeMap<Name, Arc<T>> = BTreeMap::new();
     while let Some(event) = events.next().await {
         match event {
@@ -211,7 +198,10 @@ async fn follow<K, T>(
                     // A kind whose definition is not installed: it may come. What was seen of one stands when it goes.
                     watcher::Error::InitialListFailed(kube::Error::Api(status)) if status.code == 404 => {
                         if !failing {
-                            tracing::info!(kind = entry.kind, "the API server has no such kind; it is asked again");
+                            tracing::info!(
+                                kind = entry.kind,
+                                "the API server has no such kind; it is asked again"
+                            );
                         }
                         slot.send_if_modified(|known| {
                             let news = !known.synced && !known.missing;
@@ -222,7 +212,9 @@ async fn follow<K, T>(
                         });
                     }
                     _ if failing => {}
-                    error => tracing::warn!(kind = entry.kind, %error, "the watch fails; the last state stands"),
+                    error => {
+                        tracing::warn!(kind = entry.kind, %error, "the watch fails; the last state stands")
+                    }
                 }
             }
         }
@@ -293,6 +285,23 @@ mod tests {
         assert!(kinds.wait_for(|kinds| !kinds.is_empty()).await.unwrap().contains_key("namespaces"));
         let taken_back = kinds.wait_for(|kinds| kinds.is_empty());
         tokio::time::timeout(Duration::from_secs(600), taken_back).await.expect("it is taken back").unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_list_request_that_keeps_failing_is_retried_with_backoff() {
+        let requests = Arc::new(AtomicUsize::new(0));
+        let counter = requests.clone();
+        let server = tower::service_fn(move |_: Request<Body>| {
+            counter.fetch_add(1, Relaxed);
+            let missing = r#"{"status": "Failure", "message": "not found", "reason": "NotFound", "code": 404}"#;
+            std::future::ready(Response::builder().status(404).body(Answer::new(missing.to_owned())))
+        });
+        let (client, forbidden) = (Client::new(server, "default"), Forbidden::default());
+        let _mirror = Mirror::start(&client, &(), watcher::Config::default(), &forbidden, |_: Namespace| Some(()));
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        // Eight delays take 6 to 13 s in total, and each later one takes 5 to 10 s.
+        let requests = requests.load(Relaxed);
+        assert!((13..=19).contains(&requests), "{requests} requests in a minute");
     }
 
     #[test]

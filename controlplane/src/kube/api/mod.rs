@@ -1,5 +1,6 @@
 //! Access to the Kubernetes API server, shared by the source and the controllers.
 
+pub(crate) mod backoff;
 pub mod client;
 pub(crate) mod config;
 pub(crate) mod kind;

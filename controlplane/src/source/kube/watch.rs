@@ -4,7 +4,6 @@
 use std::error::Error;
 use std::fmt::Debug;
 use std::pin::Pin;
-use std::time::Duration;
 
 use futures::stream::{BoxStream, SelectAll};
 use futures::{Stream, StreamExt};
@@ -13,13 +12,11 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::DynamicObject;
 use kube::core::PartialObjectMeta;
 use kube::runtime::WatchStreamExt;
-use kube::runtime::utils::Backoff;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Resource, ResourceExt};
+use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::KubeConfig;
@@ -28,6 +25,7 @@ use super::project::{self, Projected};
 use super::state::{Failure, Name, Object, Update};
 use crate::gateway_model::objects::TLS_SECRET;
 use crate::kube::api::NOT_IMPORTED;
+use crate::kube::api::backoff::WatchBackoff;
 use crate::kube::api::client::{RENEW_SECONDS, telling};
 use crate::kube::api::kind::Kind;
 
@@ -47,7 +45,7 @@ pub(super) fn all(config: &KubeConfig, mut rng: StdRng) -> Updates {
         telling(&config.client, move || drop(answers.send(Update::Answered(kind))))
     };
     let settings = || watcher::Config::default().page_size(PAGE).timeout(RENEW_SECONDS);
-    let mut retry = || Retry::new(StdRng::from_rng(&mut rng));
+    let mut retry = || WatchBackoff::new(Some(rng.random()));
     // What stands for the services of other clusters is not this one's.
     let own = || settings().labels(NOT_IMPORTED);
     let services = watcher(Api::<Service>::all(client(Kind::Service)), own()).backoff(retry());
@@ -170,64 +168,4 @@ fn last_cause(error: &dyn Error) -> String {
         last = cause;
     }
     last.to_string()
-}
-
-/// Between one failure and the next try: doubled each time, up to a limit, from half of that to all of it at random.
-/// The watches' own events do not start it over, since a new listing that will fail begins with one; time without a
-/// failure does.
-#[derive(Debug)]
-pub(super) struct Retry {
-    rng: StdRng,
-    next: Duration,
-    last: Option<Instant>,
-}
-
-impl Retry {
-    const FIRST: Duration = Duration::from_millis(50);
-    const LONGEST: Duration = Duration::from_secs(10);
-    /// After this long without a failure all is well.
-    const WELL: Duration = Duration::from_secs(30);
-
-    fn new(rng: StdRng) -> Self {
-        Self { rng, next: Self::FIRST, last: None }
-    }
-}
-
-impl Iterator for Retry {
-    type Item = Duration;
-
-    fn next(&mut self) -> Option<Duration> {
-        if self.last.is_some_and(|last| last.elapsed() > Self::WELL) {
-            self.next = Self::FIRST;
-        }
-        self.last = Some(Instant::now());
-        let wait = self.next.mul_f64(self.rng.random_range(0.5..=1.0));
-        self.next = (2 * self.next).min(Self::LONGEST);
-        Some(wait)
-    }
-}
-
-impl Backoff for Retry {
-    fn reset(&mut self) {}
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn tries_grow_apart_and_come_together_after_a_while_without_failure() {
-        let mut retry = Retry::new(StdRng::seed_from_u64(1));
-        let mut waits = Vec::new();
-        for _ in 0..12 {
-            let wait = retry.next().unwrap();
-            retry.reset();
-            tokio::time::advance(wait).await;
-            waits.push(wait);
-        }
-        assert!(waits[0] <= Retry::FIRST && waits[0] >= Retry::FIRST / 2, "{waits:?}");
-        assert!(waits[11] <= Retry::LONGEST && waits[11] >= Retry::LONGEST / 2, "{waits:?}");
-        tokio::time::advance(Retry::WELL + Duration::from_millis(1)).await;
-        assert!(retry.next().unwrap() <= Retry::FIRST);
-    }
 }
