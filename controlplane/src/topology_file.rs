@@ -1,4 +1,5 @@
-//! The topology file, watched: a good one is swapped in whole, a bad one is refused and the old one stays.
+//! Watches the topology file. A valid update is applied atomically. An invalid one is rejected, and the previous
+//! topology remains in effect.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,7 +33,7 @@ pub enum TopologyError {
     #[error(transparent)]
     Refused(#[from] Diagnostics),
     /// It does not have our cluster.
-    #[error("{file}: it has no cluster `{cluster}`, which this control plane serves; expected {known}")]
+    #[error("{file}: cluster `{cluster}`, which this control plane serves, is not in the topology; expected {known}")]
     NotOurs {
         /// The file.
         file: String,
@@ -43,8 +44,8 @@ pub enum TopologyError {
     },
     /// It has another name than the topology in force.
     #[error(
-        "{file}: its `metadata.name` is `{name}`; expected `{in_force}`, by which running control planes know each \
-         other. Put it back, or give every cluster a certificate for `{name}` and start all control planes again"
+        "{file}: `metadata.name` is `{name}`; expected `{in_force}`, the trust domain of the running control planes. \
+         Restore the name, or give every cluster a certificate for `{name}` and restart all control planes"
     )]
     Renamed {
         /// The file.
@@ -103,14 +104,14 @@ impl TopologyFile {
                         refused = None;
                         status_slot.send_replace(Arc::new(self::status(&name, None, &warnings)));
                         if **topology_slot.borrow() != topology {
-                            tracing::info!(hash = topology.short_hash(), "the topology has changed");
+                            tracing::info!(hash = topology.short_hash(), "topology reloaded");
                             topology_slot.send_replace(Arc::new(topology));
                         }
                     }
                     Err(error) => {
                         let error = error.to_string();
                         if refused.as_ref() != Some(&error) {
-                            tracing::warn!("{error}\nThe topology in force stays.");
+                            tracing::warn!("{error}\nThe previous topology remains in effect.");
                             let warnings = status_slot.borrow().warnings.clone();
                             let shown = TopologyStatus { file: name.clone(), error: Some(error.clone()), warnings };
                             status_slot.send_replace(Arc::new(shown));

@@ -59,19 +59,19 @@ async fn a_federation_that_is_well_and_one_that_is_not() {
     let plain_check = ["--topology", "topology.yaml", "--cluster", "east-a", "--address", &admin];
     let (status, said) = check(&site, &[&plain_check[..], &tls].concat()).await;
     let sole = "1 of 1 voters are in region `east`: if it fails, Raft has no quorum and policy is read-only → portolan topology \
-                check shows the place";
+                check shows the source line";
     let well = format!(
         "✓ file       topology.yaml: test HASH, 2 clusters
 ! file       topology.yaml:6:12: {sole}
-✓ version    portolan-0 runs 0.1.0, as this program is
+✓ version    portolan-0 runs 0.1.0, the same version as this program
 ✓ readiness  portolan-0 is ready
 ✓ source     files:SITE/east-a
-✓ policy     east-a leads, 1 of 1 voters answer
-✓ topology   test HASH, the same wherever it was heard
-✓ clusters   west-a is heard
-✓ peers      west-a: PEERS-west-a answers as west-a, and takes our certificate
+✓ policy     east-a is the Raft leader, 1 of 1 voters reachable
+✓ topology   test HASH, identical in all clusters that report one
+✓ clusters   west-a is reachable
+✓ peers      west-a: PEERS-west-a authenticates as west-a and accepts our certificate
 ✓ clocks     west-a and this machine agree
-9 good, 1 to look at, 0 to mend
+9 passed, 1 with warnings, 0 failed
 "
     );
     assert_eq!(plain(&said, &site, &[&east, &west]), well);
@@ -88,7 +88,7 @@ async fn a_federation_that_is_well_and_one_that_is_not() {
     let (status, said) = check(&site, &[&other[..], &tls].concat()).await;
     assert_eq!(status, 1);
     assert!(said.contains("✗ topology   east-a runs "), "{said}");
-    assert!(said.contains(" → give the cluster this file (helm upgrade)\n"), "{said}");
+    assert!(said.contains(" → deploy this file to the cluster (helm upgrade)\n"), "{said}");
     assert!(said.contains("✗ peers      west-a: "), "{said}");
     assert!(
         said.contains(
@@ -107,9 +107,12 @@ async fn a_federation_that_is_well_and_one_that_is_not() {
     // Before an install nobody has to answer; and without a topology there is Kubernetes or nothing.
     let (status, said) = check(&site, &["--pre", "--topology", "topology.yaml", "--cluster", "east-a"]).await;
     assert_eq!((status, said.contains("control plane")), (0, false), "{said}");
-    assert!(said.contains("! API server  not looked at: only a file was given → --context NAME "), "{said}");
+    assert!(
+        said.contains("! API server  skipped: only a file was given → select a cluster with --context NAME\n"),
+        "{said}"
+    );
     let (status, said) = check(&site, &["--pre"]).await;
     assert_eq!(status, 1);
-    assert!(said.starts_with("✗ API server  no Kubernetes API server is known"), "{said}");
+    assert!(said.starts_with("✗ API server  cannot find a Kubernetes API server"), "{said}");
     west.stop().await;
 }

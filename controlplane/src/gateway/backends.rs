@@ -33,8 +33,8 @@ pub(super) fn shares(
     let shares = refs.iter().map(|reference| {
         let found = upstream(route, reference, objects, access).and_then(|upstream| match known(&upstream.backend) {
             Known::Absent => {
-                let port = reference.port.map_or(String::new(), |port| format!(" with the port {port}"));
-                let message = format!("there is no {} {}{port}", kind_of(reference), named(route, reference));
+                let port = reference.port.map_or(String::new(), |port| format!(" with port {port}"));
+                let message = format!("{} {}{port} not found", kind_of(reference), named(route, reference));
                 Err(Fault::new("BackendNotFound", message))
             }
             known => Ok((upstream, known == Known::Idle)),
@@ -74,7 +74,10 @@ fn upstream(
         IMPORT => NameScope::Federation,
         _ => {
             let kind = if group.is_empty() { kind.to_owned() } else { format!("{kind}.{group}") };
-            return Err(Fault::new("InvalidKind", format!("a backend is a Service or a ServiceImport, not a {kind}")));
+            return Err(Fault::new(
+                "InvalidKind",
+                format!("a backend must be a Service or a ServiceImport, not a {kind}"),
+            ));
         }
     };
     let name = named(route, reference);
@@ -87,7 +90,7 @@ fn upstream(
     let not_found = |message: String| Fault::new("BackendNotFound", message);
     let service = ServiceId::new(&*name.name, &*name.namespace).map_err(|error| not_found(error.to_string()))?;
     let Some(port) = reference.port else {
-        return Err(not_found(format!("the reference to the {kind} {name} names no port")));
+        return Err(not_found(format!("the reference to the {kind} {name} has no port")));
     };
     let declared = CleartextHttp2 { imported: scope == NameScope::Federation, object: name, port };
     let http2 = route.0 == RouteKind::Grpc || objects.cleartext_http2.contains(&declared);

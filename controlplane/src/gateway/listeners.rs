@@ -137,10 +137,10 @@ pub(super) fn judge<'a>(
         for other in earlier {
             let of = &other.listener.name;
             if other.tls != this.tls {
-                let message = format!("port {} speaks the protocol of listener {of}", listener.port);
+                let message = format!("port {} is used by listener {of} with a different protocol", listener.port);
                 this.conflict = Some(Fault::new("ProtocolConflict", message));
             } else if other.hostname == this.hostname {
-                let message = format!("the host name is that of listener {of}, on the same port");
+                let message = format!("listener {of} has the same hostname and port");
                 this.conflict = Some(Fault::new("HostnameConflict", message));
             }
         }
@@ -174,7 +174,7 @@ fn alone<'a>(
     }
     match listener.protocol.as_str() {
         "HTTP" if listener.tls.is_some() => {
-            judged.accepted = Some(Fault::new("UnsupportedValue", "`tls` of a listener that speaks HTTP"));
+            judged.accepted = Some(Fault::new("UnsupportedValue", "`tls` is not allowed on an HTTP listener"));
         }
         "HTTP" => {}
         "HTTPS" => judge_tls(gateway, &mut judged, certificates, grants),
@@ -204,7 +204,7 @@ fn judge_kinds(judged: &mut Judged<'_>) {
         match known.into_iter().find(|known| ours && known.name() == kind.kind) {
             Some(known) => drop(judged.kinds.insert(known)),
             None => {
-                let message = format!("routes of the kind `{}` cannot attach", kind.kind);
+                let message = format!("routes of kind `{}` cannot attach to this listener", kind.kind);
                 judged.resolved = Some(Fault::new("InvalidRouteKinds", message));
             }
         }
@@ -213,7 +213,7 @@ fn judge_kinds(judged: &mut Judged<'_>) {
 
 fn judge_tls(gateway: &ObjectName, judged: &mut Judged<'_>, certificates: &Certificates, grants: &Grants<'_>) {
     let Some(tls) = &judged.listener.tls else {
-        judged.resolved = Some(Fault::new("InvalidCertificateRef", "a listener that speaks HTTPS needs `tls`"));
+        judged.resolved = Some(Fault::new("InvalidCertificateRef", "an HTTPS listener requires `tls`"));
         return;
     };
     if let Some(mode) = tls.mode.as_deref().filter(|mode| *mode != "Terminate") {
@@ -226,7 +226,7 @@ fn judge_tls(gateway: &ObjectName, judged: &mut Judged<'_>, certificates: &Certi
         judged.accepted = Some(Fault::unsupported(&format!("the TLS option `{option}`")));
     }
     if tls.certificate_refs.is_empty() {
-        judged.resolved = Some(Fault::new("InvalidCertificateRef", "`certificateRefs` names no Secret"));
+        judged.resolved = Some(Fault::new("InvalidCertificateRef", "`certificateRefs` is empty"));
     }
     for reference in &tls.certificate_refs {
         let group = reference.group.as_deref().unwrap_or_default();
@@ -235,13 +235,13 @@ fn judge_tls(gateway: &ObjectName, judged: &mut Judged<'_>, certificates: &Certi
         let name = ObjectName::new(namespace, &reference.name);
         let invalid = |message: String| Fault::new("InvalidCertificateRef", message);
         let fault = if !group.is_empty() || kind != "Secret" {
-            Some(invalid(format!("certificates come from Secrets, not from a {kind}")))
+            Some(invalid(format!("`certificateRefs` must refer to a Secret, not a {kind}")))
         } else if !grants.allow((GROUP, "Gateway", &gateway.namespace), ("", "Secret", &name)) {
             let message = format!("no ReferenceGrant lets this Gateway use the Secret {name}");
             Some(Fault::new("RefNotPermitted", message))
         } else {
             match certificates.get(&name) {
-                None => Some(invalid(format!("there is no Secret {name} of the type kubernetes.io/tls"))),
+                None => Some(invalid(format!("Secret {name} of type kubernetes.io/tls not found"))),
                 Some(CertificateState::Usable(certificate)) => {
                     judged.certificates.insert(name, certificate.clone());
                     None

@@ -107,13 +107,14 @@ fn read(route: &ObjectName, parent: &ParentRef, known: &dyn Fn(&Backend) -> Know
     let name = ObjectName::new(namespace, &parent.object.name);
     if parent.object.group.as_deref().unwrap_or(GROUP) == GROUP {
         return Err(unsupported(format!(
-            "the group of a Service is `\"\"`, which must be said: expected {{group: \"\", kind: Service, name: {}}}",
+            "a Service parent requires an explicit `group: \"\"`: expected {{group: \"\", kind: Service, name: {}}}",
             name.name
         )));
     }
     if name.namespace != route.namespace {
         let message = format!(
-            "a route for the {kind} {name} must stand in the namespace {namespace}: from another it would concern only that namespace's clients, and clients do not say theirs"
+            "a route for the {kind} {name} must be in namespace {namespace}: a route elsewhere would apply only to \
+             clients in its own namespace, and clients do not report their namespace"
         );
         return Err(unsupported(message));
     }
@@ -126,8 +127,8 @@ fn read(route: &ObjectName, parent: &ParentRef, known: &dyn Fn(&Backend) -> Know
     let scope = if imported { NameScope::Federation } else { NameScope::Cluster };
     let port = parent.port.map_or(PortRef::First, PortRef::Number);
     if known(&Backend { service: service.clone(), port, scope }) == Known::Absent {
-        let port = parent.port.map_or(String::new(), |port| format!(" with the port {port}"));
-        return Err(no_match(format!("there is no {kind} {name}{port}")));
+        let port = parent.port.map_or(String::new(), |port| format!(" with port {port}"));
+        return Err(no_match(format!("{kind} {name}{port} not found")));
     }
     Ok(Parent { service, attachment: Attachment { port: parent.port, imported } })
 }
@@ -135,7 +136,9 @@ fn read(route: &ObjectName, parent: &ParentRef, known: &dyn Fn(&Backend) -> Know
 /// The rules with where their calls go, unless something in them needs a proxy.
 fn steered<'a, R>(spec: &RouteSpec<R>, judged: &'a JudgedRoute) -> Result<Vec<(&'a Rule, &'a Forward)>, Fault> {
     if !spec.hostnames.is_empty() {
-        return Err(unsupported("`hostnames` mean nothing for a Service: its own name is what clients call"));
+        return Err(unsupported(
+            "`hostnames` is not supported with a Service parent: clients call the Service by its own name",
+        ));
     }
     let rules = judged.rules.as_ref().map_err(Clone::clone)?;
     rules.iter().map(|rule| steer(rule).map(|forward| (rule, forward))).collect()
@@ -155,10 +158,12 @@ fn steer(rule: &Rule) -> Result<&Forward, Fault> {
     }
     for (_, Matching { query, headers, .. }) in &rule.matches {
         if !query.is_empty() {
-            return Err(unsupported("`queryParams` match nothing: the calls of a Service's clients have no query"));
+            return Err(unsupported(
+                "`queryParams` is not supported with a Service parent: its clients' calls have no query",
+            ));
         }
         if let Some(binary) = headers.iter().find(|header| header.name.ends_with("-bin")) {
-            return Err(unsupported(format!("gRPC clients match no binary header, such as `{}`", binary.name)));
+            return Err(unsupported(format!("gRPC clients cannot match binary headers such as `{}`", binary.name)));
         }
     }
     Ok(forward)
@@ -177,7 +182,7 @@ fn attach(
         .get(service)
         .is_some_and(|making| making.attached.iter().any(|(other, at)| *other != kind && at.overlaps(*attachment)));
     if conflict {
-        let message = format!("a GRPCRoute is attached to {service}, and beside one no HTTPRoute counts");
+        let message = format!("a GRPCRoute is attached to {service} and takes precedence over HTTPRoutes");
         return Err(Fault::new("Conflicted", message));
     }
     let making = services.entry(service.clone()).or_default();

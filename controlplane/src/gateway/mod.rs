@@ -1,8 +1,8 @@
-//! The Gateway API: Gateways of the class `portolan` with their HTTPRoutes and GRPCRoutes become plans for the Envoys of
-//! each gateway, routes with a Service parent become what that service's clients are told, and conditions say what is amiss.
+//! Gateway API support. Gateways of class `portolan` and their HTTPRoutes and GRPCRoutes become Envoy configuration
+//! plans. Routes with a Service parent become routes for that service's clients. Problems are reported as conditions.
 //!
-//! [`planner`] is pure: objects and what is known of backends go in, plans and conditions come out. [`live`] feeds it and
-//! hands on what comes of it. Nothing here knows xDS or opens a socket.
+//! [`planner`] is a pure function from objects and backend state to plans and conditions. [`live`] feeds it and
+//! publishes the results. This module does no network I/O and does not depend on xDS.
 
 mod backends;
 pub mod conditions;

@@ -107,13 +107,13 @@ impl<'a> Gateway<'a> {
 
     fn status(&self) -> GatewayStatus {
         let programmed = self.listeners.iter().any(Judged::is_programmed);
-        let none = || Fault::new("Invalid", "it has no listener that can be served");
+        let none = || Fault::new("Invalid", "the Gateway has no valid listener");
         let accepted = match &self.address {
             Err(fault) => condition("Accepted", Some(fault)),
             Ok(_) if self.listeners.iter().all(Judged::is_valid) => condition("Accepted", None),
             Ok(_) if programmed => Condition::holds("Accepted", "ListenersNotValid"),
             Ok(_) => {
-                let none = Fault::new("ListenersNotValid", "it has no listener that can be served");
+                let none = Fault::new("ListenersNotValid", "the Gateway has no valid listener");
                 condition("Accepted", Some(&none))
             }
         };
@@ -250,7 +250,7 @@ fn attach<R: AnyRule>(
     };
     let listeners: Vec<usize> = listeners.into_iter().filter(allowed).collect();
     if listeners.is_empty() {
-        let message = format!("the Gateway {of} takes no {} from the namespace {}", R::KIND.name(), name.namespace);
+        let message = format!("the Gateway {of} allows no {} from namespace {}", R::KIND.name(), name.namespace);
         return Err(Fault::new("NotAllowedByListeners", message));
     }
     let hostnames = judged.hostnames.as_ref().map_err(Clone::clone)?;
@@ -282,7 +282,12 @@ fn attach<R: AnyRule>(
             }
         }
     }
-    let hosts = || Fault::new("NoMatchingListenerHostname", format!("the Gateway {of} has none of its host names"));
+    let hosts = || {
+        Fault::new(
+            "NoMatchingListenerHostname",
+            format!("no listener of the Gateway {of} matches the route's hostnames"),
+        )
+    };
     attached.then_some(()).ok_or_else(hosts)
 }
 

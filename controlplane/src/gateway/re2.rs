@@ -52,12 +52,12 @@ fn anchors(expression: &Ast, start: bool) -> Vec<Span> {
 fn parse(text: &str) -> Result<Ast, Fault> {
     let wrong = |why: &str| Fault::new("UnsupportedValue", format!("`{text}` {why}"));
     let parsed = (1..=1024).contains(&text.len()).then(|| Parser::new().parse(text).ok()).flatten();
-    let parsed = parsed.filter(is_allowed).ok_or_else(|| wrong("is not a regular expression of RE2"))?;
+    let parsed = parsed.filter(is_allowed).ok_or_else(|| wrong("is not a valid RE2 regular expression"))?;
     if repeats(&parsed) > MOST_REPEATS {
-        return Err(wrong(&format!("repeats something more than {MOST_REPEATS} times, which RE2 refuses")));
+        return Err(wrong(&format!("has more than {MOST_REPEATS} repetitions, which RE2 rejects")));
     }
     if written_out(&parsed) > MOST_WRITTEN_OUT {
-        return Err(wrong("is too large with its repeats written out"));
+        return Err(wrong("is too large when its repetitions are expanded"));
     }
     Ok(parsed)
 }

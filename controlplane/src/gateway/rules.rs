@@ -120,7 +120,7 @@ fn http_match(given: &HttpMatch) -> Result<(Rank, Matching), Fault> {
     let method = given.method.as_deref().map(|method| {
         Method::from_bytes(method.as_bytes())
             .map(|method| method.to_string())
-            .map_err(|_| wrong(format!("`{method}` is not a method")))
+            .map_err(|_| wrong(format!("`{method}` is not a valid HTTP method")))
     });
     let matching = Matching {
         grpc: false,
@@ -146,7 +146,7 @@ fn grpc_match(given: &GrpcMatch) -> Result<(Rank, Matching), Fault> {
         "Exact" => {
             for part in [&service, &name].into_iter().flatten() {
                 if !part.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.')) {
-                    return Err(wrong(format!("`{part}` is not the name of a gRPC service or method")));
+                    return Err(wrong(format!("`{part}` is not a valid gRPC service or method name")));
                 }
             }
             let path = match (service, name) {
@@ -183,7 +183,8 @@ fn rank(class: u8, length: usize, matching: &Matching) -> Rank {
 
 fn http_path(given: &ValueMatch) -> Result<PathMatch, Fault> {
     let value = given.value.as_deref().unwrap_or("/");
-    let absolute = || is_path(value).then(|| value.to_owned()).ok_or_else(|| wrong(format!("`{value}` is not a path")));
+    let absolute =
+        || is_path(value).then(|| value.to_owned()).ok_or_else(|| wrong(format!("`{value}` is not a valid path")));
     match given.r#type.as_deref().unwrap_or("PathPrefix") {
         "Exact" => absolute().map(PathMatch::Exact),
         "PathPrefix" => Ok(PathMatch::Prefix(absolute()?.trim_end_matches('/').to_owned())),
@@ -226,7 +227,7 @@ fn distinct(given: &[NamedMatch], name_of: impl Fn(&str) -> Result<String, Fault
 
 fn header_name(name: &str) -> Result<String, Fault> {
     let read = HeaderName::from_bytes(name.as_bytes());
-    read.map(|name| name.as_str().to_owned()).map_err(|_| wrong(format!("`{name}` is not a header's name")))
+    read.map(|name| name.as_str().to_owned()).map_err(|_| wrong(format!("`{name}` is not a valid header name")))
 }
 
 /// 0 means none.
@@ -250,7 +251,7 @@ fn filtered(
         return Err(Fault::unsupported("`filters` of a backend"));
     }
     if backends.iter().any(|backend| backend.weight.is_some_and(|weight| weight > 1_000_000)) {
-        return Err(wrong("a weight is at most 1000000"));
+        return Err(wrong("a weight must be at most 1000000"));
     }
     let sum: u64 = backends.iter().map(|backend| u64::from(backend.weight.unwrap_or(1))).sum();
     if sum > u64::from(u32::MAX) {
@@ -258,14 +259,14 @@ fn filtered(
     }
     let mut seen = HashSet::new();
     if let Some(twice) = filters.iter().find(|filter| !seen.insert(filter.r#type.as_str())) {
-        return Err(Fault::new("IncompatibleFilters", format!("the filter `{}` stands twice in a rule", twice.r#type)));
+        return Err(Fault::new("IncompatibleFilters", format!("duplicate filter `{}` in a rule", twice.r#type)));
     }
     let (mut request_headers, mut response_headers) = (HeaderModifier::default(), HeaderModifier::default());
     let (mut redirect, mut rewrite) = (None, None);
     for filter in filters {
         let Filter { r#type, request_header_modifier, response_header_modifier, request_redirect, url_rewrite, .. } =
             filter;
-        let missing = || wrong(format!("the filter `{type}` lacks its own field"));
+        let missing = || wrong(format!("the filter `{type}` is missing its configuration field"));
         match r#type.as_str() {
             "RequestHeaderModifier" => {
                 request_headers = modifier(request_header_modifier.as_ref().ok_or_else(missing)?)?;
@@ -281,7 +282,7 @@ fn filtered(
     let change = |path: &Option<PathModifier>| path.as_ref().map(|path| path_change(path, all_prefixes)).transpose();
     let action = match (redirect, rewrite) {
         (Some(_), Some(_)) => {
-            let both = "RequestRedirect and URLRewrite cannot stand in one rule";
+            let both = "RequestRedirect and URLRewrite cannot be in the same rule";
             return Err(Fault::new("IncompatibleFilters", both));
         }
         (Some(_), None) if !backends.is_empty() => {
@@ -301,12 +302,12 @@ fn filtered(
 fn modifier(given: &HeaderModifier) -> Result<HeaderModifier, Fault> {
     let name = |name: &str| match header_name(name)? {
         // Envoy takes these for parts of the request itself.
-        host if host == "host" => Err(wrong("`host` is changed by a URLRewrite")),
+        host if host == "host" => Err(wrong("use a URLRewrite filter to change `host`")),
         name => Ok(name),
     };
     let header = |header: &Header| {
         let value = HeaderValue::from_str(&header.value);
-        value.map_err(|_| wrong(format!("the value of `{}` cannot stand in a header", header.name)))?;
+        value.map_err(|_| wrong(format!("the value of header `{}` is invalid", header.name)))?;
         Ok(Header { name: name(&header.name)?, value: header.value.clone() })
     };
     Ok(HeaderModifier {
@@ -321,7 +322,7 @@ fn checked(redirect: &Redirect) -> Result<Redirect, Fault> {
         return Err(wrong(format!("`{scheme}` is not a scheme: expected http or https")));
     }
     if let Some(status) = redirect.status_code.filter(|status| !matches!(status, 301 | 302 | 303 | 307 | 308)) {
-        return Err(wrong(format!("{status} is not a redirect's status: expected 301, 302, 303, 307 or 308")));
+        return Err(wrong(format!("{status} is not a redirect status: expected 301, 302, 303, 307 or 308")));
     }
     let hostname = redirect.hostname.as_deref().map(exact_host).transpose()?;
     Ok(Redirect { hostname, ..redirect.clone() })
@@ -330,15 +331,15 @@ fn checked(redirect: &Redirect) -> Result<Redirect, Fault> {
 fn exact_host(text: &str) -> Result<String, Fault> {
     match Hostname::read(Some(text)) {
         Ok(Hostname::Exactly(name)) => Ok(name),
-        _ => Err(wrong(format!("`{text}` is not a host's name"))),
+        _ => Err(wrong(format!("`{text}` is not a valid hostname"))),
     }
 }
 
 fn path_change(given: &PathModifier, all_prefixes: bool) -> Result<PathChange, Fault> {
     let path = |text: &Option<String>| {
-        let text = text.as_deref().ok_or_else(|| wrong("the path modifier lacks its own field"))?;
+        let text = text.as_deref().ok_or_else(|| wrong("the path modifier is missing the field for its type"))?;
         let sound = text.is_empty() || is_path(text);
-        sound.then(|| text.to_owned()).ok_or_else(|| wrong(format!("`{text}` is not a path")))
+        sound.then(|| text.to_owned()).ok_or_else(|| wrong(format!("`{text}` is not a valid path")))
     };
     match given.r#type.as_str() {
         "ReplaceFullPath" => {

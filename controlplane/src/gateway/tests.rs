@@ -206,7 +206,7 @@ shop/edge
     );
     assert_eq!(
         troubles(&planned),
-        ["HTTPRoute shop/checkout: ResolvedRefs BackendNotFound: there is no Service shop/gone with the port 80"]
+        ["HTTPRoute shop/checkout: ResolvedRefs BackendNotFound: Service shop/gone with port 80 not found"]
     );
     let gateway = &planned.statuses.gateways.values().next().unwrap();
     let attached: BTreeMap<_, _> =

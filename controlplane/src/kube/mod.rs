@@ -1,8 +1,7 @@
-//! Portolan as a citizen of its Kubernetes cluster: the one client, the Lease that says which node writes, the objects of
-//! its own that it is asked by, and what it writes back.
+//! Kubernetes integration: the API client, leader election with a Lease, Portolan's CRDs, and the controllers that
+//! write statuses and Events.
 //!
-//! What a cluster *has* (Services, EndpointSlices, Nodes) is read by [`crate::source`]. Nothing here decides where traffic
-//! goes.
+//! Service discovery (Services, EndpointSlices, Nodes) is in [`crate::source`]. This module makes no routing decisions.
 
 pub(crate) mod api;
 pub(crate) mod controllers;

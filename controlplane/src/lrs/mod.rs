@@ -1,5 +1,5 @@
-//! Load reports from clients (LRS): taken in by [`service`], kept in [`store`] as demand by source and as evidence of
-//! which cluster is dead.
+//! The load reporting service (LRS). [`service`] receives client reports, and [`store`] aggregates them into demand by
+//! source locality and evidence of cluster failures.
 
 pub(crate) mod demand;
 mod evidence;

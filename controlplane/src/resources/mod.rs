@@ -1,6 +1,6 @@
-//! The xDS resources that a service comes to: built from what the catalog serves, by kind of client, and encoded once.
+//! Builds a service's xDS resources from the catalog, for each kind of client, and encodes each resource once.
 //!
-//! Everything but [`cache`] is a function of its arguments. Nothing here knows of streams, subscriptions or nonces.
+//! Everything except [`cache`] is a pure function. Streams, subscriptions and nonces belong to [`crate::xds`].
 
 use std::fmt;
 use std::sync::Arc;

@@ -84,7 +84,7 @@ pub enum ResourceNameError {
     #[error(transparent)]
     Service(#[from] NameError),
     /// The part after the colon.
-    #[error("`{text}` is not a port: expected a number from 1 to 65535 or a port's name")]
+    #[error("`{text}` is not a port: expected a number from 1 to 65535 or a port name")]
     Port {
         /// The text after the colon.
         text: String,

@@ -61,7 +61,7 @@ pub fn damped(source: Source) -> Source {
 fn with_held(status: &SourceStatus, damper: &Damper, now: Duration) -> SourceStatus {
     let mut status = status.clone();
     for (service, address) in damper.held(now).into_keys() {
-        let held = format!("{address} turned unready again and again: it is held back for a while");
+        let held = format!("{address} is flapping and is temporarily treated as not ready");
         let told = status.warnings.entry(service.to_string()).or_default();
         if !told.is_empty() {
             told.push('\n');

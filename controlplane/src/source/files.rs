@@ -173,7 +173,7 @@ fn watch_folder(folder: &Path, events: &mpsc::Sender<Event>) -> Option<Recommend
     watched
         .inspect_err(|error| {
             let (folder, every) = (folder.display(), RESCAN.as_secs());
-            tracing::warn!(%folder, %error, "cannot watch the folder; it is read every {every} s");
+            tracing::warn!(%folder, %error, "cannot watch the manifest folder; polling every {every} s");
         })
         .ok()
 }
@@ -200,7 +200,7 @@ async fn look(mut read: Read, folder: PathBuf) -> Read {
     let looked = tokio::task::spawn_blocking(move || {
         let listing = read.lister.list(&folder).map_err(|error| format!("{}: {error}", folder.display()));
         for refused in read.state.take(listing) {
-            tracing::warn!("{refused}\nThe last good content stands.");
+            tracing::warn!("{refused}\nThe last valid content remains in effect.");
         }
         read
     });

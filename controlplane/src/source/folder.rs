@@ -182,7 +182,7 @@ fn read(path: &str, bytes: &[u8], has_content: bool) -> Result<(Manifest, Box<[S
     let text = std::str::from_utf8(bytes).map_err(|error| format!("{path}: not UTF-8 text: {error}"))?;
     // Whoever rewrites a file in place truncates it first.
     if has_content && text.trim().is_empty() {
-        return Err(format!("{path}: the file is empty; remove the file to remove what it held"));
+        return Err(format!("{path}: the file is empty; delete the file to remove its objects"));
     }
     let (manifest, warnings) = manifest::parse(path, text).map_err(|refused| refused.to_string())?;
     Ok((manifest, warnings.iter().map(ToString::to_string).collect()))
@@ -260,7 +260,7 @@ mod tests {
         let mut folder = Folder::new("m".into());
         folder.take(listing(&[("a.yaml", &service("a")), ("b.yaml", &service("a"))]));
         assert_eq!(names(&folder), ["a.shop"]);
-        assert_eq!(folder.status().warnings["m/b.yaml"], "Service shop/a stands in a.yaml too, which counts");
+        assert_eq!(folder.status().warnings["m/b.yaml"], "duplicate Service shop/a; the one in a.yaml is used");
     }
 
     #[test]

@@ -78,7 +78,7 @@ pub fn parse(file: &str, text: &str) -> Result<(Manifest, Vec<Warning>), Diagnos
             (Some("v1"), Some("Pod")) => objects.add_pod(&document, &mut report),
             (Some("v1"), Some("Node")) => objects.add_node(&document, &mut report),
             (Some(version), Some("EndpointSlice")) => {
-                let message = format!("an EndpointSlice of `{version}`");
+                let message = format!("unsupported EndpointSlice version `{version}`");
                 report.error(document.span(), message).expected("apiVersion `discovery.k8s.io/v1`");
             }
             (Some(version), Some(kind)) => {
@@ -154,7 +154,7 @@ impl<'a> Files<'a> {
             let is_repeated = key(object) == key(first);
             if is_repeated {
                 let ((namespace, name), owner) = (key(object), self.manifests[*owner].0);
-                let told = format!("{kind} {namespace}/{name} stands in {owner} too, which counts");
+                let told = format!("duplicate {kind} {namespace}/{name}; the one in {owner} is used");
                 self.repeated.push((self.manifests[*file].0.to_owned(), told));
             }
             is_repeated
@@ -291,7 +291,7 @@ impl Reader {
         for port in object.spec.ports.iter().filter(|port| is_tcp(port.protocol.as_deref())) {
             let Some(number) = number_of(&port.port, report) else { continue };
             if ports.iter().any(|known| known.number == number) {
-                report.error(port.port.span, format!("port {number} stands twice in the Service"));
+                report.error(port.port.span, format!("duplicate port {number} in the Service"));
                 continue;
             }
             ports.push(Port { number, name: port_name(port.name.as_deref()) });
@@ -300,7 +300,7 @@ impl Reader {
         let settings = metadata.settings(report);
         let name = metadata.object_name();
         if self.services.insert(name.clone(), Service { id, family, ports, settings }).is_some() {
-            report.error(metadata.name.span, format!("Service {name} stands twice in this file"));
+            report.error(metadata.name.span, format!("duplicate Service {name} in this file"));
         }
     }
 
@@ -314,7 +314,7 @@ impl Reader {
             "IPv4" => Family::V4,
             "IPv6" => Family::V6,
             "FQDN" => {
-                let told = "an EndpointSlice of host names is not used: xDS clients take addresses alone";
+                let told = "an EndpointSlice of type FQDN is ignored: xDS clients support only IP addresses";
                 report.warning(object.address_type.span, told);
                 return;
             }
@@ -336,7 +336,7 @@ impl Reader {
         }
         let name = metadata.object_name();
         if self.slices.insert(name.clone(), Slice { service, ports, endpoints }).is_some() {
-            report.error(metadata.name.span, format!("EndpointSlice {name} stands twice in this file"));
+            report.error(metadata.name.span, format!("duplicate EndpointSlice {name} in this file"));
         }
     }
 
@@ -393,7 +393,9 @@ impl EndpointObject {
             (Ok(address @ IpAddr::V4(_)), Family::V4) | (Ok(address @ IpAddr::V6(_)), Family::V6) => address,
             _ => {
                 let expected = if family == Family::V4 { "an IPv4 address" } else { "an IPv6 address" };
-                report.error(text.span, format!("`{}` is not an address of this slice", text.value)).expected(expected);
+                report
+                    .error(text.span, format!("`{}` does not match the slice's addressType", text.value))
+                    .expected(expected);
                 return None;
             }
         };

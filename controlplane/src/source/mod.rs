@@ -1,5 +1,5 @@
-//! Sources: where a cluster's own services and endpoints come from. A source knows nothing of other clusters, policy or
-//! clients; it hands over one immutable snapshot after another.
+//! Service discovery for the local cluster, from Kubernetes or from manifest files. A source publishes immutable
+//! snapshots of services and endpoints, and is independent of other clusters, policy and clients.
 
 mod damped;
 pub mod files;

@@ -99,7 +99,7 @@ fn shard(label: &str, labels: &Labels<'_>) -> Result<Shard, String> {
     match labels(label.trim()) {
         None => Err(format!("it has no label `{}`", short(label))),
         Some("") => Err(format!("its label `{}` is empty", short(label))),
-        Some(shard) if shard.len() > MAX_SHARD => Err(format!("`{}` is longer than {MAX_SHARD} letters", short(shard))),
+        Some(shard) if shard.len() > MAX_SHARD => Err(format!("`{}` is longer than {MAX_SHARD} bytes", short(shard))),
         Some(shard) => Ok(shard.into()),
     }
 }
@@ -110,7 +110,7 @@ fn unknown_annotation(name: &str) -> String {
         Some(known) => format!("unknown annotation; did you mean `{PREFIX}{known}`?"),
         None => {
             let [first @ .., last] = known.map(|name| format!("`{PREFIX}{name}`"));
-            format!("unknown annotation; {} and {last} are known", first.join(", "))
+            format!("unknown annotation; supported annotations are {} and {last}", first.join(", "))
         }
     }
 }
@@ -402,7 +402,7 @@ mod tests {
         assert_eq!(read("region"), (Some("eu".into()), None));
         assert_eq!(read("zone"), (None, Some("it has no label `zone`".to_owned())));
         assert_eq!(read("empty"), (None, Some("its label `empty` is empty".to_owned())));
-        let wrong = format!("`{}…` is longer than 63 letters", "x".repeat(40));
+        let wrong = format!("`{}…` is longer than 63 bytes", "x".repeat(40));
         assert_eq!(read("long"), (None, Some(wrong)));
     }
 

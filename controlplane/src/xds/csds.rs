@@ -94,7 +94,7 @@ impl<'a> Wanted<'a> {
     fn of(matcher: &'a NodeMatcher) -> Result<Self, Status> {
         let refuse = || {
             Err(Status::unimplemented(
-                "clients are matched by node_id alone: exact, prefix, suffix or contains, with case",
+                "only case-sensitive node_id matchers are supported: exact, prefix, suffix or contains",
             ))
         };
         if !matcher.node_metadatas.is_empty() {
@@ -151,7 +151,7 @@ fn config(client: ClientState, holdings: &[(Kind, Vec<Holding>)], contents: Cont
         holdings.iter().map(move |holding| resource(*kind, holding, subscription, contents == Contents::Shown, now))
     });
     let generic_xds_configs = configs.collect();
-    let left_out = if contents == Contents::TooMuch { ", contents left out: ask for fewer clients" } else { "" };
+    let left_out = if contents == Contents::TooMuch { ", contents omitted: query fewer clients" } else { "" };
     let locality = client.locality;
     ClientConfig {
         generic_xds_configs,

@@ -34,7 +34,7 @@ impl Membership {
         if !keys {
             tracing::warn!(
                 node = identity.node, %gateway, identity = peer.identity.as_deref(), address = peer.address.as_deref(),
-                "this client gets no private keys: its certificate must name the gateway or its namespace",
+                "withholding private keys from this client: its certificate must name the gateway or its namespace",
             );
         }
         Some(Self { gateway, keys })

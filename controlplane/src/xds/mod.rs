@@ -1,7 +1,7 @@
-//! The xDS server: the aggregated discovery service, and who is connected to it.
+//! The xDS server: the aggregated discovery service (ADS) and the registry of connected clients.
 //!
-//! [`protocol`] is the server's end of a stream, without I/O or time, with its two variants [`sotw`] and [`delta`];
-//! [`stream`] drives it for one client; [`server`] has the gRPC services, and [`port`] their connections.
+//! [`protocol`] is the server's stream state machine, without I/O or time, with the variants [`sotw`] and [`delta`].
+//! [`stream`] drives it for one client. [`server`] has the gRPC services and [`port`] handles their connections.
 
 mod body;
 pub mod clients;

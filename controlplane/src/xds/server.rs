@@ -202,7 +202,7 @@ fn refuse(shared: &Shared, status: Status) -> Answer {
 fn answer<V: Wire>(shared: &Arc<Shared>, only: Option<Kind>, request: http::Request<Body>) -> Answer {
     let (head, body) = request.into_parts();
     if let Some(encoding) = head.headers.get(ENCODING).filter(|encoding| *encoding != "identity") {
-        let mut status = Status::unimplemented(format!("requests compressed as {encoding:?} are not taken"));
+        let mut status = Status::unimplemented(format!("request compression {encoding:?} is not supported"));
         status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static("identity"));
         return refuse(shared, status);
     }

@@ -115,7 +115,7 @@ impl<V: Wire> ClientStream<V> {
         let place = Place::of(node);
         let locality = place.locality(&shared.topology.borrow(), &shared.cluster).ok_or_else(|| {
             let own = &shared.cluster;
-            let why = format!("the topology has no cluster `{own}`, whose control plane this is");
+            let why = format!("this control plane's cluster `{own}` is not in the topology");
             End::Status(counters.refuse(Status::unavailable(why)))
         })?;
         count(&counters.streams);
@@ -167,7 +167,7 @@ impl<V: Wire> ClientStream<V> {
         let mut state = session.state.lock();
         let Some(state) = state.as_mut() else {
             let limit = STALL.as_secs();
-            let why = format!("cut off: nothing was read for {limit} s; connect again");
+            let why = format!("stream closed: the client read nothing for {limit} s; reconnect");
             return Poll::Ready(Err(End::Status(Status::resource_exhausted(why))));
         };
         state.poll(&mut self.requests, cx)
@@ -201,7 +201,7 @@ impl<V: Wire> Stream for ClientStream<V> {
                 match end {
                     End::Gone => None,
                     End::Status(status) => {
-                        debug!(%status, "an xDS stream ended");
+                        debug!(%status, "xDS stream ended");
                         Some(Err(status))
                     }
                 }
@@ -351,7 +351,9 @@ impl<V: Wire> State<V> {
         if moved {
             let locality = self.place.locality(&self.shared.topology.borrow(), &self.shared.cluster);
             if locality.as_ref() != Some(&self.identity.locality) {
-                return Err(End::Status(Status::unavailable("the topology moved this client; connect again")));
+                return Err(End::Status(Status::unavailable(
+                    "a topology update changed this client's locality; reconnect",
+                )));
             }
         }
         if news.is_empty() && gateway.is_none() {
@@ -393,7 +395,7 @@ impl<V: Wire> State<V> {
         if self.standings.note(kind, self.protocol.standing(kind), now) {
             self.registered.set_nacks(self.standings.nacks());
             if let Some(reason) = self.standings.refusal_to_log(kind, now) {
-                warn!(node = self.identity.node, %kind, %reason, "a client refused a response");
+                warn!(node = self.identity.node, %kind, %reason, "xDS client NACKed a response");
             }
         }
     }

@@ -153,7 +153,7 @@ impl<V: Wire> Decoder for Requests<V> {
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<V::Message>, Status> {
         let message = V::Message::decode(buffer);
-        message.map(Some).map_err(|error| Status::internal(format!("the frame is no discovery request: {error}")))
+        message.map(Some).map_err(|error| Status::internal(format!("invalid discovery request: {error}")))
     }
 
     fn buffer_settings(&self) -> BufferSettings {

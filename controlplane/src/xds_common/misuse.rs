@@ -20,7 +20,7 @@ impl Counters {
     pub(crate) fn refuse_silent(&self) -> Status {
         let limit = ANONYMOUS.as_secs();
         self.refuse(Status::deadline_exceeded(format!(
-            "nothing came for {limit} s: the first message says who you are"
+            "no request received within {limit} s: the first message must identify the node"
         )))
     }
 

@@ -1,4 +1,4 @@
-# Everything on, and every value that shows.
+# Enables every feature and sets every value that affects the output.
 cluster: usw2
 topology: {existingConfigMap: topology, trustDomain: production}
 tls:

@@ -1,3 +1,3 @@
-# What must be set, and nothing else.
+# Only the required values.
 cluster: use1
 tls: {existingSecret: portolan-tls}

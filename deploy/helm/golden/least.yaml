@@ -105,40 +105,41 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Takes a region, cluster or zone out of service, and gives it
-          back.
+        description: Takes a region, cluster or zone out of service, and restores
+          it afterwards.
         properties:
           spec:
-            description: Takes a region, cluster or zone out of service, and gives
-              it back.
+            description: Takes a region, cluster or zone out of service, and restores
+              it afterwards.
             properties:
               endTime:
-                description: When it ends by itself; never if it is left out.
+                description: When the drain ends. By default, it lasts until it is
+                  deleted.
                 format: date-time
                 maxLength: 64
                 nullable: true
                 type: string
               force:
-                description: Whether it goes on even if a service has nowhere left.
+                description: Whether to accept the drain even if it leaves a service
+                  without other endpoints.
                 nullable: true
                 type: boolean
               over:
-                description: How long the way out takes; `5m` if it is left out.
+                description: The time over which traffic moves away. Defaults to `5m`.
                 maxLength: 32
                 minLength: 2
                 nullable: true
                 pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                 type: string
               percent:
-                description: How much of its capacity is taken away; 100 if it is
-                  left out.
+                description: The percentage of capacity to remove. Defaults to 100.
                 format: int64
                 maximum: 100
                 minimum: 1
                 nullable: true
                 type: integer
               reason:
-                description: Why, for the people who find it.
+                description: A note that explains the drain to other operators.
                 maxLength: 1024
                 minLength: 1
                 type: string
@@ -146,15 +147,16 @@ spec:
                 - message: the reason is empty
                   rule: self.matches('[^\\s]')
               restoreOver:
-                description: How long the way back takes; `10m` if it is left out.
+                description: The time over which traffic returns after the drain ends.
+                  Defaults to `10m`.
                 maxLength: 32
                 minLength: 2
                 nullable: true
                 pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                 type: string
               scope:
-                description: 'What is drained: exactly one of `region`, `cluster`
-                  and `zone`.'
+                description: What to drain. Set exactly one of `region`, `cluster`
+                  and `zone`.
                 properties:
                   cluster:
                     description: A whole cluster.
@@ -176,13 +178,13 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: the scope names exactly one of `region`, `cluster` and
-                    `zone`
+                - message: '`scope` must set exactly one of `region`, `cluster` and
+                    `zone`'
                   rule: '[has(self.region), has(self.cluster), has(self.zone)].filter(given,
                     given).size() == 1'
               services:
-                description: For which services, as `NAME.NAMESPACE`; all of them
-                  if it is left out.
+                description: The services to drain, each as `NAME.NAMESPACE`. Defaults
+                  to all services.
                 items:
                   maxLength: 127
                   type: string
@@ -191,7 +193,7 @@ spec:
                 nullable: true
                 type: array
               startTime:
-                description: From when; at once if it is left out.
+                description: When the drain starts. Defaults to immediately.
                 format: date-time
                 maxLength: 64
                 nullable: true
@@ -205,29 +207,29 @@ spec:
               rule: '!has(self.startTime) || !has(self.endTime) || timestamp(self.startTime)
                 < timestamp(self.endTime)'
           status:
-            description: How a Drain stands.
+            description: The observed state of a Drain.
             nullable: true
             properties:
               clusters:
                 default: []
-                description: What each cluster has applied.
+                description: The policy state of each cluster.
                 items:
-                  description: What a cluster has of a policy.
+                  description: The policy state of one cluster.
                   properties:
                     nacked:
-                      description: How many clients of its control plane refuse what
-                        they were sent, once it has said so.
+                      description: The number of the cluster's xDS clients that NACKed
+                        their configuration. Absent until the cluster reports it.
                       format: int64
                       maximum: 4294967295
                       minimum: 0
                       nullable: true
                       type: integer
                     name:
-                      description: The cluster.
+                      description: The cluster's name.
                       type: string
                     revision:
-                      description: The policy revision that it has applied, once it
-                        has said so.
+                      description: The policy revision that the cluster has applied.
+                        Absent until it reports one.
                       format: int64
                       minimum: 0
                       nullable: true
@@ -238,25 +240,25 @@ spec:
                 type: array
               conditions:
                 default: []
-                description: What is so, or not.
+                description: The object's conditions.
                 items:
-                  description: One thing that is so, or not.
+                  description: One aspect of the object's current state.
                   properties:
                     lastTransitionTime:
                       description: When `status` last changed.
                       format: date-time
                       type: string
                     message:
-                      description: Why, for people.
+                      description: A human-readable explanation.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The generation of the object that it is about.
+                      description: The object generation that this condition describes.
                       format: int64
                       nullable: true
                       type: integer
                     reason:
-                      description: Why, in one word.
+                      description: A machine-readable reason for the status.
                       maxLength: 1024
                       minLength: 1
                       type: string
@@ -268,8 +270,8 @@ spec:
                       - Unknown
                       type: string
                     type:
-                      description: 'What it is about: `Accepted`, `Programmed`, `Drained`
-                        or `ResolvedRefs`.'
+                      description: 'The condition type: `Accepted`, `Programmed`,
+                        `Drained` or `ResolvedRefs`.'
                       maxLength: 316
                       minLength: 1
                       type: string
@@ -282,24 +284,25 @@ spec:
                   type: object
                 type: array
               percent:
-                description: How much is taken away by now.
+                description: The percentage of capacity removed so far.
                 format: int64
                 maximum: 4294967295
                 minimum: 0
                 nullable: true
                 type: integer
               phase:
-                description: Where it is on its way.
+                description: '`Pending`, `Ramping`, `Complete`, `Restoring` or `Ended`.'
                 nullable: true
                 type: string
               remainingRequestsPerSecond:
-                description: What still arrives in what is drained.
+                description: The request rate that clients still send to the drained
+                  scope.
                 format: int64
                 minimum: 0
                 nullable: true
                 type: integer
               revision:
-                description: The revision of policy that wrote it last.
+                description: The policy revision of the last change to this object.
                 format: int64
                 minimum: 0
                 nullable: true
@@ -354,54 +357,56 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: How a service's traffic is placed, balanced and protected.
+        description: Controls how a service's traffic is placed, balanced and retried.
         properties:
           spec:
-            description: How a service's traffic is placed, balanced and protected.
+            description: Controls how a service's traffic is placed, balanced and
+              retried.
             properties:
               capacity:
-                description: What one ready endpoint of weight 1 can serve.
+                description: The capacity of one ready endpoint of weight 1.
                 nullable: true
                 properties:
                   concurrentRequests:
-                    description: Requests at once.
+                    description: Concurrent requests. Not supported yet.
                     format: int64
                     maximum: 4294967295
                     minimum: 1
                     nullable: true
                     type: integer
                   requestsPerSecond:
-                    description: Requests a second.
+                    description: Requests per second.
                     format: double
                     nullable: true
                     type: number
                     x-kubernetes-validations:
-                    - message: '`requestsPerSecond` is more than 0'
+                    - message: '`requestsPerSecond` must be more than 0'
                       rule: self > 0.0
                 type: object
                 x-kubernetes-validations:
-                - message: exactly one of `requestsPerSecond` and `concurrentRequests`
+                - message: set exactly one of `requestsPerSecond` and `concurrentRequests`
                   rule: has(self.requestsPerSecond) != has(self.concurrentRequests)
               connection:
-                description: Limits of what is open at once.
+                description: Each client's connection and request limits.
                 nullable: true
                 properties:
                   connectTimeout:
-                    description: How long a connection may take to open.
+                    description: The time limit for opening a connection.
                     maxLength: 32
                     minLength: 2
                     nullable: true
                     pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                     type: string
                   maxPendingRequests:
-                    description: Requests that wait for a connection.
+                    description: The maximum number of requests waiting for a connection.
                     format: int64
                     maximum: 4294967295
                     minimum: 1
                     nullable: true
                     type: integer
                   maxRequests:
-                    description: Requests in flight of one client to the service.
+                    description: The maximum number of requests that one client has
+                      in flight to the service.
                     format: int64
                     maximum: 4294967295
                     minimum: 1
@@ -409,7 +414,7 @@ spec:
                     type: integer
                 type: object
               loadBalancer:
-                description: How endpoints are picked.
+                description: How a client picks an endpoint.
                 nullable: true
                 properties:
                   custom:
@@ -428,8 +433,8 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   maglev:
-                    description: Settings of `Maglev`, whose `header` names where
-                      a call's key is.
+                    description: Settings of `Maglev`. `header` is the request header
+                      to hash.
                     nullable: true
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
@@ -449,8 +454,8 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   ringHash:
-                    description: Settings of `RingHash`, whose `header` names where
-                      a call's key is.
+                    description: Settings of `RingHash`. `header` is the request header
+                      to hash.
                     nullable: true
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
@@ -460,7 +465,7 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   type:
-                    description: Which; `LeastRequest` if it is left out.
+                    description: The load balancing strategy. Defaults to `LeastRequest`.
                     enum:
                     - LeastRequest
                     - RoundRobin
@@ -475,7 +480,7 @@ spec:
                     nullable: true
                     type: string
                   warmup:
-                    description: How a new endpoint is warmed up.
+                    description: Slow start settings for new endpoints.
                     nullable: true
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
@@ -490,7 +495,8 @@ spec:
                 nullable: true
                 properties:
                   allowedRegions:
-                    description: Never beyond these regions, even when all are down.
+                    description: Traffic never goes to other regions, even if all
+                      of these are down.
                     items:
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -500,9 +506,10 @@ spec:
                     nullable: true
                     type: array
                   clusterWeights:
-                    description: Instead of tiers.
+                    description: Splits traffic among clusters by weight instead of
+                      by tier.
                     items:
-                      description: A cluster's part.
+                      description: A weighted cluster.
                       properties:
                         cluster:
                           description: The cluster.
@@ -510,8 +517,8 @@ spec:
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                           type: string
                         weight:
-                          description: Its weight against the others; 0 takes its
-                            traffic away.
+                          description: The weight relative to the other clusters.
+                            0 removes the cluster.
                           format: int64
                           maximum: 4294967295
                           minimum: 0
@@ -527,20 +534,20 @@ spec:
                     - message: every weight is zero
                       rule: self.exists(target, target.weight > 0)
                   failback:
-                    description: How traffic comes back to what was lost.
+                    description: How traffic returns to a recovered locality.
                     nullable: true
                     properties:
                       holdDown:
-                        description: How long a place must have been back before it
-                          takes traffic; `30s` if it is left out.
+                        description: How long the locality must be healthy before
+                          the ramp starts. Defaults to `30s`.
                         maxLength: 32
                         minLength: 2
                         nullable: true
                         pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                         type: string
                       ramp:
-                        description: From nothing to all in this time; `60s` if it
-                          is left out.
+                        description: The time to ramp up to the full share. Defaults
+                          to `60s`.
                         maxLength: 32
                         minLength: 2
                         nullable: true
@@ -548,9 +555,9 @@ spec:
                         type: string
                     type: object
                   failover:
-                    description: Instead of the topology's failover.
+                    description: The failover targets. Overrides those of the topology.
                     items:
-                      description: A region's part.
+                      description: A weighted region.
                       properties:
                         region:
                           description: The region.
@@ -558,7 +565,7 @@ spec:
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                           type: string
                         weight:
-                          description: Its weight against the others.
+                          description: The weight relative to the other regions.
                           format: int64
                           maximum: 4294967295
                           minimum: 0
@@ -574,15 +581,16 @@ spec:
                     - message: every weight is zero
                       rule: self.exists(target, target.weight > 0)
                   overprovisioningPercent:
-                    description: Used where demand is unknown; 140 if it is left out.
+                    description: The overprovisioning factor, used when demand or
+                      capacity is unknown. Defaults to 140.
                     format: int64
                     maximum: 1000
                     minimum: 100
                     nullable: true
                     type: integer
                   preference:
-                    description: How far traffic stays near; `Zone` if it is left
-                      out.
+                    description: Whether to prefer the client's zone, its region or
+                      neither. Defaults to `Zone`.
                     enum:
                     - Zone
                     - Region
@@ -590,7 +598,8 @@ spec:
                     nullable: true
                     type: string
                   targetUtilizationPercent:
-                    description: A tier spills above this; 80 if it is left out.
+                    description: Traffic spills to the next tier above this utilization.
+                      Defaults to 80.
                     format: int64
                     maximum: 100
                     minimum: 1
@@ -598,41 +607,42 @@ spec:
                     type: integer
                 type: object
                 x-kubernetes-validations:
-                - message: '`failover` and `clusterWeights` exclude each other: cluster
-                    weights stand instead of tiers'
+                - message: '`failover` and `clusterWeights` are mutually exclusive:
+                    cluster weights replace the failover tiers'
                   rule: '!has(self.failover) || !has(self.clusterWeights)'
               outlierDetection:
-                description: When an endpoint is taken for broken.
+                description: When clients eject failing endpoints.
                 nullable: true
                 properties:
                   baseEjectionTime:
-                    description: For how long the first time.
+                    description: The duration of the first ejection.
                     maxLength: 32
                     minLength: 2
                     nullable: true
                     pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                     type: string
                   consecutiveErrors:
-                    description: After so many errors in a row.
+                    description: The number of consecutive errors that ejects an endpoint.
                     format: int64
                     maximum: 4294967295
                     minimum: 1
                     nullable: true
                     type: integer
                   ejectWholeLocality:
-                    description: Whether a locality that is dead as a whole is ejected
-                      as one.
+                    description: Whether to eject a locality entirely when all of
+                      its endpoints fail.
                     nullable: true
                     type: boolean
                   interval:
-                    description: How often it is looked at.
+                    description: How often endpoints are evaluated.
                     maxLength: 32
                     minLength: 2
                     nullable: true
                     pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                     type: string
                   maxEjectionPercent:
-                    description: At most so many of a locality.
+                    description: The maximum percentage of a locality's endpoints
+                      to eject.
                     format: int64
                     maximum: 100
                     minimum: 0
@@ -640,29 +650,30 @@ spec:
                     type: integer
                 type: object
               retry:
-                description: What is tried again.
+                description: The retry policy.
                 nullable: true
                 properties:
                   attempts:
-                    description: How often, beyond the first.
+                    description: The maximum number of retries after the first attempt.
                     format: int64
                     maximum: 10
                     minimum: 1
                     nullable: true
                     type: integer
                   backoff:
-                    description: How long between two.
+                    description: The backoff between attempts.
                     nullable: true
                     properties:
                       base:
-                        description: The first; `25ms` if it is left out.
+                        description: The backoff before the first retry. Defaults
+                          to `25ms`.
                         maxLength: 32
                         minLength: 2
                         nullable: true
                         pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                         type: string
                       max:
-                        description: The longest; `250ms` if it is left out.
+                        description: The maximum backoff. Defaults to `250ms`.
                         maxLength: 32
                         minLength: 2
                         nullable: true
@@ -670,14 +681,14 @@ spec:
                         type: string
                     type: object
                   budgetPercent:
-                    description: At most so many retries for a hundred requests.
+                    description: The maximum number of retries per 100 requests.
                     format: int64
                     maximum: 100
                     minimum: 1
                     nullable: true
                     type: integer
                   "on":
-                    description: After which gRPC statuses.
+                    description: The gRPC status codes to retry.
                     items:
                       maxLength: 32
                       type: string
@@ -686,7 +697,7 @@ spec:
                     nullable: true
                     type: array
                   perTryTimeout:
-                    description: How long one may take.
+                    description: The time limit for one attempt.
                     maxLength: 32
                     minLength: 2
                     nullable: true
@@ -694,11 +705,12 @@ spec:
                     type: string
                 type: object
               rollout:
-                description: In which order regions take a change of this policy.
+                description: The order in which regions apply a change to this policy.
+                  Not supported yet.
                 nullable: true
                 properties:
                   interval:
-                    description: How long between two.
+                    description: The delay between regions.
                     maxLength: 32
                     minLength: 2
                     nullable: true
@@ -715,30 +727,31 @@ spec:
                     type: array
                 type: object
               targetRefs:
-                description: What it is for, in its own namespace.
+                description: The targets, in the policy's namespace.
                 items:
-                  description: What a policy is for.
+                  description: A target of the policy.
                   properties:
                     group:
-                      description: 'The API group: the core group, `""`.'
+                      description: The API group. Only the core group, `""`, is supported.
                       enum:
                       - ""
                       nullable: true
                       type: string
                     kind:
-                      description: '`Service`, or `Namespace` for all services of
-                        the policy''s own.'
+                      description: '`Service`, or `Namespace` for all services in
+                        the policy''s namespace.'
                       enum:
                       - Service
                       - Namespace
                       type: string
                     name:
-                      description: Its name.
+                      description: The target's name.
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     sectionName:
-                      description: A port's name; all ports if it is left out.
+                      description: The name of one port of the Service. Defaults to
+                        all ports.
                       maxLength: 63
                       minLength: 1
                       nullable: true
@@ -748,48 +761,48 @@ spec:
                   - name
                   type: object
                   x-kubernetes-validations:
-                  - message: only a Service has ports to name
+                  - message: '`sectionName` is only valid for a Service target'
                     rule: self.kind == 'Service' || !has(self.sectionName)
                 maxItems: 16
                 minItems: 1
                 type: array
               timeout:
-                description: The whole time that a request may take, retries included.
+                description: The time limit for a request, including retries.
                 maxLength: 32
                 minLength: 2
                 nullable: true
                 pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                 type: string
                 x-kubernetes-validations:
-                - message: a timeout of zero fails every request
+                - message: '`timeout` is zero, which would fail every request'
                   rule: self.matches('[1-9]')
             required:
             - targetRefs
             type: object
           status:
-            description: How a TrafficPolicy stands.
+            description: The observed state of a TrafficPolicy.
             nullable: true
             properties:
               clusters:
                 default: []
-                description: What each cluster has applied.
+                description: The policy state of each cluster.
                 items:
-                  description: What a cluster has of a policy.
+                  description: The policy state of one cluster.
                   properties:
                     nacked:
-                      description: How many clients of its control plane refuse what
-                        they were sent, once it has said so.
+                      description: The number of the cluster's xDS clients that NACKed
+                        their configuration. Absent until the cluster reports it.
                       format: int64
                       maximum: 4294967295
                       minimum: 0
                       nullable: true
                       type: integer
                     name:
-                      description: The cluster.
+                      description: The cluster's name.
                       type: string
                     revision:
-                      description: The policy revision that it has applied, once it
-                        has said so.
+                      description: The policy revision that the cluster has applied.
+                        Absent until it reports one.
                       format: int64
                       minimum: 0
                       nullable: true
@@ -800,25 +813,25 @@ spec:
                 type: array
               conditions:
                 default: []
-                description: What is so, or not.
+                description: The object's conditions.
                 items:
-                  description: One thing that is so, or not.
+                  description: One aspect of the object's current state.
                   properties:
                     lastTransitionTime:
                       description: When `status` last changed.
                       format: date-time
                       type: string
                     message:
-                      description: Why, for people.
+                      description: A human-readable explanation.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The generation of the object that it is about.
+                      description: The object generation that this condition describes.
                       format: int64
                       nullable: true
                       type: integer
                     reason:
-                      description: Why, in one word.
+                      description: A machine-readable reason for the status.
                       maxLength: 1024
                       minLength: 1
                       type: string
@@ -830,8 +843,8 @@ spec:
                       - Unknown
                       type: string
                     type:
-                      description: 'What it is about: `Accepted`, `Programmed`, `Drained`
-                        or `ResolvedRefs`.'
+                      description: 'The condition type: `Accepted`, `Programmed`,
+                        `Drained` or `ResolvedRefs`.'
                       maxLength: 316
                       minLength: 1
                       type: string
@@ -844,7 +857,7 @@ spec:
                   type: object
                 type: array
               revision:
-                description: The revision of policy that wrote it last.
+                description: The policy revision of the last change to this object.
                 format: int64
                 minimum: 0
                 nullable: true
@@ -872,14 +885,14 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: portolan-0.1.0
 rules:
-  # What there is in this cluster.
+  # Service discovery.
   - apiGroups: [""]
     resources: [services, nodes, namespaces]
     verbs: [list, watch]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch]
-  # Policy that is written as objects, what became of it, and what is wrong with it.
+  # Policy objects, their status, and Events.
   - apiGroups: [portolan.dev]
     resources: [trafficpolicies, drains]
     verbs: [list, watch]
@@ -889,14 +902,14 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
-  # Multi-Cluster Services: what is exported and imported, and what is said of exports.
+  # Multi-Cluster Services: read exports and imports, and write the status of exports.
   - apiGroups: [multicluster.x-k8s.io]
     resources: [serviceexports, serviceimports]
     verbs: [list, watch]
   - apiGroups: [multicluster.x-k8s.io]
     resources: [serviceexports/status]
     verbs: [patch]
-  # Routes of Services, and what is said of them.
+  # Routes attached to Services, and their status.
   - apiGroups: [gateway.networking.k8s.io]
     resources: [httproutes, grpcroutes]
     verbs: [list, watch]
@@ -906,8 +919,8 @@ rules:
 
 ---
 # Source: portolan/templates/rbac.yaml
-# Who may edit a namespace may write the policy of its services, and who may view it may read that. Not Drains: they are
-# for whole zones and regions.
+# Users who can edit a namespace can write its TrafficPolicies, and users who can view it can read them. Drains are
+# excluded because they affect whole zones and regions.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -963,7 +976,7 @@ subjects:
 
 ---
 # Source: portolan/templates/rbac.yaml
-# Which of the nodes publishes, and which writes objects.
+# Leader election: selects the replica that publishes cluster state and writes objects.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -980,7 +993,7 @@ rules:
     resources: [leases]
     resourceNames: [portolan, portolan-publisher]
     verbs: [get, update]
-  # What is made has no name yet by which it could be told apart.
+  # RBAC cannot restrict create by resource name.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]
@@ -1004,7 +1017,7 @@ subjects:
 
 ---
 # Source: portolan/templates/services.yaml
-# What xDS clients dial. Only nodes whose own cluster is synced.
+# For xDS clients. It selects only ready replicas, which have synced their own cluster.
 apiVersion: v1
 kind: Service
 metadata:
@@ -1026,8 +1039,8 @@ spec:
 
 ---
 # Source: portolan/templates/services.yaml
-# What the other clusters' control planes dial: any node relays to the one that is meant. Nodes that are not ready,
-# too: policy's group must come together before any of them has heard its own cluster.
+# For other clusters' control planes. Any replica relays a request to the right one. Unready replicas are included,
+# because the Raft group must form before they become ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -1052,7 +1065,7 @@ spec:
 
 ---
 # Source: portolan/templates/services.yaml
-# Each node by its name, and what Prometheus finds.
+# A DNS name for each replica, and the scrape target for Prometheus.
 apiVersion: v1
 kind: Service
 metadata:
@@ -1091,7 +1104,7 @@ metadata:
 spec:
   replicas: 1
   serviceName: portolan-nodes
-  # Nodes do not wait for each other: one that cannot start must not keep the rest down.
+  # Start replicas in parallel, so that one that cannot start does not block the others.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -1099,7 +1112,7 @@ spec:
       app.kubernetes.io/instance: portolan
   template:
     metadata:
-      # Not the chart's version: what changes nothing in a node must not restart it.
+      # Omits the chart version, so that a chart upgrade alone does not restart the Pods.
       labels:
         app.kubernetes.io/name: portolan
         app.kubernetes.io/instance: portolan
@@ -1124,7 +1137,7 @@ spec:
             - serve
             - --cluster=use1
             - --node=$(POD_NAME)
-            # For one node as for several: those that come later must know who publishes.
+            # Set even for one replica, so that replicas added later can find the publisher.
             - --nodes=portolan-0=portolan-0.portolan-nodes.portolan.svc:7443
             - --publisher-lease=portolan-publisher
             - --source=kube
@@ -1142,7 +1155,7 @@ spec:
           ports:
             - {name: peers, containerPort: 7443}
             - {name: xds, containerPort: 7444}
-            # On loopback: `portolan -n NAMESPACE …` reaches it by a port-forward, and nobody else does.
+            # Bound to loopback. Only a port-forward reaches it, as used by `portolan -n NAMESPACE …`.
             - {name: admin, containerPort: 7480}
             - {name: metrics, containerPort: 7481}
           livenessProbe:
@@ -1155,7 +1168,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
           lifecycle:
-            # Clients find another node while this one still answers.
+            # Keep serving while clients move to another replica.
             preStop: {sleep: {seconds: 5}}
           resources:
             limits:
@@ -1168,7 +1181,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           volumeMounts:
-            # Folders, never files of them (subPath): a change must reach the running node.
+            # Mount whole directories: subPath mounts do not receive updates.
             - {name: topology, mountPath: /etc/portolan/topology, readOnly: true}
             - {name: tls, mountPath: /etc/portolan/tls, readOnly: true}
             - {name: data, mountPath: /var/lib/portolan}
@@ -1192,7 +1205,7 @@ spec:
             matchLabels:
               app.kubernetes.io/name: portolan
               app.kubernetes.io/instance: portolan
-  # A node that goes keeps its volume: the policy group's seat is on it.
+  # Keep volumes when replicas are removed: replica 0's holds the Raft log.
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   volumeClaimTemplates:
     - metadata:

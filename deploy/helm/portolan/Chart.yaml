@@ -1,6 +1,6 @@
 apiVersion: v2
 name: portolan
-description: One cluster's Portolan control plane. It federates with the others of its topology and serves the cluster's clients over xDS.
+description: The Portolan control plane for one cluster. It federates with the other clusters in the topology and serves local clients over xDS.
 type: application
 version: 0.1.0
 appVersion: 0.1.0

@@ -1,54 +1,57 @@
-# One release a cluster. Only `cluster`, `topology` and `tls` must be set. values.schema.json refuses what is not here.
+# Install one release per cluster. Only `cluster`, `topology` and `tls` are required. values.schema.json rejects unknown
+# keys.
 
-# The cluster of the topology that this release runs in.
+# This cluster's name in the topology.
 cluster: ""
 
-# The topology file, the same in every cluster. A change is picked up by running nodes: nothing is restarted.
+# The topology file, identical in every cluster. Replicas reload it without a restart.
 topology:
-  # Its text: --set-file topology.content=topology.yaml
+  # The file's content: --set-file topology.content=topology.yaml
   content: ""
-  # Or a ConfigMap of your own in the release's namespace, with the key topology.yaml.
+  # Or an existing ConfigMap in the release's namespace, with the key topology.yaml.
   existingConfigMap: ""
-  # The topology's metadata.name. Read from `content`; needed only for cert-manager with `existingConfigMap`.
+  # The topology's metadata.name. It is read from `content`; set it only for cert-manager with `existingConfigMap`.
   trustDomain: ""
 
-# The cluster's certificate, its key and the CA that signs every control plane and client of the federation.
+# The cluster's certificate and key, and the CA that signs every control plane and client in the federation.
 tls:
-  # A Secret of your own with tls.crt, tls.key and ca.crt. The certificate's URI name must be
-  # spiffe://TOPOLOGY-NAME/cluster/CLUSTER, and its DNS names those under which clients reach the xDS Service.
+  # An existing Secret with tls.crt, tls.key and ca.crt. The certificate needs the URI SAN
+  # spiffe://TOPOLOGY-NAME/cluster/CLUSTER, and a DNS SAN for each name that clients use for the xDS Service.
   existingSecret: ""
-  # Or cert-manager makes it. Every cluster's issuer must chain to the same CA.
+  # Or let cert-manager issue the certificate. Every cluster's issuer must chain to the same CA.
   certManager:
     enabled: false
     issuerRef: {name: "", kind: ClusterIssuer, group: cert-manager.io}
-    # Renewed certificates are taken up without a restart.
+    # Renewed certificates are reloaded without a restart.
     duration: 2160h
     renewBefore: 720h
-  # A ConfigMap of your own in the release's namespace whose key ca.crt has the CAs to trust, one after the other, in place
-  # of the Secret's ca.crt: while a CA is replaced, both. A change is taken up by running nodes.
+  # An existing ConfigMap in the release's namespace whose key ca.crt is the bundle of trusted CAs. It replaces the
+  # Secret's ca.crt. During a CA rotation, include both CAs. Replicas reload it without a restart.
   caConfigMap: ""
-  # More names for cert-manager's certificate, such as the host of the control plane's address in the topology.
+  # Additional DNS names for the cert-manager certificate, such as the host of this control plane's address in the
+  # topology.
   extraDnsNames: []
 
 image:
   repository: portolan
-  # The chart's appVersion, unless set.
+  # Defaults to the chart's appVersion.
   tag: ""
-  # sha256:…; beats the tag.
+  # A digest (sha256:…) overrides the tag.
   digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Control planes in this cluster. Each serves xDS; the one that holds a Lease publishes. Node 0's volume has the cluster's
-# seat in the policy group. Another number restarts them one after the other: each has the list of all. A smaller one also
-# ends all that are too many at once: on the way to 1 none is left until node 0 is back. Clients keep the endpoints that they
-# have, and new ones wait, as at every restart of a single node. Where they must not wait, keep 2.
+# The number of control plane replicas. Each serves xDS, and the Lease holder publishes the cluster's state. Replica 0
+# is the cluster's Raft member. Changing this value causes a rolling restart, because each replica has the list of all.
+# Scaling down also stops the surplus replicas at once, so scaling to 1 leaves none running until replica 0 has
+# restarted. As in any restart of a single replica, connected clients keep their endpoints and new clients wait. To
+# avoid that wait, keep at least 2.
 replicas: 1
 
-# The data directory: node 0's holds the cluster's seat in the policy group, so that it must outlive the Pod.
+# The data directory. Replica 0 stores the Raft log there, so the volume must outlive the Pod.
 persistence:
   enabled: true
-  # The cluster's default class, unless set.
+  # Defaults to the cluster's default StorageClass.
   storageClassName: ""
   accessModes: [ReadWriteOnce]
   size: 1Gi
@@ -57,84 +60,85 @@ resources:
   requests: {cpu: 100m, memory: 128Mi}
   limits: {memory: 512Mi}
 
-# What is watched in the cluster.
+# Service discovery.
 source:
-  # Pods, too, for their portolan.dev/weight, capacity, warmup and shard-label: in a large cluster that is much to watch.
+  # Also watch Pods, for their portolan.dev/weight, capacity, warmup and shard-label annotations. This is expensive in a
+  # large cluster.
   watchPods: false
-  # What Envoy gateways are made from besides the routes of Services, which are read anyway: Gateways with their routes, and
-  # the Secrets of the type kubernetes.io/tls. RBAC cannot tell Secrets apart by type: this lets the control plane read all.
+  # Also watch Gateways, their routes, and Secrets of type kubernetes.io/tls, to configure Envoy gateways. Routes
+  # attached to Services are always watched. RBAC cannot filter Secrets by type, so this lets the control plane read all
+  # Secrets.
   watchGateways: false
-  # Which services the other clusters are told of: all, or declared (those with a ServiceExport, and those in namespaces
-  # labelled portolan.dev/export=true).
+  # The services to publish to other clusters: all, or declared (those with a ServiceExport, and those in namespaces
+  # labeled portolan.dev/export=true).
   export: all
-  # Write ServiceImports with their Services and EndpointSlices for what clusters export, for consumers of the
-  # Multi-Cluster Services API. xDS clients need none of it, and it takes the right to write all Services and EndpointSlices.
-  # Where clusters export all, that is an import of every service, and one ClusterIP for each: with this on anywhere, set
-  # `export: declared` in every cluster.
+  # Write ServiceImports, with their Services and EndpointSlices, for consumers of the Multi-Cluster Services API. xDS
+  # clients do not need them, and this requires write access to all Services and EndpointSlices. Each exported service
+  # gets an import and a ClusterIP, so if you enable this anywhere, set `export: declared` in every cluster.
   writeImports: false
 
-# Where nodes listen: `::` in a cluster of IPv6 alone or of both families. Every IPv4 address, unless set.
+# The listen address. Use `::` in an IPv6-only or dual-stack cluster. Defaults to all IPv4 addresses.
 listenAddress: ""
-# Of the Services: SingleStack, PreferDualStack or RequireDualStack, and [IPv4, IPv6] in the order that is wanted. The
-# cluster's own way, unless set.
+# The Services' IP family policy (SingleStack, PreferDualStack or RequireDualStack) and families, such as [IPv4, IPv6],
+# in order of preference. Both default to the cluster's settings.
 ipFamilyPolicy: ""
 ipFamilies: []
 
-# What xDS clients use.
+# The Service for xDS clients.
 xds:
-  # required, or optional: clients that cannot present a certificate (grpc-java) are let in without.
+  # required, or optional to also accept clients that cannot present a certificate (grpc-java).
   clientCertificates: required
   service:
     type: ClusterIP
     annotations: {}
-    # With type LoadBalancer or NodePort: Cluster, Kubernetes' default, or Local. Only with Local does who comes from outside
-    # keep the address that plaintext.from and networkPolicy.xdsFrom go by; else it is that of a machine of this cluster.
-    # With NodePort and Local, only machines that run a Pod of ours answer.
+    # For type LoadBalancer or NodePort: Cluster (the Kubernetes default) or Local. Only Local preserves the source
+    # address of external clients, which plaintext.from and networkPolicy.xdsFrom match on. Otherwise the source is a
+    # node of this cluster. With NodePort and Local, only nodes that run a Portolan Pod accept connections.
     externalTrafficPolicy: ""
-  # A second port in plain text, for clients that can do no other (grpc-js), and who may use it.
+  # An additional plaintext port for clients that cannot use TLS (grpc-js), and the CIDRs that may connect to it.
   plaintext:
     enabled: false
     from: []
 
-# What the other clusters' control planes use: the topology's controlPlane.address must lead here.
+# The Service for other clusters' control planes. The topology's controlPlane.address must reach it.
 peers:
   service:
     type: LoadBalancer
     annotations: {}
-    # As for xds.service: networkPolicy.peersFrom needs Local to know other clusters by their addresses, and with NodePort
-    # and Local the topology's address must be that of a machine that runs a Pod of ours.
+    # See xds.service. networkPolicy.peersFrom needs Local to match other clusters' addresses. With NodePort and Local,
+    # the address in the topology must be a node that runs a Portolan Pod.
     externalTrafficPolicy: ""
     loadBalancerClass: ""
     loadBalancerSourceRanges: []
-    # The topology's port.
+    # The port of this cluster's address in the topology.
     port: 7443
-    # With type NodePort.
+    # For type NodePort.
     nodePort: null
 
-# The custom resource definitions. They stay when the release goes: deleting them would delete every policy.
+# The CustomResourceDefinitions. They are kept on uninstall, because deleting them would delete every policy object.
 crds:
   install: true
 
 serviceAccount:
   create: true
-  # The release's full name, unless set.
+  # Defaults to the release's full name.
   name: ""
   annotations: {}
 
 rbac:
   create: true
-  # Let those who may edit a namespace write its TrafficPolicies, and those who may view it read them.
+  # Let users who can edit a namespace write its TrafficPolicies, and users who can view it read them.
   aggregate: true
 
 podDisruptionBudget:
-  # Only with more than one replica: a budget for one would block every node drain.
+  # Applies only with more than one replica. With one, it would block every node drain.
   enabled: true
   maxUnavailable: 1
 
 networkPolicy:
   enabled: false
-  # Who may reach each port; an empty list is everybody. Entries are NetworkPolicy peers. An ipBlock matches who comes
-  # from outside only if the Service's externalTrafficPolicy is Local: without it, peersFrom cuts off the other clusters.
+  # The NetworkPolicy peers that may reach each port. An empty list allows all sources. An ipBlock matches external
+  # sources only if the Service's externalTrafficPolicy is Local. Without Local, peersFrom blocks the other clusters.
   peersFrom: []
   xdsFrom: []
   metricsFrom: []
@@ -146,10 +150,10 @@ serviceMonitor:
 
 log:
   format: json
-  # As RUST_LOG; the program's default, unless set.
+  # A filter in RUST_LOG syntax. Empty uses the program's default.
   filter: ""
 
-# More variables of the container, as a Pod has them.
+# Additional environment variables for the container.
 extraEnv: []
 priorityClassName: ""
 terminationGracePeriodSeconds: 30
@@ -158,7 +162,7 @@ podLabels: {}
 nodeSelector: {}
 tolerations: []
 affinity: {}
-# Spread over zones, then over nodes, unless set.
+# Defaults to spreading over zones, then over nodes.
 topologySpreadConstraints: []
 
 nameOverride: ""

@@ -70,7 +70,7 @@ fn control_plane_cluster(client: &Client) -> Value {
         });
         if let Some((certificate, key)) = identity {
             // Envoy reads them once: it follows only files that SDS names, which takes a second file beside this one.
-            // docs/gateway.md shows it.
+            // docs/envoy.md shows it.
             tls["tls_certificates"] = json!([{
                 "certificate_chain": {"filename": certificate}, "private_key": {"filename": key},
             }]);

@@ -91,7 +91,7 @@ impl Known {
                 place.ok_or_else(|| format!("--cluster {name}: {}", unknown("cluster", name.as_str(), known())))?;
             return place.zones.contains(zone).then_some(place).ok_or_else(|| {
                 let zones = one_of(place.zones.iter().map(ZoneName::as_str));
-                format!("--zone {zone}: the cluster `{name}` does not span it; expected {zones}")
+                format!("--zone {zone}: cluster `{name}` does not span this zone; expected {zones}")
             });
         }
         let spanning: Vec<_> = self.places.iter().filter(|place| place.zones.contains(zone)).collect();
@@ -105,7 +105,7 @@ impl Known {
             }
             (None, several) => {
                 let names = one_of(several.iter().map(|place| place.cluster.as_str()));
-                Err(format!("several clusters span {zone}: add --cluster, {names}"))
+                Err(format!("several clusters span {zone}: add --cluster with {names}"))
             }
         }
     }
@@ -114,8 +114,8 @@ impl Known {
     pub(super) fn server(&self, place: &Place, plaintext: bool) -> Result<HostPort, String> {
         let port = match self.running.as_ref().filter(|running| running.cluster == place.cluster) {
             Some(running) if plaintext && !self.is_plaintext() => running.plaintext.clone().ok_or(
-                "--plaintext: this control plane has no port in plain text; it is opened by --xds-plaintext-addr, in \
-                 the chart by xds.plaintext.enabled, or named by --server",
+                "--plaintext: this control plane has no plaintext port; enable one with --xds-plaintext-addr (in the \
+                 chart, xds.plaintext.enabled), or name one with --server",
             )?,
             Some(running) => running.xds.clone(),
             // A topology says where control planes find each other: clients may have to go elsewhere.
@@ -124,7 +124,9 @@ impl Known {
         let Port { host, number } = port;
         host.map(|host| HostPort { host, port: number }).ok_or_else(|| {
             let cluster = &place.cluster;
-            format!("where is the control plane of `{cluster}`? Add --server HOST:PORT, such as {SERVICE}:{number}")
+            format!(
+                "the xDS address of cluster `{cluster}` is unknown; add --server HOST:PORT, such as {SERVICE}:{number}"
+            )
         })
     }
 }

@@ -1,5 +1,5 @@
-//! `portolan bootstrap`: prints what a client must be told before it starts. Where the control plane is, how to talk to it
-//! and where the client is come from the flags, and what these leave out from a topology file or a running control plane.
+//! `portolan bootstrap`: prints a client's xDS bootstrap. The control plane's address, the credentials and the client's
+//! locality come from flags. Missing values are read from a topology file or a running control plane.
 
 mod envoy;
 mod grpc;
@@ -24,39 +24,39 @@ use known::Known;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Bootstrap {
-    /// Prints the bootstrap of a gRPC client or server: the file that GRPC_XDS_BOOTSTRAP names
+    /// Print the bootstrap for a gRPC client or server: the file that GRPC_XDS_BOOTSTRAP names
     Grpc(Box<Common>),
-    /// Prints Envoy's bootstrap, with everything that it needs over one delta stream: `envoy -c FILE`
+    /// Print a bootstrap for `envoy -c FILE` that fetches all configuration over one delta ADS stream
     Envoy(Box<EnvoyArgs>),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Common {
-    /// The zone that the client is in
+    /// The client's zone
     #[arg(long, value_name = "ZONE")]
     zone: ZoneName,
-    /// The cluster that the client is in [default: the control plane's, or the only one in the zone]
+    /// The client's cluster [default: the control plane's cluster, or the only cluster in the zone]
     #[arg(long, value_name = "NAME")]
     cluster: Option<ClusterName>,
-    /// The xDS port to connect to, needed with --topology [default: the control plane's that is asked]
+    /// The xDS address to connect to; required with --topology [default: the address of the queried control plane]
     #[arg(long, value_name = "ADDR", value_parser = host_and_port)]
     server: Option<HostPort>,
-    /// The CA that signs control planes, PEM: a path on the client's machine, as are the next two
+    /// The PEM file of the CA that signs control plane certificates. All --tls paths refer to the client's machine
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// The client's certificate, PEM; Envoy reads it once, when it starts
+    /// The client's PEM certificate file. Envoy reads it only at startup
     #[arg(long, value_name = "FILE", requires_all = ["tls_key", "tls_ca"])]
     tls_cert: Option<PathBuf>,
-    /// Its private key, PEM
+    /// The client's PEM private key file
     #[arg(long, value_name = "FILE", requires_all = ["tls_cert", "tls_ca"])]
     tls_key: Option<PathBuf>,
-    /// Connect in plain text
+    /// Connect without TLS
     #[arg(long, conflicts_with = "tls_ca")]
     plaintext: bool,
-    /// The client's id, shown by `portolan clients` [default: the variable HOSTNAME, which is a pod's name; else KIND-ZONE]
+    /// The client's node ID, shown by `portolan clients` [default: $HOSTNAME, which is the Pod name, or else KIND-ZONE]
     #[arg(long, env = "PORTOLAN_NODE_ID", value_name = "ID")]
     node_id: Option<String>,
-    /// Read this topology file instead of asking a control plane
+    /// Read this topology file instead of querying a control plane
     #[arg(long, env = "PORTOLAN_TOPOLOGY", value_name = "FILE")]
     topology: Option<PathBuf>,
     #[command(flatten)]
@@ -67,10 +67,10 @@ pub(super) struct Common {
 pub(super) struct EnvoyArgs {
     #[command(flatten)]
     common: Common,
-    /// The Gateway that this Envoy serves; its listeners, routes and certificates then come from there
+    /// The Gateway whose listeners, routes and certificates this Envoy serves
     #[arg(long, value_name = "NAMESPACE/NAME")]
     gateway: Option<ObjectName>,
-    /// Where Envoy's own admin interface listens
+    /// The address of Envoy's admin interface
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9901")]
     admin_listen: SocketAddr,
 }
@@ -154,8 +154,8 @@ impl Common {
             Some(ca) => Ok(Security::Tls { ca: ca.clone(), identity }),
             None if self.plaintext || known.is_plaintext() => Ok(Security::Plaintext),
             None => {
-                Err("how is the control plane reached? Add --tls-ca FILE, with --tls-cert and --tls-key unless it \
-                         runs with --xds-client-certs optional; or --plaintext"
+                Err("no transport security is selected; add --tls-ca FILE (with --tls-cert and --tls-key, unless the \
+                     control plane runs with --xds-client-certs optional), or --plaintext"
                     .into())
             }
         }

@@ -189,45 +189,49 @@ fn what_is_missing_is_named_with_the_mend() {
             known(),
             "--zone us-east-1: the topology has no such zone; expected `us-east-1a` or `us-east-1b`; did you mean `us-east-1a`?",
         ),
-        ("--zone us-east-1a", known(), "several clusters span us-east-1a: add --cluster, `use1-a` or `use1-b`"),
+        ("--zone us-east-1a", known(), "several clusters span us-east-1a: add --cluster with `use1-a` or `use1-b`"),
         (
             "--zone us-east-1b --cluster use1-a",
             known(),
-            "--zone us-east-1b: the cluster `use1-a` does not span it; expected `us-east-1a`",
+            "--zone us-east-1b: cluster `use1-a` does not span this zone; expected `us-east-1a`",
         ),
         (
             "--zone us-east-1b --cluster use1",
             known(),
             "--cluster use1: the topology has no such cluster; expected `use1-a` or `use1-b`; did you mean `use1-a`?",
         ),
-        ("--zone us-east-1b", known(), "how is the control plane reached? Add --tls-ca FILE"),
+        ("--zone us-east-1b", known(), "no transport security is selected; add --tls-ca FILE"),
         (
             "--zone us-east-1b --plaintext",
             known(),
-            "where is the control plane of `use1-b`? Add --server HOST:PORT, such as portolan.portolan.svc:7445",
+            "the xDS address of cluster `use1-b` is unknown; add --server HOST:PORT, such as portolan.portolan.svc:7445",
         ),
         // The topology's address is where other control planes dial, and need not lead to this port.
         (
             "--zone us-east-1b --tls-ca a",
             known(),
-            "where is the control plane of `use1-b`? Add --server HOST:PORT, such as portolan.portolan.svc:7444",
+            "the xDS address of cluster `use1-b` is unknown; add --server HOST:PORT, such as portolan.portolan.svc:7444",
         ),
         (
             "--zone us-east-1a --tls-ca a",
             forwarded(None),
-            "where is the control plane of `use1-b`? Add --server HOST:PORT, such as portolan.portolan.svc:7444",
+            "the xDS address of cluster `use1-b` is unknown; add --server HOST:PORT, such as portolan.portolan.svc:7444",
         ),
         (
             "--zone us-east-1a --plaintext",
             forwarded(Some("0.0.0.0:7555")),
-            "where is the control plane of `use1-b`? Add --server HOST:PORT, such as portolan.portolan.svc:7555",
+            "the xDS address of cluster `use1-b` is unknown; add --server HOST:PORT, such as portolan.portolan.svc:7555",
         ),
-        ("--zone us-east-1a --plaintext", forwarded(None), "--plaintext: this control plane has no port in plain text"),
-        ("--zone us-east-1a --cluster use1-a --tls-ca a", forwarded(None), "where is the control plane of `use1-a`?"),
+        ("--zone us-east-1a --plaintext", forwarded(None), "--plaintext: this control plane has no plaintext port"),
+        (
+            "--zone us-east-1a --cluster use1-a --tls-ca a",
+            forwarded(None),
+            "the xDS address of cluster `use1-a` is unknown",
+        ),
         (
             "--zone us-east-1a --plaintext",
             running(Some("a"), "0.0.0.0:7444", "mtls", None),
-            "--plaintext: this control plane has no port in plain text",
+            "--plaintext: this control plane has no plaintext port",
         ),
     ] {
         let refused = complete(arguments, &known).unwrap_err();

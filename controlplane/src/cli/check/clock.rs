@@ -24,8 +24,8 @@ pub(super) fn judge(clocks: &[(String, Option<SignedDuration>)]) -> Option<Findi
     let (name, ahead) = known.iter().max_by_key(|(_, ahead)| ahead.abs())?;
     let seconds = ahead.abs().as_secs();
     let side = if ahead.is_negative() { "behind" } else { "ahead of" };
-    let seen = format!("{name}'s is {seconds} s {side} this machine's");
-    let mend = "run an NTP client on both; certificates are not valid before their time";
+    let seen = format!("the clock of {name} is {seconds} s {side} this machine's");
+    let mend = "run an NTP client on both; clock skew can make valid certificates fail";
     Some(if ahead.abs() <= EQUAL {
         let names: Vec<_> = known.iter().map(|(name, _)| name.as_str()).collect();
         Finding::good("clocks", format!("{} and this machine agree", names.join(", ")))
@@ -51,7 +51,7 @@ mod tests {
         assert_eq!(judged(&[0, -2]).mark, Mark::Good);
         assert_eq!(judged(&[0, -2]).seen, "c0, c-2 and this machine agree");
         assert_eq!(judged(&[1, -40]).mark, Mark::Warning);
-        assert_eq!(judged(&[1, -40]).seen, "c-40's is 40 s behind this machine's");
+        assert_eq!(judged(&[1, -40]).seen, "the clock of c-40 is 40 s behind this machine's");
         assert_eq!(judged(&[90, -40]).mark, Mark::Bad);
         assert_eq!(judge(&[("x".into(), None)]), None);
     }

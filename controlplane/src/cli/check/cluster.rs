@@ -80,14 +80,16 @@ pub(super) fn leases<'a>(
 pub(super) async fn zones(client: &Client, cluster: Option<&Cluster>) -> Finding {
     match Api::<Node>::all(client.clone()).list(&ListParams::default()).await {
         Ok(nodes) => judge_zones(&nodes.items, cluster),
-        Err(error) => Finding::warning("zones", format!("cannot list nodes: {error}"), "ask with a user who may"),
+        Err(error) => {
+            Finding::warning("zones", format!("cannot list nodes: {error}"), "run as a user with this permission")
+        }
     }
 }
 
 /// The label of a node's region does not count: the topology says in which region a zone is.
 fn judge_zones(nodes: &[Node], cluster: Option<&Cluster>) -> Finding {
     if nodes.is_empty() {
-        return Finding::warning("zones", "the cluster has no node", "endpoints get their zone from their node");
+        return Finding::warning("zones", "the cluster has no nodes", "endpoints get their zone from their node");
     }
     let (mut zones, mut without) = (BTreeMap::<&str, Vec<String>>::new(), Vec::new());
     for node in nodes {
@@ -98,7 +100,7 @@ fn judge_zones(nodes: &[Node], cluster: Option<&Cluster>) -> Finding {
     }
     if let Some(first) = without.first() {
         let mend = format!("kubectl label node {first} {ZONE}=ZONE, as the topology names it");
-        return Finding::bad("zones", format!("no zone on {}", some(&without)), mend);
+        return Finding::bad("zones", format!("no zone label on {}", some(&without)), mend);
     }
     if let Some(cluster) = cluster {
         let spans = |zone: &str| cluster.zones.iter().any(|known| known.as_str() == zone);
@@ -106,7 +108,7 @@ fn judge_zones(nodes: &[Node], cluster: Option<&Cluster>) -> Finding {
         let unknown: Vec<_> = unknown.map(|(zone, nodes)| format!("{zone} of {}", some(nodes))).collect();
         if !unknown.is_empty() {
             let name = &cluster.name;
-            let mend = format!("add it to the zones of {name}; until then Pods and clients there count as in none");
+            let mend = format!("add it to the zones of {name}; until then its Pods and clients have no zone");
             return Finding::bad("zones", format!("not in the topology: {}", some(&unknown)), mend);
         }
     }
@@ -118,9 +120,11 @@ fn judge_zones(nodes: &[Node], cluster: Option<&Cluster>) -> Finding {
 pub(super) async fn storage(client: &Client) -> Finding {
     match Api::<StorageClass>::all(client.clone()).list(&ListParams::default()).await {
         Ok(classes) => judge_storage(&classes.items),
-        Err(error) => {
-            Finding::warning("storage", format!("cannot list StorageClasses: {error}"), "ask with a user who may")
-        }
+        Err(error) => Finding::warning(
+            "storage",
+            format!("cannot list StorageClasses: {error}"),
+            "run as a user with this permission",
+        ),
     }
 }
 
@@ -134,10 +138,10 @@ fn judge_storage(classes: &[StorageClass]) -> Finding {
     }
     let seen = "no default StorageClass: portolan-0 would wait for its volume";
     let mend = if classes.is_empty() {
-        "install one; persistence.storageClassName names it if it is not the default".to_owned()
+        "install one, and set persistence.storageClassName if it is not the default".to_owned()
     } else {
         let names: Vec<_> = classes.iter().map(StorageClass::name_any).collect();
-        format!("helm install with persistence.storageClassName=NAME; there is {}", some(&names))
+        format!("helm install with persistence.storageClassName=NAME; available: {}", some(&names))
     };
     Finding::warning("storage", seen, mend)
 }
@@ -156,7 +160,10 @@ pub(super) async fn definitions(
             Ok(_) => missing.push((*name).to_owned()),
             Err(error) => {
                 let seen = format!("cannot read {name}: {error}");
-                return (missing, Some(Finding::warning(what, seen, "ask with a user who may read definitions")));
+                return (
+                    missing,
+                    Some(Finding::warning(what, seen, "run as a user who can read CustomResourceDefinitions")),
+                );
             }
         }
     }
@@ -171,7 +178,7 @@ fn is_established(crd: &Crd) -> bool {
 /// Whether every control plane's pod is ready.
 pub(super) fn pods(pods: &[Pod], place: &str) -> Finding {
     if pods.is_empty() {
-        let mend = "install it (docs/kubernetes.md), or name its namespace with -n; before an install use --pre";
+        let mend = "install it (docs/kubernetes.md), or select its namespace with -n; before installing, use --pre";
         return Finding::bad("pods", format!("no control plane in {place}"), mend);
     }
     let not: Vec<_> = pods.iter().filter(|pod| !is_ready(pod)).collect();
@@ -227,7 +234,7 @@ spec:
         assert_eq!((good.mark, good.seen.as_str()), (Mark::Good, "2 nodes in e1, e2"));
         let nodes: Vec<_> = (1..=5).map(|i| node(&format!("n{i}"), "")).collect();
         let bare = judge_zones(&nodes, None);
-        assert_eq!((bare.mark, bare.seen.as_str()), (Mark::Bad, "no zone on n1, n2, n3 and 2 more"));
+        assert_eq!((bare.mark, bare.seen.as_str()), (Mark::Bad, "no zone label on n1, n2, n3 and 2 more"));
         let nodes = [node("n1", "e1"), node("n2", "e9"), node("n3", "e9")];
         let other = judge_zones(&nodes, cluster);
         assert_eq!((other.mark, other.seen.as_str()), (Mark::Bad, "not in the topology: e9 of n2, n3"));
@@ -249,7 +256,7 @@ spec:
         }
         let none = judge_storage(&[slow, fast]);
         assert_eq!(none.mark, Mark::Warning);
-        let mend = "helm install with persistence.storageClassName=NAME; there is slow, fast";
+        let mend = "helm install with persistence.storageClassName=NAME; available: slow, fast";
         assert_eq!(none.mend.as_deref(), Some(mend));
         let bare = judge_storage(&[]);
         assert_eq!((bare.mark, bare.seen), (Mark::Warning, none.seen));

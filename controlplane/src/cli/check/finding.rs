@@ -54,7 +54,7 @@ pub(super) fn text(findings: &[Finding]) -> String {
     }
     let count = |mark| findings.iter().filter(|finding| finding.mark == mark).count();
     text.push_str(&format!(
-        "{} good, {} to look at, {} to mend\n",
+        "{} passed, {} with warnings, {} failed\n",
         count(Mark::Good),
         count(Mark::Warning),
         count(Mark::Bad)
@@ -78,7 +78,7 @@ mod tests {
             "✓ API server  Kubernetes 1.37.2\n\
              ! zones       n1 has no zone → kubectl label node n1 topology.kubernetes.io/zone=ZONE\n\
              ✗ CRDs        none is there → helm upgrade\n\
-             1 good, 1 to look at, 1 to mend\n"
+             1 passed, 1 with warnings, 1 failed\n"
         );
     }
 }

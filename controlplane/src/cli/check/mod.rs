@@ -1,4 +1,5 @@
-//! `portolan check`: whether everything is there that portolan needs, one line a check, with the mend. It changes nothing.
+//! `portolan check`: verifies an installation and its prerequisites without changing anything. It prints one line per
+//! check, with a suggested fix.
 
 mod clock;
 mod cluster;
@@ -33,28 +34,28 @@ const DEFINITIONS: [&str; 2] = ["drains.portolan.dev", "trafficpolicies.portolan
 /// The Multi-Cluster Services API's.
 const MULTICLUSTER: [&str; 2] = ["serviceexports.multicluster.x-k8s.io", "serviceimports.multicluster.x-k8s.io"];
 
-/// Checks whether everything is there that portolan needs
+/// Check an installation and its prerequisites
 #[derive(Debug, Args)]
 pub(super) struct Check {
-    /// Before an install: what must be there first
+    /// Check only the prerequisites, before installing
     #[arg(long)]
     pre: bool,
-    /// The topology file: checked, compared with the one that runs, and its peers' ports dialled from here
+    /// Validate this topology file, compare it with the running one, and connect to its peer ports from this machine
     #[arg(long, env = "PORTOLAN_TOPOLOGY", value_name = "FILE")]
     topology: Option<PathBuf>,
-    /// The cluster of the topology that this is: its nodes' zones are compared, and it is not dialled
+    /// The name of this cluster in the topology. Its nodes' zones are checked, and its peer port is skipped
     #[arg(long, env = "PORTOLAN_CLUSTER", value_name = "NAME", requires = "topology")]
     cluster: Option<ClusterName>,
-    /// A cluster's certificate, PEM: peers are dialled with it, and must take it
+    /// A cluster's PEM certificate file, to check that peers accept it
     #[arg(long, env = "PORTOLAN_TLS_CERT", value_name = "FILE", requires_all = ["tls_key", "tls_ca", "topology"])]
     tls_cert: Option<PathBuf>,
-    /// Its private key, PEM
+    /// The PEM private key file for --tls-cert
     #[arg(long, env = "PORTOLAN_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
-    /// The CA that signs control planes, PEM
+    /// The PEM file of the CA that signs control plane certificates
     #[arg(long, env = "PORTOLAN_TLS_CA", value_name = "FILE", requires = "tls_cert")]
     tls_ca: Option<PathBuf>,
-    /// What is to look at (!) fails, too
+    /// Treat warnings (!) as failures
     #[arg(long)]
     strict: bool,
     #[command(flatten)]
@@ -90,11 +91,11 @@ impl Check {
         if self.is_kubernetes() {
             self.kubernetes(topology.as_ref(), &mut report).await;
         } else if self.pre {
-            let seen = "not looked at: only a file was given";
-            report.findings.push(Finding::warning("API server", seen, "--context NAME says which cluster is meant"));
+            let seen = "skipped: only a file was given";
+            report.findings.push(Finding::warning("API server", seen, "select a cluster with --context NAME"));
         } else {
             let answer = self.at.ask_status().await;
-            report.plane(answer, topology.as_ref(), "is it running? --address names its admin port");
+            report.plane(answer, topology.as_ref(), "check that it is running; --address sets its admin address");
         }
         if let Some(topology) = &topology {
             let own = self.cluster.as_ref();
@@ -138,7 +139,7 @@ impl Check {
             Finding::bad(
                 "API server",
                 error,
-                "--context and --kubeconfig say which cluster is meant; kubectl must reach it",
+                "select the cluster with --context and --kubeconfig, and check that kubectl can reach it",
             )
         };
         let client = match self.at.cluster.client().await {
@@ -159,7 +160,7 @@ impl Check {
             report.findings.push(cluster::storage(&client).await);
             let mend = "install as a cluster administrator";
             let rights = permissions::INSTALL;
-            report.findings.push(permissions::check(&client, "rights", Who::Us, rights, namespace, mend).await);
+            report.findings.push(permissions::check(&client, "permissions", Who::Us, rights, namespace, mend).await);
         } else {
             report.own_definitions(&client).await;
         }
@@ -171,9 +172,9 @@ impl Check {
 
     async fn control_planes(&self, client: &Client, topology: Option<&Topology>, report: &mut Report) {
         let namespace = self.at.cluster.namespace();
-        let mend = "ask for a role with these in that namespace";
+        let mend = "request a role with these permissions in that namespace";
         let rights = permissions::COMMAND_LINE;
-        report.findings.push(permissions::check(client, "rights", Who::Us, rights, namespace, mend).await);
+        report.findings.push(permissions::check(client, "permissions", Who::Us, rights, namespace, mend).await);
         let pods = match self.at.cluster.pods(client).await {
             Ok(pods) => pods,
             Err(error) => return report.findings.push(Finding::bad("pods", error.to_string(), mend)),
@@ -181,9 +182,9 @@ impl Check {
         report.findings.push(cluster::pods(&pods, &self.at.cluster.place()));
         if let Some(account) = cluster::account(&pods) {
             let who = Who::Account(namespace, &account);
-            let mend = "helm upgrade with rbac.create=true, or bind these to it";
+            let mend = "helm upgrade with rbac.create=true, or grant it these permissions";
             let rights = permissions::CONTROL_PLANE;
-            report.findings.push(permissions::check(client, "rights", who, rights, namespace, mend).await);
+            report.findings.push(permissions::check(client, "permissions", who, rights, namespace, mend).await);
             for (what, (namespace, name)) in cluster::leases(&pods, namespace) {
                 let rights = permissions::lease(name);
                 report.findings.push(permissions::check(client, what, who, &rights, namespace, mend).await);
@@ -217,7 +218,7 @@ impl Report {
     /// Takes in what a control plane says of itself, or why it does not.
     fn plane(&mut self, answer: anyhow::Result<Value>, topology: Option<&Topology>, mend: &str) {
         let status = answer.and_then(|answer| {
-            serde_json::from_value::<Status>(answer).context("this version of portolan does not understand the answer")
+            serde_json::from_value::<Status>(answer).context("this version of portolan cannot parse the response")
         });
         match status {
             Ok(status) => {
@@ -237,8 +238,7 @@ impl Report {
             if missing.is_empty() {
                 Finding::good("definitions", DEFINITIONS.join(", "))
             } else {
-                let mend =
-                    "helm upgrade with crds.install=true; until then policy is written by the command line alone";
+                let mend = "helm upgrade with crds.install=true; until then only the command line can write policy";
                 Finding::bad("definitions", format!("missing: {}", missing.join(", ")), mend)
             }
         }));
@@ -250,7 +250,8 @@ impl Report {
             if missing.is_empty() {
                 Finding::good("multi-cluster", MULTICLUSTER.join(", "))
             } else {
-                let mend = "install the Multi-Cluster Services API, or choose services by label or all of them";
+                let mend = "install the Multi-Cluster Services API, or export services by namespace label, or export all \
+                     of them";
                 Finding::warning("multi-cluster", format!("missing: {}", missing.join(", ")), mend)
             }
         }));

@@ -49,14 +49,14 @@ async fn one(topology: &Topology, cluster: &Cluster, credentials: Option<&Creden
     let name = &cluster.name;
     let (finding, ahead) = match credentials {
         None => match tokio::time::timeout(LIMIT, TokioNet.dial(&address)).await.map_err(io::Error::from).flatten() {
-            Ok(_) => (Finding::good("peers", format!("{name}: {address} answers")), None),
+            Ok(_) => (Finding::good("peers", format!("{name}: {address} is reachable")), None),
             Err(error) => (unreachable(name, &address, &error, pre), None),
         },
         Some(credentials) => {
             let asked = tokio::time::timeout(LIMIT, greet(topology, name, &address, credentials));
             match asked.await.map_err(io::Error::from).flatten() {
                 Ok(ahead) => {
-                    let seen = format!("{name}: {address} answers as {name}, and takes our certificate");
+                    let seen = format!("{name}: {address} authenticates as {name} and accepts our certificate");
                     (Finding::good("peers", seen), ahead)
                 }
                 Err(error) => (unreachable(name, &address, &error, pre), None),
@@ -73,8 +73,8 @@ fn unreachable(name: &ClusterName, address: &str, error: &io::Error, pre: bool) 
             "both clusters' certificates must come from one CA and carry the cluster's SPIFFE id"
         }
         _ if pre => return Finding::warning("peers", seen, "it may not be installed yet; check again once it is"),
-        io::ErrorKind::ConnectionRefused => "is a control plane there? see the topology's controlPlane.address",
-        _ => "is the address right, and the port open in every firewall on the way?",
+        io::ErrorKind::ConnectionRefused => "check that a control plane listens at the topology's controlPlane.address",
+        _ => "check the address, and that every firewall on the path allows the port",
     };
     Finding::bad("peers", seen, mend)
 }
@@ -91,7 +91,7 @@ async fn greet(
     let stream = tls::dial(&TokioNet, config, address).await?;
     // Who is not let in is told so by the end of the connection.
     let refused = |error: hyper::Error| {
-        io::Error::new(io::ErrorKind::ConnectionReset, format!("it does not take our certificate ({error})"))
+        io::Error::new(io::ErrorKind::ConnectionReset, format!("the peer rejects our certificate ({error})"))
     };
     let (mut sender, connection) =
         http2::handshake::<_, _, Empty<Bytes>>(TokioExecutor::new(), TokioIo::new(stream)).await.map_err(refused)?;

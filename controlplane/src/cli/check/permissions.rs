@@ -146,14 +146,14 @@ pub(super) async fn check(
             Ok(true) => {}
             Ok(false) => missing.push(words(right)),
             Err(error) => {
-                let seen = format!("cannot ask what {whose} may do: {error}");
-                let mend = "ask with a user who may create subjectaccessreviews";
+                let seen = format!("cannot check the permissions of {whose}: {error}");
+                let mend = "run as a user who can create subjectaccessreviews";
                 return Finding::warning(what, seen, mend);
             }
         }
     }
     if missing.is_empty() {
-        return Finding::good(what, format!("{whose} may do all {} things that it takes", rights.len()));
+        return Finding::good(what, format!("all {} required permissions are granted to {whose}", rights.len()));
     }
     Finding::bad(what, format!("{whose} may not {}", missing.join(", ")), mend)
 }

@@ -16,16 +16,18 @@ pub(super) fn judge(status: &Status, topology: Option<&Topology>) -> Vec<Finding
     findings.extend(running_topology(status, topology));
     findings.extend(status.clusters.iter().filter(|cluster| !cluster.own).map(|cluster| {
         let name = &cluster.name;
-        let heard = cluster.heard_ms.map_or("never heard".to_owned(), |ago| format!("last heard {} ago", age(ago)));
+        let heard = cluster
+            .heard_ms
+            .map_or("no heartbeat received".to_owned(), |ago| format!("last heartbeat {} ago", age(ago)));
         let next = format!("portolan explain cluster={name}");
         match cluster.state {
-            Liveness::Fresh => Finding::good("clusters", format!("{name} is heard")),
-            Liveness::Suspect => Finding::warning("clusters", format!("{name} is quiet: {heard}"), next),
+            Liveness::Fresh => Finding::good("clusters", format!("{name} is reachable")),
+            Liveness::Suspect => Finding::warning("clusters", format!("{name} is suspect: {heard}"), next),
             Liveness::Stale | Liveness::Isolated if cluster.heard_ms.is_some() => {
-                Finding::warning("clusters", format!("{name} is silent: {heard}"), next)
+                Finding::warning("clusters", format!("{name} is not responding: {heard}"), next)
             }
             Liveness::Stale | Liveness::Isolated | Liveness::Failed => {
-                Finding::bad("clusters", format!("{name} is not there: {heard}"), next)
+                Finding::bad("clusters", format!("{name} is unreachable: {heard}"), next)
             }
         }
     }));
@@ -34,17 +36,17 @@ pub(super) fn judge(status: &Status, topology: Option<&Topology>) -> Vec<Finding
 
 /// Whether policy can be written as Kubernetes objects; nothing is said if it can.
 pub(super) fn objects(status: &Status) -> Option<Finding> {
-    let seen = "TrafficPolicies and Drains in Kubernetes do nothing: no cluster of the topology is a config cluster";
-    let mend = "add config: true to the controlPlane of one; until then use portolan policy apply";
+    let seen = "TrafficPolicies and Drains in Kubernetes have no effect: the topology has no config cluster";
+    let mend = "add config: true to one cluster's controlPlane; until then use portolan policy apply";
     status.policy.config.is_empty().then(|| Finding::warning("policy", seen, mend))
 }
 
 fn version(status: &Status) -> Finding {
     let (node, theirs) = (&status.node, &status.version);
     if theirs == VERSION {
-        Finding::good("version", format!("{node} runs {theirs}, as this program is"))
+        Finding::good("version", format!("{node} runs {theirs}, the same version as this program"))
     } else {
-        let mend = "use one version on both sides; answers may not be understood";
+        let mend = "use the same version on both sides; responses may not parse";
         Finding::warning("version", format!("{node} runs {theirs}, this program is {VERSION}"), mend)
     }
 }
@@ -54,7 +56,11 @@ fn ready(status: &Status) -> Finding {
         return Finding::good("readiness", format!("{} is ready", status.node));
     }
     let left: Vec<_> = status.not_ready.iter().map(String::as_str).collect();
-    Finding::bad("readiness", format!("{} waits for: {}", status.node, left.join(", ")), "portolan status says more")
+    Finding::bad(
+        "readiness",
+        format!("{} is waiting for: {}", status.node, left.join(", ")),
+        "portolan status shows details",
+    )
 }
 
 fn source(status: &Status) -> Finding {
@@ -62,8 +68,8 @@ fn source(status: &Status) -> Finding {
         None => Finding::good("source", status.source.source.clone()),
         Some((what, error)) => Finding::bad(
             "source",
-            format!("{what}: {} ({} in all)", first_line(error), status.source.errors.len()),
-            "portolan status shows each; the last good content stands until then",
+            format!("{what}: {} ({} in total)", first_line(error), status.source.errors.len()),
+            "portolan status lists all errors; the last valid content remains in effect",
         ),
     }
 }
@@ -72,22 +78,24 @@ fn policy(status: &Status) -> Finding {
     let policy = &status.policy;
     match (&policy.group, &policy.leader) {
         (_, Some(leader)) => {
-            let seen = format!("{leader} leads, {} of {} voters answer", policy.answering, policy.voters);
+            let seen =
+                format!("{leader} is the Raft leader, {} of {} voters reachable", policy.answering, policy.voters);
             if policy.answering == policy.voters {
                 Finding::good("policy", seen)
             } else {
-                Finding::warning("policy", seen, "portolan status shows who is silent")
+                Finding::warning("policy", seen, "portolan status shows which voters are unreachable")
             }
         }
         (None, None) => Finding::bad(
             "policy",
-            "there is no group yet",
-            "it forms once every voter of the topology runs, with one topology file; without a voter there is no policy",
+            "the Raft group has not formed yet",
+            "it forms once all voters in the topology run with the same topology file; policy requires at least one \
+             voter",
         ),
         (Some(_), None) => Finding::bad(
             "policy",
-            format!("read-only: no leader is known, {} of {} voters answer", policy.answering, policy.voters),
-            "bring a majority of the voters back",
+            format!("read-only: no Raft leader, {} of {} voters reachable", policy.answering, policy.voters),
+            "restore a quorum (a majority of the voters)",
         ),
     }
 }
@@ -96,7 +104,7 @@ fn running_topology(status: &Status, given: Option<&Topology>) -> Vec<Finding> {
     let ours = &status.topology;
     let mut findings = Vec::new();
     if let Some(error) = &ours.file.error {
-        let mend = "mend the file; the topology in force is an older one";
+        let mend = "fix the file; the previous topology remains in effect";
         findings.push(Finding::bad("topology", first_line(error), mend));
     }
     let given = given.map(Topology::short_hash);
@@ -106,17 +114,19 @@ fn running_topology(status: &Status, given: Option<&Topology>) -> Vec<Finding> {
     }
     if let Some(given) = given.filter(|given| *given != ours.hash) {
         let seen = format!("{} runs {}, the file given here is {given}", status.cluster, ours.hash);
-        findings.push(Finding::bad("topology", seen, "give the cluster this file (helm upgrade)"));
+        findings.push(Finding::bad("topology", seen, "deploy this file to the cluster (helm upgrade)"));
     }
     for cluster in &status.clusters {
         if let Some(theirs) = cluster.topology.as_ref().filter(|theirs| **theirs != ours.hash) {
             let seen = format!("{} runs {theirs}, {} runs {}", cluster.name, status.cluster, ours.hash);
-            findings.push(Finding::warning("topology", seen, "give both the same file"));
+            findings.push(Finding::warning("topology", seen, "deploy the same file to both"));
         }
     }
     if findings.is_empty() {
-        findings
-            .push(Finding::good("topology", format!("{} {}, the same wherever it was heard", ours.name, ours.hash)));
+        findings.push(Finding::good(
+            "topology",
+            format!("{} {}, identical in all clusters that report one", ours.name, ours.hash),
+        ));
     }
     findings
 }
@@ -124,7 +134,7 @@ fn running_topology(status: &Status, given: Option<&Topology>) -> Vec<Finding> {
 /// What is probably not meant in a topology, without the excerpt.
 pub(super) fn topology_warning(what: &'static str, warning: &str) -> Finding {
     let seen = first_line(warning).replacen(": warning: ", ": ", 1);
-    Finding::warning(what, seen, "portolan topology check shows the place")
+    Finding::warning(what, seen, "portolan topology check shows the source line")
 }
 
 fn first_line(text: &str) -> &str {

@@ -55,22 +55,22 @@ fn a_route_that_is_not_accepted_takes_nothing_with_it() {
         (
             "{parentRefs: [{name: edge}], rules: [{matches: [{path: {type: RegularExpression, value: '('}}]}]}",
             "UnsupportedValue",
-            "`(` is not a regular expression of RE2",
+            "`(` is not a valid RE2 regular expression",
         ),
         (
             "{parentRefs: [{name: edge}], rules: [{matches: [{path: {type: RegularExpression, value: '(a{40}){1,30}'}}]}]}",
             "UnsupportedValue",
-            "`(a{40}){1,30}` repeats something more than 1000 times, which RE2 refuses",
+            "`(a{40}){1,30}` has more than 1000 repetitions, which RE2 rejects",
         ),
         (
             "{parentRefs: [{name: edge}], rules: [{matches: [{path: {value: a}}]}]}",
             "UnsupportedValue",
-            "`a` is not a path",
+            "`a` is not a valid path",
         ),
         (
             "{parentRefs: [{name: edge}], rules: [{filters: [{type: URLRewrite, urlRewrite: {hostname: a.b}}, {type: RequestRedirect, requestRedirect: {hostname: a.b}}]}]}",
             "IncompatibleFilters",
-            "RequestRedirect and URLRewrite cannot stand in one rule",
+            "RequestRedirect and URLRewrite cannot be in the same rule",
         ),
         (
             "{parentRefs: [{name: edge}], rules: [{matches: [{path: {type: Exact, value: /a}}], filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /b}}}]}]}",
@@ -85,12 +85,12 @@ fn a_route_that_is_not_accepted_takes_nothing_with_it() {
 #[test]
 fn a_backend_that_is_wrong_refuses_its_part() {
     for (backend, reason, message) in [
-        ("{name: gone, port: 80}", "BackendNotFound", "there is no Service shop/gone with the port 80"),
-        ("{name: b}", "BackendNotFound", "the reference to the Service shop/b names no port"),
+        ("{name: gone, port: 80}", "BackendNotFound", "Service shop/gone with port 80 not found"),
+        ("{name: b}", "BackendNotFound", "the reference to the Service shop/b has no port"),
         (
             "{kind: Bucket, group: s3.io, name: b}",
             "InvalidKind",
-            "a backend is a Service or a ServiceImport, not a Bucket.s3.io",
+            "a backend must be a Service or a ServiceImport, not a Bucket.s3.io",
         ),
         (
             "{name: b, namespace: other, port: 80}",
@@ -139,15 +139,15 @@ fn listeners_are_judged_one_by_one() {
         &[
             "Gateway shop/edge listener udp: Accepted UnsupportedProtocol: the protocol `UDP` is not supported yet: expected HTTP or HTTPS",
             "Gateway shop/edge listener udp: Programmed Invalid: see the other conditions",
-            "Gateway shop/edge listener twice: Conflicted HostnameConflict: the host name is that of listener web, on the same port",
+            "Gateway shop/edge listener twice: Conflicted HostnameConflict: listener web has the same hostname and port",
             "Gateway shop/edge listener twice: Programmed Invalid: see the other conditions",
-            "Gateway shop/edge listener tls: Conflicted ProtocolConflict: port 8080 speaks the protocol of listener web",
-            "Gateway shop/edge listener tls: ResolvedRefs InvalidCertificateRef: there is no Secret shop/c of the type kubernetes.io/tls",
+            "Gateway shop/edge listener tls: Conflicted ProtocolConflict: port 8080 is used by listener web with a different protocol",
+            "Gateway shop/edge listener tls: ResolvedRefs InvalidCertificateRef: Secret shop/c of type kubernetes.io/tls not found",
             "Gateway shop/edge listener tls: Programmed Invalid: see the other conditions",
-            "Gateway shop/edge listener bare: ResolvedRefs InvalidCertificateRef: there is no Secret shop/c of the type kubernetes.io/tls",
+            "Gateway shop/edge listener bare: ResolvedRefs InvalidCertificateRef: Secret shop/c of type kubernetes.io/tls not found",
             "Gateway shop/edge listener bare: Programmed Invalid: see the other conditions",
             "Gateway shop/edge listener mutual: Accepted UnsupportedValue: `frontendValidation` is not supported yet",
-            "Gateway shop/edge listener mutual: ResolvedRefs InvalidCertificateRef: there is no Secret shop/c of the type kubernetes.io/tls",
+            "Gateway shop/edge listener mutual: ResolvedRefs InvalidCertificateRef: Secret shop/c of type kubernetes.io/tls not found",
             "Gateway shop/edge listener mutual: Programmed Invalid: see the other conditions",
         ],
     );
@@ -161,8 +161,7 @@ fn a_listener_keeps_its_place_while_its_certificate_is_missing() {
     let secret = "---
 {apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: c, namespace: shop}, stringData: {tls.crt: chain, tls.key: key}}
 ";
-    let conflict =
-        "Gateway shop/edge listener plain: Conflicted ProtocolConflict: port 8080 speaks the protocol of listener web";
+    let conflict = "Gateway shop/edge listener plain: Conflicted ProtocolConflict: port 8080 is used by listener web with a different protocol";
     for secret in ["", secret] {
         let troubles = troubles(&planned(&format!("{listeners}{secret}")));
         assert!(troubles.iter().any(|trouble| trouble == conflict), "{troubles:?}");

@@ -104,22 +104,22 @@ fn what_cannot_be_had_without_a_proxy_or_at_all_is_said() {
         (
             service,
             format!("rules: [{{matches: [{{headers: [{{name: a-bin, value: v}}]}}], {backend}}}]"),
-            "Accepted UnsupportedValue: gRPC clients match no binary header, such as `a-bin`",
+            "Accepted UnsupportedValue: gRPC clients cannot match binary headers such as `a-bin`",
         ),
         (
             service,
             "rules: [{backendRefs: [{name: gone, port: 1}]}]".to_owned(),
-            "ResolvedRefs BackendNotFound: there is no Service shop/gone with the port 1",
+            "ResolvedRefs BackendNotFound: Service shop/gone with port 1 not found",
         ),
         (
             "[{group: '', kind: Service, name: gone}]",
             format!("rules: [{{{backend}}}]"),
-            "Accepted NoMatchingParent: there is no Service shop/gone",
+            "Accepted NoMatchingParent: Service shop/gone not found",
         ),
         (
             "[{group: '', kind: Service, name: checkout, namespace: other}]",
             format!("rules: [{{{backend}}}]"),
-            "Accepted UnsupportedValue: a route for the Service other/checkout must stand in the namespace other: from another it would concern only that namespace's clients, and clients do not say theirs",
+            "Accepted UnsupportedValue: a route for the Service other/checkout must be in namespace other: a route elsewhere would apply only to clients in its own namespace, and clients do not report their namespace",
         ),
         (
             "[{group: '', kind: Service, name: checkout, sectionName: grpc}]",
@@ -129,7 +129,7 @@ fn what_cannot_be_had_without_a_proxy_or_at_all_is_said() {
         (
             "[{kind: Service, name: checkout}]",
             format!("rules: [{{{backend}}}]"),
-            "Accepted UnsupportedValue: the group of a Service is `\"\"`, which must be said: expected {group: \"\", kind: Service, name: checkout}",
+            "Accepted UnsupportedValue: a Service parent requires an explicit `group: \"\"`: expected {group: \"\", kind: Service, name: checkout}",
         ),
     ] {
         let text = route("HTTPRoute", "r", parents, &spec);
@@ -164,7 +164,7 @@ fn beside_a_grpc_route_no_http_route_of_the_same_port_counts() {
         assert_eq!(
             told,
             [
-                "HTTPRoute shop/h: Accepted Conflicted: a GRPCRoute is attached to checkout.shop, and beside one no HTTPRoute counts"
+                "HTTPRoute shop/h: Accepted Conflicted: a GRPCRoute is attached to checkout.shop and takes precedence over HTTPRoutes"
             ]
         );
     }

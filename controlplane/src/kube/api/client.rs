@@ -68,8 +68,8 @@ pub enum ClientError {
     },
     /// Nothing was named, and neither a kubeconfig nor a pod's service account is there.
     #[error(
-        "no Kubernetes API server is known: no kubeconfig can be used ({kubeconfig}), and this is no pod with a service \
-         account ({in_cluster}); name a file with --kubeconfig"
+        "cannot find a Kubernetes API server: there is no usable kubeconfig ({kubeconfig}) and no Pod service \
+         account ({in_cluster}); pass a file with --kubeconfig"
     )]
     Nowhere {
         /// What the kubeconfig lacks.
@@ -78,7 +78,7 @@ pub enum ClientError {
         in_cluster: Box<InClusterError>,
     },
     /// What the configuration says cannot be used.
-    #[error("the Kubernetes client cannot be made: {0}")]
+    #[error("cannot create the Kubernetes client: {0}")]
     Unusable(#[from] Box<kube::Error>),
 }
 
@@ -172,7 +172,7 @@ fn has(file: &Kubeconfig, context: &str, access: &Access) -> Result<(), ClientEr
     if names.contains(&context) {
         return Ok(());
     }
-    let known = if names.is_empty() { "one of its own, and it has none".to_owned() } else { names.join(", ") };
+    let known = if names.is_empty() { "a context, but it defines none".to_owned() } else { names.join(", ") };
     let path = access.kubeconfig.as_ref().map(|path| path.display().to_string());
     let kubeconfig = path.unwrap_or_else(|| "the kubeconfig".to_owned());
     Err(ClientError::UnknownContext { kubeconfig, context: context.to_owned(), known })
@@ -243,7 +243,7 @@ contexts:
             (
                 "apiVersion: v1\nkind: Config\n",
                 Some("one"),
-                "no context `one`; expected one of its own, and it has none",
+                "no context `one`; expected a context, but it defines none",
             ),
             ("kind: [", None, "YAML"),
             ("apiVersion: v1\nkind: Config\n", None, "current context"),

@@ -8,10 +8,10 @@ use portolan_topology::names::ClusterName;
 /// Which of a cluster's services the other clusters are told of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Exporting {
-    /// All of them.
+    /// All services
     #[default]
     All,
-    /// Those with a ServiceExport, and those in a namespace labelled `portolan.dev/export: "true"`.
+    /// Services with a ServiceExport, and services in namespaces labeled `portolan.dev/export: "true"`
     Declared,
 }
 

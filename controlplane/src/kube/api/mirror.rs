@@ -66,7 +66,7 @@ impl Entry {
 
     fn set(&self, status: Option<&kube::core::Status>) {
         let why = status
-            .map(|status| format!("{} are forbidden: allow list and watch by RBAC ({})", self.kind, status.message));
+            .map(|status| format!("{} are forbidden: allow list and watch in RBAC ({})", self.kind, status.message));
         self.forbidden.set(&self.kind, why);
     }
 }
@@ -200,7 +200,7 @@ async fn follow<K, T>(
                         if !failing {
                             tracing::info!(
                                 kind = entry.kind,
-                                "the API server has no such kind; it is asked again"
+                                "resource type is not installed in the API server; retrying"
                             );
                         }
                         slot.send_if_modified(|known| {
@@ -213,7 +213,7 @@ async fn follow<K, T>(
                     }
                     _ if failing => {}
                     error => {
-                        tracing::warn!(kind = entry.kind, %error, "the watch fails; the last state stands")
+                        tracing::warn!(kind = entry.kind, %error, "watch failed; keeping the last known state")
                     }
                 }
             }
@@ -316,7 +316,7 @@ mod tests {
         let entry = Entry::new("drains.portolan.dev".into(), forbidden.clone());
         entry.set(Some(&kube::core::Status { message: "no".into(), ..kube::core::Status::default() }));
         let said = forbidden.kinds().borrow()["drains.portolan.dev"].clone();
-        assert_eq!(said, "drains.portolan.dev are forbidden: allow list and watch by RBAC (no)");
+        assert_eq!(said, "drains.portolan.dev are forbidden: allow list and watch in RBAC (no)");
         drop(entry);
         assert!(forbidden.kinds().borrow().is_empty());
     }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Condition, DURATION, LABEL};
 
-/// Takes a region, cluster or zone out of service, and gives it back.
+/// Takes a region, cluster or zone out of service, and restores it afterwards.
 #[derive(Debug, Clone, PartialEq, CustomResource, KubeSchema, Serialize, Deserialize)]
 #[kube(
     group = "portolan.dev",
@@ -21,7 +21,7 @@ use super::{Condition, DURATION, LABEL};
     status = "DrainStatus",
     category = "portolan",
     derive = "PartialEq",
-    doc = "Takes a region, cluster or zone out of service, and gives it back.",
+    doc = "Takes a region, cluster or zone out of service, and restores it afterwards.",
     printcolumn(name = "Scope", type_ = "string", json_path = ".spec.scope"),
     printcolumn(name = "Accepted", type_ = "string", json_path = ".status.conditions[?(@.type=='Accepted')].status"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
@@ -33,45 +33,45 @@ use super::{Condition, DURATION, LABEL};
 #[x_kube(validation = Rule::new("!has(self.startTime) || !has(self.endTime) || timestamp(self.startTime) < timestamp(self.endTime)")
     .message("`endTime` is not after `startTime`"))]
 pub struct DrainSpec {
-    /// What is drained: exactly one of `region`, `cluster` and `zone`.
+    /// What to drain. Set exactly one of `region`, `cluster` and `zone`.
     pub scope: Scope,
-    /// For which services, as `NAME.NAMESPACE`; all of them if it is left out.
+    /// The services to drain, each as `NAME.NAMESPACE`. Defaults to all services.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1000), inner(length(max = 127)))]
     pub services: Option<Vec<String>>,
-    /// How much of its capacity is taken away; 100 if it is left out.
+    /// The percentage of capacity to remove. Defaults to 100.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub percent: Option<u32>,
-    /// How long the way out takes; `5m` if it is left out.
+    /// The time over which traffic moves away. Defaults to `5m`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = DURATION), length(min = 2, max = 32))]
     pub over: Option<String>,
-    /// How long the way back takes; `10m` if it is left out.
+    /// The time over which traffic returns after the drain ends. Defaults to `10m`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = DURATION), length(min = 2, max = 32))]
     pub restore_over: Option<String>,
-    /// From when; at once if it is left out.
+    /// When the drain starts. Defaults to immediately.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "date-time"), length(max = 64))]
     pub start_time: Option<String>,
-    /// When it ends by itself; never if it is left out.
+    /// When the drain ends. By default, it lasts until it is deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "date-time"), length(max = 64))]
     pub end_time: Option<String>,
-    /// Whether it goes on even if a service has nowhere left.
+    /// Whether to accept the drain even if it leaves a service without other endpoints.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub force: Option<bool>,
-    /// Why, for the people who find it.
+    /// A note that explains the drain to other operators.
     #[schemars(length(min = 1, max = 1024))]
     #[x_kube(validation = Rule::new("self.matches('[^\\\\s]')").message("the reason is empty"))]
     pub reason: String,
 }
 
-/// What is drained.
+/// What to drain.
 #[derive(Debug, Clone, PartialEq, Eq, KubeSchema, Serialize, Deserialize)]
 #[x_kube(validation = Rule::new("[has(self.region), has(self.cluster), has(self.zone)].filter(given, given).size() == 1")
-    .message("the scope names exactly one of `region`, `cluster` and `zone`"))]
+    .message("`scope` must set exactly one of `region`, `cluster` and `zone`"))]
 pub struct Scope {
     /// A whole region.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -87,24 +87,24 @@ pub struct Scope {
     pub zone: Option<String>,
 }
 
-/// How a Drain stands.
+/// The observed state of a Drain.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DrainStatus {
-    /// The revision of policy that wrote it last.
+    /// The policy revision of the last change to this object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// Where it is on its way.
+    /// `Pending`, `Ramping`, `Complete`, `Restoring` or `Ended`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
-    /// How much is taken away by now.
+    /// The percentage of capacity removed so far.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub percent: Option<u32>,
-    /// What still arrives in what is drained.
+    /// The request rate that clients still send to the drained scope.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remaining_requests_per_second: Option<u64>,
-    /// What is so, or not.
+    /// The object's conditions.
     pub conditions: Vec<Condition>,
-    /// What each cluster has applied.
+    /// The policy state of each cluster.
     pub clusters: Vec<super::ClusterStatus>,
 }

@@ -3,41 +3,41 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// One thing that is so, or not.
+/// One aspect of the object's current state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Condition {
-    /// What it is about: `Accepted`, `Programmed`, `Drained` or `ResolvedRefs`.
+    /// The condition type: `Accepted`, `Programmed`, `Drained` or `ResolvedRefs`.
     #[serde(rename = "type")]
     #[schemars(length(min = 1, max = 316))]
     pub kind: String,
     /// `True`, `False` or `Unknown`.
     #[schemars(extend("enum" = ["True", "False", "Unknown"]))]
     pub status: String,
-    /// Why, in one word.
+    /// A machine-readable reason for the status.
     #[schemars(length(min = 1, max = 1024))]
     pub reason: String,
-    /// Why, for people.
+    /// A human-readable explanation.
     #[schemars(length(max = 32768))]
     pub message: String,
     /// When `status` last changed.
     #[schemars(extend("format" = "date-time"))]
     pub last_transition_time: String,
-    /// The generation of the object that it is about.
+    /// The object generation that this condition describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 }
 
-/// What a cluster has of a policy.
+/// The policy state of one cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterStatus {
-    /// The cluster.
+    /// The cluster's name.
     pub name: String,
-    /// The policy revision that it has applied, once it has said so.
+    /// The policy revision that the cluster has applied. Absent until it reports one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// How many clients of its control plane refuse what they were sent, once it has said so.
+    /// The number of the cluster's xDS clients that NACKed their configuration. Absent until the cluster reports it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nacked: Option<u32>,
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterStatus, Condition, DURATION, LABEL};
 
-/// How a service's traffic is placed, balanced and protected.
+/// Controls how a service's traffic is placed, balanced and retried.
 #[derive(Debug, Clone, PartialEq, CustomResource, KubeSchema, Serialize, Deserialize)]
 #[kube(
     group = "portolan.dev",
@@ -23,7 +23,7 @@ use super::{ClusterStatus, Condition, DURATION, LABEL};
     namespaced,
     category = "portolan",
     derive = "PartialEq",
-    doc = "How a service's traffic is placed, balanced and protected.",
+    doc = "Controls how a service's traffic is placed, balanced and retried.",
     printcolumn(name = "Accepted", type_ = "string", json_path = ".status.conditions[?(@.type=='Accepted')].status"),
     printcolumn(
         name = "Programmed",
@@ -35,53 +35,53 @@ use super::{ClusterStatus, Condition, DURATION, LABEL};
 )]
 #[serde(rename_all = "camelCase")]
 pub struct TrafficPolicySpec {
-    /// What it is for, in its own namespace.
+    /// The targets, in the policy's namespace.
     #[schemars(length(min = 1, max = 16))]
     pub target_refs: Vec<TargetRef>,
     /// Where traffic goes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub locality: Option<Locality>,
-    /// What one ready endpoint of weight 1 can serve.
+    /// The capacity of one ready endpoint of weight 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub capacity: Option<Capacity>,
-    /// How endpoints are picked.
+    /// How a client picks an endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load_balancer: Option<LoadBalancer>,
-    /// Limits of what is open at once.
+    /// Each client's connection and request limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connection: Option<Connection>,
-    /// When an endpoint is taken for broken.
+    /// When clients eject failing endpoints.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outlier_detection: Option<OutlierDetection>,
-    /// The whole time that a request may take, retries included.
+    /// The time limit for a request, including retries.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = DURATION), length(min = 2, max = 32))]
-    #[x_kube(validation = Rule::new("self.matches('[1-9]')").message("a timeout of zero fails every request"))]
+    #[x_kube(validation = Rule::new("self.matches('[1-9]')").message("`timeout` is zero, which would fail every request"))]
     pub timeout: Option<String>,
-    /// What is tried again.
+    /// The retry policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<Retry>,
-    /// In which order regions take a change of this policy.
+    /// The order in which regions apply a change to this policy. Not supported yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
 }
 
-/// What a policy is for.
+/// A target of the policy.
 #[derive(Debug, Clone, PartialEq, Eq, KubeSchema, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("self.kind == 'Service' || !has(self.sectionName)").message("only a Service has ports to name"))]
+#[x_kube(validation = Rule::new("self.kind == 'Service' || !has(self.sectionName)").message("`sectionName` is only valid for a Service target"))]
 pub struct TargetRef {
-    /// The API group: the core group, `""`.
+    /// The API group. Only the core group, `""`, is supported.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = [""]))]
     pub group: Option<String>,
-    /// `Service`, or `Namespace` for all services of the policy's own.
+    /// `Service`, or `Namespace` for all services in the policy's namespace.
     #[schemars(extend("enum" = ["Service", "Namespace"]))]
     pub kind: String,
-    /// Its name.
+    /// The target's name.
     #[schemars(regex(pattern = LABEL), length(max = 63))]
     pub name: String,
-    /// A port's name; all ports if it is left out.
+    /// The name of one port of the Service. Defaults to all ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub section_name: Option<String>,
@@ -91,94 +91,94 @@ pub struct TargetRef {
 #[derive(Debug, Clone, PartialEq, KubeSchema, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!has(self.failover) || !has(self.clusterWeights)")
-    .message("`failover` and `clusterWeights` exclude each other: cluster weights stand instead of tiers"))]
+    .message("`failover` and `clusterWeights` are mutually exclusive: cluster weights replace the failover tiers"))]
 pub struct Locality {
-    /// How far traffic stays near; `Zone` if it is left out.
+    /// Whether to prefer the client's zone, its region or neither. Defaults to `Zone`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["Zone", "Region", "None"]))]
     pub preference: Option<String>,
-    /// A tier spills above this; 80 if it is left out.
+    /// Traffic spills to the next tier above this utilization. Defaults to 80.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub target_utilization_percent: Option<u32>,
-    /// Used where demand is unknown; 140 if it is left out.
+    /// The overprovisioning factor, used when demand or capacity is unknown. Defaults to 140.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 100, max = 1000))]
     pub overprovisioning_percent: Option<u32>,
-    /// Instead of the topology's failover.
+    /// The failover targets. Overrides those of the topology.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 100))]
     #[x_kube(validation = Rule::new("self.exists(target, target.weight > 0)").message("every weight is zero"))]
     pub failover: Option<Vec<WeightedRegion>>,
-    /// Never beyond these regions, even when all are down.
+    /// Traffic never goes to other regions, even if all of these are down.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 100), inner(regex(pattern = LABEL), length(max = 63)))]
     pub allowed_regions: Option<Vec<String>>,
-    /// Instead of tiers.
+    /// Splits traffic among clusters by weight instead of by tier.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 256))]
     #[x_kube(validation = Rule::new("self.exists(target, target.weight > 0)").message("every weight is zero"))]
     pub cluster_weights: Option<Vec<WeightedCluster>>,
-    /// How traffic comes back to what was lost.
+    /// How traffic returns to a recovered locality.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failback: Option<Failback>,
 }
 
-/// A region's part.
+/// A weighted region.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WeightedRegion {
     /// The region.
     #[schemars(regex(pattern = LABEL), length(max = 63))]
     pub region: String,
-    /// Its weight against the others.
+    /// The weight relative to the other regions.
     pub weight: u32,
 }
 
-/// A cluster's part.
+/// A weighted cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WeightedCluster {
     /// The cluster.
     #[schemars(regex(pattern = LABEL), length(max = 63))]
     pub cluster: String,
-    /// Its weight against the others; 0 takes its traffic away.
+    /// The weight relative to the other clusters. 0 removes the cluster.
     pub weight: u32,
 }
 
-/// How traffic comes back.
+/// How traffic returns to a recovered locality.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Failback {
-    /// From nothing to all in this time; `60s` if it is left out.
+    /// The time to ramp up to the full share. Defaults to `60s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = DURATION), length(min = 2, max = 32))]
     pub ramp: Option<String>,
-    /// How long a place must have been back before it takes traffic; `30s` if it is left out.
+    /// How long the locality must be healthy before the ramp starts. Defaults to `30s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = DURATION), length(min = 2, max = 32))]
     pub hold_down: Option<String>,
 }
 
-/// What one ready endpoint of weight 1 can serve: one of the two.
+/// The capacity of one ready endpoint of weight 1. Set exactly one field.
 #[derive(Debug, Clone, PartialEq, KubeSchema, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.requestsPerSecond) != has(self.concurrentRequests)")
-    .message("exactly one of `requestsPerSecond` and `concurrentRequests`"))]
+    .message("set exactly one of `requestsPerSecond` and `concurrentRequests`"))]
 pub struct Capacity {
-    /// Requests a second.
+    /// Requests per second.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[x_kube(validation = Rule::new("self > 0.0").message("`requestsPerSecond` is more than 0"))]
+    #[x_kube(validation = Rule::new("self > 0.0").message("`requestsPerSecond` must be more than 0"))]
     pub requests_per_second: Option<f64>,
-    /// Requests at once.
+    /// Concurrent requests. Not supported yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub concurrent_requests: Option<u32>,
 }
 
-/// How endpoints are picked. The settings of a type stand in the block of its name.
+/// How a client picks an endpoint. Each type's settings are in the field of the same name.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LoadBalancer {
-    /// Which; `LeastRequest` if it is left out.
+    /// The load balancing strategy. Defaults to `LeastRequest`.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["LeastRequest", "RoundRobin", "WeightedRoundRobin", "PeakEwma", "RingHash", "Maglev",
         "HotCold", "RequestCost", "PrefixAffinity", "Custom"]))]
@@ -195,10 +195,10 @@ pub struct LoadBalancer {
     /// Settings of `PeakEwma`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peak_ewma: Option<Settings>,
-    /// Settings of `RingHash`, whose `header` names where a call's key is.
+    /// Settings of `RingHash`. `header` is the request header to hash.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ring_hash: Option<Settings>,
-    /// Settings of `Maglev`, whose `header` names where a call's key is.
+    /// Settings of `Maglev`. `header` is the request header to hash.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub maglev: Option<Settings>,
     /// Settings of `HotCold`.
@@ -213,12 +213,12 @@ pub struct LoadBalancer {
     /// Settings of `Custom`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub custom: Option<Settings>,
-    /// How a new endpoint is warmed up.
+    /// Slow start settings for new endpoints.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warmup: Option<Settings>,
 }
 
-/// Settings that the policy's reader checks: an API server keeps them as they are.
+/// Settings that the API server stores unchanged and Portolan validates.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(extend("x-kubernetes-preserve-unknown-fields" = true))]
 pub struct Settings {
@@ -228,109 +228,109 @@ pub struct Settings {
     pub fields: serde_json::Map<String, serde_json::Value>,
 }
 
-/// Limits of what is open at once.
+/// Each client's connection and request limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Connection {
-    /// How long a connection may take to open.
+    /// The time limit for opening a connection.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = DURATION), length(min = 2, max = 32))]
     pub connect_timeout: Option<String>,
-    /// Requests in flight of one client to the service.
+    /// The maximum number of requests that one client has in flight to the service.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub max_requests: Option<u32>,
-    /// Requests that wait for a connection.
+    /// The maximum number of requests waiting for a connection.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub max_pending_requests: Option<u32>,
 }
 
-/// When an endpoint is taken for broken.
+/// When clients eject failing endpoints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OutlierDetection {
-    /// After so many errors in a row.
+    /// The number of consecutive errors that ejects an endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub consecutive_errors: Option<u32>,
-    /// How often it is looked at.
+    /// How often endpoints are evaluated.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = DURATION), length(min = 2, max = 32))]
     pub interval: Option<String>,
-    /// For how long the first time.
+    /// The duration of the first ejection.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = DURATION), length(min = 2, max = 32))]
     pub base_ejection_time: Option<String>,
-    /// At most so many of a locality.
+    /// The maximum percentage of a locality's endpoints to eject.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 100))]
     pub max_ejection_percent: Option<u32>,
-    /// Whether a locality that is dead as a whole is ejected as one.
+    /// Whether to eject a locality entirely when all of its endpoints fail.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eject_whole_locality: Option<bool>,
 }
 
-/// What is tried again.
+/// The retry policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Retry {
-    /// How often, beyond the first.
+    /// The maximum number of retries after the first attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 10))]
     pub attempts: Option<u32>,
-    /// How long one may take.
+    /// The time limit for one attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = DURATION), length(min = 2, max = 32))]
     pub per_try_timeout: Option<String>,
-    /// After which gRPC statuses.
+    /// The gRPC status codes to retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 16), inner(length(max = 32)))]
     pub on: Option<Vec<String>>,
-    /// How long between two.
+    /// The backoff between attempts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backoff: Option<Backoff>,
-    /// At most so many retries for a hundred requests.
+    /// The maximum number of retries per 100 requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub budget_percent: Option<u32>,
 }
 
-/// How long between two attempts.
+/// The backoff between attempts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Backoff {
-    /// The first; `25ms` if it is left out.
+    /// The backoff before the first retry. Defaults to `25ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = DURATION), length(min = 2, max = 32))]
     pub base: Option<String>,
-    /// The longest; `250ms` if it is left out.
+    /// The maximum backoff. Defaults to `250ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = DURATION), length(min = 2, max = 32))]
     pub max: Option<String>,
 }
 
-/// In which order regions take a change.
+/// The order in which regions apply a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rollout {
     /// The regions, in order.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 100), inner(length(max = 63)))]
     pub regions: Option<Vec<String>>,
-    /// How long between two.
+    /// The delay between regions.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = DURATION), length(min = 2, max = 32))]
     pub interval: Option<String>,
 }
 
-/// How a TrafficPolicy stands.
+/// The observed state of a TrafficPolicy.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TrafficPolicyStatus {
-    /// The revision of policy that wrote it last.
+    /// The policy revision of the last change to this object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// What is so, or not.
+    /// The object's conditions.
     pub conditions: Vec<Condition>,
-    /// What each cluster has applied.
+    /// The policy state of each cluster.
     pub clusters: Vec<ClusterStatus>,
 }

@@ -86,7 +86,7 @@ impl Holder {
                     let error = match asked.await {
                         Ok(Ok(())) => None,
                         Ok(Err(error)) => Some(self.in_words(&error)),
-                        Err(_) => Some(format!("{}: the API server does not answer", self.claim.name)),
+                        Err(_) => Some(format!("{}: the API server did not respond", self.claim.name)),
                     };
                     self.report(error);
                 }
@@ -165,7 +165,7 @@ impl Holder {
             spec.lease_duration_seconds = Some(1);
         }
         if let Err(error) = self.api.replace(&self.claim.name, &PostParams::default(), &lease).await {
-            tracing::info!(lease = self.claim.name, %error, "the Lease is not given up: it runs out by itself");
+            tracing::info!(lease = self.claim.name, %error, "cannot release the Lease; it will expire");
         }
     }
 
@@ -174,7 +174,7 @@ impl Holder {
         if let Some(error) = &error
             && self.slot.borrow().error.as_ref() != Some(error)
         {
-            tracing::warn!(lease = self.claim.name, namespace = self.claim.namespace, %error, "the Lease is not renewed");
+            tracing::warn!(lease = self.claim.name, namespace = self.claim.namespace, %error, "cannot renew the Lease");
         }
         let mine = self.candidate.holds(now);
         self.tell(|standing| {
@@ -188,8 +188,8 @@ impl Holder {
             let before = standing.clone();
             change(standing);
             if standing.mine != before.mine {
-                let what = if standing.mine { "ours" } else { "not ours any more" };
-                tracing::info!(lease = self.claim.name, holder = ?standing.holder, "the Lease is {what}");
+                let what = if standing.mine { "acquired" } else { "no longer held" };
+                tracing::info!(lease = self.claim.name, holder = ?standing.holder, "Lease {what}");
             }
             *standing != before
         });
@@ -200,7 +200,7 @@ impl Holder {
         match error {
             kube::Error::Api(status) if status.code == 403 => {
                 format!(
-                    "the Lease {namespace}/{name} is forbidden: grant get, create and update on leases ({})",
+                    "access to the Lease {namespace}/{name} is forbidden: grant get, create and update on leases ({})",
                     status.message
                 )
             }

@@ -158,7 +158,7 @@ fn by_name<T>(kept: &Kept<Arc<T>>) -> BTreeMap<ObjectName, Arc<T>> {
 /// An object with a `spec`.
 pub(super) fn spec<S: DeserializeOwned>(mut object: DynamicObject) -> Projected<Spec<S>> {
     let spec = object.data.get_mut("spec").map(serde_json::Value::take).unwrap_or_default();
-    let spec = S::deserialize(spec).map_err(|error| format!("its spec cannot be read: {error}"));
+    let spec = S::deserialize(spec).map_err(|error| format!("cannot parse its spec: {error}"));
     Projected::of(spec.map(|spec| Some(Arc::new(GatewayObject { metadata: metadata(object.metadata), spec }))))
 }
 
@@ -268,7 +268,7 @@ mod tests {
         assert!(state.gateways().is_none(), "told once");
         // Its definition goes while we cannot look: that is named, and what was seen stands.
         let told = take(&mut state, without(&[Kind::Gateway]));
-        assert!(told[0].contains("gateways.gateway.networking.k8s.io are no longer known"), "{told:?}");
+        assert!(told[0].contains("gateways.gateway.networking.k8s.io are no longer served"), "{told:?}");
         assert_eq!((state.status().errors.len(), state.gateways().is_none()), (1, true));
     }
 
@@ -339,7 +339,7 @@ mod tests {
         take(&mut state, [Update::Gateways(Seen::Gateway(Event::Apply(edge(70_000))))]);
         assert!(state.gateways().is_none());
         let warnings = state.status().warnings;
-        assert!(warnings["Gateway shop/edge"].contains("its last good state stands"), "{warnings:?}");
+        assert!(warnings["Gateway shop/edge"].contains("its last valid state remains in effect"), "{warnings:?}");
     }
 
     #[test]

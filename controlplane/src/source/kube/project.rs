@@ -58,13 +58,13 @@ fn read_service(object: &core::Service, odd: &mut Vec<String>) -> Result<Option<
     let settings = settings(&object.metadata, odd);
     let all = spec.ports.as_deref().unwrap_or_default();
     if all.is_empty() {
-        return Err("it has no port, so no client can call it".to_owned());
+        return Err("it has no ports, so clients cannot call it".to_owned());
     }
     let (mut ports, mut cleartext_http2) = (Vec::<Port>::with_capacity(all.len()), Vec::new());
     for port in all.iter().filter(|port| is_tcp(port.protocol.as_deref())) {
         let number = port_number(port.port.into()).ok_or_else(|| format!("{} is not a port", port.port))?;
         if ports.iter().any(|known| known.number == number) {
-            return Err(format!("port {number} stands twice in it"));
+            return Err(format!("duplicate port {number}"));
         }
         ports.push(Port { number, name: port_name(port.name.as_deref()) });
         cleartext_http2.extend(is_cleartext_http2(port.app_protocol.as_deref()).then_some(number));
@@ -99,7 +99,7 @@ fn read_slice(object: &discovery::EndpointSlice, pods: bool, odd: &mut Vec<Strin
     let service = ServiceId::new(service, namespace).map_err(|error| error.to_string())?;
     if !matches!(object.address_type.as_str(), "IPv4" | "IPv6") {
         odd.push(format!(
-            "addresses of type {} are not used: xDS clients take IP addresses alone",
+            "addresses of type {} are ignored: xDS clients support only IP addresses",
             object.address_type
         ));
         return Ok(None);
@@ -144,7 +144,7 @@ fn read_place(endpoint: &discovery::Endpoint, odd: &mut Vec<String>) -> Place {
 fn read_zone(zone: &str, odd: &mut Vec<String>) -> Option<ZoneName> {
     let wrong = match ZoneName::new(zone) {
         Ok(zone) => return Some(zone),
-        Err(error) => format!("its zone is not used: {error}"),
+        Err(error) => format!("its zone is ignored: {error}"),
     };
     if !odd.contains(&wrong) {
         odd.push(wrong);
@@ -192,10 +192,10 @@ mod tests {
         };
         for (spec, why) in [
             (Value::Null, "it has no spec"),
-            (json!({}), "it has no port, so no client can call it"),
+            (json!({}), "it has no ports, so clients cannot call it"),
             (json!({"ports": [{"port": 0}]}), "0 is not a port"),
             (json!({"ports": [{"port": 65_536}]}), "65536 is not a port"),
-            (json!({"ports": [{"name": "a", "port": 80}, {"name": "b", "port": 80}]}), "port 80 stands twice in it"),
+            (json!({"ports": [{"name": "a", "port": 80}, {"name": "b", "port": 80}]}), "duplicate port 80"),
         ] {
             assert_eq!(read(spec), Err(why.to_owned()));
         }
@@ -250,7 +250,7 @@ mod tests {
         let endpoint = |address: &str| json!({"addresses": [address], "zone": "DC1", "nodeName": "n"});
         let read = slice_with("endpoints", json!([endpoint("10.1.0.1"), endpoint("10.1.0.2")]));
         let wrong = "`DC1` is not a valid zone name: only lower-case letters, digits and `-` are allowed";
-        assert_eq!(read.odd, [format!("its zone is not used: {wrong}")]);
+        assert_eq!(read.odd, [format!("its zone is ignored: {wrong}")]);
         let endpoints = read.kept.unwrap().unwrap().joined.endpoints;
         assert!(endpoints.iter().all(|endpoint| endpoint.place.node.as_deref() == Some("n")), "{endpoints:?}");
     }

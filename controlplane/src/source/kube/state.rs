@@ -153,7 +153,7 @@ impl<P: Clone + PartialEq> Kept<P> {
 fn settled<P: Clone>(projected: Projected<P>, before: Option<&P>) -> (Option<P>, Option<String>) {
     let Projected { kept, mut odd } = projected;
     let kept = kept.unwrap_or_else(|wrong| {
-        let stands = if before.is_some() { "its last good state stands" } else { "it is left out" };
+        let stands = if before.is_some() { "its last valid state remains in effect" } else { "the object is ignored" };
         odd.insert(0, format!("{wrong}; {stands}"));
         before.cloned()
     });
@@ -238,7 +238,7 @@ impl State {
         if !update.is_question() {
             self.answered.insert(kind, now);
             if self.failures.remove(&kind).is_some() {
-                told.push(format!("{}: {} are seen again", self.name, kind.resource()));
+                told.push(format!("{}: the watch of {} has recovered", self.name, kind.resource()));
             }
         }
         match update {
@@ -357,8 +357,8 @@ impl State {
         let wrong = || {
             let known: Vec<_> = self.zones.iter().map(ZoneName::as_str).collect();
             format!(
-                "the topology has no zone {zone} in this cluster, only {}: its Pods, and clients there, count as in no \
-                 zone; add it to the topology",
+                "the topology has no zone {zone} in this cluster, only {}: Pods and clients there are treated as \
+                 having no zone; add it to the topology",
                 known.join(", ")
             )
         };
@@ -518,10 +518,12 @@ impl Update {
 fn spoken(kind: Kind, failure: &Failure) -> String {
     let resource = kind.resource();
     match failure {
-        Failure::Forbidden(why) => format!("{resource} are forbidden: allow get, list and watch by RBAC ({why})"),
-        Failure::Missing => format!("{resource} are no longer known to the API server; what was seen of them stands"),
-        Failure::Refused(why) => format!("{resource} cannot be watched: the API server answers {why}"),
-        Failure::Unreachable(why) => format!("{resource} cannot be watched: {why}"),
+        Failure::Forbidden(why) => format!("{resource} are forbidden: allow get, list and watch in RBAC ({why})"),
+        Failure::Missing => {
+            format!("{resource} are no longer served by the API server; the last known state remains in effect")
+        }
+        Failure::Refused(why) => format!("cannot watch {resource}: the API server returned {why}"),
+        Failure::Unreachable(why) => format!("cannot watch {resource}: {why}"),
     }
 }
 

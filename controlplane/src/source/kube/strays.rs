@@ -31,11 +31,7 @@ impl Strays {
                 self.0.remove(name);
                 continue;
             }
-            let text = || {
-                format!(
-                    "the Service `{service}` that it belongs to is not there or cannot be used; nor are its endpoints"
-                )
-            };
+            let text = || format!("its Service `{service}` is missing or invalid, so its endpoints are ignored");
             self.0.entry(name.clone()).or_insert_with(|| (now, Note { uid: slice.uid.clone(), text: text() }));
         }
     }

@@ -48,7 +48,7 @@ pub(super) fn add(objects: &mut GatewayObjects, version: &str, kind: &str, docum
         "GRPCRoute" if of_api => insert(&mut objects.grpc_routes, kind, document, report),
         "ReferenceGrant" if of_api => insert(&mut objects.grants, kind, document, report),
         "Gateway" | "HTTPRoute" | "GRPCRoute" | "ReferenceGrant" if version.starts_with(GROUP) => {
-            let message = format!("a {kind} of `{version}`");
+            let message = format!("unsupported {kind} version `{version}`");
             report.error(document.span(), message).expected(format!("apiVersion `{GROUP}/v1`"));
         }
         "Secret" if version == "v1" => {
@@ -91,7 +91,7 @@ fn insert<S: DeserializeOwned>(
 }
 
 fn twice(kind: &str, name: &ObjectName, document: &Document, report: &mut Report) {
-    report.error(document.span(), format!("{kind} {name} stands twice in this file"));
+    report.error(document.span(), format!("duplicate {kind} {name} in this file"));
 }
 
 /// All files' objects together. Of an object that stands in several files the first file's counts, in the order given;
@@ -103,13 +103,12 @@ pub fn join<'a>(
     let mut all = GatewayObjects { synced, ..GatewayObjects::default() };
     let mut repeated = Vec::new();
     for (file, objects) in files {
-        let mut told = |kind: &str, names: Vec<ObjectName>| {
-            repeated.extend(
-                names
-                    .into_iter()
-                    .map(|name| (file.to_owned(), format!("{kind} {name} stands in another file too, which counts"))),
-            );
-        };
+        let mut told =
+            |kind: &str, names: Vec<ObjectName>| {
+                repeated.extend(names.into_iter().map(|name| {
+                    (file.to_owned(), format!("duplicate {kind} {name}; the one in another file is used"))
+                }));
+            };
         told("Gateway", merge(&mut all.gateways, &objects.gateways));
         told("HTTPRoute", merge(&mut all.http_routes, &objects.http_routes));
         told("GRPCRoute", merge(&mut all.grpc_routes, &objects.grpc_routes));

@@ -243,13 +243,13 @@ fn malformed_objects_are_refused_with_their_place() {
     );
     refused(
         &with_slice("addressType: IPv4\nports: [{port: 80}]\nendpoints: [{addresses: [fd00::1]}]"),
-        "test.yaml:8:26: `fd00::1` is not an address of this slice; expected an IPv4 address",
+        "test.yaml:8:26: `fd00::1` does not match the slice's addressType; expected an IPv4 address",
     );
     refused(&with_slice("addressType: IPV4"), "test.yaml:6:14: unknown address type `IPV4`; expected `IPv4` or `IPv6`");
-    refused(&format!("{SERVICE}\n---\n{SERVICE}"), "test.yaml:3:50: Service shop/checkout stands twice in this file");
+    refused(&format!("{SERVICE}\n---\n{SERVICE}"), "test.yaml:3:50: duplicate Service shop/checkout in this file");
     refused(
         "{apiVersion: discovery.k8s.io/v1beta1, kind: EndpointSlice}",
-        "test.yaml:1:1: an EndpointSlice of `discovery.k8s.io/v1beta1`; expected apiVersion `discovery.k8s.io/v1`",
+        "test.yaml:1:1: unsupported EndpointSlice version `discovery.k8s.io/v1beta1`; expected apiVersion `discovery.k8s.io/v1`",
     );
 }
 
@@ -282,7 +282,7 @@ fn a_malformed_object_of_the_gateway_api_is_a_mistake_of_its_file() {
         ),
         (
             "apiVersion: gateway.networking.k8s.io/v1alpha2\nkind: GRPCRoute\nmetadata: {name: g}\nspec: {}\n",
-            "m.yaml:1:1: a GRPCRoute of `gateway.networking.k8s.io/v1alpha2`; expected apiVersion `gateway.networking.k8s.io/v1`",
+            "m.yaml:1:1: unsupported GRPCRoute version `gateway.networking.k8s.io/v1alpha2`; expected apiVersion `gateway.networking.k8s.io/v1`",
         ),
         (
             "apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata: {name: r}\nspec: {rules: [{backendRefs: [{name: a, port: x}]}]}\n",
@@ -310,7 +310,7 @@ fn of_a_route_in_two_files_the_first_counts() {
     assert_eq!(hosts, ["a.test"]);
     assert_eq!(
         repeated,
-        [("b.yaml".to_owned(), "HTTPRoute shop/r stands in another file too, which counts".to_owned())]
+        [("b.yaml".to_owned(), "duplicate HTTPRoute shop/r; the one in another file is used".to_owned())]
     );
 }
 

@@ -29,7 +29,7 @@ pub(super) fn begin(
     let answer = port.route(request.map(requests));
     Call { counters: &port.counters, refused }.relay(answer, respond).map(|relayed| {
         if let Err(error) = relayed {
-            tracing::debug!(%error, "a call was broken off");
+            tracing::debug!(%error, "xDS call aborted");
         }
     })
 }

@@ -46,7 +46,7 @@ enum Broken {
     Http2(#[from] h2::Error),
     #[error(transparent)]
     Socket(#[from] std::io::Error),
-    #[error("the client did not answer a ping within {KEEPALIVE_TIMEOUT:?}")]
+    #[error("the client did not acknowledge a PING within {KEEPALIVE_TIMEOUT:?}")]
     Silent,
 }
 
@@ -54,7 +54,7 @@ enum Broken {
 pub(super) async fn serve<T: Stream + Connected>(io: T, port: Arc<Port>, shutdown: CancellationToken) {
     let peer = io.connect_info();
     if let Err(error) = run(&Corked::new(io), peer, &port, &shutdown).await {
-        tracing::debug!(%error, "an xDS connection ended");
+        tracing::debug!(%error, "xDS connection closed");
     }
 }
 

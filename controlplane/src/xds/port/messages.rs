@@ -12,11 +12,11 @@ const MAX_BYTES: usize = 4 << 20;
 /// Why a message is not handed on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(in crate::xds) enum BadMessage {
-    #[error("a message of {0} bytes: at most {MAX_BYTES} are taken")]
+    #[error("a message of {0} bytes exceeds the limit of {MAX_BYTES}")]
     TooLarge(usize),
-    #[error("the frame is no uncompressed protobuf message")]
+    #[error("the frame is not an uncompressed protobuf message")]
     Malformed,
-    #[error("the stream ended within a message")]
+    #[error("the stream ended in the middle of a message")]
     Truncated,
 }
 

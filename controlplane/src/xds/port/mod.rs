@@ -75,7 +75,7 @@ impl Port {
                     Some(_) = connections.join_next() => {}
                     accepted = incoming.next() => match accepted {
                         Some(Ok(io)) => drop(connections.spawn(connection::serve(io, port.clone(), shutdown.clone()))),
-                        Some(Err(error)) => tracing::warn!(%error, "cannot accept a connection"),
+                        Some(Err(error)) => tracing::warn!(%error, "cannot accept an xDS connection"),
                         None => return,
                     },
                 }

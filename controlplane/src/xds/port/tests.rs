@@ -121,7 +121,10 @@ async fn half_a_message_is_a_bad_frame_unless_its_client_gave_up_the_call() {
     settle().await;
     assert_eq!(served.counters.read().bad_frames, 0);
     let response = call(&client, "Check", half, true).0.await.unwrap();
-    assert_eq!(Status::from_header_map(response.headers()).unwrap().message(), "the stream ended within a message");
+    assert_eq!(
+        Status::from_header_map(response.headers()).unwrap().message(),
+        "the stream ended in the middle of a message"
+    );
     assert_eq!(served.counters.read().bad_frames, 1);
 }
 

@@ -71,7 +71,7 @@ pub enum RequestError {
         names: usize,
     },
     /// A name that no resource can have.
-    #[error("the name of a {kind} resource has {bytes} bytes: none has more than {MAX_NAME_BYTES}")]
+    #[error("a {kind} resource name of {bytes} bytes exceeds the limit of {MAX_NAME_BYTES}")]
     NameTooLong {
         /// The type.
         kind: Kind,

@@ -1,4 +1,4 @@
-//! What real clients ask for and cannot do without, as they say it on the wire. docs/clients.md lists their rules, each with
+//! What real clients ask for and cannot do without, as they say it on the wire. docs/xds.md lists their rules, each with
 //! the tests that hold it; [`every_rule_has_its_tests`] holds the list.
 
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;
@@ -258,14 +258,14 @@ const SOURCES: [&str; 10] = [
     include_str!("../../resources/tests.rs"),
     include_str!("../../resources/service_routes_tests.rs"),
     include_str!("../../../../topology/src/plan/tests/pace_properties.rs"),
-    include_str!("../../../../docs/clients.md"),
+    include_str!("../../../../docs/xds.md"),
 ];
 
 #[test]
 fn every_rule_has_its_tests() {
     let (sources, [docs]) = SOURCES.split_last_chunk().unwrap();
-    let (_, rules) = docs.split_once("\n### What they ask of a server\n").unwrap();
-    let rules = rules.split("\n### ").next().unwrap_or_default();
+    let (_, rules) = docs.split_once("\n## Protocol rules\n").unwrap();
+    let rules = rules.split("\n## ").next().unwrap_or_default();
     let rows: Vec<&str> = rules.lines().filter(|line| line.starts_with('|')).skip(2).collect();
     assert_eq!(rows.len(), 16);
     for (row, number) in rows.into_iter().zip(1..) {

@@ -128,6 +128,11 @@ async fn an_answer_stays_within_what_tools_take_and_says_what_it_leaves_out() {
     for client in &all {
         let resource = &client.generic_xds_configs[0];
         assert_eq!(resource.config_status(), ConfigStatus::Synced);
-        assert_eq!(client.client_scope.contains("left out"), resource.xds_config.is_none(), "{}", client.client_scope);
+        assert_eq!(
+            client.client_scope.contains("contents omitted"),
+            resource.xds_config.is_none(),
+            "{}",
+            client.client_scope
+        );
     }
 }

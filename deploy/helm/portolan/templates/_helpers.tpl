@@ -11,7 +11,7 @@
 {{- end -}}
 {{- end -}}
 
-{{- /* What the command line and every selector look for. */ -}}
+{{- /* The labels that the command line and all selectors match. */ -}}
 {{- define "portolan.selectorLabels" -}}
 app.kubernetes.io/name: portolan
 app.kubernetes.io/instance: {{ .Release.Name }}
@@ -28,7 +28,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- if .Values.serviceAccount.create -}}
 {{- default (include "portolan.fullname" .) .Values.serviceAccount.name -}}
 {{- else -}}
-{{- required "serviceAccount.name: needed with serviceAccount.create=false" .Values.serviceAccount.name -}}
+{{- required "serviceAccount.name: required with serviceAccount.create=false" .Values.serviceAccount.name -}}
 {{- end -}}
 {{- end -}}
 
@@ -40,7 +40,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 {{- end -}}
 
-{{- /* Every node and its peer port, the same list for each: node 0 holds the seat. */ -}}
+{{- /* All replicas with their peer addresses. Every replica gets the same list; replica 0 is the Raft member. */ -}}
 {{- define "portolan.nodes" -}}
 {{- $name := include "portolan.fullname" . -}}
 {{- $nodes := list -}}
@@ -50,13 +50,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- join "," $nodes -}}
 {{- end -}}
 
-{{- /* The address before a port. */ -}}
+{{- /* The host part of a listen address. */ -}}
 {{- define "portolan.listen" -}}
 {{- $address := default "0.0.0.0" .Values.listenAddress -}}
 {{- if contains ":" $address }}[{{ $address }}]{{ else }}{{ $address }}{{ end -}}
 {{- end -}}
 
-{{- /* What every Service says of the families of addresses. */ -}}
+{{- /* The IP family settings of every Service. */ -}}
 {{- define "portolan.families" -}}
 {{- with .Values.ipFamilyPolicy }}
 ipFamilyPolicy: {{ . }}
@@ -83,7 +83,7 @@ ipFamilies: {{ toJson . }}
 {{- required "topology.trustDomain: set it to the topology's metadata.name, which cert-manager's certificate needs" (default $written .Values.topology.trustDomain) -}}
 {{- end -}}
 
-{{- /* What would install and then not start: refused here, in the words of the values. The program checks the rest. */ -}}
+{{- /* Rejects values that would install but fail to start. The program validates the rest. */ -}}
 {{- define "portolan.check" -}}
 {{- $topology := .Values.topology -}}
 {{- if not .Values.cluster -}}
@@ -98,7 +98,7 @@ ipFamilies: {{ toJson . }}
 {{- if $topology.content -}}
 {{- $parsed := fromYaml $topology.content -}}
 {{- if hasKey $parsed "Error" -}}
-{{- fail (printf "topology.content: %s; `portolan topology check FILE` says where" $parsed.Error) -}}
+{{- fail (printf "topology.content: %s; `portolan topology check FILE` shows the position" $parsed.Error) -}}
 {{- end -}}
 {{- $names := list -}}
 {{- range dig "spec" "regions" list $parsed -}}
@@ -120,9 +120,9 @@ ipFamilies: {{ toJson . }}
 {{- fail "tls.certManager.issuerRef.name: set it to the issuer of this federation's certificates" -}}
 {{- end -}}
 {{- if not (regexMatch "^([0-9.]*|[0-9a-fA-F:.]*:[0-9a-fA-F:.]*)$" .Values.listenAddress) -}}
-{{- fail (printf "listenAddress: `%s` is not an IP address; `::` stands for all, of both families" .Values.listenAddress) -}}
+{{- fail (printf "listenAddress: `%s` is not an IP address; use `::` for all IPv4 and IPv6 addresses" .Values.listenAddress) -}}
 {{- end -}}
 {{- if and .Values.xds.plaintext.enabled (not .Values.xds.plaintext.from) -}}
-{{- fail "xds.plaintext.from: say who may use the plain-text port, such as 10.0.0.0/8" -}}
+{{- fail "xds.plaintext.from: list the CIDRs that may use the plaintext port, such as 10.0.0.0/8" -}}
 {{- end -}}
 {{- end -}}

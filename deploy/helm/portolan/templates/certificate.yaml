@@ -12,10 +12,10 @@ spec:
   renewBefore: {{ .Values.tls.certManager.renewBefore }}
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
   usages: [digital signature, server auth, client auth]
-  # Who it is for peers …
+  # The identity that peers verify.
   uris:
     - spiffe://{{ include "portolan.trustDomain" . }}/cluster/{{ .Values.cluster }}
-  # … and for xDS clients, which check the name that they dialled.
+  # The names that xDS clients verify.
   dnsNames:
     - {{ $name }}
     - {{ $name }}.{{ .Release.Namespace }}

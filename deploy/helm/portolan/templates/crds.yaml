@@ -1,4 +1,4 @@
-{{- /* Not in crds/, which helm never upgrades. Kept when the release goes: with the definition goes every object. */}}
+{{- /* Not in crds/, which Helm never upgrades. Kept on uninstall, because deleting a CRD deletes its objects. */}}
 {{- if .Values.crds.install }}
 {{- range $path, $_ := .Files.Glob "files/crds/*.yaml" }}
 {{- $crd := $.Files.Get $path | fromYaml }}

@@ -1,5 +1,5 @@
 {{- if .Values.networkPolicy.enabled }}
-# Inbound alone: a control plane dials the API server, its peers, and endpoints and gateways of other clusters.
+# Ingress only: a control plane connects to the API server, its peers, and the endpoints and gateways of other clusters.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -14,7 +14,7 @@ spec:
     - ports: [{port: peers}]
       {{- with .Values.networkPolicy.peersFrom }}
       from:
-        # The nodes of this cluster, always.
+        # Always allow this cluster's replicas.
         - podSelector:
             matchLabels: {{- include "portolan.selectorLabels" $ | nindent 14 }}
         {{- toYaml . | nindent 8 }}

@@ -7,7 +7,7 @@ metadata:
   labels: {{- include "portolan.labels" . | nindent 4 }}
 spec:
   maxUnavailable: {{ .Values.podDisruptionBudget.maxUnavailable }}
-  # A node that is not ready protects nothing.
+  # A replica that is not ready can always be evicted.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {{- include "portolan.selectorLabels" . | nindent 6 }}

@@ -18,14 +18,14 @@ metadata:
   name: {{ $name }}-{{ .Release.Namespace }}
   labels: {{- include "portolan.labels" . | nindent 4 }}
 rules:
-  # What there is in this cluster.
+  # Service discovery.
   - apiGroups: [""]
     resources: [services, nodes, namespaces{{ if .Values.source.watchPods }}, pods{{ end }}]
     verbs: [list, watch]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch]
-  # Policy that is written as objects, what became of it, and what is wrong with it.
+  # Policy objects, their status, and Events.
   - apiGroups: [portolan.dev]
     resources: [trafficpolicies, drains]
     verbs: [list, watch]
@@ -35,7 +35,7 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
-  # Multi-Cluster Services: what is exported and imported, and what is said of exports.
+  # Multi-Cluster Services: read exports and imports, and write the status of exports.
   - apiGroups: [multicluster.x-k8s.io]
     resources: [serviceexports, serviceimports]
     verbs: [list, watch]
@@ -43,7 +43,7 @@ rules:
     resources: [serviceexports/status]
     verbs: [patch]
   {{- if .Values.source.writeImports }}
-  # What is written of the others' exports. RBAC cannot tell it apart from other Services and EndpointSlices.
+  # Write imports. RBAC cannot limit this to the Services and EndpointSlices that Portolan manages.
   - apiGroups: [multicluster.x-k8s.io]
     resources: [serviceimports]
     verbs: [create, patch, delete]
@@ -57,7 +57,7 @@ rules:
     resources: [endpointslices]
     verbs: [create, patch, delete]
   {{- end }}
-  # Routes of Services, and what is said of them.
+  # Routes attached to Services, and their status.
   - apiGroups: [gateway.networking.k8s.io]
     resources: [httproutes, grpcroutes]
     verbs: [list, watch]
@@ -65,8 +65,7 @@ rules:
     resources: [httproutes/status, grpcroutes/status]
     verbs: [patch]
   {{- if .Values.source.watchGateways }}
-  # Gateways, their certificates, and what is said of them. Of the Secrets only those of the type kubernetes.io/tls are
-  # asked for.
+  # Gateways, their certificates and their status. Only Secrets of type kubernetes.io/tls are requested.
   - apiGroups: [gateway.networking.k8s.io]
     resources: [gatewayclasses, gateways, referencegrants]
     verbs: [list, watch]
@@ -87,7 +86,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name
 subjects:
   - {kind: ServiceAccount, name: {{ include "portolan.serviceAccountName" . }}, namespace: {{ .Release.Namespace }}}
 ---
-# Which of the nodes publishes, and which writes objects.
+# Leader election: selects the replica that publishes cluster state and writes objects.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -99,7 +98,7 @@ rules:
     resources: [leases]
     resourceNames: [{{ $name }}, {{ $name }}-publisher]
     verbs: [get, update]
-  # What is made has no name yet by which it could be told apart.
+  # RBAC cannot restrict create by resource name.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]
@@ -115,8 +114,8 @@ subjects:
   - {kind: ServiceAccount, name: {{ include "portolan.serviceAccountName" . }}, namespace: {{ .Release.Namespace }}}
 {{- if .Values.rbac.aggregate }}
 ---
-# Who may edit a namespace may write the policy of its services, and who may view it may read that. Not Drains: they are
-# for whole zones and regions.
+# Users who can edit a namespace can write its TrafficPolicies, and users who can view it can read them. Drains are
+# excluded because they affect whole zones and regions.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

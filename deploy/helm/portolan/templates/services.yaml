@@ -1,5 +1,5 @@
 {{- $name := include "portolan.fullname" . }}
-# What xDS clients dial. Only nodes whose own cluster is synced.
+# For xDS clients. It selects only ready replicas, which have synced their own cluster.
 apiVersion: v1
 kind: Service
 metadata:
@@ -24,8 +24,8 @@ spec:
     - {name: grpc-plain, port: 7445, targetPort: xds-plaintext}
     {{- end }}
 ---
-# What the other clusters' control planes dial: any node relays to the one that is meant. Nodes that are not ready,
-# too: policy's group must come together before any of them has heard its own cluster.
+# For other clusters' control planes. Any replica relays a request to the right one. Unready replicas are included,
+# because the Raft group must form before they become ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -61,7 +61,7 @@ spec:
       nodePort: {{ . }}
       {{- end }}
 ---
-# Each node by its name, and what Prometheus finds.
+# A DNS name for each replica, and the scrape target for Prometheus.
 apiVersion: v1
 kind: Service
 metadata:

@@ -8,13 +8,13 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-nodes
-  # Nodes do not wait for each other: one that cannot start must not keep the rest down.
+  # Start replicas in parallel, so that one that cannot start does not block the others.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{- include "portolan.selectorLabels" . | nindent 6 }}
   template:
     metadata:
-      # Not the chart's version: what changes nothing in a node must not restart it.
+      # Omits the chart version, so that a chart upgrade alone does not restart the Pods.
       labels:
         {{- include "portolan.selectorLabels" . | nindent 8 }}
         {{- with .Values.podLabels }}
@@ -50,7 +50,7 @@ spec:
             - serve
             - --cluster={{ .Values.cluster }}
             - --node=$(POD_NAME)
-            # For one node as for several: those that come later must know who publishes.
+            # Set even for one replica, so that replicas added later can find the publisher.
             - --nodes={{ include "portolan.nodes" . }}
             - --publisher-lease={{ $name }}-publisher
             - --source=kube
@@ -99,7 +99,7 @@ spec:
             {{- if .Values.xds.plaintext.enabled }}
             - {name: xds-plaintext, containerPort: 7445}
             {{- end }}
-            # On loopback: `portolan -n NAMESPACE …` reaches it by a port-forward, and nobody else does.
+            # Bound to loopback. Only a port-forward reaches it, as used by `portolan -n NAMESPACE …`.
             - {name: admin, containerPort: 7480}
             - {name: metrics, containerPort: 7481}
           livenessProbe:
@@ -112,7 +112,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
           lifecycle:
-            # Clients find another node while this one still answers.
+            # Keep serving while clients move to another replica.
             preStop: {sleep: {seconds: 5}}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
@@ -120,7 +120,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           volumeMounts:
-            # Folders, never files of them (subPath): a change must reach the running node.
+            # Mount whole directories: subPath mounts do not receive updates.
             - {name: topology, mountPath: /etc/portolan/topology, readOnly: true}
             - {name: tls, mountPath: /etc/portolan/tls, readOnly: true}
             {{- if .Values.tls.caConfigMap }}
@@ -162,7 +162,7 @@ spec:
         {{- end }}
         {{- end }}
   {{- if .Values.persistence.enabled }}
-  # A node that goes keeps its volume: the policy group's seat is on it.
+  # Keep volumes when replicas are removed: replica 0's holds the Raft log.
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   volumeClaimTemplates:
     - metadata:

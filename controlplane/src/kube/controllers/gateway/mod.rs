@@ -161,7 +161,7 @@ impl Writer {
             // It has changed or gone: the watch tells, and then it is looked at again.
             Err(kube::Error::Api(answer)) if matches!(answer.code, 404 | 409) => true,
             Err(error) => {
-                tracing::warn!(kind = kind.type_().1, namespace = name.0, name = name.1, %error, "the status is not written");
+                tracing::warn!(kind = kind.type_().1, namespace = name.0, name = name.1, %error, "cannot write status");
                 false
             }
         }

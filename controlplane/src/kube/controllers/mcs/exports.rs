@@ -114,8 +114,8 @@ fn shape(service: Service) -> Option<Shape> {
         })
     });
     let refused = match (external, api_server) {
-        (true, _) => Some("it is of the type ExternalName"),
-        (_, true) => Some("it is this cluster's own API server, and another in each cluster"),
+        (true, _) => Some("its type is ExternalName"),
+        (_, true) => Some("it is the cluster's own API server, which differs in each cluster"),
         _ => None,
     };
     Some(Shape { created, headless, affinity, ports: ports.collect(), refused })
@@ -156,7 +156,7 @@ fn exports(
 /// Whether a declared export can be followed, in the words of its `Valid` condition.
 pub(super) fn validity(shape: Option<&Shape>) -> (bool, &'static str, String) {
     match shape {
-        None => (false, "NoService", "there is no Service of this name in the namespace".to_owned()),
+        None => (false, "NoService", "no Service with this name exists in the namespace".to_owned()),
         Some(Shape { refused: Some(why), .. }) => {
             (false, "InvalidServiceType", format!("the Service cannot be exported: {why}"))
         }
@@ -169,8 +169,8 @@ pub(super) fn validity(shape: Option<&Shape>) -> (bool, &'static str, String) {
 pub(super) fn readiness(valid: bool, published: bool) -> (bool, &'static str, &'static str) {
     match (valid, published) {
         (false, _) => (false, "Pending", "the export is not valid"),
-        (true, false) => (false, "Pending", "the Service has not been read yet, or has no port that a client can call"),
-        (true, true) => (true, "Exported", "the other clusters are told of the Service"),
+        (true, false) => (false, "Pending", "the Service has not been discovered yet, or has no usable port"),
+        (true, true) => (true, "Exported", "the Service is published to the other clusters"),
     }
 }
 

@@ -17,8 +17,8 @@ use crate::kube::api::mirror::{Forbidden, Mirror, Mirrored, Name};
 use crate::kube::events::Events;
 
 /// What is said of a ServiceImport of somebody else.
-const NOT_OURS: &str = "somebody else wrote this ServiceImport, so Portolan leaves it and writes no EndpointSlices for it; \
-                        delete it, and Portolan writes its own";
+const NOT_OURS: &str = "this ServiceImport is not managed by Portolan, which leaves it unchanged and writes no \
+                        EndpointSlices for it; delete it to let Portolan create its own";
 
 pub(super) struct Imports {
     /// All of them: of a name there can be only one.

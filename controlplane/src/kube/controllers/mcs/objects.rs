@@ -100,11 +100,11 @@ impl Objects {
             Err(kube::Error::Api(status)) if status.code == 404 && !part.is_empty() => return,
             Err(error) => error,
         };
-        tracing::warn!(kind = subject.0, namespace = name.0, name = name.1, %error, "the object is not written");
+        tracing::warn!(kind = subject.0, namespace = name.0, name = name.1, %error, "cannot write MCS object");
         if is_refusal(&error) {
             // One that is refused (an address that no slice may have) does not hold up the others.
             let about = reference(resource, name, uid.map(str::to_owned));
-            self.events.warn(about, "NotWritten", format!("the API server refuses it: {error}"));
+            self.events.warn(about, "NotWritten", format!("rejected by the API server: {error}"));
             let again = self.refusals.add(subject, asked, Instant::now());
             self.later(again);
         } else {
@@ -123,12 +123,17 @@ impl Objects {
         match self.api(resource, name).delete(&name.1, &parameters).await {
             Ok(_) => {
                 self.refusals.remove(&subject);
-                tracing::info!(kind = resource.kind, namespace = name.0, name = name.1, "removed: nobody exports it");
+                tracing::info!(
+                    kind = resource.kind,
+                    namespace = name.0,
+                    name = name.1,
+                    "deleted MCS object: no cluster exports the service"
+                );
             }
             // Somebody was faster.
             Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => {}
             Err(error) => {
-                tracing::warn!(kind = resource.kind, namespace = name.0, name = name.1, %error, "not removed");
+                tracing::warn!(kind = resource.kind, namespace = name.0, name = name.1, %error, "cannot delete MCS object");
                 let refused = is_refusal(&error).then(|| self.refusals.add(subject, &Value::Null, Instant::now()));
                 self.later(refused.unwrap_or_else(|| Instant::now() + AGAIN_AFTER));
             }

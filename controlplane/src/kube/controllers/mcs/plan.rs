@@ -179,7 +179,7 @@ fn conflict(exported: &[Exported<'_>]) -> Option<Conflict> {
             said.push(("TypeConflict", format!("cluster {cluster} exports it as {}", kind(export))));
         }
         if export.affinity != oldest.export.affinity {
-            said.push(("SessionAffinityConflict", format!("cluster {cluster} has another session affinity")));
+            said.push(("SessionAffinityConflict", format!("cluster {cluster} has a different session affinity")));
         }
         for port in &export.ports {
             let older = exported.iter().take_while(|it| it.cluster != *cluster).flat_map(|it| &it.export.ports);
@@ -187,12 +187,16 @@ fn conflict(exported: &[Exported<'_>]) -> Option<Conflict> {
             let excludes = |other: &ExportedPort| is_same(other, port) || other.name.is_some() != port.name.is_some();
             if let Some(other) = older.into_iter().find(|other| excludes(other) && *other != port) {
                 let (theirs, first) = (written(port), written(other));
-                let differs = format!("cluster {cluster} has the port {theirs}, and an older export {first}");
+                let differs = format!("cluster {cluster} has port {theirs}, but an older export has {first}");
                 said.push(("PortConflict", differs));
             }
         }
     }
-    let holds = format!("the export of cluster {} is the oldest and holds ({})", oldest.cluster, kind(oldest.export));
+    let holds = format!(
+        "the export of cluster {} is the oldest and takes precedence ({})",
+        oldest.cluster,
+        kind(oldest.export)
+    );
     let reasons: BTreeSet<&str> = said.iter().map(|(reason, _)| *reason).collect();
     let said: Vec<String> = said.into_iter().map(|(_, said)| said).collect();
     (!said.is_empty()).then(|| Conflict {

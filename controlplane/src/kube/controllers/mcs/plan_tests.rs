@@ -224,8 +224,8 @@ fn of_exports_in_conflict_the_older_holds_and_it_is_said() {
     assert_eq!(reason, "PortConflict,SessionAffinityConflict,TypeConflict");
     assert_eq!(
         message,
-        "cluster use1-a exports it as Headless; cluster use1-a has another session affinity; cluster use1-a has the port grpc \
-         81/TCP, and an older export grpc 80/TCP; the export of cluster use1-b is the oldest and holds (ClusterSetIP)"
+        "cluster use1-a exports it as Headless; cluster use1-a has a different session affinity; cluster use1-a has port grpc \
+         81/TCP, but an older export has grpc 80/TCP; the export of cluster use1-b is the oldest and takes precedence (ClusterSetIP)"
     );
 }
 

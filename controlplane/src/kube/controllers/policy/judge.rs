@@ -30,7 +30,7 @@ impl Verdict {
         match reason {
             // What another owns is a conflict, in the words of the objects' own API.
             "Owned" => Self::Refused { reason: "Conflicted", message },
-            LEAVES_NOTHING => Self::Refused { reason, message: message + "; it is tried again when its spec changes" },
+            LEAVES_NOTHING => Self::Refused { reason, message: message + "; it is retried when its spec changes" },
             _ => Self::Refused { reason, message },
         }
     }
@@ -70,8 +70,8 @@ pub(super) fn judge(key: &str, read: Read, set: &PolicySet, topology: &Topology,
 fn not_config(topology: &Topology, cluster: &ClusterName) -> Verdict {
     let names: Vec<_> = topology.config_clusters().map(|it| it.name.as_str()).collect();
     let mend = match names.as_slice() {
-        [] => "the topology has none: `controlPlane: {config: true}` makes one".to_owned(),
-        names => format!("those that are: {}", names.join(", ")),
+        [] => "there is none: set `controlPlane: {config: true}` on one".to_owned(),
+        names => format!("config clusters: {}", names.join(", ")),
     };
     Verdict::refused("NotAConfigCluster", format!("cluster {cluster} is not a config cluster of the topology; {mend}"))
 }

@@ -150,7 +150,7 @@ impl Writer {
         for key in gone(&set, &topology, cluster, |key| synced(key) && !objects.contains_key(key)) {
             let verdict = writes.next(self.write(PolicyChange::Delete(vec![key.clone()]))).await;
             if let Verdict::Refused { message, .. } = &verdict {
-                tracing::warn!(%key, %message, "the object is gone from Kubernetes and its policy stays for now");
+                tracing::warn!(%key, %message, "cannot delete the policy of a deleted Kubernetes object yet");
             }
             if verdict.is_read_only() {
                 // So does that of the others that are gone.
@@ -190,7 +190,7 @@ impl Writer {
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
         if let Err(error) = api.patch_status(&object.name, &parameters, &Patch::Apply(&patch)).await {
             // Deleted meanwhile, or told again at the next look.
-            tracing::debug!(key = object.key, %error, "the status is not written");
+            tracing::debug!(key = object.key, %error, "cannot write status");
         }
     }
 }

@@ -65,7 +65,7 @@ fn a_cluster_that_is_no_config_cluster_is_told_which_are() {
         panic!()
     };
     assert_eq!(reason, "NotAConfigCluster");
-    assert_eq!(message, "cluster use1-b is not a config cluster of the topology; those that are: use1-a");
+    assert_eq!(message, "cluster use1-b is not a config cluster of the topology; config clusters: use1-a");
 }
 
 #[test]

@@ -122,7 +122,7 @@ fn slices_that_stay_without_their_service_are_named() {
     state.take(Update::Service(Event::Delete(object("a", service("a", None)))), at(100));
     state.services();
     assert!(heard(&mut state, 129).is_empty(), "they go after it");
-    let named = "the Service `a.shop` that it belongs to is not there or cannot be used; nor are its endpoints";
+    let named = "its Service `a.shop` is missing or invalid, so its endpoints are ignored";
     assert_eq!(heard(&mut state, 130), [("EndpointSlice shop/a-1".to_owned(), named.to_owned())].into());
     // Without the uid `kubectl describe` would not show the Event.
     let about: Vec<_> = state.notes().objects.into_iter().map(|(about, _)| about.uid).collect();
@@ -144,8 +144,8 @@ fn an_object_that_turns_bad_keeps_its_last_good_state_and_is_named() {
     take(&mut state, [Update::Slice(Event::Apply(bad("a-1"))), Update::Service(Event::Apply(bad("b")))]);
     assert_eq!(state.services(), None);
     let warnings = state.status().warnings;
-    assert_eq!(warnings["EndpointSlice shop/a-1"], "it is broken; its last good state stands");
-    assert_eq!(warnings["Service shop/b"], "it is broken; it is left out");
+    assert_eq!(warnings["EndpointSlice shop/a-1"], "it is broken; its last valid state remains in effect");
+    assert_eq!(warnings["Service shop/b"], "it is broken; the object is ignored");
     // A relist of the same tells the same.
     take(&mut state, listed(Update::Slice, vec![bad("a-1")]));
     assert_eq!((state.services(), state.status().warnings), (None, warnings));
@@ -163,7 +163,7 @@ fn what_services_do_without_may_be_forbidden() {
     take(&mut state, listed(Update::Slice, vec![]));
     assert!(state.services().unwrap().synced);
     let errors = state.status().errors;
-    assert_eq!(errors["nodes"], "nodes are forbidden: allow get, list and watch by RBAC (no)");
+    assert_eq!(errors["nodes"], "nodes are forbidden: allow get, list and watch in RBAC (no)");
 
     let mut state = State::new("kube".into(), Watched::default());
     take(&mut state, listed(Update::Service, vec![object("a", service("a", None))]));
@@ -187,7 +187,7 @@ fn silence_is_told_with_its_age_until_there_is_an_answer() {
     // A watch that is taken up where it ended tells of no object.
     assert_eq!(
         state.take(Update::Answered(Kind::EndpointSlice), later),
-        ["kube: endpointslices.discovery.k8s.io are seen again"]
+        ["kube: the watch of endpointslices.discovery.k8s.io has recovered"]
     );
     assert_eq!(state.status().silent_since, None);
 }

@@ -34,37 +34,37 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Takes a region, cluster or zone out of service, and gives it back.
+        description: Takes a region, cluster or zone out of service, and restores it afterwards.
         properties:
           spec:
-            description: Takes a region, cluster or zone out of service, and gives it back.
+            description: Takes a region, cluster or zone out of service, and restores it afterwards.
             properties:
               endTime:
-                description: When it ends by itself; never if it is left out.
+                description: When the drain ends. By default, it lasts until it is deleted.
                 format: date-time
                 maxLength: 64
                 nullable: true
                 type: string
               force:
-                description: Whether it goes on even if a service has nowhere left.
+                description: Whether to accept the drain even if it leaves a service without other endpoints.
                 nullable: true
                 type: boolean
               over:
-                description: How long the way out takes; `5m` if it is left out.
+                description: The time over which traffic moves away. Defaults to `5m`.
                 maxLength: 32
                 minLength: 2
                 nullable: true
                 pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                 type: string
               percent:
-                description: How much of its capacity is taken away; 100 if it is left out.
+                description: The percentage of capacity to remove. Defaults to 100.
                 format: int64
                 maximum: 100.0
                 minimum: 1.0
                 nullable: true
                 type: integer
               reason:
-                description: Why, for the people who find it.
+                description: A note that explains the drain to other operators.
                 maxLength: 1024
                 minLength: 1
                 type: string
@@ -72,14 +72,14 @@ spec:
                 - message: the reason is empty
                   rule: self.matches('[^\\s]')
               restoreOver:
-                description: How long the way back takes; `10m` if it is left out.
+                description: The time over which traffic returns after the drain ends. Defaults to `10m`.
                 maxLength: 32
                 minLength: 2
                 nullable: true
                 pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                 type: string
               scope:
-                description: "What is drained: exactly one of `region`, `cluster` and `zone`."
+                description: What to drain. Set exactly one of `region`, `cluster` and `zone`.
                 properties:
                   cluster:
                     description: A whole cluster.
@@ -101,10 +101,10 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: the scope names exactly one of `region`, `cluster` and `zone`
+                - message: "`scope` must set exactly one of `region`, `cluster` and `zone`"
                   rule: "[has(self.region), has(self.cluster), has(self.zone)].filter(given, given).size() == 1"
               services:
-                description: For which services, as `NAME.NAMESPACE`; all of them if it is left out.
+                description: The services to drain, each as `NAME.NAMESPACE`. Defaults to all services.
                 items:
                   maxLength: 127
                   type: string
@@ -113,7 +113,7 @@ spec:
                 nullable: true
                 type: array
               startTime:
-                description: From when; at once if it is left out.
+                description: When the drain starts. Defaults to immediately.
                 format: date-time
                 maxLength: 64
                 nullable: true
@@ -126,29 +126,29 @@ spec:
             - message: "`endTime` is not after `startTime`"
               rule: "!has(self.startTime) || !has(self.endTime) || timestamp(self.startTime) < timestamp(self.endTime)"
           status:
-            description: How a Drain stands.
+            description: The observed state of a Drain.
             nullable: true
             properties:
               clusters:
                 default: []
-                description: What each cluster has applied.
+                description: The policy state of each cluster.
                 items:
-                  description: What a cluster has of a policy.
+                  description: The policy state of one cluster.
                   properties:
                     nacked:
                       description: >-
-                        How many clients of its control plane refuse what they were sent, once it has
-                        said so.
+                        The number of the cluster's xDS clients that NACKed their configuration. Absent
+                        until the cluster reports it.
                       format: int64
                       maximum: 4294967295.0
                       minimum: 0.0
                       nullable: true
                       type: integer
                     name:
-                      description: The cluster.
+                      description: The cluster's name.
                       type: string
                     revision:
-                      description: The policy revision that it has applied, once it has said so.
+                      description: The policy revision that the cluster has applied. Absent until it reports one.
                       format: int64
                       minimum: 0.0
                       nullable: true
@@ -159,25 +159,25 @@ spec:
                 type: array
               conditions:
                 default: []
-                description: What is so, or not.
+                description: The object's conditions.
                 items:
-                  description: One thing that is so, or not.
+                  description: One aspect of the object's current state.
                   properties:
                     lastTransitionTime:
                       description: When `status` last changed.
                       format: date-time
                       type: string
                     message:
-                      description: Why, for people.
+                      description: A human-readable explanation.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The generation of the object that it is about.
+                      description: The object generation that this condition describes.
                       format: int64
                       nullable: true
                       type: integer
                     reason:
-                      description: Why, in one word.
+                      description: A machine-readable reason for the status.
                       maxLength: 1024
                       minLength: 1
                       type: string
@@ -189,7 +189,7 @@ spec:
                       - Unknown
                       type: string
                     type:
-                      description: "What it is about: `Accepted`, `Programmed`, `Drained` or `ResolvedRefs`."
+                      description: "The condition type: `Accepted`, `Programmed`, `Drained` or `ResolvedRefs`."
                       maxLength: 316
                       minLength: 1
                       type: string
@@ -202,24 +202,24 @@ spec:
                   type: object
                 type: array
               percent:
-                description: How much is taken away by now.
+                description: The percentage of capacity removed so far.
                 format: int64
                 maximum: 4294967295.0
                 minimum: 0.0
                 nullable: true
                 type: integer
               phase:
-                description: Where it is on its way.
+                description: "`Pending`, `Ramping`, `Complete`, `Restoring` or `Ended`."
                 nullable: true
                 type: string
               remainingRequestsPerSecond:
-                description: What still arrives in what is drained.
+                description: The request rate that clients still send to the drained scope.
                 format: int64
                 minimum: 0.0
                 nullable: true
                 type: integer
               revision:
-                description: The revision of policy that wrote it last.
+                description: The policy revision of the last change to this object.
                 format: int64
                 minimum: 0.0
                 nullable: true

@@ -28,54 +28,54 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: How a service's traffic is placed, balanced and protected.
+        description: Controls how a service's traffic is placed, balanced and retried.
         properties:
           spec:
-            description: How a service's traffic is placed, balanced and protected.
+            description: Controls how a service's traffic is placed, balanced and retried.
             properties:
               capacity:
-                description: What one ready endpoint of weight 1 can serve.
+                description: The capacity of one ready endpoint of weight 1.
                 nullable: true
                 properties:
                   concurrentRequests:
-                    description: Requests at once.
+                    description: Concurrent requests. Not supported yet.
                     format: int64
                     maximum: 4294967295.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   requestsPerSecond:
-                    description: Requests a second.
+                    description: Requests per second.
                     format: double
                     nullable: true
                     type: number
                     x-kubernetes-validations:
-                    - message: "`requestsPerSecond` is more than 0"
+                    - message: "`requestsPerSecond` must be more than 0"
                       rule: self > 0.0
                 type: object
                 x-kubernetes-validations:
-                - message: exactly one of `requestsPerSecond` and `concurrentRequests`
+                - message: set exactly one of `requestsPerSecond` and `concurrentRequests`
                   rule: has(self.requestsPerSecond) != has(self.concurrentRequests)
               connection:
-                description: Limits of what is open at once.
+                description: Each client's connection and request limits.
                 nullable: true
                 properties:
                   connectTimeout:
-                    description: How long a connection may take to open.
+                    description: The time limit for opening a connection.
                     maxLength: 32
                     minLength: 2
                     nullable: true
                     pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                     type: string
                   maxPendingRequests:
-                    description: Requests that wait for a connection.
+                    description: The maximum number of requests waiting for a connection.
                     format: int64
                     maximum: 4294967295.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   maxRequests:
-                    description: Requests in flight of one client to the service.
+                    description: The maximum number of requests that one client has in flight to the service.
                     format: int64
                     maximum: 4294967295.0
                     minimum: 1.0
@@ -83,7 +83,7 @@ spec:
                     type: integer
                 type: object
               loadBalancer:
-                description: How endpoints are picked.
+                description: How a client picks an endpoint.
                 nullable: true
                 properties:
                   custom:
@@ -102,7 +102,7 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   maglev:
-                    description: Settings of `Maglev`, whose `header` names where a call's key is.
+                    description: Settings of `Maglev`. `header` is the request header to hash.
                     nullable: true
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
@@ -122,7 +122,7 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   ringHash:
-                    description: Settings of `RingHash`, whose `header` names where a call's key is.
+                    description: Settings of `RingHash`. `header` is the request header to hash.
                     nullable: true
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
@@ -132,7 +132,7 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   type:
-                    description: Which; `LeastRequest` if it is left out.
+                    description: The load balancing strategy. Defaults to `LeastRequest`.
                     enum:
                     - LeastRequest
                     - RoundRobin
@@ -147,7 +147,7 @@ spec:
                     nullable: true
                     type: string
                   warmup:
-                    description: How a new endpoint is warmed up.
+                    description: Slow start settings for new endpoints.
                     nullable: true
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
@@ -162,7 +162,7 @@ spec:
                 nullable: true
                 properties:
                   allowedRegions:
-                    description: Never beyond these regions, even when all are down.
+                    description: Traffic never goes to other regions, even if all of these are down.
                     items:
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -172,9 +172,9 @@ spec:
                     nullable: true
                     type: array
                   clusterWeights:
-                    description: Instead of tiers.
+                    description: Splits traffic among clusters by weight instead of by tier.
                     items:
-                      description: A cluster's part.
+                      description: A weighted cluster.
                       properties:
                         cluster:
                           description: The cluster.
@@ -182,7 +182,7 @@ spec:
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                           type: string
                         weight:
-                          description: Its weight against the others; 0 takes its traffic away.
+                          description: The weight relative to the other clusters. 0 removes the cluster.
                           format: int64
                           maximum: 4294967295.0
                           minimum: 0.0
@@ -198,20 +198,18 @@ spec:
                     - message: every weight is zero
                       rule: self.exists(target, target.weight > 0)
                   failback:
-                    description: How traffic comes back to what was lost.
+                    description: How traffic returns to a recovered locality.
                     nullable: true
                     properties:
                       holdDown:
-                        description: >-
-                          How long a place must have been back before it takes traffic; `30s` if it is
-                          left out.
+                        description: How long the locality must be healthy before the ramp starts. Defaults to `30s`.
                         maxLength: 32
                         minLength: 2
                         nullable: true
                         pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                         type: string
                       ramp:
-                        description: From nothing to all in this time; `60s` if it is left out.
+                        description: The time to ramp up to the full share. Defaults to `60s`.
                         maxLength: 32
                         minLength: 2
                         nullable: true
@@ -219,9 +217,9 @@ spec:
                         type: string
                     type: object
                   failover:
-                    description: Instead of the topology's failover.
+                    description: The failover targets. Overrides those of the topology.
                     items:
-                      description: A region's part.
+                      description: A weighted region.
                       properties:
                         region:
                           description: The region.
@@ -229,7 +227,7 @@ spec:
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                           type: string
                         weight:
-                          description: Its weight against the others.
+                          description: The weight relative to the other regions.
                           format: int64
                           maximum: 4294967295.0
                           minimum: 0.0
@@ -245,14 +243,16 @@ spec:
                     - message: every weight is zero
                       rule: self.exists(target, target.weight > 0)
                   overprovisioningPercent:
-                    description: Used where demand is unknown; 140 if it is left out.
+                    description: >-
+                      The overprovisioning factor, used when demand or capacity is unknown. Defaults
+                      to 140.
                     format: int64
                     maximum: 1000.0
                     minimum: 100.0
                     nullable: true
                     type: integer
                   preference:
-                    description: How far traffic stays near; `Zone` if it is left out.
+                    description: Whether to prefer the client's zone, its region or neither. Defaults to `Zone`.
                     enum:
                     - Zone
                     - Region
@@ -260,7 +260,7 @@ spec:
                     nullable: true
                     type: string
                   targetUtilizationPercent:
-                    description: A tier spills above this; 80 if it is left out.
+                    description: Traffic spills to the next tier above this utilization. Defaults to 80.
                     format: int64
                     maximum: 100.0
                     minimum: 1.0
@@ -268,39 +268,39 @@ spec:
                     type: integer
                 type: object
                 x-kubernetes-validations:
-                - message: "`failover` and `clusterWeights` exclude each other: cluster weights stand instead of tiers"
+                - message: "`failover` and `clusterWeights` are mutually exclusive: cluster weights replace the failover tiers"
                   rule: "!has(self.failover) || !has(self.clusterWeights)"
               outlierDetection:
-                description: When an endpoint is taken for broken.
+                description: When clients eject failing endpoints.
                 nullable: true
                 properties:
                   baseEjectionTime:
-                    description: For how long the first time.
+                    description: The duration of the first ejection.
                     maxLength: 32
                     minLength: 2
                     nullable: true
                     pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                     type: string
                   consecutiveErrors:
-                    description: After so many errors in a row.
+                    description: The number of consecutive errors that ejects an endpoint.
                     format: int64
                     maximum: 4294967295.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   ejectWholeLocality:
-                    description: Whether a locality that is dead as a whole is ejected as one.
+                    description: Whether to eject a locality entirely when all of its endpoints fail.
                     nullable: true
                     type: boolean
                   interval:
-                    description: How often it is looked at.
+                    description: How often endpoints are evaluated.
                     maxLength: 32
                     minLength: 2
                     nullable: true
                     pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                     type: string
                   maxEjectionPercent:
-                    description: At most so many of a locality.
+                    description: The maximum percentage of a locality's endpoints to eject.
                     format: int64
                     maximum: 100.0
                     minimum: 0.0
@@ -308,29 +308,29 @@ spec:
                     type: integer
                 type: object
               retry:
-                description: What is tried again.
+                description: The retry policy.
                 nullable: true
                 properties:
                   attempts:
-                    description: How often, beyond the first.
+                    description: The maximum number of retries after the first attempt.
                     format: int64
                     maximum: 10.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   backoff:
-                    description: How long between two.
+                    description: The backoff between attempts.
                     nullable: true
                     properties:
                       base:
-                        description: The first; `25ms` if it is left out.
+                        description: The backoff before the first retry. Defaults to `25ms`.
                         maxLength: 32
                         minLength: 2
                         nullable: true
                         pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                         type: string
                       max:
-                        description: The longest; `250ms` if it is left out.
+                        description: The maximum backoff. Defaults to `250ms`.
                         maxLength: 32
                         minLength: 2
                         nullable: true
@@ -338,14 +338,14 @@ spec:
                         type: string
                     type: object
                   budgetPercent:
-                    description: At most so many retries for a hundred requests.
+                    description: The maximum number of retries per 100 requests.
                     format: int64
                     maximum: 100.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   "on":
-                    description: After which gRPC statuses.
+                    description: The gRPC status codes to retry.
                     items:
                       maxLength: 32
                       type: string
@@ -354,7 +354,7 @@ spec:
                     nullable: true
                     type: array
                   perTryTimeout:
-                    description: How long one may take.
+                    description: The time limit for one attempt.
                     maxLength: 32
                     minLength: 2
                     nullable: true
@@ -362,11 +362,11 @@ spec:
                     type: string
                 type: object
               rollout:
-                description: In which order regions take a change of this policy.
+                description: The order in which regions apply a change to this policy. Not supported yet.
                 nullable: true
                 properties:
                   interval:
-                    description: How long between two.
+                    description: The delay between regions.
                     maxLength: 32
                     minLength: 2
                     nullable: true
@@ -383,29 +383,29 @@ spec:
                     type: array
                 type: object
               targetRefs:
-                description: What it is for, in its own namespace.
+                description: The targets, in the policy's namespace.
                 items:
-                  description: What a policy is for.
+                  description: A target of the policy.
                   properties:
                     group:
-                      description: "The API group: the core group, `\"\"`."
+                      description: The API group. Only the core group, `""`, is supported.
                       enum:
                       - ""
                       nullable: true
                       type: string
                     kind:
-                      description: "`Service`, or `Namespace` for all services of the policy's own."
+                      description: "`Service`, or `Namespace` for all services in the policy's namespace."
                       enum:
                       - Service
                       - Namespace
                       type: string
                     name:
-                      description: Its name.
+                      description: The target's name.
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     sectionName:
-                      description: A port's name; all ports if it is left out.
+                      description: The name of one port of the Service. Defaults to all ports.
                       maxLength: 63
                       minLength: 1
                       nullable: true
@@ -415,48 +415,48 @@ spec:
                   - name
                   type: object
                   x-kubernetes-validations:
-                  - message: only a Service has ports to name
+                  - message: "`sectionName` is only valid for a Service target"
                     rule: self.kind == 'Service' || !has(self.sectionName)
                 maxItems: 16
                 minItems: 1
                 type: array
               timeout:
-                description: The whole time that a request may take, retries included.
+                description: The time limit for a request, including retries.
                 maxLength: 32
                 minLength: 2
                 nullable: true
                 pattern: ^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$
                 type: string
                 x-kubernetes-validations:
-                - message: a timeout of zero fails every request
+                - message: "`timeout` is zero, which would fail every request"
                   rule: self.matches('[1-9]')
             required:
             - targetRefs
             type: object
           status:
-            description: How a TrafficPolicy stands.
+            description: The observed state of a TrafficPolicy.
             nullable: true
             properties:
               clusters:
                 default: []
-                description: What each cluster has applied.
+                description: The policy state of each cluster.
                 items:
-                  description: What a cluster has of a policy.
+                  description: The policy state of one cluster.
                   properties:
                     nacked:
                       description: >-
-                        How many clients of its control plane refuse what they were sent, once it has
-                        said so.
+                        The number of the cluster's xDS clients that NACKed their configuration. Absent
+                        until the cluster reports it.
                       format: int64
                       maximum: 4294967295.0
                       minimum: 0.0
                       nullable: true
                       type: integer
                     name:
-                      description: The cluster.
+                      description: The cluster's name.
                       type: string
                     revision:
-                      description: The policy revision that it has applied, once it has said so.
+                      description: The policy revision that the cluster has applied. Absent until it reports one.
                       format: int64
                       minimum: 0.0
                       nullable: true
@@ -467,25 +467,25 @@ spec:
                 type: array
               conditions:
                 default: []
-                description: What is so, or not.
+                description: The object's conditions.
                 items:
-                  description: One thing that is so, or not.
+                  description: One aspect of the object's current state.
                   properties:
                     lastTransitionTime:
                       description: When `status` last changed.
                       format: date-time
                       type: string
                     message:
-                      description: Why, for people.
+                      description: A human-readable explanation.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The generation of the object that it is about.
+                      description: The object generation that this condition describes.
                       format: int64
                       nullable: true
                       type: integer
                     reason:
-                      description: Why, in one word.
+                      description: A machine-readable reason for the status.
                       maxLength: 1024
                       minLength: 1
                       type: string
@@ -497,7 +497,7 @@ spec:
                       - Unknown
                       type: string
                     type:
-                      description: "What it is about: `Accepted`, `Programmed`, `Drained` or `ResolvedRefs`."
+                      description: "The condition type: `Accepted`, `Programmed`, `Drained` or `ResolvedRefs`."
                       maxLength: 316
                       minLength: 1
                       type: string
@@ -510,7 +510,7 @@ spec:
                   type: object
                 type: array
               revision:
-                description: The revision of policy that wrote it last.
+                description: The policy revision of the last change to this object.
                 format: int64
                 minimum: 0.0
                 nullable: true
