@@ -106,7 +106,7 @@ mod tests {
             }
         }
         assert_eq!(*damped.services.borrow_and_update(), services(Health::NotReady));
-        assert!(damped.status.borrow().warnings["a.shop"].contains("10.0.0.1:80 turned unready"));
+        assert!(damped.status.borrow().warnings["a.shop"].contains("10.0.0.1:80 is flapping"));
         let down = Instant::now();
         damped.services.changed().await.unwrap();
         assert_eq!(*damped.services.borrow(), services(Health::Ready));

@@ -79,12 +79,12 @@ fn what_cannot_be_had_without_a_proxy_or_at_all_is_said() {
         (
             service,
             format!("hostnames: [a.test], rules: [{{{backend}}}]"),
-            "Accepted UnsupportedValue: `hostnames` mean nothing",
+            "Accepted UnsupportedValue: `hostnames` is not supported with a Service parent",
         ),
         (
             service,
             format!("rules: [{{matches: [{{queryParams: [{{name: q, value: v}}]}}], {backend}}}]"),
-            "Accepted UnsupportedValue: `queryParams` match nothing",
+            "Accepted UnsupportedValue: `queryParams` is not supported with a Service parent",
         ),
         (
             service,
