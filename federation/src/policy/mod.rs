@@ -22,10 +22,6 @@ mod types;
 mod voters;
 
 #[cfg(test)]
-mod crash;
-#[cfg(test)]
-mod damaged_tests;
-#[cfg(test)]
 mod tests;
 
 pub use access::{Policy, Reason, Standing, WriteError};

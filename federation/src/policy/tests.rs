@@ -2,6 +2,9 @@
 //!
 //! Time is paused: what waits here, waits in simulated time.
 
+mod damaged;
+mod store;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -18,7 +21,7 @@ use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::crash::CrashStore;
+use self::store::CrashStore;
 use super::message::{Frame, Refusal, Reply, Request};
 use super::*;
 use crate::disk::{Disk, Store};

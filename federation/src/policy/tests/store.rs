@@ -11,10 +11,10 @@ use openraft::testing::{StoreBuilder, Suite};
 use openraft::{LogId, RaftSnapshotBuilder, StorageError, Vote};
 use parking_lot::Mutex;
 
-use super::log::LogStore;
-use super::state::StateMachine;
-use super::types::PolicyRaft;
 use crate::disk::{SledStore, Store};
+use crate::policy::log::LogStore;
+use crate::policy::state::StateMachine;
+use crate::policy::types::PolicyRaft;
 
 type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
 

@@ -11,9 +11,9 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 
-use super::tests::topology;
-use super::{Config, Courier, Seat, StartError};
+use super::topology;
 use crate::disk::{DirDisk, Disk};
+use crate::policy::{Config, Courier, Seat, StartError};
 
 struct Nobody;
 
