@@ -38,7 +38,7 @@ pub enum DirDiskError {
         expected: String,
     },
     /// The operating system refuses.
-    #[error("{}: cannot use this as data directory", path.display())]
+    #[error("{}: cannot use this path as the data directory", path.display())]
     Io {
         /// The file or directory.
         path: PathBuf,
@@ -64,7 +64,7 @@ impl DirDisk {
             let path = path.to_owned();
             move |source| DirDiskError::Io { path, source }
         };
-        fs::create_dir_all(root.join(RECORDS)).map_err(at(&root))?;
+        create_folders(&root.join(RECORDS)).map_err(at(&root))?;
         let path = root.join(LOCK);
         let lock = OpenOptions::new().create(true).truncate(false).write(true).open(&path).map_err(at(&path))?;
         match lock.try_lock() {
@@ -102,7 +102,7 @@ impl Disk for DirDisk {
     fn write_from(&self, record: &str, write: &mut Writing<'_>) -> io::Result<()> {
         let path = self.path(record)?;
         if let Some(folder) = path.parent() {
-            fs::create_dir_all(folder)?;
+            create_folders(folder)?;
         }
         replace(&path, write)
     }
@@ -110,7 +110,7 @@ impl Disk for DirDisk {
     fn remove(&self, record: &str) -> io::Result<()> {
         let path = self.path(record)?;
         match fs::remove_file(&path) {
-            Ok(()) => sync_folder(&path),
+            Ok(()) => sync_parent(&path),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(error),
         }
@@ -130,9 +130,9 @@ impl Disk for DirDisk {
 
     fn set_store_aside(&self) -> io::Result<String> {
         let kept = (1..).map(|n| self.root.join(format!("{STORE}.damaged-{n}"))).find(|kept| !kept.exists());
-        let kept = kept.ok_or_else(|| io::Error::other("no name is left to keep the store under"))?;
+        let kept = kept.ok_or_else(|| io::Error::other("no unused name is left for the damaged store"))?;
         fs::rename(self.root.join(STORE), &kept)?;
-        sync_folder(&kept)?;
+        sync_parent(&kept)?;
         Ok(kept.display().to_string())
     }
 }
@@ -152,14 +152,26 @@ fn replace(path: &Path, write: &mut Writing<'_>) -> io::Result<()> {
     unfinished.push(UNFINISHED);
     let unfinished = PathBuf::from(unfinished);
     let mut file = BufWriter::new(File::create(&unfinished)?);
-    write(&mut file)?;
-    file.into_inner()?.sync_all()?;
+    if let Err(error) = write(&mut file).and_then(|()| file.into_inner()?.sync_all()) {
+        // On a nearly full disk the partial file would hold on to the last free space.
+        let _ = fs::remove_file(&unfinished);
+        return Err(error);
+    }
     fs::rename(&unfinished, path)?;
-    sync_folder(path)
+    sync_parent(path)
 }
 
-fn sync_folder(path: &Path) -> io::Result<()> {
-    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+/// Makes the directory entry of `path` durable.
+pub(super) fn sync_parent(path: &Path) -> io::Result<()> {
+    std::path::absolute(path)?.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+}
+
+/// Creates `folder` and its missing ancestors, durably.
+pub(super) fn create_folders(folder: &Path) -> io::Result<()> {
+    let folder = std::path::absolute(folder)?;
+    let missing: Vec<&Path> = folder.ancestors().take_while(|ancestor| !ancestor.exists()).collect();
+    fs::create_dir_all(&folder)?;
+    missing.into_iter().try_for_each(sync_parent)
 }
 
 fn collect(folder: &Path, prefix: &str, records: &mut Vec<String>) -> io::Result<()> {

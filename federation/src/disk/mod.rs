@@ -1,8 +1,9 @@
-//! The data directory as everything here sees it: named records and a key-value store for the Raft log. Handed in, so
-//! that a whole fleet can run in one process, and so that a test can lose what was not flushed.
+//! The data directory: named records, and a key-value store for the Raft log. Callers pass in a [`Disk`], so that tests
+//! can run many control planes in one process and simulate crashes.
 
 mod dir;
 mod memory;
+mod sled_files;
 mod sled_store;
 
 use std::io;
@@ -33,9 +34,9 @@ pub trait Disk: Send + Sync + 'static {
     fn list(&self, prefix: &str) -> io::Result<Vec<String>>;
     /// Opens the ordered key-value store; `InvalidData`: it is damaged.
     fn open_store(&self) -> io::Result<Arc<dyn Store>>;
-    /// Moves a damaged store out of the way, for whoever wants to look at it, and says where it is kept.
+    /// Moves a damaged store aside for inspection, and returns its new location.
     fn set_store_aside(&self) -> io::Result<String> {
-        Err(io::Error::new(io::ErrorKind::Unsupported, "this disk has one store"))
+        Err(io::Error::new(io::ErrorKind::Unsupported, "this disk cannot set a store aside"))
     }
 }
 
@@ -45,11 +46,15 @@ pub trait Store: Send + Sync + 'static {
     fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
     /// All pairs with `from <= key < to`, in order.
     fn range(&self, from: &[u8], to: &[u8]) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>>;
+    /// The keys with `from <= key < to` and the sizes of their values, in order.
+    fn sizes(&self, from: &[u8], to: &[u8]) -> io::Result<Vec<(Vec<u8>, usize)>> {
+        Ok(self.range(from, to)?.into_iter().map(|(key, value)| (key, value.len())).collect())
+    }
     /// The last pair with `from <= key < to`.
     fn last(&self, from: &[u8], to: &[u8]) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
         Ok(self.range(from, to)?.pop())
     }
-    /// Applies all changes or none, in order. `None` removes. Not durable before [`Store::flush`].
+    /// Applies all changes or none, in order. `None` removes. May not be durable before [`Store::flush`].
     fn apply(&self, changes: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> io::Result<()>;
     /// Returns once everything applied before is durable.
     fn flush(&self) -> io::Result<()>;
@@ -66,7 +71,7 @@ fn check_record(record: &str) -> io::Result<()> {
     if record.split('/').all(part_is_sound) {
         Ok(())
     } else {
-        Err(io::Error::new(io::ErrorKind::InvalidInput, format!("`{record}` cannot name a record")))
+        Err(io::Error::new(io::ErrorKind::InvalidInput, format!("`{record}` is not a valid record name")))
     }
 }
 

@@ -1,0 +1,236 @@
+//! The files of a sled 0.34 database, and what sled does not do for them.
+//!
+//! * **Durability.** On Linux `flush` calls only `sync_file_range`, and large values ("blobs", a file each) are never
+//!   synced. Each batch is synced here before the next one starts, because sled reuses space as soon as it believes
+//!   that the replacement is durable.
+//! * **Space.** sled frees blobs late or never. A bloated database is rewritten into a new folder.
+//! * **Reading on a full disk.** sled writes while it opens, so a copy is opened instead.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use sled::IVec;
+
+use super::dir::{create_folders, sync_parent};
+
+/// All keys and values.
+pub(super) type Pairs = BTreeMap<Vec<u8>, IVec>;
+
+/// sled's log, which it also locks.
+const LOG: &str = "db";
+/// sled's folder of large values.
+const BLOBS: &str = "blobs";
+/// A database is rewritten when it exceeds twice its compact size by this many bytes.
+const SLACK: u64 = 8 << 20;
+
+/// A database folder.
+#[derive(Debug)]
+pub(super) struct SledFiles {
+    folder: PathBuf,
+    /// `None` until it is first used, and after a rewrite.
+    open: Option<Database>,
+    /// The size after the last rewrite.
+    compact_size: u64,
+    /// The first failed write. The kernel may have dropped its pages, so a later fsync would prove nothing.
+    failure: Option<(io::ErrorKind, String)>,
+}
+
+impl SledFiles {
+    pub(super) fn new(folder: &Path) -> Self {
+        Self { folder: folder.to_owned(), open: None, compact_size: 0, failure: None }
+    }
+
+    /// Reads the whole database, creating it if there is none.
+    pub(super) fn read(&mut self) -> io::Result<Pairs> {
+        self.database()?.read()
+    }
+
+    /// Applies all changes or none, durably.
+    pub(super) fn write(&mut self, changes: &[(Vec<u8>, Option<IVec>)]) -> io::Result<()> {
+        if let Some((kind, message)) = &self.failure {
+            return Err(io::Error::new(*kind, message.clone()));
+        }
+        let written = self.database()?.write(changes.iter().map(|(key, value)| (key, value.as_ref())));
+        written.inspect_err(|error| self.failure = Some((error.kind(), error.to_string())))
+    }
+
+    /// Rewrites the database if it is much larger than `pairs`, its content. A failure leaves it usable.
+    pub(super) fn compact_if_bloated(&mut self, pairs: &Pairs) {
+        let live: u64 = pairs.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
+        if !size_on_disk(&self.folder).is_ok_and(|size| size > 2 * live.max(self.compact_size) + SLACK) {
+            return;
+        }
+        if let Err(error) = self.rewrite(pairs) {
+            tracing::warn!(folder = %self.folder.display(), %error, "cannot compact the policy store");
+            // It is also removed at the next open.
+            let _ = remove_folder(&self.sibling("new"));
+        }
+        // After a failure, this postpones the next attempt until the size has doubled.
+        self.compact_size = size_on_disk(&self.folder).unwrap_or(live);
+    }
+
+    fn rewrite(&mut self, pairs: &Pairs) -> io::Result<()> {
+        let (new, old) = (self.sibling("new"), self.sibling("old"));
+        remove_folder(&new)?;
+        Database::open(&new)?.write(pairs.iter().map(|(key, value)| (key, Some(value))))?;
+        self.open = None;
+        fs::rename(&self.folder, &old)?;
+        sync_parent(&old)?;
+        fs::rename(&new, &self.folder)?;
+        self.database().map(drop)
+    }
+
+    /// Opens the database if it is closed. That completes or undoes a rewrite: both folders have the same content.
+    fn database(&mut self) -> io::Result<&mut Database> {
+        let database = match self.open.take() {
+            Some(database) => database,
+            None => {
+                let old = self.sibling("old");
+                if old.exists() && !self.folder.exists() {
+                    fs::rename(&old, &self.folder)?;
+                }
+                ignore_missing(sync_parent(&self.folder))?;
+                remove_folder(&old)?;
+                remove_folder(&self.sibling("new"))?;
+                Database::open(&self.folder)?
+            }
+        };
+        Ok(self.open.insert(database))
+    }
+
+    fn sibling(&self, suffix: &str) -> PathBuf {
+        self.folder.with_added_extension(suffix)
+    }
+}
+
+/// An open database whose files are all synced.
+#[derive(Debug)]
+struct Database {
+    db: sled::Db,
+    folder: PathBuf,
+    /// The blobs that are synced. sled never modifies a blob.
+    synced: BTreeSet<PathBuf>,
+    /// Declared after `db`, so that it is dropped after it.
+    log: Log,
+}
+
+/// Our own handle of sled's log.
+#[derive(Debug)]
+struct Log(File);
+
+impl Drop for Log {
+    /// Waits until sled's threads have released their lock, so that the folder can be opened again at once.
+    fn drop(&mut self) {
+        let _ = self.0.lock().and_then(|()| self.0.unlock());
+    }
+}
+
+impl Database {
+    fn open(folder: &Path) -> io::Result<Self> {
+        create_folders(&folder.join(BLOBS))?;
+        for file in files(folder)? {
+            // sled would take its own unfinished recovery snapshot for the newest one, and report corruption.
+            if file.extension().is_some_and(|extension| extension == "generating") {
+                fs::remove_file(file)?;
+            }
+        }
+        // What a killed process left in the page cache counts as written from now on.
+        sync_all(folder)?;
+        // No background flush: it would write to the log before the blobs are synced.
+        let db = sled::Config::default().path(folder).flush_every_ms(None).open()?;
+        let log = Log(File::open(folder.join(LOG))?);
+        let mut database = Self { db, folder: folder.to_owned(), synced: BTreeSet::new(), log };
+        database.sync()?;
+        sync_all(folder)?;
+        Ok(database)
+    }
+
+    fn read(&self) -> io::Result<Pairs> {
+        self.db.iter().map(|pair| Ok(pair.map(|(key, value)| (key.to_vec(), value))?)).collect()
+    }
+
+    fn write<'a>(&mut self, changes: impl Iterator<Item = (&'a Vec<u8>, Option<&'a IVec>)>) -> io::Result<()> {
+        let mut batch = sled::Batch::default();
+        for (key, value) in changes {
+            match value {
+                Some(value) => batch.insert(key.as_slice(), value.clone()),
+                None => batch.remove(key.as_slice()),
+            }
+        }
+        self.db.apply_batch(batch)?;
+        self.sync()
+    }
+
+    /// Blobs go first: recovery accepts a batch once its end is in the log, and skips blobs that are missing.
+    fn sync(&mut self) -> io::Result<()> {
+        let folder = self.folder.join(BLOBS);
+        let blobs = files(&folder)?;
+        if !blobs.is_subset(&self.synced) {
+            blobs.difference(&self.synced).try_for_each(|blob| sync_file(blob))?;
+            sync_file(&folder)?;
+        }
+        self.synced = blobs;
+        self.db.flush()?;
+        self.log.0.sync_data()
+    }
+}
+
+/// Reads the database in `folder` without writing to its file system. The copy links to the blobs, so it is small.
+pub(super) fn read_copy(folder: &Path) -> io::Result<Pairs> {
+    let read_in = |parent: &Path| {
+        let copy = tempfile::Builder::new().prefix("portolan-store-").tempdir_in(parent)?;
+        fs::create_dir(copy.path().join(BLOBS))?;
+        for file in files(folder)? {
+            fs::copy(&file, copy.path().join(file.file_name().unwrap_or_default()))?;
+        }
+        for blob in files(&std::path::absolute(folder.join(BLOBS))?)? {
+            std::os::unix::fs::symlink(&blob, copy.path().join(BLOBS).join(blob.file_name().unwrap_or_default()))?;
+        }
+        Database::open(copy.path())?.read()
+    };
+    // A container with a read-only root file system can still write to /dev/shm.
+    read_in(&std::env::temp_dir()).or_else(|error| read_in(Path::new("/dev/shm")).map_err(|_| error))
+}
+
+/// The size of all files of the database in `folder`.
+pub(super) fn size_on_disk(folder: &Path) -> io::Result<u64> {
+    let all = files(folder)?.into_iter().chain(files(&folder.join(BLOBS))?);
+    Ok(all.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum())
+}
+
+fn files(folder: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    let mut files = BTreeSet::new();
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            files.insert(entry.path());
+        }
+    }
+    Ok(files)
+}
+
+fn sync_all(folder: &Path) -> io::Result<()> {
+    for folder in [&folder.join(BLOBS), folder] {
+        files(folder)?.iter().try_for_each(|file| sync_file(file))?;
+        sync_file(folder)?;
+    }
+    Ok(())
+}
+
+/// sled's threads may delete a blob at any time; then it needs no sync.
+fn sync_file(path: &Path) -> io::Result<()> {
+    ignore_missing(File::open(path).and_then(|file| file.sync_all()))
+}
+
+fn remove_folder(folder: &Path) -> io::Result<()> {
+    ignore_missing(fs::remove_dir_all(folder))
+}
+
+fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}
