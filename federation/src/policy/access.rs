@@ -1,58 +1,69 @@
-//! Policy as the rest of the control plane sees it, the same on every node: at the seat, or from a copy of what the seat
-//! has applied.
+//! Policy as the rest of the control plane sees it. It is the same on every replica.
+
+use std::sync::Arc;
 
 use portolan_topology::names::NodeName;
 use portolan_topology::policy::PolicySet;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use tokio::sync::watch;
 
+use super::caller::CallError;
 use super::copy::Copy;
-use super::elections::Reach;
-use super::machine::Change;
-use super::network::CallError;
+use super::machine::{Change, Machine};
+use super::recovery::{Recovery, RecoveryError};
 use super::seat::Seat;
+use super::status::{Outputs, Progress, Standing};
 use super::types::{Command, Outcome};
-use super::voters::{Voter, VotersChanged};
+use super::voters::VotersChanged;
 
-/// A node's policy.
+/// A replica's access to policy.
 #[derive(Clone)]
 pub enum Policy {
-    /// This node holds its cluster's seat in the group.
+    /// This replica is its cluster's Raft member.
     Seat(Seat),
-    /// Another node of the cluster does.
+    /// Another replica is.
     Copy(Copy),
 }
 
 impl Policy {
-    /// A slot that always holds the policy that this node has applied.
+    fn outputs(&self) -> &Outputs {
+        match self {
+            Self::Seat(seat) => &seat.outputs,
+            Self::Copy(copy) => &copy.outputs,
+        }
+    }
+
+    /// Watches the policy that this replica has applied.
     #[must_use]
     pub fn set(&self) -> watch::Receiver<Arc<PolicySet>> {
-        match self {
-            Self::Seat(seat) => seat.set(),
-            Self::Copy(copy) => copy.set(),
-        }
+        self.outputs().set.subscribe()
     }
 
-    /// A slot that always holds the cluster's standing.
+    /// Watches the cluster's Raft status.
     #[must_use]
     pub fn standing(&self) -> watch::Receiver<Standing> {
-        match self {
-            Self::Seat(seat) => seat.standing(),
-            Self::Copy(copy) => copy.standing(),
-        }
+        self.outputs().standing.subscribe()
     }
 
-    /// The changes that this node remembers, oldest first; of one object, or of all.
+    /// Whether the group has a quorum, and the replication lag.
+    #[must_use]
+    pub fn progress(&self) -> Progress {
+        self.outputs().published.borrow().progress.clone()
+    }
+
+    /// The history of one object or of all, oldest first.
     #[must_use]
     pub fn history(&self, key: Option<&str>) -> Vec<Change> {
-        match self {
-            Self::Seat(seat) => seat.history(key),
-            Self::Copy(copy) => copy.history(key),
-        }
+        self.outputs().history(key)
     }
 
-    /// Writes through the leader, and returns once this node has applied it.
+    /// All objects and their history, as this replica has applied them.
+    #[must_use]
+    pub fn machine(&self) -> Arc<Machine> {
+        Arc::clone(&self.outputs().published.borrow().machine)
+    }
+
+    /// Writes through the leader, and returns once this replica has applied the write.
     pub async fn write(&self, command: Command) -> Result<Outcome, WriteError> {
         match self {
             Self::Seat(seat) => seat.write(command).await,
@@ -60,8 +71,8 @@ impl Policy {
         }
     }
 
-    /// Lets exactly those clusters vote that the topology marks, each with the seat that it has now. What is so already
-    /// is no change. `topology_hash` is that of the caller's topology: a leader that runs another one refuses.
+    /// Makes the topology's voters the group's voters, each with its current data directory. `topology_hash` identifies
+    /// the caller's topology: a leader that runs another one rejects the change.
     pub async fn change_voters(&self, topology_hash: u64) -> Result<VotersChanged, WriteError> {
         match self {
             Self::Seat(seat) => seat.change_voters(topology_hash).await,
@@ -69,7 +80,7 @@ impl Policy {
         }
     }
 
-    /// Returns once this node has applied everything that was acknowledged before the call.
+    /// Returns once this replica has applied every write that was acknowledged before the call.
     pub async fn read_barrier(&self) -> Result<(), WriteError> {
         match self {
             Self::Seat(seat) => seat.read_barrier().await,
@@ -77,7 +88,33 @@ impl Policy {
         }
     }
 
-    /// Leaves the group's work, the disk as it is.
+    /// Replaces the Raft group with a new one, started by this cluster, and fences off the old group. Its policy is
+    /// `backup`, or else everything in this cluster's log. Without a backup this is refused while there is a quorum.
+    pub async fn recover(&self, backup: Option<Arc<Machine>>, dry_run: bool) -> Result<Recovery, RecoveryError> {
+        match self {
+            Self::Seat(seat) => seat.recover(backup, dry_run).await,
+            Self::Copy(copy) => copy.recover(backup, dry_run).await,
+        }
+    }
+
+    /// The policy that this cluster held before the last recovery, if there was one.
+    pub async fn replaced_policy(&self) -> Result<Option<Machine>, RecoveryError> {
+        match self {
+            Self::Seat(seat) => Ok(seat.replaced_policy()?),
+            Self::Copy(copy) => copy.replaced_policy().await,
+        }
+    }
+
+    /// Returns, with its name, when a Raft task has panicked. A disk error is reported in [`Standing::ended`] instead.
+    pub(crate) async fn failed(&self) -> &'static str {
+        match self {
+            Self::Seat(seat) => seat.panicked().await,
+            Self::Copy(_) => std::future::pending().await,
+        }
+        "Raft member"
+    }
+
+    /// Stops taking part in the group. The data stays on disk.
     pub async fn stop(&self) {
         match self {
             Self::Seat(seat) => seat.stop().await,
@@ -86,87 +123,94 @@ impl Policy {
     }
 }
 
-/// Why a write was not done, or may not have been.
+/// Why a write failed, or may have failed.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
-    /// There is no group, or no leader that a majority follows.
-    #[error(
-        "policy is read-only here: {answering} of {voters} voters answer, and no leader is known; \
-         the last policy stays in force, try again when a majority is back"
-    )]
+    /// There is no group, or no leader with a quorum. Nothing was written.
+    #[error("no quorum, read-only: {}; nothing was written, and the last policy remains in effect", no_quorum(*answering, *voters))]
     ReadOnly {
-        /// Voters that answer.
+        /// The reachable voters.
         answering: usize,
-        /// Voters in all; 0: there is no group yet.
+        /// All voters. 0: there is no group yet.
         voters: usize,
     },
-    /// The leader cannot do it.
-    #[error("the leader, {leader}, cannot do it: {why}")]
+    /// The leader rejected the request.
+    #[error("the Raft leader, {leader}, rejected the request: {why}")]
     Failed {
         /// The leader's cluster.
         leader: String,
         /// Its reason.
         why: String,
     },
-    /// The cluster's part in the group has ended, so nothing was written.
+    /// The cluster's Raft member has stopped. Nothing was written.
     #[error(
-        "policy does not change here any more: the cluster's part in the policy group has ended ({why}); mend that, \
-         such as by making room on the disk, and restart the control plane"
+        "policy is frozen in this cluster: its Raft member has stopped ({why}); fix the cause, for example by freeing \
+         disk space, and restart the control plane"
     )]
     Ended {
-        /// What ended it.
+        /// The error that stopped it.
         why: String,
     },
-    /// The answer did not come: it may be written or not.
-    #[error("{leader} did not answer, so the change may be written or not: read before you try again ({source})")]
+    /// The write was sent, but not confirmed.
+    #[error(
+        "the outcome of the write is unknown, and it may still be applied ({source}). Once `portolan status` shows a \
+         leader, check with `portolan policy history`, or repeat the same write"
+    )]
     Unknown {
         /// The leader's cluster.
         leader: String,
-        /// What the call said.
+        /// The call's error.
         source: CallError,
     },
-    /// Written, but not applied on this node in time.
-    #[error("written as r{index}, but this node has not applied it yet: it follows the leader late")]
+    /// The write is committed, but this replica has not applied it in time.
+    #[error("committed up to r{index}, but this control plane lags behind the Raft leader and has not applied it yet")]
     NotAppliedHere {
         /// The entry's log index.
         index: u64,
     },
-    /// The node that holds the cluster's seat cannot be reached, so nothing was written.
+    /// The replica that is the cluster's Raft member is unreachable. Nothing was written.
     #[error(
-        "policy is read-only here: the cluster's seat in the policy group is on node {node}, which cannot be reached \
-         ({why}); the last policy stays in force, try again when it is back, or at another cluster"
+        "policy is read-only on this replica: the cluster's Raft member, replica {node}, is unreachable ({why}); the last \
+         policy remains in effect. Send the write to another cluster, or retry when that replica is back"
     )]
     SeatAway {
-        /// The node.
+        /// The replica.
         node: NodeName,
-        /// What the connection says.
+        /// The connection's error.
         why: String,
     },
-    /// The node that holds the seat says one of the others.
+    /// One of the other errors, as the cluster's Raft member reported it.
     #[error("{said}")]
     AtSeat {
-        /// Which.
+        /// Its kind.
         reason: Reason,
-        /// Its words.
+        /// Its message.
         said: String,
     },
+}
+
+fn no_quorum(answering: usize, voters: usize) -> String {
+    match voters {
+        0 => "this cluster has not joined a Raft group yet".to_owned(),
+        _ => format!("{answering} of {voters} voters are reachable, and no Raft leader has a majority"),
+    }
 }
 
 /// The kinds of [`WriteError`], for programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
-    /// Nothing was written: no majority, no way to the seat, or an error of its disk.
+    /// Nothing was written: there is no quorum, or the cluster's Raft member is unreachable or has stopped.
     ReadOnly,
-    /// Nothing was written: the leader cannot.
+    /// Nothing was written: the leader rejected the request.
     LeaderFailed,
-    /// It may be written or not.
+    /// The outcome is unknown.
     MayBeWritten,
-    /// It is written, and not applied here yet.
+    /// The write is committed, but not applied on this replica yet.
     NotAppliedHere,
 }
 
 impl WriteError {
-    /// Of which kind it is.
+    /// Its kind.
     #[must_use]
     pub fn reason(&self) -> Reason {
         match self {
@@ -177,26 +221,4 @@ impl WriteError {
             Self::AtSeat { reason, .. } => *reason,
         }
     }
-}
-
-/// A cluster's standing in the group, for `status`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Standing {
-    /// The group's id; `None`: not born, or not joined yet.
-    pub group: Option<String>,
-    /// Leader, voter or learner; `None` while the group does not know this node.
-    pub role: Option<crate::model::Role>,
-    /// The leader's cluster, if one is known.
-    pub leader: Option<String>,
-    /// The last applied change of policy.
-    pub revision: u64,
-    /// Voters in all, and those that answer us.
-    pub reach: Reach,
-    /// The same, one by one, by name.
-    #[serde(default)]
-    pub voters: Vec<Voter>,
-    /// Why the cluster takes no part any more, until the node that holds its seat is restarted: an error of its disk.
-    #[serde(default)]
-    pub ended: Option<String>,
 }

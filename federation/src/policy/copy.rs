@@ -1,5 +1,5 @@
-//! Policy on a node that does not hold its cluster's seat: a copy of what the seat has applied, on disk too, and the way
-//! to the seat for writes.
+//! Policy on a replica that is not its cluster's Raft member: a copy of what the member has applied, also kept on disk.
+//! Writes are forwarded to the member.
 
 use std::io;
 use std::sync::Arc;
@@ -13,43 +13,46 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::access::{Reason, Standing, WriteError};
+use super::access::{Reason, WriteError};
+use super::caller::{CallError, was_not_sent};
 use super::elections::Reach;
 use super::machine::{Change, Machine, Update};
-use super::network::{CallError, was_not_sent};
 use super::record::{self, RecordError};
+use super::recovery::{Recovery, RecoveryError};
 use super::seat::Seat;
-use super::state::Applied;
+use super::status::{Outputs, Progress, Published, Standing};
+use super::storage::blocking;
 use super::types::{Command, Outcome};
 use super::voters::{Answers, VotersChanged};
 use crate::disk::Disk;
 
-/// The record that the copy is kept in.
+/// The record that holds the copy.
 const RECORD: &str = "policy-copy";
-/// How long changes gather before they are written.
+/// How long changes gather before they are saved.
 const SAVE_AFTER: Duration = Duration::from_secs(1);
-/// How long this node waits for what was written to reach it.
+/// How long this replica waits for a committed write to reach it.
 const APPLIED_WITHIN: Duration = Duration::from_secs(10);
 
-/// The way to the node that holds the seat.
+/// The connection to the replica that is the Raft member.
 #[async_trait]
 pub(crate) trait ToSeat: Send + Sync + 'static {
-    /// One question and its answer.
+    /// Sends one request and returns its reply.
     async fn call(&self, body: Vec<u8>) -> io::Result<Vec<u8>>;
 }
 
-/// What a node asks of the seat.
+/// A replica's request to the Raft member.
 #[derive(Debug, Serialize, Deserialize)]
 enum Question {
     Write(Command),
     Barrier,
     Voters { topology_hash: u64 },
+    Recover { backup: Option<Arc<Machine>>, dry_run: bool },
+    ReplacedPolicy,
 }
 
-/// What the seat answers.
 #[derive(Debug, Serialize, Deserialize)]
 enum Answer {
-    /// Done; whoever has applied `revision` sees it.
+    /// A replica that has applied `revision` sees the result.
     Done {
         outcome: Outcome,
         revision: u64,
@@ -60,232 +63,229 @@ enum Answer {
         reason: Reason,
         said: String,
     },
+    Recovered(Result<Recovery, RecoveryError>),
+    ReplacedPolicy(Result<Option<Machine>, RecoveryError>),
 }
 
-/// What the seat has applied since it was told last.
+/// What changed at the Raft member since its last message.
 #[derive(Debug, Serialize, Deserialize)]
 struct News {
     standing: Standing,
+    #[serde(default)]
+    progress: Progress,
     update: Update,
 }
 
-/// What is on disk.
+/// The record on disk.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Stored {
     group: Option<String>,
-    machine: Machine,
+    machine: Arc<Machine>,
 }
 
-/// What a seat tells one node that follows it.
+/// The messages from the Raft member to one replica.
 pub(crate) struct Feed {
-    applied: watch::Receiver<Arc<Applied>>,
-    standing: watch::Receiver<Standing>,
-    told: Option<u64>,
+    published: watch::Receiver<Published>,
+    /// The group and the revision of the last message.
+    sent: Option<(Option<String>, u64)>,
 }
 
 impl Feed {
-    pub(super) fn new(mut applied: watch::Receiver<Arc<Applied>>, standing: watch::Receiver<Standing>) -> Self {
-        applied.mark_changed();
-        Self { applied, standing, told: None }
-    }
-
-    /// The next news, at once the first time. It can be dropped while it waits.
+    /// The next message; the first comes at once. Cancel safe.
     pub(crate) async fn next(&mut self) -> io::Result<Vec<u8>> {
-        let changed = tokio::select! {
-            // It ends before the standing when openraft does.
-            Ok(()) = self.applied.changed() => Ok(()),
-            changed = self.standing.changed() => changed,
+        let stopped = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the Raft member has stopped");
+        self.published.changed().await.map_err(stopped)?;
+        let Published { machine, standing, progress, .. } = self.published.borrow_and_update().clone();
+        let update = match self.sent.replace((standing.group.clone(), standing.revision)) {
+            Some((group, revision)) if group == standing.group => machine.since(revision),
+            // Revisions of different groups cannot be compared.
+            _ => Update::Whole(Machine::clone(&machine)),
         };
-        changed.map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "policy has ended"))?;
-        let machine = self.applied.borrow_and_update().machine.clone();
-        let update = match self.told {
-            Some(told) => machine.since(told),
-            // Whatever it has, it may be another group's.
-            None => Update::Whole(Machine::clone(&machine)),
-        };
-        self.told = Some(machine.set().revision);
-        Ok(record::encode(&News { standing: self.standing.borrow_and_update().clone(), update })?)
+        Ok(record::encode(&News { standing, progress, update })?)
     }
 }
 
 impl Seat {
-    /// Does what another node of the cluster asks.
+    /// The messages for one more replica.
+    #[must_use]
+    pub(crate) fn feed(&self) -> Feed {
+        let mut published = self.outputs.published.subscribe();
+        published.mark_changed();
+        Feed { published, sent: None }
+    }
+
+    /// Handles a request of another replica of this cluster.
     pub(crate) async fn answer_node(&self, body: &[u8]) -> Result<Vec<u8>, RecordError> {
-        let done = match record::decode(body)? {
-            Question::Write(command) => self.write(command).await.map(|outcome| (outcome, VotersChanged::default())),
-            Question::Barrier => self.read_barrier().await.map(|()| Default::default()),
-            Question::Voters { topology_hash } => {
-                self.change_voters(topology_hash).await.map(|voters| (Outcome::Nothing, voters))
-            }
-        };
-        record::encode(&match done {
+        let done = |result: Result<_, WriteError>| match result {
             Ok((outcome, voters)) => Answer::Done { outcome, revision: self.set().borrow().revision, voters },
             Err(error) => Answer::Refused { reason: error.reason(), said: error.to_string() },
+        };
+        record::encode(&match record::decode(body)? {
+            Question::Write(command) => done(self.write(command).await.map(|outcome| (outcome, VotersChanged::default()))),
+            Question::Barrier => done(self.read_barrier().await.map(|()| Default::default())),
+            Question::Voters { topology_hash } => {
+                done(self.change_voters(topology_hash).await.map(|voters| (Outcome::Nothing, voters)))
+            }
+            Question::Recover { backup, dry_run } => Answer::Recovered(self.recover(backup, dry_run).await),
+            Question::ReplacedPolicy => Answer::ReplacedPolicy(self.replaced_policy().map_err(Into::into)),
         })
     }
 }
 
-/// A copy of what the seat has applied. Clones share it.
+/// A copy of what the cluster's Raft member has applied. Clones share it.
 #[derive(Clone)]
 pub struct Copy {
-    inner: Arc<Inner>,
-}
-
-struct Inner {
-    /// The node that holds the seat.
+    pub(super) outputs: Outputs,
+    /// The replica that is the Raft member.
     seat: NodeName,
     way: Arc<dyn ToSeat>,
-    machine: watch::Sender<Arc<Machine>>,
-    set: watch::Sender<Arc<PolicySet>>,
-    standing: watch::Sender<Standing>,
     disk: Arc<dyn Disk>,
-    _saving: AbortOnDropHandle<()>,
+    _saving: Arc<AbortOnDropHandle<()>>,
 }
 
 impl Copy {
-    /// What is on disk, until the seat tells more.
+    /// Starts with the copy on disk.
     pub(crate) fn open(seat: NodeName, way: Arc<dyn ToSeat>, disk: Arc<dyn Disk>) -> io::Result<Self> {
-        let stored = match disk.read(RECORD)?.map(|bytes| record::decode::<Stored>(&bytes)) {
+        let Stored { group, machine } = match disk.read(RECORD)?.map(|bytes| record::decode(&bytes)) {
             Some(Ok(stored)) => stored,
             Some(Err(error)) => {
-                tracing::warn!(record = RECORD, %error, "the copy of policy is left alone; the seat's node tells it again");
+                tracing::warn!(record = RECORD, %error, "cannot read the cached policy; waiting for the Raft member's");
                 Stored::default()
             }
             None => Stored::default(),
         };
-        let Stored { group, machine } = stored;
         let standing = Standing { group, revision: machine.set().revision, ..Standing::default() };
-        let set = watch::Sender::new(Arc::new(machine.set().clone()));
-        let (machine, standing) = (watch::Sender::new(Arc::new(machine)), watch::Sender::new(standing));
-        let saving = tokio::spawn(keep_saved(disk.clone(), machine.subscribe(), standing.subscribe()));
-        let inner = Inner { seat, way, machine, set, standing, disk, _saving: AbortOnDropHandle::new(saving) };
-        Ok(Self { inner: Arc::new(inner) })
+        let outputs = Outputs::default();
+        outputs.publish(Published { machine, standing, ..Published::default() });
+        let saved = outputs.published.borrow().clone();
+        let saving = tokio::spawn(keep_saved(disk.clone(), outputs.published.subscribe(), saved));
+        Ok(Self { outputs, seat, way, disk, _saving: Arc::new(AbortOnDropHandle::new(saving)) })
     }
 
-    /// A slot that always holds the policy of the copy.
+    /// Watches the policy of the copy.
     #[must_use]
     pub fn set(&self) -> watch::Receiver<Arc<PolicySet>> {
-        self.inner.set.subscribe()
+        self.outputs.set.subscribe()
     }
 
-    /// A slot that always holds the cluster's standing, as far as it is known here.
+    /// Watches the cluster's Raft status, as far as this replica knows it.
     #[must_use]
     pub fn standing(&self) -> watch::Receiver<Standing> {
-        self.inner.standing.subscribe()
+        self.outputs.standing.subscribe()
     }
 
-    /// The changes that are remembered, oldest first; of one object, or of all.
+    /// The history of one object or of all, oldest first.
     #[must_use]
     pub fn history(&self, key: Option<&str>) -> Vec<Change> {
-        let machine = self.inner.machine.borrow().clone();
-        machine.history().filter(|change| key.is_none_or(|key| change.key == key)).cloned().collect()
+        self.outputs.history(key)
     }
 
-    /// Takes over what the seat says.
+    /// Applies a message of the [`Feed`].
     pub(crate) fn take(&self, body: &[u8]) -> Result<(), RecordError> {
-        let News { standing, update } = record::decode(body)?;
-        let ours = self.inner.standing.borrow().group.clone();
-        let group = standing.group.clone().or_else(|| ours.clone());
-        let current = self.inner.machine.borrow().clone();
+        let News { standing, progress, update } = record::decode(body)?;
+        let Published { mut machine, standing: Standing { group: ours, .. }, .. } = self.outputs.published.borrow().clone();
         let takes = match &update {
             Update::Since { changes, .. } => !changes.is_empty(),
-            // A seat that has just started may not know yet how much of its log is committed.
-            Update::Whole(whole) if standing.group == ours => whole.set().revision > current.set().revision,
+            // A member that has just started may not know yet how much of its log is committed.
+            Update::Whole(whole) if standing.group == ours => whole.set().revision > machine.set().revision,
             Update::Whole(_) => standing.group.is_some(),
         };
         if takes {
-            let mut machine = Machine::clone(&current);
-            machine.update(update);
-            self.inner.set.send_replace(Arc::new(machine.set().clone()));
-            self.inner.machine.send_replace(Arc::new(machine));
+            Arc::make_mut(&mut machine).update(update);
         }
-        let revision = self.inner.set.borrow().revision;
-        self.stand(Standing { group, revision, ..standing });
+        let standing = Standing { group: standing.group.or(ours), revision: machine.set().revision, ..standing };
+        self.outputs.publish(Published { machine, applied: None, standing, progress });
         Ok(())
     }
 
-    /// The seat's node does not answer: what is here stays in force.
+    /// Records that the Raft member's replica is unreachable. The copy remains in effect.
     pub(crate) fn away(&self) {
-        let standing = self.inner.standing.borrow().clone();
-        let reach = Reach { answering: 0, ..standing.reach };
-        let mut voters = standing.voters;
-        voters.iter_mut().for_each(|voter| voter.answers = Answers::No);
-        self.stand(Standing { leader: None, reach, voters, ..standing });
+        let mut now = self.outputs.published.borrow().clone();
+        now.standing.voters.iter_mut().for_each(|voter| voter.answers = Answers::No);
+        now.standing = Standing { leader: None, reach: Reach { answering: 0, ..now.standing.reach }, ..now.standing };
+        self.outputs.publish(Published { progress: Progress::default(), ..now });
     }
 
-    fn stand(&self, now: Standing) {
-        self.inner.standing.send_if_modified(|standing| std::mem::replace(standing, now.clone()) != now);
-    }
-
-    /// Writes through the seat, and returns once it is here.
+    /// Writes through the Raft member, and returns once this replica has the write.
     pub async fn write(&self, command: Command) -> Result<Outcome, WriteError> {
-        self.ask(Question::Write(command)).await.map(|(outcome, _)| outcome)
+        self.ask_and_wait(Question::Write(command)).await.map(|(outcome, _)| outcome)
     }
 
-    /// Changes who votes, through the seat.
+    /// Changes the voters through the Raft member.
     pub async fn change_voters(&self, topology_hash: u64) -> Result<VotersChanged, WriteError> {
-        self.ask(Question::Voters { topology_hash }).await.map(|(_, voters)| voters)
+        self.ask_and_wait(Question::Voters { topology_hash }).await.map(|(_, voters)| voters)
     }
 
-    /// Returns once everything is here that was acknowledged before the call.
+    /// Returns once this replica has every write that was acknowledged before the call.
     pub async fn read_barrier(&self) -> Result<(), WriteError> {
-        self.ask(Question::Barrier).await.map(drop)
+        self.ask_and_wait(Question::Barrier).await.map(drop)
     }
 
-    async fn ask(&self, question: Question) -> Result<(Outcome, VotersChanged), WriteError> {
-        let node = || self.inner.seat.to_string();
-        let garbled =
-            |source| WriteError::Unknown { leader: node(), source: CallError::Garbled { cluster: node(), source } };
-        let body = record::encode(&question).map_err(garbled)?;
-        let answer = self.inner.way.call(body).await.map_err(|source| match was_not_sent(&source) {
-            true => WriteError::SeatAway { node: self.inner.seat.clone(), why: source.to_string() },
-            false => WriteError::Unknown { leader: node(), source: CallError::Unreachable { cluster: node(), source } },
-        })?;
-        match record::decode(&answer).map_err(garbled)? {
-            Answer::Refused { reason, said } => Err(WriteError::AtSeat { reason, said }),
-            Answer::Done { outcome, revision, voters } => {
-                let mut set = self.set();
-                match timeout(APPLIED_WITHIN, set.wait_for(|set| set.revision >= revision)).await {
+    pub(super) async fn recover(&self, backup: Option<Arc<Machine>>, dry_run: bool) -> Result<Recovery, RecoveryError> {
+        match self.ask(Question::Recover { backup, dry_run }).await {
+            Ok(Answer::Recovered(result)) => result,
+            other => Err(self.recovery_failed(other.err())),
+        }
+    }
+
+    pub(super) async fn replaced_policy(&self) -> Result<Option<Machine>, RecoveryError> {
+        match self.ask(Question::ReplacedPolicy).await {
+            Ok(Answer::ReplacedPolicy(result)) => result,
+            other => Err(self.recovery_failed(other.err())),
+        }
+    }
+
+    fn recovery_failed(&self, error: Option<CallError>) -> RecoveryError {
+        let cause = error.map_or_else(|| "unexpected reply".to_owned(), |error| error.to_string());
+        let replica = &self.seat;
+        RecoveryError::Failed(format!("this needs replica {replica}, the cluster's Raft member, running this version: {cause}"))
+    }
+
+    async fn ask(&self, question: Question) -> Result<Answer, CallError> {
+        let garbled = |source| CallError::Garbled { cluster: self.seat.to_string(), source };
+        let answer = self.way.call(record::encode(&question).map_err(garbled)?).await;
+        let answer = answer.map_err(|source| CallError::Unreachable { cluster: self.seat.to_string(), source })?;
+        record::decode(&answer).map_err(garbled)
+    }
+
+    async fn ask_and_wait(&self, question: Question) -> Result<(Outcome, VotersChanged), WriteError> {
+        let leader = self.seat.to_string();
+        match self.ask(question).await {
+            Ok(Answer::Done { outcome, revision, voters }) => {
+                let mut published = self.outputs.published.subscribe();
+                match timeout(APPLIED_WITHIN, published.wait_for(|now| now.standing.revision >= revision)).await {
                     Ok(Ok(_)) => Ok((outcome, voters)),
                     _ => Err(WriteError::NotAppliedHere { index: revision }),
                 }
             }
+            Ok(Answer::Refused { reason, said }) => Err(WriteError::AtSeat { reason, said }),
+            Ok(_) => Err(WriteError::Failed { leader, why: "the reply does not match the request".to_owned() }),
+            Err(CallError::Unreachable { source, .. }) if was_not_sent(&source) => {
+                Err(WriteError::SeatAway { node: self.seat.clone(), why: source.to_string() })
+            }
+            Err(source) => Err(WriteError::Unknown { leader, source }),
         }
     }
 
-    /// Writes the copy to the disk a last time.
+    /// Saves the copy a last time.
     pub(crate) async fn stop(&self) {
-        let (machine, standing) = (self.inner.machine.borrow().clone(), self.inner.standing.borrow().clone());
-        save(self.inner.disk.clone(), standing.group, machine).await;
+        let last = self.outputs.published.borrow().clone();
+        save(self.disk.clone(), &last).await;
     }
 }
 
-async fn keep_saved(
-    disk: Arc<dyn Disk>,
-    mut machine: watch::Receiver<Arc<Machine>>,
-    mut standing: watch::Receiver<Standing>,
-) {
-    let mut saved = standing.borrow().group.clone();
-    loop {
-        tokio::select! {
-            changed = machine.changed() => if changed.is_err() { return },
-            joined = standing.wait_for(|standing| standing.group != saved) => if joined.is_err() { return },
-        }
+async fn keep_saved(disk: Arc<dyn Disk>, mut published: watch::Receiver<Published>, mut saved: Published) {
+    let differs = |a: &Published, b: &Published| a.standing.group != b.standing.group || !Arc::ptr_eq(&a.machine, &b.machine);
+    while published.wait_for(|now| differs(now, &saved)).await.is_ok() {
         tokio::time::sleep(SAVE_AFTER).await;
-        saved = standing.borrow_and_update().group.clone();
-        let machine = machine.borrow_and_update().clone();
-        save(disk.clone(), saved.clone(), machine).await;
+        saved = published.borrow().clone();
+        save(disk.clone(), &saved).await;
     }
 }
 
-async fn save(disk: Arc<dyn Disk>, group: Option<String>, machine: Arc<Machine>) {
-    let write = move || {
-        let stored = Stored { group, machine: Machine::clone(&machine) };
-        disk.write(RECORD, &record::encode(&stored)?)
-    };
-    match tokio::task::spawn_blocking(write).await {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "the copy of policy cannot be written; it is served from memory"),
-        Err(error) => tracing::error!(%error, "the copy of policy is not written"),
+async fn save(disk: Arc<dyn Disk>, published: &Published) {
+    let stored = Stored { group: published.standing.group.clone(), machine: Arc::clone(&published.machine) };
+    if let Err(error) = blocking(move || disk.write(RECORD, &record::encode(&stored)?)).await {
+        tracing::warn!(%error, "cannot save the cached policy; serving it from memory");
     }
 }

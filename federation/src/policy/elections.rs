@@ -1,24 +1,46 @@
-//! When this node may stand for election: only while a majority of the voters, itself included, answered a direct question
-//! within the last election timeout. Who belongs to no group yet counts: it learns of ours by a vote, and those of the founding
-//! election may have been lost.
+//! Probes the voters, to decide whether this member may start an election and whether the group has a quorum. Gossip
+//! plays no part in either.
 //!
-//! openraft 0.9 has no pre-vote: a node that was cut off would come back with a higher term and depose a good leader.
-//! Gossip has no say in it.
+//! openraft 0.9 has no pre-vote: a member that was cut off would come back with a higher term and depose a healthy leader.
+//! So elections are enabled only while a majority of the voters replied within the last election timeout. A voter that is
+//! in no group yet counts, because it learns of ours from a vote request, and the first ones may have been lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use openraft::Raft;
-use portolan_topology::names::ClusterName;
+use openraft::RaftMetrics;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::network::Caller;
-use super::timing::Timing;
-use super::types::PolicyRaft;
+use super::instance::Instance;
+use super::message::Report;
+use super::types::Member;
 use super::voters::{Answers, Voter};
+
+/// What the probes have found.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub(super) struct Quorum {
+    pub(super) voters: Vec<Voter>,
+    /// This member cannot reach a majority of the voters.
+    pub(super) in_minority: bool,
+    /// The voters that are unreachable or in a minority themselves.
+    pub(super) unable_to_lead: BTreeSet<u64>,
+    /// That is true of every voter.
+    pub(super) lost: bool,
+    /// The leader's report.
+    pub(super) lag: BTreeMap<String, u64>,
+}
+
+/// What is known of one voter.
+struct Probed {
+    /// When probing began. A voter is not given up before it had the time to reply.
+    since: Instant,
+    replied: Option<Instant>,
+    /// Its cluster replies with another member id: the disk was replaced.
+    replaced: bool,
+    report: Option<Report>,
+}
 
 /// Whether `answered` (since each voter's last answer; ourselves: zero) is a majority within `limit`. While the voters
 /// change it takes one of the old and one of the new ones.
@@ -30,73 +52,107 @@ pub(super) fn is_majority(answered: &[Vec<Option<Duration>>], limit: Duration) -
     !answered.is_empty() && answered.iter().all(enough)
 }
 
-/// Asks the voters for ever, lets `raft` stand for election or not, and says who votes and answers.
-pub(super) async fn guard(
-    raft: Raft<PolicyRaft>,
-    caller: Caller,
-    own: ClusterName,
-    timing: Timing,
-    shown: watch::Sender<Vec<Voter>>,
-) {
-    let own_seat = raft.metrics().borrow().id;
-    let mut heard: BTreeMap<u64, Instant> = BTreeMap::new();
-    // Seats whose cluster answers with another one.
-    let mut lost: BTreeSet<u64> = BTreeSet::new();
+/// Probes the voters once per heartbeat, enables or disables elections, and publishes the [`Quorum`].
+pub(super) async fn guard(instance: &Instance) {
+    let timing = instance.context.timing;
+    let mut probed: BTreeMap<u64, Probed> = BTreeMap::new();
     let mut majority_since: Option<Instant> = None;
     let mut ticks = interval(timing.heartbeat);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let stored = raft.metrics().borrow().membership_config.clone();
-        let membership = stored.membership();
-        let cluster_of = |seat| membership.get_node(&seat).map(|member| (seat, member.cluster.clone()));
-        let voters: Vec<(u64, String)> = membership.voter_ids().filter_map(cluster_of).collect();
-        let asked = voters.iter().map(async |(seat, cluster)| {
-            if cluster == own.as_str() {
-                return Some((*seat, own_seat));
-            }
-            let found = caller.introduction(cluster, timing.heartbeat).await?;
-            caller.is_ours(&found).then_some((*seat, found.seat))
-        });
-        for (seat, found) in join_all(asked).await.into_iter().flatten() {
-            // Another disk is another voter.
-            if seat == found {
-                heard.insert(seat, Instant::now());
-                lost.remove(&seat);
-            } else {
-                heard.remove(&seat);
-                lost.insert(seat);
+        let metrics = instance.metrics();
+        let membership = metrics.membership_config.membership();
+        let cluster_of = |seat| membership.get_node(&seat).map(|member| (seat, member.cluster.as_str()));
+        let clusters: BTreeMap<u64, &str> = membership.voter_ids().filter_map(cluster_of).collect();
+        probed.retain(|seat, _| clusters.contains_key(seat));
+        for (seat, found) in join_all(clusters.iter().map(async |(seat, at)| (*seat, probe(instance, at).await))).await {
+            let new = || Probed { since: Instant::now(), replied: None, replaced: false, report: None };
+            let voter = probed.entry(seat).or_insert_with(new);
+            if let Some((found, report)) = found {
+                voter.replaced = found != seat;
+                (voter.replied, voter.report) = ((!voter.replaced).then(Instant::now), report);
             }
         }
-        let since = |seat: &u64| heard.get(seat).map(Instant::elapsed);
-        let configs = membership.get_joint_config().iter();
-        let answered: Vec<Vec<_>> = configs.map(|voters| voters.iter().map(since).collect()).collect();
-        majority_since =
-            is_majority(&answered, timing.election_min).then(|| majority_since.unwrap_or_else(Instant::now));
-        // Who comes back hears the leader first: its own timer ran out while it was cut off.
-        raft.runtime_config().elect(majority_since.is_some_and(|since| since.elapsed() >= 2 * timing.heartbeat));
-        let answers = |seat: &u64| match since(seat) {
-            Some(since) if since <= timing.election_min => Answers::Yes,
-            _ if lost.contains(seat) => Answers::WithAnotherSeat,
+
+        let silence = |since: fn(&Probed) -> Option<Instant>| -> Vec<Vec<_>> {
+            let of = |seat| probed.get(seat).and_then(since).map(|at| at.elapsed());
+            membership.get_joint_config().iter().map(|voters| voters.iter().map(of).collect()).collect()
+        };
+        majority_since = is_majority(&silence(|voter| voter.replied), timing.election_min)
+            .then(|| majority_since.unwrap_or_else(Instant::now));
+        // A member that comes back must hear the leader first: its own timer ran out while it was cut off.
+        instance.raft.runtime_config().elect(majority_since.is_some_and(|since| since.elapsed() >= 2 * timing.heartbeat));
+
+        let last_sign = |voter: &Probed| voter.replied.or(Some(voter.since));
+        let in_minority = !probed.is_empty() && !is_majority(&silence(last_sign), timing.quorum_lost());
+        let can_lead = |seat: &u64, voter: &Probed| {
+            let reported = voter.report.as_ref().filter(|_| *seat != instance.seat).map(|report| report.majority);
+            last_sign(voter).is_some_and(|at| at.elapsed() <= timing.quorum_lost()) && reported.unwrap_or(!in_minority)
+        };
+        let unable_to_lead: BTreeSet<u64> =
+            probed.iter().filter(|(seat, voter)| !can_lead(seat, voter)).map(|(seat, _)| *seat).collect();
+        let answers = |voter: &Probed| match voter.replied {
+            Some(at) if at.elapsed() <= timing.election_min => Answers::Yes,
+            _ if voter.replaced => Answers::WithAnotherSeat,
             _ => Answers::No,
         };
-        let now = voters.into_iter().map(|(seat, cluster)| Voter { cluster, answers: answers(&seat) });
-        let mut now: Vec<_> = now.collect();
-        now.sort_by(|a, b| a.cluster.cmp(&b.cluster));
-        shown.send_if_modified(|voters| {
-            let changed = *voters != now;
-            *voters = now;
-            changed
-        });
+        let voters = clusters.values().zip(probed.values());
+        let mut voters: Vec<_> = voters.map(|(at, voter)| Voter { cluster: (*at).to_owned(), answers: answers(voter) }).collect();
+        voters.sort_by(|a, b| a.cluster.cmp(&b.cluster));
+        let leader = metrics.current_leader.filter(|seat| !unable_to_lead.contains(seat));
+        let report = leader.and_then(|seat| probed.get(&seat)?.report.as_ref());
+        let now = Quorum {
+            voters,
+            in_minority,
+            lost: !probed.is_empty() && unable_to_lead.len() == probed.len(),
+            unable_to_lead,
+            lag: report.map(|report| report.lag.clone()).unwrap_or_default(),
+        };
+        let before = instance.quorum.send_replace(now.clone());
+        let Reach { voters, answering: reachable } = Reach::of(&now.voters);
+        match (before.lost, now.lost) {
+            (false, true) => tracing::warn!(reachable, voters, "no Raft quorum; policy is read-only"),
+            (true, false) => tracing::info!(reachable, voters, "the Raft quorum is back"),
+            _ => {}
+        }
     }
 }
 
-/// How many of the voters answer, ourselves included.
+/// The member id that `cluster` has in our group now, and its report.
+async fn probe(instance: &Instance, cluster: &str) -> Option<(u64, Option<Report>)> {
+    if cluster == instance.context.own.as_str() {
+        return Some((instance.seat, Some(report(instance))));
+    }
+    let found = instance.caller.introduction(cluster, instance.context.timing.heartbeat).await?;
+    instance.caller.is_ours(&found).then_some((found.seat, found.report))
+}
+
+/// What this member tells a probe.
+pub(super) fn report(instance: &Instance) -> Report {
+    let majority = !instance.quorum.borrow().in_minority;
+    Report { majority, lag: lag(&instance.metrics()) }
+}
+
+/// On the leader: how many entries each cluster lacks. A cluster with a replaced disk counts by its new member.
+fn lag(metrics: &RaftMetrics<u64, Member>) -> BTreeMap<String, u64> {
+    let length = |last: Option<u64>| last.map_or(0, |index| index + 1);
+    let mut lag = BTreeMap::new();
+    for (seat, matched) in metrics.replication.iter().flatten() {
+        let Some(member) = metrics.membership_config.membership().get_node(seat) else { continue };
+        let behind = length(metrics.last_log_index).saturating_sub(length(matched.map(|id| id.index)));
+        lag.entry(member.cluster.clone()).and_modify(|least| *least = behind.min(*least)).or_insert(behind);
+    }
+    lag.retain(|_, behind| *behind > 0);
+    lag
+}
+
+/// How many voters are reachable, this member included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Reach {
     /// Voters in the group.
     pub voters: usize,
-    /// Those that answered a direct question within the last election timeout.
+    /// Those that replied to a probe within the last election timeout.
     pub answering: usize,
 }
 

@@ -1,69 +1,99 @@
-//! Which group this node belongs to, and which seat it holds. Both are on the disk that the log is on: a seat belongs to
-//! its disk, since a voter without its log could vote twice.
+//! The identity of the group and of this member. Both are stored with the log: a voter without its log could vote twice,
+//! so it must come back as another member.
 
 use std::io;
-use std::sync::Arc;
 
 use rand::{Rng, RngExt};
 use tokio::sync::watch;
 
-use super::log::flush;
-use super::record;
-use crate::disk::Store;
+use super::storage::{GROUP, REPLACES, SEAT, Storage, Write, put};
 
-const SEAT: &[u8] = b"meta/seat";
-const GROUP: &[u8] = b"meta/group";
+/// A group's id, and the groups that it has replaced by a recovery.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Lineage {
+    pub(super) id: String,
+    pub(super) replaces: Vec<String>,
+}
 
-/// The group's id, once there is one. Clones share it.
+impl Lineage {
+    /// A new group.
+    pub(super) fn new(rng: &mut impl Rng, replaces: Vec<String>) -> Self {
+        Self { id: format!("{:032x}", rng.random::<u128>()), replaces }
+    }
+
+    pub(super) fn writes(&self) -> io::Result<[Write; 2]> {
+        Ok([put(GROUP, &self.id)?, put(REPLACES, &self.replaces)?])
+    }
+}
+
+/// The group that this member belongs to, once there is one. Clones share it.
 #[derive(Clone)]
 pub(super) struct Group {
-    store: Arc<dyn Store>,
-    id: watch::Sender<Option<String>>,
+    storage: Storage,
+    lineage: watch::Sender<Option<Lineage>>,
+    /// The group that has replaced this one.
+    successor: watch::Sender<Option<Lineage>>,
 }
 
 impl Group {
-    /// What the disk says.
-    pub(super) fn open(store: Arc<dyn Store>) -> io::Result<Self> {
-        let id: Option<String> = store.get(GROUP)?.map(|bytes| record::decode(&bytes)).transpose()?;
-        Ok(Self { store, id: watch::Sender::new(id) })
+    pub(super) fn open(storage: Storage) -> io::Result<Self> {
+        let replaces = storage.get(REPLACES)?.unwrap_or_default();
+        let lineage = storage.get(GROUP)?.map(|id| Lineage { id, replaces });
+        Ok(Self { storage, lineage: watch::Sender::new(lineage), successor: watch::Sender::new(None) })
     }
 
-    /// The id, if there is a group.
     pub(super) fn id(&self) -> Option<String> {
-        self.id.borrow().clone()
+        self.lineage().map(|lineage| lineage.id)
     }
 
-    /// A slot that holds the id.
-    pub(super) fn watch(&self) -> watch::Receiver<Option<String>> {
-        self.id.subscribe()
+    pub(super) fn lineage(&self) -> Option<Lineage> {
+        self.lineage.borrow().clone()
     }
 
-    /// Joins `id`, for ever: durable when it returns. Who gives up waiting does not stop it halfway.
-    pub(super) async fn join(&self, id: String) -> io::Result<()> {
+    pub(super) fn watch(&self) -> watch::Receiver<Option<Lineage>> {
+        self.lineage.subscribe()
+    }
+
+    /// Joins a group, durably. Cancelling the call does not leave the disk and the memory in disagreement.
+    pub(super) async fn join(&self, lineage: Lineage) -> io::Result<()> {
         let group = self.clone();
         let joining = tokio::spawn(async move {
-            group.store.apply(vec![(GROUP.to_vec(), Some(record::encode(&id)?))])?;
-            flush(&group.store).await?;
-            group.id.send_replace(Some(id));
+            group.storage.commit(lineage.writes()?.into()).await?;
+            group.lineage.send_replace(Some(lineage));
             Ok(())
         });
         joining.await.map_err(io::Error::other)?
     }
+
+    /// Takes note of a peer's group, which may have replaced this one.
+    pub(super) fn observe(&self, theirs: Option<Lineage>) {
+        if theirs.as_ref().zip(self.id()).is_some_and(|(theirs, ours)| theirs.replaces.contains(&ours)) {
+            self.successor.send_replace(theirs);
+        }
+    }
+
+    /// Whether this group is known to be replaced.
+    pub(super) fn is_fenced(&self) -> bool {
+        self.successor.borrow().is_some()
+    }
+
+    /// Waits until this group is replaced, and returns the new one.
+    pub(super) async fn successor(&self) -> Option<Lineage> {
+        self.successor.subscribe().wait_for(Option::is_some).await.ok()?.clone()
+    }
 }
 
-/// This disk's seat; made, and made durable, at the first start.
-pub(super) async fn seat(store: &Arc<dyn Store>, rng: &mut impl Rng) -> io::Result<u64> {
-    if let Some(bytes) = store.get(SEAT)? {
-        return Ok(record::decode(&bytes)?);
+/// This member's id. It is created, durably, at the first start.
+pub(super) async fn seat(storage: &Storage, rng: &mut impl Rng) -> io::Result<u64> {
+    if let Some(seat) = storage.get(SEAT)? {
+        return Ok(seat);
     }
-    // 53 bits: the number stands in JSON, and some readers of JSON know no larger integer. 0 means nobody.
-    let seat: u64 = rng.random_range(1..1 << 53);
-    store.apply(vec![(SEAT.to_vec(), Some(record::encode(&seat)?))])?;
-    flush(store).await?;
+    let seat = new_seat(rng);
+    storage.commit(vec![put(SEAT, &seat)?]).await?;
     Ok(seat)
 }
 
-/// A new group's id.
-pub(super) fn new_id(rng: &mut impl Rng) -> String {
-    format!("{:032x}", rng.random::<u128>())
+/// 53 bits, because some JSON readers know no larger integer. 0 means no member.
+pub(super) fn new_seat(rng: &mut impl Rng) -> u64 {
+    rng.random_range(1..1 << 53)
 }

@@ -1,86 +1,73 @@
-//! Raft's log and vote on a [`Store`]. A vote or an entry is durable before it is acknowledged.
-//!
-//! Keys: `log/` and the index as eight bytes, big end first; `meta/vote`, `meta/committed`, `meta/purged`.
+//! Raft's log and vote. Both are durable before they are acknowledged.
 
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::Arc;
 
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
-use openraft::{
-    Entry, ErrorSubject, ErrorVerb, LogId, OptionalSend, RaftLogId, RaftLogReader, StorageError, StorageIOError, Vote,
-};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use openraft::{Entry, ErrorSubject, ErrorVerb, LogId, OptionalSend, RaftLogReader, StorageError, StorageIOError, Vote};
+use tokio::sync::watch;
 
 use super::record;
+use super::storage::{COMMITTED, ENTRIES, ENTRIES_END, PURGED, Storage, VOTE, put};
 use super::types::PolicyRaft;
-use crate::disk::Store;
 
-const VOTE: &[u8] = b"meta/vote";
-const COMMITTED: &[u8] = b"meta/committed";
-const PURGED: &[u8] = b"meta/purged";
-const ENTRIES: &[u8] = b"log/";
+/// One append carries entries up to this many bytes, or a single larger one. gRPC accepts 4 MB a message.
+const LARGEST_APPEND: usize = 2 << 20;
 
 fn entry_key(index: u64) -> Vec<u8> {
     [ENTRIES, &index.to_be_bytes()].concat()
 }
 
-/// Entries are sent together up to so many bytes: gRPC takes 4 MB a message. None is much larger by itself.
-const LARGEST_APPEND: usize = 2 << 20;
-
-/// The end of all entries: `0` is the byte after `/`.
-const ENTRIES_END: &[u8] = b"log0";
-
-/// Wraps a disk's error for openraft, which then stops writing policy and says why.
+/// Wraps a disk error for openraft, which then stops and reports it.
 pub(super) fn failed(subject: ErrorSubject<u64>, verb: ErrorVerb, error: &io::Error) -> StorageError<u64> {
     StorageIOError::new(subject, verb, error).into()
 }
 
-/// Waits until everything applied to `store` is durable, off the runtime's threads.
-pub(super) async fn flush(store: &Arc<dyn Store>) -> io::Result<()> {
-    let store = Arc::clone(store);
-    tokio::task::spawn_blocking(move || store.flush()).await.map_err(io::Error::other)?
-}
+/// The last log index in the snapshot on disk, or why a snapshot could not be stored.
+pub(super) type SnapshotIndex = Result<Option<u64>, String>;
 
-/// Raft's log. Clones share the store.
+/// Raft's log. Clones share it.
 #[derive(Clone)]
 pub(super) struct LogStore {
-    store: Arc<dyn Store>,
+    storage: Storage,
+    snapshot: watch::Receiver<SnapshotIndex>,
+    /// Bytes appended since [`Self::grown_by`] last returned. It starts at the size of the log.
+    growth: watch::Sender<usize>,
 }
 
 impl LogStore {
-    /// A log on `store`; what is there already is the log.
-    #[must_use]
-    pub(super) fn new(store: Arc<dyn Store>) -> Self {
-        Self { store }
+    /// Opens the log in `storage`. It is never purged beyond `snapshot`.
+    pub(super) fn open(storage: Storage, snapshot: watch::Receiver<SnapshotIndex>) -> io::Result<Self> {
+        let size = storage.store.sizes(ENTRIES, ENTRIES_END)?.iter().map(|(_, size)| size).sum();
+        Ok(Self { storage, snapshot, growth: watch::Sender::new(size) })
     }
 
-    fn read<T: DeserializeOwned>(&self, key: &[u8]) -> io::Result<Option<T>> {
-        self.store.get(key)?.map(|bytes| record::decode(&bytes)).transpose().map_err(Into::into)
+    /// A log that can be purged at will.
+    #[cfg(test)]
+    pub(super) fn without_snapshots(storage: Storage) -> Self {
+        Self::open(storage, watch::channel(Ok(Some(u64::MAX))).1).unwrap()
     }
 
-    fn write(&self, key: &[u8], value: &impl Serialize) -> io::Result<()> {
-        self.store.apply(vec![(key.to_vec(), Some(record::encode(value)?))])
+    /// Waits until `bytes` were appended.
+    pub(super) async fn grown_by(&self, bytes: usize) {
+        // We hold the sender, so the channel stays open.
+        let _ = self.growth.subscribe().wait_for(|growth| *growth >= bytes).await;
+        self.growth.send_replace(0);
     }
 
-    fn entries(&self, from: &[u8], to: &[u8]) -> io::Result<Vec<Entry<PolicyRaft>>> {
-        self.store.range(from, to)?.iter().map(|(_, bytes)| Ok(record::decode(bytes)?)).collect()
+    /// The index up to which the log must be purged so that at most `bytes` remain.
+    pub(super) fn purge_point(&self, bytes: usize) -> io::Result<Option<u64>> {
+        let mut kept = 0;
+        let beyond = self.storage.store.sizes(ENTRIES, ENTRIES_END)?.into_iter().rev().find(|(_, size)| {
+            kept += size;
+            kept > bytes
+        });
+        Ok(beyond.and_then(|(key, _)| key.last_chunk().copied()).map(u64::from_be_bytes))
     }
 
-    fn remove(&self, from: &[u8], to: &[u8], also: Option<(Vec<u8>, Vec<u8>)>) -> io::Result<()> {
-        let mut changes: Vec<_> = self.store.range(from, to)?.into_iter().map(|(key, _)| (key, None)).collect();
-        changes.extend(also.map(|(key, value)| (key, Some(value))));
-        self.store.apply(changes)
-    }
-}
-
-impl RaftLogReader<PolicyRaft> for LogStore {
-    async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
-        &mut self,
-        range: R,
-    ) -> Result<Vec<Entry<PolicyRaft>>, StorageError<u64>> {
+    /// The entries with an index in `range`.
+    pub(super) fn entries(&self, range: impl RangeBounds<u64>) -> io::Result<Vec<Entry<PolicyRaft>>> {
         let from = match range.start_bound() {
             Bound::Included(index) => entry_key(*index),
             Bound::Excluded(index) => entry_key(index.saturating_add(1)),
@@ -94,25 +81,51 @@ impl RaftLogReader<PolicyRaft> for LogStore {
         if from >= to {
             return Ok(Vec::new());
         }
-        self.entries(&from, &to).map_err(|error| failed(ErrorSubject::Logs, ErrorVerb::Read, &error))
+        self.storage.store.range(&from, &to)?.iter().map(|(_, bytes)| Ok(record::decode(bytes)?)).collect()
     }
 
-    /// The first entries of the range, as many as are sent together, and one at least.
+    /// The last purged and the last entry.
+    pub(super) fn state(&self) -> io::Result<LogState<PolicyRaft>> {
+        let purged: Option<LogId<u64>> = self.storage.get(PURGED)?;
+        let last = self.storage.store.last(ENTRIES, ENTRIES_END)?;
+        let last = last.map(|(_, bytes)| record::decode::<Entry<PolicyRaft>>(&bytes)).transpose()?;
+        Ok(LogState { last_purged_log_id: purged, last_log_id: last.map(|entry| entry.log_id).or(purged) })
+    }
+
+    /// Removes the entries up to `last`, once the snapshot on disk contains them. openraft asks for the purge while it
+    /// is still installing that snapshot; a crash in between would leave neither.
+    pub(super) async fn remove_up_to(&mut self, last: LogId<u64>) -> io::Result<()> {
+        let covered = |stored: &SnapshotIndex| !stored.as_ref().is_ok_and(|index| *index < Some(last.index));
+        let stored = self.snapshot.wait_for(covered).await.map_err(io::Error::other)?.clone();
+        stored.map_err(io::Error::other)?;
+        let mut writes = self.storage.removals(ENTRIES, &entry_key(last.index.saturating_add(1)))?;
+        writes.push(put(PURGED, &last)?);
+        self.storage.commit(writes).await
+    }
+}
+
+impl RaftLogReader<PolicyRaft> for LogStore {
+    async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: R,
+    ) -> Result<Vec<Entry<PolicyRaft>>, StorageError<u64>> {
+        self.entries(range).map_err(|error| failed(ErrorSubject::Logs, ErrorVerb::Read, &error))
+    }
+
+    /// The first entries of the range that fit into one append, and at least one.
     async fn limited_get_log_entries(
         &mut self,
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry<PolicyRaft>>, StorageError<u64>> {
-        let read = || -> io::Result<Vec<Entry<PolicyRaft>>> {
-            let (mut entries, mut size) = (Vec::new(), 0);
-            for (_, bytes) in self.store.range(&entry_key(start), &entry_key(end))? {
-                size += bytes.len();
-                if size > LARGEST_APPEND && !entries.is_empty() {
-                    break;
-                }
-                entries.push(record::decode(&bytes)?);
-            }
-            Ok(entries)
+        let read = || {
+            let mut total = 0;
+            let sizes = self.storage.store.sizes(&entry_key(start), &entry_key(end))?;
+            let fitting = sizes.iter().take_while(|(_, size)| {
+                total += size;
+                total <= LARGEST_APPEND
+            });
+            self.entries(start..end.min(start + fitting.count().max(1) as u64))
         };
         read().map_err(|error| failed(ErrorSubject::Logs, ErrorVerb::Read, &error))
     }
@@ -122,13 +135,7 @@ impl RaftLogStorage<PolicyRaft> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<PolicyRaft>, StorageError<u64>> {
-        let read = || -> io::Result<_> {
-            let purged: Option<LogId<u64>> = self.read(PURGED)?;
-            let last = self.store.last(ENTRIES, ENTRIES_END)?;
-            let last = last.map(|(_, bytes)| record::decode::<Entry<PolicyRaft>>(&bytes)).transpose()?;
-            Ok(LogState { last_purged_log_id: purged, last_log_id: last.map(|entry| *entry.get_log_id()).or(purged) })
-        };
-        read().map_err(|error| failed(ErrorSubject::Logs, ErrorVerb::Read, &error))
+        self.state().map_err(|error| failed(ErrorSubject::Logs, ErrorVerb::Read, &error))
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -137,25 +144,22 @@ impl RaftLogStorage<PolicyRaft> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), StorageError<u64>> {
         let failed = |error| failed(ErrorSubject::Vote, ErrorVerb::Write, &error);
-        self.write(VOTE, vote).map_err(failed)?;
-        flush(&self.store).await.map_err(failed)
+        self.storage.commit(vec![put(VOTE, vote).map_err(failed)?]).await.map_err(failed)
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, StorageError<u64>> {
-        self.read(VOTE).map_err(|error| failed(ErrorSubject::Vote, ErrorVerb::Read, &error))
+        self.storage.get(VOTE).map_err(|error| failed(ErrorSubject::Vote, ErrorVerb::Read, &error))
     }
 
-    /// Once for each commit, never for a heartbeat. Flushed, so that a node that restarts and reaches no leader serves
-    /// all that it had applied.
+    /// Called once per commit. It is durable so that a member that restarts without a leader serves all it had applied.
     async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Result<(), StorageError<u64>> {
         let failed = |error| failed(ErrorSubject::Store, ErrorVerb::Write, &error);
-        self.write(COMMITTED, &committed).map_err(failed)?;
-        flush(&self.store).await.map_err(failed)
+        self.storage.commit(vec![put(COMMITTED, &committed).map_err(failed)?]).await.map_err(failed)
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId<u64>>, StorageError<u64>> {
         let committed: Option<Option<LogId<u64>>> =
-            self.read(COMMITTED).map_err(|error| failed(ErrorSubject::Store, ErrorVerb::Read, &error))?;
+            self.storage.get(COMMITTED).map_err(|error| failed(ErrorSubject::Store, ErrorVerb::Read, &error))?;
         Ok(committed.flatten())
     }
 
@@ -165,33 +169,31 @@ impl RaftLogStorage<PolicyRaft> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let failed = |error| failed(ErrorSubject::Logs, ErrorVerb::Write, &error);
-        let changes: io::Result<Vec<_>> = entries
-            .into_iter()
-            .map(|entry| Ok((entry_key(entry.log_id.index), Some(record::encode(&entry)?))))
-            .collect();
-        changes.and_then(|changes| self.store.apply(changes)).map_err(failed)?;
-        flush(&self.store).await.map_err(failed)?;
+        let writes: io::Result<Vec<_>> =
+            entries.into_iter().map(|entry| put(&entry_key(entry.log_id.index), &entry)).collect();
+        let writes = writes.map_err(failed)?;
+        let size: usize = writes.iter().filter_map(|(_, value)| value.as_ref()).map(Vec::len).sum();
+        self.storage.commit(writes).await.map_err(failed)?;
+        self.growth.send_modify(|growth| *growth += size);
         callback.log_io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate(&mut self, log_id: LogId<u64>) -> Result<(), StorageError<u64>> {
         let failed = |error| failed(ErrorSubject::Logs, ErrorVerb::Delete, &error);
-        self.remove(&entry_key(log_id.index), ENTRIES_END, None).map_err(failed)?;
-        flush(&self.store).await.map_err(failed)
+        let writes = self.storage.removals(&entry_key(log_id.index), ENTRIES_END).map_err(failed)?;
+        self.storage.commit(writes).await.map_err(failed)
     }
 
     async fn purge(&mut self, log_id: LogId<u64>) -> Result<(), StorageError<u64>> {
-        let failed = |error| failed(ErrorSubject::Logs, ErrorVerb::Delete, &error);
-        let purged = record::encode(&log_id).map_err(|error| failed(error.into()))?;
-        self.remove(ENTRIES, &entry_key(log_id.index.saturating_add(1)), Some((PURGED.to_vec(), purged)))
-            .map_err(failed)?;
-        flush(&self.store).await.map_err(failed)
+        self.remove_up_to(log_id).await.map_err(|error| failed(ErrorSubject::Logs, ErrorVerb::Delete, &error))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use jiff::Timestamp;
     use openraft::{CommittedLeaderId, EntryPayload};
     use portolan_topology::policy::Owner;
@@ -202,7 +204,7 @@ mod tests {
 
     #[tokio::test]
     async fn entries_are_sent_together_as_far_as_they_fit_into_a_message() {
-        let mut log = LogStore::new(Arc::new(MemoryStore::default()));
+        let mut log = LogStore::without_snapshots(Storage::new(Arc::new(MemoryStore::default())));
         for (index, length) in [(1, 1 << 20), (2, 100), (3, 1 << 20), (4, 3 << 20), (5, 100)] {
             let change = PolicyChange::Delete(vec!["x".repeat(length)]);
             let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);
@@ -211,7 +213,7 @@ mod tests {
                 log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
                 payload: EntryPayload::Normal(command),
             };
-            log.write(&entry_key(index), &entry).unwrap();
+            log.storage.commit(vec![put(&entry_key(index), &entry).unwrap()]).await.unwrap();
         }
         for (start, sent) in [(1, vec![1, 2]), (3, vec![3]), (4, vec![4]), (5, vec![5])] {
             let entries = log.limited_get_log_entries(start, 6).await.unwrap();

@@ -8,15 +8,25 @@ use serde::{Deserialize, Serialize};
 
 use super::types::{Command, Outcome, PolicyChange};
 
-/// How many changes the history keeps. A change is some 1 KB, so a snapshot stays under 10 MB.
+/// The history keeps at most this many changes, and this many bytes of them as JSON. A typical change has under 1 KB.
 const HISTORY_LIMIT: usize = 10_000;
+const HISTORY_BYTES: usize = 16 << 20;
 
-/// All policy objects, and how they came to be.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+/// All policy objects, and their history.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Machine {
     set: PolicySet,
     history: VecDeque<Change>,
+    /// The size of `history`, once it has been measured.
+    #[serde(skip)]
+    history_bytes: Option<usize>,
+}
+
+impl PartialEq for Machine {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.set, &self.history) == (&other.set, &other.history)
+    }
 }
 
 /// What brings a copy of a machine up to it.
@@ -53,6 +63,12 @@ pub struct Change {
 }
 
 impl Machine {
+    /// A machine with these objects and this history, oldest change first.
+    #[must_use]
+    pub fn from_parts(set: PolicySet, history: Vec<Change>) -> Self {
+        Self { set, history: history.into(), history_bytes: None }
+    }
+
     /// All objects.
     #[must_use]
     pub fn set(&self) -> &PolicySet {
@@ -66,6 +82,25 @@ impl Machine {
 
     /// Applies a committed command, whole or not at all. `revision` is its log index.
     pub fn apply(&mut self, revision: u64, command: &Command) -> Outcome {
+        if let Some(outcome) = self.outcome_without_change(command) {
+            return outcome;
+        }
+        match &command.change {
+            PolicyChange::Apply(objects) => objects.iter().for_each(|object| self.put(revision, object, command)),
+            PolicyChange::Delete(keys) => {
+                for key in keys {
+                    self.set.objects.remove(key);
+                    self.remember(revision, key.clone(), None, command);
+                }
+            }
+        }
+        self.set.revision = revision;
+        Outcome::Applied { revision }
+    }
+
+    /// The outcome of `command` if it would be rejected or change nothing. `None`: it would change something.
+    #[must_use]
+    pub fn outcome_without_change(&self, command: &Command) -> Option<Outcome> {
         for key in command.change.keys() {
             let stored = self.set.objects.get(&key);
             let found = stored.map_or(0, |stored| stored.revision);
@@ -73,32 +108,17 @@ impl Machine {
                 && stored.owner != command.owner
                 && !command.take_over
             {
-                return Outcome::Owned { key, owner: stored.owner.clone() };
+                return Some(Outcome::Owned { key, owner: stored.owner.clone() });
             }
             if command.expected_revision.is_some_and(|expected| expected != found) {
-                return Outcome::Conflict { key, found };
+                return Some(Outcome::Conflict { key, found });
             }
             if found == 0 && matches!(command.change, PolicyChange::Delete(_)) {
-                return Outcome::NotFound { key };
+                return Some(Outcome::NotFound { key });
             }
         }
-        let changed = match &command.change {
-            PolicyChange::Apply(objects) => {
-                objects.iter().filter(|object| self.put(revision, object, command)).count() > 0
-            }
-            PolicyChange::Delete(keys) => {
-                for key in keys {
-                    self.set.objects.remove(key);
-                    self.remember(revision, key.clone(), None, command);
-                }
-                true
-            }
-        };
-        if !changed {
-            return Outcome::Unchanged { revision: self.set.revision };
-        }
-        self.set.revision = revision;
-        Outcome::Applied { revision }
+        let unchanged = matches!(&command.change, PolicyChange::Apply(objects) if objects.iter().all(|it| self.holds(it, command)));
+        unchanged.then_some(Outcome::Unchanged { revision: self.set.revision })
     }
 
     /// What brings a copy at `revision` up to this.
@@ -137,18 +157,20 @@ impl Machine {
         self.set.revision = revision;
     }
 
-    fn put(&mut self, revision: u64, object: &PolicyObject, command: &Command) -> bool {
-        let key = object.key();
-        let before = self.set.objects.get(&key);
-        if before.is_some_and(|stored| stored.object == *object && stored.owner == command.owner) {
-            return false;
+    fn holds(&self, object: &PolicyObject, command: &Command) -> bool {
+        self.set.objects.get(&object.key()).is_some_and(|stored| stored.object == *object && stored.owner == command.owner)
+    }
+
+    fn put(&mut self, revision: u64, object: &PolicyObject, command: &Command) {
+        if self.holds(object, command) {
+            return;
         }
-        let created = before.map_or(revision, |stored| stored.created);
+        let key = object.key();
+        let created = self.set.objects.get(&key).map_or(revision, |stored| stored.created);
         let (owner, by) = (command.owner.clone(), command.by.clone());
         let stored = StoredPolicy { object: object.clone(), owner, created, revision, by, at: command.at };
         self.set.objects.insert(key.clone(), stored);
         self.remember(revision, key, Some(object.clone()), command);
-        true
     }
 
     fn remember(&mut self, revision: u64, key: String, object: Option<PolicyObject>, command: &Command) {
@@ -156,10 +178,14 @@ impl Machine {
     }
 
     fn keep(&mut self, change: Change) {
-        if self.history.len() == HISTORY_LIMIT {
-            self.history.pop_front();
-        }
+        let size = |change: &Change| serde_json::to_vec(change).map_or(0, |json| json.len());
+        let mut bytes = self.history_bytes.unwrap_or_else(|| self.history.iter().map(size).sum()) + size(&change);
         self.history.push_back(change);
+        while self.history.len() > HISTORY_LIMIT || bytes > HISTORY_BYTES {
+            let Some(oldest) = self.history.pop_front() else { break };
+            bytes -= size(&oldest);
+        }
+        self.history_bytes = Some(bytes);
     }
 }
 

@@ -1,7 +1,11 @@
-//! What control planes say to each other about policy, and how a frame carries it.
+//! The messages between Raft members.
 //!
-//! A frame names the group it belongs to and the seat it is meant for: another group's, or another disk's, is refused.
+//! A frame names its group, and Raft's own requests name the member that they are for. Anything else is rejected. Fields
+//! that version 0.1.0 lacks have defaults, and variants that it lacks go only to members that list their feature.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use openraft::LogId;
 use openraft::error::{InstallSnapshotError, RaftError};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
@@ -9,138 +13,150 @@ use openraft::raft::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::group::Lineage;
+use super::transfer::Part;
 use super::types::{Command, Outcome, PolicyRaft};
 use super::voters::VotersChanged;
+use crate::fleet::{POLICY_CHUNKED_APPEND, POLICY_RESTORE};
 
-/// One message, either way. Written as a record ([`super::record`]): unknown fields are passed over.
+/// One message in either direction, encoded as a [record](super::record).
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Frame<T> {
-    /// The sender's group; `None`: it belongs to none yet.
+    /// The sender's group, if it has one yet.
     pub(super) group: Option<String>,
-    /// The message.
+    /// The groups that the sender's group has replaced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) replaces: Vec<String>,
+    /// What the sending member supports. Gossip has the same per cluster, but Raft must work without gossip.
+    #[serde(default)]
+    pub(super) features: BTreeSet<String>,
     pub(super) message: T,
 }
 
-/// A question.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) enum Request {
-    /// Who are you? Answered to everybody.
-    Introduce,
-    /// Raft's own, for one seat.
-    Append {
-        /// The seat meant.
-        seat: u64,
-        /// openraft's request.
-        request: AppendEntriesRequest<PolicyRaft>,
-    },
-    /// Raft's own, for one seat.
-    Vote {
-        /// The seat meant.
-        seat: u64,
-        /// openraft's request.
-        request: VoteRequest<u64>,
-    },
-    /// Raft's own, for one seat.
-    Snapshot {
-        /// The seat meant.
-        seat: u64,
-        /// openraft's request.
-        request: InstallSnapshotRequest<PolicyRaft>,
-    },
-    /// Write this, as the leader.
-    Write(Command),
-    /// Let exactly those clusters vote that the topology marks, as the leader.
-    Voters {
-        /// The content hash of the topology that the asker runs.
-        topology_hash: u64,
-    },
-    /// Up to where must one have applied to read what is acknowledged now?
-    ReadIndex,
+impl<T> Frame<T> {
+    pub(super) fn new(lineage: Option<Lineage>, message: T) -> Self {
+        let (group, replaces) = lineage.map(|lineage| (Some(lineage.id), lineage.replaces)).unwrap_or_default();
+        Self { group, replaces, features: [POLICY_CHUNKED_APPEND, POLICY_RESTORE].map(str::to_owned).into(), message }
+    }
+
+    pub(super) fn lineage(&self) -> Option<Lineage> {
+        Some(Lineage { id: self.group.clone()?, replaces: self.replaces.clone() })
+    }
 }
 
-/// An answer.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) enum Request {
+    /// Asks for the member's identity. Members of any group may ask.
+    Introduce,
+    Append {
+        seat: u64,
+        request: AppendEntriesRequest<PolicyRaft>,
+    },
+    Vote {
+        seat: u64,
+        request: VoteRequest<u64>,
+    },
+    Snapshot {
+        seat: u64,
+        request: InstallSnapshotRequest<PolicyRaft>,
+    },
+    /// For the leader: append this command.
+    Write(Command),
+    /// For the leader: make the voters those of the topology with this hash.
+    Voters {
+        topology_hash: u64,
+    },
+    /// For the leader: confirm the quorum, and return the log index that covers every acknowledged write.
+    ReadIndex,
+    /// Asks for the end of the member's log. Needs [`POLICY_RESTORE`].
+    LastLog,
+    /// A part of a larger frame, in the record's attachment. Needs [`POLICY_CHUNKED_APPEND`].
+    Part(Part),
+}
+
+impl Request {
+    /// The bytes that travel as the record's attachment where the peer supports it. JSON would quadruple them.
+    pub(super) fn attachment(&mut self) -> Option<&mut Vec<u8>> {
+        match self {
+            Self::Snapshot { request, .. } => Some(&mut request.data),
+            _ => None,
+        }
+    }
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Reply {
     /// To [`Request::Introduce`].
     Seat {
-        /// The answering seat.
         seat: u64,
-        /// The content hash of the topology it runs.
         topology_hash: u64,
+        #[serde(default)]
+        report: Option<Report>,
     },
-    /// To [`Request::Append`].
     Append(Result<AppendEntriesResponse<u64>, RaftError<u64>>),
-    /// To [`Request::Vote`].
     Vote(Result<VoteResponse<u64>, RaftError<u64>>),
-    /// To [`Request::Snapshot`].
     Snapshot(Result<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>>),
-    /// To [`Request::Write`].
+    /// To [`Request::Write`]: committed at this log index.
     Written {
-        /// The entry's log index: who has applied it has the outcome.
         index: u64,
-        /// What it came to.
         outcome: Outcome,
     },
-    /// To [`Request::Voters`].
+    /// To [`Request::Write`]: appended, but not known to be committed. Needs [`POLICY_CHUNKED_APPEND`].
+    Unknown(String),
     Voters(VotersChanged),
-    /// To [`Request::ReadIndex`].
     ReadIndex(u64),
-    /// Not answered.
+    LastLog(Option<LogId<u64>>),
+    /// To a [`Request::Part`] that did not complete its frame: the offset of the next part.
+    Received(usize),
     Refused(Refusal),
 }
 
-/// Why a question is not answered.
+impl Reply {
+    /// Describes a reply that is not the expected one.
+    pub(super) fn unexpected(&self) -> String {
+        match self {
+            Self::Refused(refusal) => refusal.to_string(),
+            _ => "the reply does not match the request".to_owned(),
+        }
+    }
+}
+
+/// A member's view of the group.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Report {
+    /// Whether it reaches a majority of the voters.
+    pub(super) majority: bool,
+    /// From the leader: how many log entries each cluster lacks.
+    pub(super) lag: BTreeMap<String, u64>,
+}
+
+/// Why a request is rejected. It had no effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(super) enum Refusal {
-    /// The sender belongs to another group, or to none where one is needed.
-    #[error("it belongs to the policy group {theirs}, not to ours")]
-    AnotherGroup {
-        /// The answering node's group, or `none`.
-        theirs: String,
-    },
-    /// The seat meant is gone: its disk was replaced.
-    #[error("its seat is now {seat:x}: its data directory is another")]
-    AnotherSeat {
-        /// The seat that the node has now.
-        seat: u64,
-    },
-    /// The sender asked in the name of a seat that is another cluster's.
-    #[error("the seat {seat:x} is {owner}'s, not the sender's")]
-    NotYourSeat {
-        /// The seat.
-        seat: u64,
-        /// Whose it is.
-        owner: String,
-    },
-    /// The node does not lead.
-    #[error("it does not lead")]
+    /// `theirs` is the replying member's group, or `none`.
+    #[error("it belongs to another Raft group ({theirs})")]
+    AnotherGroup { theirs: String },
+    #[error("its data directory was replaced, and its Raft member id is now {seat:x}")]
+    AnotherSeat { seat: u64 },
+    #[error("Raft member {seat:x} belongs to cluster {owner}, not to the sender")]
+    NotYourSeat { seat: u64, owner: String },
+    /// Also sent by a leader that cannot confirm its quorum. The sender retries.
+    #[error("it is not the Raft leader")]
     NotLeader,
-    /// Whoever asks for other voters runs another topology: an old one would undo a change.
+    /// An outdated topology would undo a change of the voters.
     #[error(
-        "it runs another topology than the control plane that was asked, and nothing was changed; `portolan status` \
-         shows who runs which: give every cluster the same file, and try again"
+        "it runs a different topology than the control plane that received the request; nothing was changed. \
+         `portolan status` shows each cluster's topology: deploy the same file everywhere and try again"
     )]
     AnotherTopology,
-    /// Somebody who is to vote cannot yet.
-    #[error("{cluster} is to vote and {why}; nothing was changed")]
-    NotReady {
-        /// The cluster.
-        cluster: String,
-        /// What it does or does not.
-        why: String,
-    },
-    /// Too few voters answer for a change of who votes.
+    #[error("{cluster} cannot become a voter because it {why}; nothing was changed")]
+    NotReady { cluster: String, why: String },
     #[error(
-        "{answering} of {voters} voters answer; it takes a majority of the present ones and of those that are to vote, \
-         and nothing was changed"
+        "{answering} of {voters} voters are reachable; the change needs a majority of both the current and the new \
+         voters, and nothing was changed"
     )]
-    NoMajority {
-        /// Those that answer.
-        answering: usize,
-        /// All of the same side.
-        voters: usize,
-    },
-    /// The node leads, or did, and cannot do it.
+    NoMajority { answering: usize, voters: usize },
     #[error("{0}")]
     Failed(String),
 }

@@ -1,36 +1,45 @@
-//! Policy: TrafficPolicies and Drains, the same everywhere and never lost. One Raft group, on a [`crate::disk::Store`].
+//! TrafficPolicies and Drains, replicated to every cluster by one Raft group on a [`crate::disk::Store`].
 //!
-//! Voters are the clusters that the topology marked when the group was founded, or when somebody asked for it last;
-//! every other follows as a learner and reads what it has applied.
-//! A cluster has one seat, on one node; its other nodes keep a copy of what it has applied.
-//! Nothing here knows what a policy means: it keeps the objects, their revisions and their history.
+//! The voters are the clusters that the topology marked when the group formed, or when an operator last changed them. Every
+//! other cluster is a learner. One replica per cluster is the Raft member ([`Seat`]); the others keep a [`Copy`](struct@Copy).
+//! This module stores objects, revisions and history, and does not interpret them.
 
 mod access;
+mod caller;
 mod copy;
 mod elections;
 mod group;
+mod instance;
 mod log;
 mod machine;
 mod membership;
 mod message;
 mod network;
 mod record;
+mod recovery;
 mod seat;
+mod server;
 mod state;
+mod status;
+mod storage;
 mod timing;
+mod transfer;
 mod types;
 mod voters;
+mod writes;
 
 #[cfg(test)]
 mod tests;
 
-pub use access::{Policy, Reason, Standing, WriteError};
+pub use access::{Policy, Reason, WriteError};
+pub use caller::{CallError, Courier};
 pub use copy::Copy;
 pub(crate) use copy::{Feed, ToSeat};
 pub use elections::Reach;
 pub use machine::{Change, Machine};
-pub use network::{CallError, Courier};
 pub use record::RecordError;
+pub use recovery::{Recovery, RecoveryError};
 pub use seat::{Config, HEARTBEAT_FLOOR, Seat, StartError};
+pub use status::{Progress, Standing};
 pub use types::{Command, Member, Outcome, PolicyChange};
 pub use voters::{Answers, Voter, VotersChanged};

@@ -1,156 +1,95 @@
-//! Raft's network: each message is one call to the cluster that holds the seat, over the connection between peers.
+//! openraft's network.
+//!
+//! openraft gives an append one heartbeat of time, and sends a follower no heartbeats while an append or a snapshot is in
+//! flight. Neither suits a slow link. So an append continues in a task of its own, which openraft's retries wait for,
+//! and that task sends the heartbeats.
 
-use std::io;
-use std::sync::Arc;
+use std::convert::Infallible;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use openraft::error::{InstallSnapshotError, RPCError, RaftError, RemoteError, Unreachable};
 use openraft::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
     VoteResponse,
 };
-use portolan_topology::names::ClusterName;
+use openraft::{LogId, Vote};
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
 
-use super::group::Group;
-use super::message::{Frame, Reply, Request};
-use super::record::{self, RecordError};
+use super::caller::{CallError, Caller};
+use super::message::{Reply, Request};
 use super::types::{Member, PolicyRaft};
 
-/// Carries bytes to another cluster's control plane and its answer back. The peer connection is one.
-#[async_trait]
-pub trait Courier: Send + Sync + 'static {
-    /// Calls `cluster`; an error if it cannot be reached within `limit`.
-    async fn call(&self, cluster: &ClusterName, body: Vec<u8>, limit: Duration) -> io::Result<Vec<u8>>;
-}
+type RpcError<E> = RPCError<u64, Member, E>;
+type Appended = Result<AppendEntriesResponse<u64>, RpcError<RaftError<u64>>>;
 
-/// Why a call has no reply.
-#[derive(Debug, thiserror::Error)]
-pub enum CallError {
-    /// Not a cluster's name.
-    #[error("`{0}` is not a cluster")]
-    NotACluster(String),
-    /// It cannot be reached.
-    #[error("{cluster} cannot be reached: {source}")]
-    Unreachable {
-        /// The cluster.
-        cluster: String,
-        /// What the connection said.
-        source: io::Error,
-    },
-    /// Its answer is not one.
-    #[error("{cluster} answered what is not an answer: {source}")]
-    Garbled {
-        /// The cluster.
-        cluster: String,
-        /// What is wrong with it.
-        source: RecordError,
-    },
-    /// It answered something else, or refused.
-    #[error("{cluster} refused: {why}")]
-    Refused {
-        /// The cluster.
-        cluster: String,
-        /// Its reason.
-        why: String,
-    },
-}
-
-impl CallError {
-    /// Whether the message certainly reached nobody, so that it can be sent again.
-    pub(super) fn was_not_sent(&self) -> bool {
-        matches!(self, Self::Unreachable { source, .. } if was_not_sent(source))
-    }
-}
-
-/// Whether a call that failed so certainly reached nobody.
-pub(super) fn was_not_sent(error: &io::Error) -> bool {
-    use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable, NotConnected};
-    matches!(error.kind(), ConnectionRefused | HostUnreachable | NetworkUnreachable | NotConnected)
-}
-
-/// What another control plane says of itself.
-pub(super) struct Introduction {
-    /// The seat that its disk holds.
-    pub(super) seat: u64,
-    /// The content hash of the topology it runs.
-    pub(super) topology_hash: u64,
-    /// Its group; `None`: it belongs to none yet.
-    pub(super) group: Option<String>,
-}
-
-/// Calls other clusters in the name of our group.
-#[derive(Clone)]
-pub(super) struct Caller {
-    pub(super) courier: Arc<dyn Courier>,
-    pub(super) group: Group,
-}
-
-impl Caller {
-    /// One question, and its answer with the group of the one who answered.
-    pub(super) async fn call(
-        &self,
-        cluster: &str,
-        request: Request,
-        limit: Duration,
-    ) -> Result<Frame<Reply>, CallError> {
-        let name = ClusterName::new(cluster).map_err(|_| CallError::NotACluster(cluster.to_owned()))?;
-        let garbled = |source| CallError::Garbled { cluster: cluster.to_owned(), source };
-        let frame = Frame { group: self.group.id(), message: request };
-        let body = record::encode(&frame).map_err(garbled)?;
-        let unreachable = |source| CallError::Unreachable { cluster: cluster.to_owned(), source };
-        let answer = self.courier.call(&name, body, limit).await.map_err(unreachable)?;
-        record::decode(&answer).map_err(garbled)
-    }
-
-    /// Who holds the seat of `cluster` now; `None`: nobody answers who could take part.
-    pub(super) async fn introduction(&self, cluster: &str, limit: Duration) -> Option<Introduction> {
-        let frame = self.call(cluster, Request::Introduce, limit).await.ok()?;
-        match frame.message {
-            Reply::Seat { seat, topology_hash } => Some(Introduction { seat, topology_hash, group: frame.group }),
-            _ => None,
-        }
-    }
-
-    /// Whether somebody is in our group, or in none yet and can join it.
-    pub(super) fn is_ours(&self, found: &Introduction) -> bool {
-        found.group.is_none() || found.group == self.group.id()
-    }
-}
-
-/// Makes a [`SeatNetwork`] for each seat.
+/// Creates a [`Connection`] for each member.
 pub(super) struct Network(pub(super) Caller);
 
 impl RaftNetworkFactory<PolicyRaft> for Network {
-    type Network = SeatNetwork;
+    type Network = Connection;
 
-    async fn new_client(&mut self, target: u64, member: &Member) -> SeatNetwork {
-        SeatNetwork { caller: self.0.clone(), seat: target, cluster: member.cluster.clone() }
+    async fn new_client(&mut self, seat: u64, member: &Member) -> Connection {
+        let target = Target { caller: self.0.clone(), seat, cluster: member.cluster.clone() };
+        Connection { target, matched: None, in_flight: None }
     }
 }
 
-/// The way to one seat.
-pub(super) struct SeatNetwork {
+/// The connection to one member. A leader uses it for one term.
+pub(super) struct Connection {
+    target: Target,
+    /// The last entry that the member has confirmed.
+    matched: Option<LogId<u64>>,
+    in_flight: Option<InFlight>,
+}
+
+/// An append of the entries after `previous` up to `last`.
+struct InFlight {
+    previous: Option<LogId<u64>>,
+    last: LogId<u64>,
+    task: AbortOnDropHandle<Appended>,
+}
+
+#[derive(Clone)]
+struct Target {
     caller: Caller,
     seat: u64,
     cluster: String,
 }
 
-type RpcError<E> = RPCError<u64, Member, E>;
+impl Target {
+    async fn call<E: std::error::Error>(&self, request: Request, limit: Duration) -> Result<Reply, RpcError<E>> {
+        self.caller.call(&self.cluster, request, limit).await.map_err(|error| Unreachable::new(&error).into())
+    }
 
-impl SeatNetwork {
-    async fn call<E: std::error::Error>(&self, request: Request, option: &RPCOption) -> Result<Reply, RpcError<E>> {
-        let frame = self.caller.call(&self.cluster, request, option.hard_ttl()).await;
-        frame.map(|frame| frame.message).map_err(|error| Unreachable::new(&error).into())
+    async fn append(&self, request: AppendEntriesRequest<PolicyRaft>, limit: Duration) -> Appended {
+        match self.call(Request::Append { seat: self.seat, request }, limit).await? {
+            Reply::Append(result) => result.map_err(|error| self.remote(error)),
+            other => Err(self.unexpected(&other)),
+        }
+    }
+
+    /// Sends heartbeats, the first after `delay`, until `transfer` ends, so that the member starts no election.
+    async fn with_heartbeats<T>(&self, vote: Vote<u64>, mut delay: Duration, transfer: impl Future<Output = T>) -> T {
+        let timing = self.caller.timing;
+        let heartbeats = async {
+            loop {
+                sleep(std::mem::replace(&mut delay, timing.heartbeat)).await;
+                let empty = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+                // The transfer's own reply reports a higher term or a lost connection.
+                let _ = self.append(empty, timing.election_min).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            never = heartbeats => { let never: Infallible = never; match never {} }
+            result = transfer => result,
+        }
     }
 
     fn unexpected<E: std::error::Error>(&self, reply: &Reply) -> RpcError<E> {
-        let why = match reply {
-            Reply::Refused(refusal) => refusal.to_string(),
-            _ => "the answer is to another question".to_owned(),
-        };
-        Unreachable::new(&CallError::Refused { cluster: self.cluster.clone(), why }).into()
+        Unreachable::new(&CallError::Refused { cluster: self.cluster.clone(), why: reply.unexpected() }).into()
     }
 
     fn remote<E: std::error::Error>(&self, error: E) -> RpcError<E> {
@@ -158,15 +97,38 @@ impl SeatNetwork {
     }
 }
 
-impl RaftNetwork<PolicyRaft> for SeatNetwork {
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<PolicyRaft>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RpcError<RaftError<u64>>> {
-        match self.call(Request::Append { seat: self.seat, request }, &option).await? {
-            Reply::Append(result) => result.map_err(|error| self.remote(error)),
-            other => Err(self.unexpected(&other)),
+impl RaftNetwork<PolicyRaft> for Connection {
+    async fn append_entries(&mut self, request: AppendEntriesRequest<PolicyRaft>, option: RPCOption) -> Appended {
+        let (vote, previous, leader_commit) = (request.vote, request.prev_log_id, request.leader_commit);
+        let Some(last) = request.entries.last().map(|entry| entry.log_id) else {
+            return self.target.append(request, option.hard_ttl()).await;
+        };
+        // Entries are sent only where they are known to fit. Otherwise a long transfer could end in a conflict, and a
+        // retry could pick up that reply when it is no longer true.
+        if previous > self.matched {
+            let probe = AppendEntriesRequest { vote, prev_log_id: previous, entries: Vec::new(), leader_commit };
+            match self.target.append(probe, option.hard_ttl()).await? {
+                AppendEntriesResponse::Success => self.matched = previous,
+                other => return Ok(other),
+            }
+        }
+        self.in_flight.take_if(|append| append.previous != previous || append.last > last);
+        let append = self.in_flight.get_or_insert_with(|| {
+            let target = self.target.clone();
+            let task = tokio::spawn(async move {
+                let timing = target.caller.timing;
+                target.with_heartbeats(vote, timing.heartbeat, target.append(request, timing.stall())).await
+            });
+            InFlight { previous, last, task: AbortOnDropHandle::new(task) }
+        });
+        let (reply, sent) = ((&mut append.task).await, append.last);
+        self.in_flight = None;
+        match reply.map_err(|error| RpcError::Unreachable(Unreachable::new(&error)))?? {
+            AppendEntriesResponse::Success => {
+                self.matched = Some(sent);
+                Ok(AppendEntriesResponse::PartialSuccess(Some(sent)))
+            }
+            other => Ok(other),
         }
     }
 
@@ -175,9 +137,11 @@ impl RaftNetwork<PolicyRaft> for SeatNetwork {
         request: InstallSnapshotRequest<PolicyRaft>,
         option: RPCOption,
     ) -> Result<InstallSnapshotResponse<u64>, RpcError<RaftError<u64, InstallSnapshotError>>> {
-        match self.call(Request::Snapshot { seat: self.seat, request }, &option).await? {
-            Reply::Snapshot(result) => result.map_err(|error| self.remote(error)),
-            other => Err(self.unexpected(&other)),
+        let (target, vote) = (&self.target, request.vote);
+        let chunk = target.call(Request::Snapshot { seat: target.seat, request }, option.hard_ttl());
+        match target.with_heartbeats(vote, Duration::ZERO, chunk).await? {
+            Reply::Snapshot(result) => result.map_err(|error| target.remote(error)),
+            other => Err(target.unexpected(&other)),
         }
     }
 
@@ -186,9 +150,9 @@ impl RaftNetwork<PolicyRaft> for SeatNetwork {
         request: VoteRequest<u64>,
         option: RPCOption,
     ) -> Result<VoteResponse<u64>, RpcError<RaftError<u64>>> {
-        match self.call(Request::Vote { seat: self.seat, request }, &option).await? {
-            Reply::Vote(result) => result.map_err(|error| self.remote(error)),
-            other => Err(self.unexpected(&other)),
+        match self.target.call(Request::Vote { seat: self.target.seat, request }, option.hard_ttl()).await? {
+            Reply::Vote(result) => result.map_err(|error| self.target.remote(error)),
+            other => Err(self.target.unexpected(&other)),
         }
     }
 }

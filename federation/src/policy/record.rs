@@ -15,6 +15,9 @@ struct Record {
     format: u32,
     #[prost(bytes = "vec", tag = "2")]
     body: Vec<u8>,
+    /// Raw bytes that belong to the body.
+    #[prost(bytes = "vec", tag = "3")]
+    attachment: Vec<u8>,
 }
 
 /// Why a record cannot be read or written.
@@ -30,7 +33,7 @@ pub enum RecordError {
         found: u32,
     },
     /// The body does not fit its type.
-    #[error("the record's body does not fit: {0}")]
+    #[error("the record's body is invalid: {0}")]
     Body(#[from] serde_json::Error),
 }
 
@@ -40,18 +43,28 @@ impl From<RecordError> for io::Error {
     }
 }
 
-/// Writes `value` as a record.
+/// Encodes `value` as a record.
 pub(super) fn encode(value: &impl Serialize) -> Result<Vec<u8>, RecordError> {
-    Ok(Record { format: FORMAT, body: serde_json::to_vec(value)? }.encode_to_vec())
+    encode_with(value, &[])
 }
 
-/// Reads a record. Fields that this version does not know are passed over.
+/// Encodes `value` and raw bytes as a record.
+pub(super) fn encode_with(value: &impl Serialize, attachment: &[u8]) -> Result<Vec<u8>, RecordError> {
+    Ok(Record { format: FORMAT, body: serde_json::to_vec(value)?, attachment: attachment.to_vec() }.encode_to_vec())
+}
+
+/// Decodes a record, ignoring unknown fields.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RecordError> {
+    decode_with(bytes).map(|(value, _)| value)
+}
+
+/// Decodes a record and its raw bytes.
+pub(super) fn decode_with<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Vec<u8>), RecordError> {
     let record = Record::decode(bytes)?;
     if record.format == 0 || record.format > FORMAT {
         return Err(RecordError::TooNew { found: record.format });
     }
-    Ok(serde_json::from_slice(&record.body)?)
+    Ok((serde_json::from_slice(&record.body)?, record.attachment))
 }
 
 #[cfg(test)]
@@ -66,7 +79,7 @@ mod tests {
 
     #[test]
     fn a_newer_format_is_refused_with_its_number() {
-        let bytes = Record { format: 2, body: b"{}".to_vec() }.encode_to_vec();
+        let bytes = Record { format: 2, body: b"{}".to_vec(), attachment: Vec::new() }.encode_to_vec();
         let error = decode::<Vec<u32>>(&bytes).unwrap_err();
         assert_eq!(error.to_string(), "the record has format 2, this version reads up to 1: run a newer version");
     }

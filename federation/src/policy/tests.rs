@@ -2,7 +2,12 @@
 //!
 //! Time is paused: what waits here, waits in simulated time.
 
+mod compaction;
+mod crashes;
 mod damaged;
+mod quorum;
+mod recovery;
+mod slow_link;
 mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +62,29 @@ struct Wires {
     cut: Mutex<BTreeSet<String>>,
     /// So many of the next votes get lost.
     votes_lost: Mutex<usize>,
+    /// Clusters whose calls vanish without an error, in both directions.
+    silent: Mutex<BTreeSet<String>>,
+    /// Bytes per second and round-trip time of every link. `None`: calls take no time.
+    speed: Mutex<Option<(u32, Duration)>>,
+    /// When each directed link has sent all that was queued on it.
+    busy_until: Mutex<BTreeMap<(String, String), Instant>>,
+}
+
+impl Wires {
+    /// Waits until `bytes` have crossed a link. As with a socket buffer, they occupy it even if the caller gives up.
+    async fn carry(&self, from: &ClusterName, to: &ClusterName, bytes: usize) {
+        if [from, to].iter().any(|end| self.silent.lock().contains(end.as_str())) {
+            std::future::pending::<()>().await;
+        }
+        let Some((rate, round_trip)) = *self.speed.lock() else { return };
+        let sent = {
+            let mut links = self.busy_until.lock();
+            let busy = links.entry((from.to_string(), to.to_string())).or_insert_with(Instant::now);
+            *busy = Instant::now().max(*busy) + Duration::from_secs_f64(bytes as f64 / f64::from(rate));
+            *busy
+        };
+        tokio::time::sleep_until(sent + round_trip / 2).await;
+    }
 }
 
 struct Wire {
@@ -71,7 +99,7 @@ impl Courier for Wire {
             let cut = self.wires.cut.lock();
             cut.contains(self.from.as_str()) || cut.contains(cluster.as_str())
         };
-        if matches!(record::decode::<Frame<Request>>(&body), Ok(Frame { message: Request::Vote { .. }, .. })) {
+        if body.len() < 1_000 && matches!(record::decode::<Frame<Request>>(&body), Ok(Frame { message: Request::Vote { .. }, .. })) {
             let mut left = self.wires.votes_lost.lock();
             if let Some(fewer) = left.checked_sub(1) {
                 *left = fewer;
@@ -82,10 +110,13 @@ impl Courier for Wire {
         let (Some(node), false) = (node, cut) else {
             return Err(io::Error::from(io::ErrorKind::ConnectionRefused));
         };
-        match timeout(limit, node.answer(&self.from, &body)).await {
-            Ok(answer) => answer.map_err(io::Error::other),
-            Err(_) => Err(io::Error::from(io::ErrorKind::TimedOut)),
-        }
+        let call = async {
+            self.wires.carry(&self.from, cluster, body.len()).await;
+            let answer = node.answer(&self.from, &body).await.map_err(io::Error::other)?;
+            self.wires.carry(cluster, &self.from, answer.len()).await;
+            Ok(answer)
+        };
+        timeout(limit, call).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
@@ -200,8 +231,55 @@ fn command(name: &str, percent: u32) -> Command {
     }
 }
 
+/// A write of one Drain whose reason has `bytes` characters.
+fn large_command(name: &str, percent: u32, bytes: usize) -> Command {
+    let mut command = command(name, percent);
+    if let PolicyChange::Apply(objects) = &mut command.change
+        && let [PolicyObject::Drain(drain)] = objects.as_mut_slice()
+    {
+        drain.spec.reason = "x".repeat(bytes);
+    }
+    command
+}
+
+const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+
+/// Starts [`THREE`]. Returns the group, its members and the leader's position among them.
+async fn three() -> (Group, Vec<Seat>, usize) {
+    let mut group = Group::of(THREE);
+    let nodes = group.start_all().await;
+    let leader = joined(&nodes).await[0].leader.clone().unwrap();
+    (group, nodes, NAMES.iter().position(|name| *name == leader).unwrap())
+}
+
+/// Waits until `node` serves the object `key`.
+async fn has(node: &Seat, key: &str) {
+    let mut set = node.set();
+    let found = timeout(LONG, set.wait_for(|set| set.objects.contains_key(key))).await.is_ok();
+    assert!(found, "{key} never arrived");
+}
+
+fn last_index(node: &Seat) -> u64 {
+    node.instance().raft.metrics().borrow().last_log_index.unwrap()
+}
+
+/// Takes a snapshot and purges the whole log, so that a member that is behind needs the snapshot.
+async fn compact(node: &Seat) {
+    let (raft, last) = (node.instance().raft.clone(), last_index(node));
+    let covers = move |id: Option<openraft::LogId<u64>>| id.is_some_and(|id| id.index >= last);
+    let done = async {
+        raft.wait(Some(LONG)).applied_index_at_least(Some(last), "applied").await.ok()?;
+        raft.trigger().snapshot().await.ok()?;
+        raft.metrics().wait_for(|now| covers(now.snapshot)).await.ok()?;
+        raft.trigger().purge_log(last).await.ok()?;
+        raft.metrics().wait_for(|now| covers(now.purged)).await.ok().map(drop)
+    };
+    // A member whose disk has failed cannot do it, which the crash tests intend.
+    let _ = timeout(LONG, done).await;
+}
+
 fn term(policy: &Seat) -> u64 {
-    policy.raft().metrics().borrow().current_term
+    policy.instance().raft.metrics().borrow().current_term
 }
 
 async fn until(policy: &Seat, mut holds: impl FnMut(&Standing) -> bool) -> Standing {
@@ -386,7 +464,7 @@ async fn a_minority_reads_the_last_policy_and_says_that_it_is_read_only() {
             Ok(outcome) => panic!("a minority wrote: {outcome:?}"),
         }
     };
-    assert!(error.to_string().starts_with("policy is read-only here: 1 of 3 voters answer"), "{error}");
+    assert!(error.to_string().starts_with("no quorum, read-only: 1 of 3 voters"), "{error}");
     assert!(nodes[2].set().borrow().objects.contains_key("Drain/before"));
 }
 
@@ -465,8 +543,8 @@ async fn a_change_of_the_voters_that_was_broken_off_half_way_is_ended() {
     let names = ["a", "b", "c", "d"];
     let at = names.into_iter().position(|name| name == leader).unwrap();
     let gone = (at + 1) % 3;
-    let stay = nodes.iter().enumerate().filter(|(number, _)| *number != gone).map(|(_, node)| node.seat()).collect();
-    let raft = nodes[at].raft();
+    let stay = nodes.iter().enumerate().filter(|(number, _)| *number != gone).map(|(_, node)| node.instance().seat).collect();
+    let raft = nodes[at].instance().raft.clone();
     let mut metrics = raft.metrics();
     tokio::select! {
         biased;
@@ -486,7 +564,7 @@ async fn a_leader_that_has_left_leaves_a_new_cluster_to_the_next_one() {
     let nodes = [group.start("a").await, group.start("b").await];
     joined(&nodes).await;
     group.change_voters(&nodes[1], &["b"]).await.unwrap();
-    let mut metrics = nodes[0].raft().metrics();
+    let mut metrics = nodes[0].instance().raft.metrics();
     let left = metrics.wait_for(|now| now.membership_config.membership().get_node(&now.id).is_none());
     timeout(LONG, left).await.unwrap().unwrap();
     let c = group.start("c").await;
@@ -500,7 +578,7 @@ async fn the_voters_stay_if_the_asker_has_another_topology_or_a_new_one_another_
     let nodes = group.start_all().await;
     joined(&nodes).await;
     let refused = nodes[3].change_voters(HASH + 1).await.unwrap_err().to_string();
-    assert!(refused.contains("it runs another topology than the control plane that was asked"), "{refused}");
+    assert!(refused.contains("it runs a different topology"), "{refused}");
 
     // Another seed, or it would make the same group.
     let mut other = Group { seed: 100, ..Group::of(&[("d", true)]) };
@@ -511,7 +589,7 @@ async fn the_voters_stay_if_the_asker_has_another_topology_or_a_new_one_another_
     group.stores.extend(other.stores);
     group.start("d").await;
     let refused = group.change_voters(&nodes[0], &["a", "b", "c", "d"]).await.unwrap_err().to_string();
-    assert!(refused.contains("d is to vote and belongs to another policy group"), "{refused}");
+    assert!(refused.contains("d cannot become a voter because it belongs to another Raft group"), "{refused}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -522,12 +600,12 @@ async fn the_voters_stay_while_a_new_one_or_a_majority_is_silent() {
     let at = ["a", "b", "c"].into_iter().position(|name| name == leader).unwrap();
     group.crash("d").await;
     let refused = group.change_voters(&nodes[at], &["a", "b", "c", "d"]).await.unwrap_err().to_string();
-    assert!(refused.ends_with("d is to vote and does not answer; nothing was changed"), "{refused}");
+    assert!(refused.ends_with("d cannot become a voter because it is unreachable; nothing was changed"), "{refused}");
     for other in ["a", "b", "c"].into_iter().filter(|name| *name != leader) {
         group.crash(other).await;
     }
     let refused = group.change_voters(&nodes[at], &[leader.as_str()]).await.unwrap_err().to_string();
-    assert!(refused.contains("1 of 3 voters answer"), "{refused}");
+    assert!(refused.contains("1 of 3 voters are reachable"), "{refused}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -589,20 +667,22 @@ async fn another_group_another_seat_and_another_clusters_seat_are_refused() {
     let mut group = Group::of(THREE);
     let nodes = group.start_all().await;
     let ours = joined(&nodes).await[0].group.clone();
-    let seat = nodes[0].seat();
-    let b = nodes[1].seat();
+    let seat = nodes[0].instance().seat;
+    let b = nodes[1].instance().seat;
     let vote = |to, candidate| Request::Vote {
         seat: to,
         request: openraft::raft::VoteRequest::new(openraft::Vote::new(99, candidate), None),
     };
 
-    let foreign = Frame { group: Some("another".to_owned()), message: Request::ReadIndex };
+    let frame = |group, message| Frame { group, ..Frame::new(None, message) };
+
+    let foreign = frame(Some("another".to_owned()), Request::ReadIndex);
     assert!(matches!(ask(&nodes[0], "b", &foreign).await, Reply::Refused(Refusal::AnotherGroup { .. })));
-    let none = Frame { group: None, message: Request::ReadIndex };
+    let none = frame(None, Request::ReadIndex);
     assert!(matches!(ask(&nodes[0], "b", &none).await, Reply::Refused(Refusal::AnotherGroup { .. })));
-    let misdirected = Frame { group: ours.clone(), message: vote(seat + 1, b) };
+    let misdirected = frame(ours.clone(), vote(seat + 1, b));
     assert!(matches!(ask(&nodes[0], "b", &misdirected).await, Reply::Refused(Refusal::AnotherSeat { .. })));
-    let impostor = Frame { group: ours, message: vote(seat, b) };
+    let impostor = frame(ours, vote(seat, b));
     let refused = ask(&nodes[0], "d", &impostor).await;
     assert!(matches!(refused, Reply::Refused(Refusal::NotYourSeat { owner, .. }) if owner == "b"));
 }

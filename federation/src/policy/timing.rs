@@ -8,7 +8,7 @@ use portolan_topology::topology::Topology;
 /// How long things take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Timing {
-    /// Between two heartbeats, and the limit of one append.
+    /// The interval between two heartbeats.
     pub(super) heartbeat: Duration,
     /// The shortest election timeout.
     pub(super) election_min: Duration,
@@ -27,6 +27,16 @@ impl Timing {
         Self { heartbeat, election_min: 4 * heartbeat, election_max: 6 * heartbeat }
     }
 
+    /// How long a majority must be unreachable before policy is reported as read-only.
+    pub(super) fn quorum_lost(self) -> Duration {
+        Duration::from_secs(5).max(3 * self.heartbeat)
+    }
+
+    /// How long a transfer may make no progress before it is retried.
+    pub(super) fn stall(self) -> Duration {
+        Duration::from_secs(5).max(self.election_max)
+    }
+
     /// As openraft wants it.
     pub(super) fn config(self) -> Config {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
@@ -38,7 +48,7 @@ impl Timing {
             install_snapshot_timeout: 30_000,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(1_000),
             max_in_snapshot_log_to_keep: 500,
-            // A chunk is written as JSON, some four times its size, and must stay under gRPC's 4 MB a message.
+            // Version 0.1.0 needs a chunk as JSON, about four times its size, within gRPC's 4 MB a message.
             snapshot_max_chunk_size: 512 * 1024,
             // Until a majority of the voters answers, see `elections`.
             enable_elect: false,

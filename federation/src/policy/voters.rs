@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::membership::{LIMIT, leads};
 use super::message::Refusal;
-use super::network::{Caller, Introduction};
+use super::caller::{Caller, Introduction};
 use super::types::{Member, PolicyRaft};
 
 /// How long new voters may take to have the leader's log; with the questions, less than a write waits for its leader.
@@ -80,18 +80,18 @@ pub(super) async fn change(
     let marked: BTreeSet<&str> = topology.voters().into_iter().map(|cluster| cluster.name.as_str()).collect();
     let others = marked.iter().copied().chain(voters.keys().map(String::as_str)).filter(|name| *name != own.as_str());
     let mut answers = introductions(caller, others.collect()).await;
-    let ours = Introduction { seat: metrics.id, topology_hash: topology.hash, group: caller.group.id() };
+    let ours = Introduction { seat: metrics.id, topology_hash: topology.hash, group: caller.group.id(), ..Default::default() };
     answers.insert(own.as_str(), ours);
     let mut seats: BTreeMap<u64, &str> = BTreeMap::new();
     for cluster in marked {
         let not_ready = |why: &str| Refusal::NotReady { cluster: cluster.to_owned(), why: why.to_owned() };
         let seat = match answers.get(cluster) {
             Some(found) if !caller.is_ours(found) => {
-                return Err(not_ready("belongs to another policy group: its data directory is another federation's"));
+                return Err(not_ready("belongs to another Raft group"));
             }
             Some(found) => found.seat,
             // A voter that is away for a while keeps its seat.
-            None => *voters.get(cluster).ok_or_else(|| not_ready("does not answer"))?,
+            None => *voters.get(cluster).ok_or_else(|| not_ready("is unreachable"))?,
         };
         seats.insert(seat, cluster);
     }
@@ -117,7 +117,7 @@ pub(super) async fn change(
         removed: before.difference(&after).map(cluster_of).collect(),
     };
     replace(raft.clone(), after).await?;
-    tracing::info!(added = ?changed.added, removed = ?changed.removed, "the voters of the policy group have changed");
+    tracing::info!(added = ?changed.added, removed = ?changed.removed, "Raft voters changed");
     Ok(changed)
 }
 
@@ -144,7 +144,7 @@ async fn caught_up(raft: &Raft<PolicyRaft>, new: &BTreeMap<u64, &str>, newest: O
     let now = metrics.borrow();
     let late = new.iter().find(|(seat, _)| !has_it(&now, seat));
     late.map_or(Ok(()), |(_, cluster)| {
-        let why = "has not caught up with the leader yet: try again soon".to_owned();
+        let why = "has not caught up with the leader yet (try again soon)".to_owned();
         Err(Refusal::NotReady { cluster: (*cluster).to_owned(), why })
     })
 }

@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 
 use crate::disk::{SledStore, Store};
 use crate::policy::log::LogStore;
-use crate::policy::state::StateMachine;
+use crate::policy::state::{Applied, StateMachine};
+use crate::policy::storage::Storage;
 use crate::policy::types::PolicyRaft;
 
 type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -25,6 +26,8 @@ pub(super) struct CrashStore {
     durable: Mutex<Pairs>,
     flush_does_nothing: bool,
     full: Mutex<bool>,
+    /// How many more writes and flushes succeed. `None`: all.
+    operations_left: Mutex<Option<usize>>,
 }
 
 impl CrashStore {
@@ -36,6 +39,29 @@ impl CrashStore {
     /// Fills the disk, or makes room on it.
     pub(super) fn fill(&self, full: bool) {
         *self.full.lock() = full;
+    }
+
+    /// Lets `operations` more writes and flushes succeed, and fails all later ones. `None` ends the fault.
+    pub(super) fn fail_after(&self, operations: Option<usize>) {
+        *self.operations_left.lock() = operations;
+    }
+
+    /// Whether the limit of [`Self::fail_after`] was reached.
+    pub(super) fn has_failed(&self) -> bool {
+        *self.operations_left.lock() == Some(0)
+    }
+
+    fn count_operation(&self) -> io::Result<()> {
+        if let Some(left) = self.operations_left.lock().as_mut() {
+            *left = left.checked_sub(1).ok_or_else(|| io::Error::other("the process has died"))?;
+        }
+        Ok(())
+    }
+
+    /// The size of all values whose keys start with `prefix`.
+    pub(super) fn bytes(&self, prefix: &str) -> usize {
+        let pairs = self.volatile.lock();
+        pairs.iter().filter(|(key, _)| key.starts_with(prefix.as_bytes())).map(|(_, value)| value.len()).sum()
     }
 
     /// Loses everything that was not flushed.
@@ -55,6 +81,7 @@ impl Store for CrashStore {
     }
 
     fn apply(&self, changes: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> io::Result<()> {
+        self.count_operation()?;
         let mut pairs = self.volatile.lock();
         for (key, value) in changes {
             match value {
@@ -66,6 +93,7 @@ impl Store for CrashStore {
     }
 
     fn flush(&self) -> io::Result<()> {
+        self.count_operation()?;
         if *self.full.lock() {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -80,8 +108,8 @@ struct OnCrashStore;
 
 impl StoreBuilder<PolicyRaft, LogStore, StateMachine> for OnCrashStore {
     async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError<u64>> {
-        let store: Arc<dyn Store> = Arc::new(CrashStore::default());
-        Ok(((), LogStore::new(Arc::clone(&store)), StateMachine::open(store).unwrap()))
+        let storage = Storage::new(Arc::new(CrashStore::default()));
+        Ok(((), LogStore::without_snapshots(storage.clone()), StateMachine::open(storage).unwrap()))
     }
 }
 
@@ -90,8 +118,8 @@ struct OnSled;
 impl StoreBuilder<PolicyRaft, LogStore, StateMachine, tempfile::TempDir> for OnSled {
     async fn build(&self) -> Result<(tempfile::TempDir, LogStore, StateMachine), StorageError<u64>> {
         let dir = tempfile::tempdir().unwrap();
-        let store: Arc<dyn Store> = Arc::new(SledStore::open(dir.path()).unwrap());
-        Ok((dir, LogStore::new(Arc::clone(&store)), StateMachine::open(store).unwrap()))
+        let storage = Storage::new(Arc::new(SledStore::open(dir.path()).unwrap()));
+        Ok((dir, LogStore::without_snapshots(storage.clone()), StateMachine::open(storage).unwrap()))
     }
 }
 
@@ -107,7 +135,7 @@ fn openraft_finds_the_storage_sound_on_sled() {
 
 async fn a_vote_survives(store: CrashStore) -> bool {
     let store = Arc::new(store);
-    let mut log = LogStore::new(Arc::clone(&store) as Arc<dyn Store>);
+    let mut log = LogStore::without_snapshots(Storage::new(store.clone()));
     let vote = Vote::new(3, 7);
     log.save_vote(&vote).await.unwrap();
     store.crash();
@@ -127,7 +155,7 @@ async fn without_the_flush_a_vote_is_lost_and_the_check_sees_it() {
 #[tokio::test]
 async fn a_snapshot_survives_a_crash_and_is_what_the_state_machine_opens_with() {
     let store = Arc::new(CrashStore::default());
-    let mut machine = StateMachine::open(Arc::clone(&store) as Arc<dyn Store>).unwrap();
+    let mut machine = StateMachine::open(Storage::new(store.clone())).unwrap();
     let entry = openraft::Entry {
         log_id: LogId::new(openraft::CommittedLeaderId::new(1, 1), 4),
         payload: openraft::EntryPayload::<PolicyRaft>::Blank,
@@ -135,6 +163,31 @@ async fn a_snapshot_survives_a_crash_and_is_what_the_state_machine_opens_with() 
     machine.apply([entry]).await.unwrap();
     machine.build_snapshot().await.unwrap();
     store.crash();
-    let mut reopened = StateMachine::open(store).unwrap();
+    let mut reopened = StateMachine::open(Storage::new(store)).unwrap();
     assert_eq!(reopened.applied_state().await.unwrap().0.unwrap().index, 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_that_was_still_being_built_does_not_replace_a_newer_installed_one() {
+    let at = |index| {
+        let last = Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), index));
+        let bytes = crate::policy::record::encode(&Applied { last, ..Applied::default() }).unwrap();
+        (openraft::SnapshotMeta { last_log_id: last, ..Default::default() }, Box::new(io::Cursor::new(bytes)))
+    };
+    let storage = Storage::new(Arc::new(CrashStore::default()));
+    let mut machine = StateMachine::open(storage.clone()).unwrap();
+    let mut builder = machine.get_snapshot_builder().await;
+    let (meta, snapshot) = at(9);
+    let mut building = Box::pin(builder.build_snapshot());
+    // The first poll captures the empty state.
+    let finished = futures::poll!(&mut building).is_ready();
+    let installed = machine.install_snapshot(&meta, snapshot);
+    let (installed, ()) = tokio::join!(installed, async {
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        if !finished {
+            building.await.unwrap();
+        }
+    });
+    installed.unwrap();
+    assert_eq!(StateMachine::open(storage).unwrap().applied_state().await.unwrap().0.unwrap().index, 9);
 }

@@ -1,0 +1,124 @@
+//! One run of Raft on the store, and its background work. A recovery stops it and starts another.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::{Raft, RaftMetrics};
+use portolan_topology::names::ClusterName;
+use portolan_topology::topology::Topology;
+use rand::rngs::StdRng;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::caller::{Caller, Courier};
+use super::elections::{self, Quorum};
+use super::group::{Group, seat};
+use super::log::LogStore;
+use super::membership::Keeper;
+use super::network::Network;
+use super::recovery;
+use super::seat::StartError;
+use super::state::{Applied, StateMachine};
+use super::status::Outputs;
+use super::storage::Storage;
+use super::timing::Timing;
+use super::types::{Member, PolicyRaft};
+use crate::disk::Store;
+
+/// A snapshot is taken whenever the log has grown by this many bytes. openraft also takes one every 1,000 entries.
+const COMPACT_EVERY: usize = 4 << 20;
+/// How much of the log remains after that: more than the largest write, so that a slow follower needs no snapshot for it.
+const LOG_KEPT: usize = 3 << 20;
+
+/// What stays the same from one instance to the next.
+#[derive(Clone)]
+pub(super) struct Context {
+    pub(super) own: ClusterName,
+    pub(super) topology: watch::Receiver<Arc<Topology>>,
+    pub(super) timing: Timing,
+    pub(super) store: Arc<dyn Store>,
+    pub(super) courier: Arc<dyn Courier>,
+}
+
+pub(super) struct Instance {
+    pub(super) context: Context,
+    /// The member id.
+    pub(super) seat: u64,
+    pub(super) raft: Raft<PolicyRaft>,
+    pub(super) caller: Caller,
+    pub(super) log: LogStore,
+    pub(super) applied: watch::Receiver<Arc<Applied>>,
+    pub(super) quorum: watch::Sender<Quorum>,
+    storage: Storage,
+}
+
+impl Instance {
+    /// Starts Raft. When this returns, everything that the store knows to be committed is applied.
+    pub(super) async fn start(context: Context, rng: &mut StdRng) -> Result<Self, StartError> {
+        let storage = Storage::new(Arc::clone(&context.store));
+        let (log, machine) = open(&storage, rng).await?;
+        let seat = seat(&storage, rng).await?;
+        let (courier, timing) = (Arc::clone(&context.courier), context.timing);
+        let caller = Caller { courier, group: Group::open(storage.clone())?, timing };
+        let applied = machine.applied();
+        let raft = Raft::new(seat, Arc::new(timing.config()), Network(caller.clone()), log.clone(), machine).await?;
+        Ok(Self { context, seat, raft, caller, log, applied, quorum: watch::Sender::default(), storage })
+    }
+
+    /// Does the background work for as long as it is polled.
+    pub(super) async fn work(&self, outputs: &Outputs, rng: StdRng) {
+        let keeper = Keeper::new(self, rng).run();
+        tokio::join!(keeper, elections::guard(self), self.compact(), outputs.follow(self));
+    }
+
+    /// Stops Raft. Nothing of it writes to the store afterwards.
+    pub(super) async fn stop(&self) {
+        let _ = self.raft.shutdown().await;
+        self.storage.close().await;
+    }
+
+    pub(super) fn metrics(&self) -> RaftMetrics<u64, Member> {
+        self.raft.metrics().borrow().clone()
+    }
+
+    /// Compacts the log by size, until Raft stops.
+    async fn compact(&self) -> Option<()> {
+        let mut metrics = self.raft.metrics();
+        loop {
+            self.log.grown_by(COMPACT_EVERY).await;
+            let applied = self.applied.borrow().last;
+            // openraft ignores the trigger while it builds an earlier snapshot.
+            while metrics.borrow().snapshot < applied {
+                self.raft.trigger().snapshot().await.ok()?;
+                let _ = timeout(Duration::from_secs(10), metrics.wait_for(|now| now.snapshot >= applied)).await;
+            }
+            if let Some(index) = self.log.purge_point(LOG_KEPT).ok()? {
+                self.raft.trigger().purge_log(index).await.ok()?;
+            }
+        }
+    }
+}
+
+/// Opens the log and the state machine, and deals with a crash during a snapshot install.
+async fn open(storage: &Storage, rng: &mut StdRng) -> io::Result<(LogStore, StateMachine)> {
+    loop {
+        let machine = StateMachine::open(storage.clone())?;
+        let mut log = LogStore::open(storage.clone(), machine.snapshot_index())?;
+        let (snapshot, state) = (machine.applied().borrow().clone(), log.state()?);
+        let index = |id: Option<openraft::LogId<u64>>| id.map(|id| id.index);
+        if index(state.last_purged_log_id) > index(snapshot.last) {
+            // Version 0.1.0 could purge first. Entries that this member acknowledged are gone, so it must not vote again.
+            tracing::warn!(
+                "the Raft log was purged before its snapshot was stored; rejoining as a new member without a vote. \
+                 If this cluster was a voter, run `portolan policy voters --as-topology`"
+            );
+            recovery::start_over(storage, &snapshot.machine, rng).await?;
+            continue;
+        }
+        if let Some(last) = snapshot.last.filter(|last| index(state.last_log_id) < Some(last.index)) {
+            log.remove_up_to(last).await?;
+        }
+        return Ok((log, machine));
+    }
+}

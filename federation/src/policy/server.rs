@@ -1,0 +1,147 @@
+//! Handles the requests of other members, and those of this one while it is the leader.
+
+use std::time::Duration;
+
+use openraft::error::RaftError;
+use portolan_topology::names::ClusterName;
+use tokio::time::timeout;
+
+use super::elections;
+use super::instance::Instance;
+use super::message::{Frame, Refusal, Reply, Request};
+use super::record::{self, RecordError};
+use super::transfer::{Reassembly, Received};
+use super::types::Command;
+use super::voters;
+use crate::fleet::POLICY_CHUNKED_APPEND;
+
+/// How long a leader with a quorum waits for a commit. The largest write needs it at 0.5 Mbit/s.
+pub(super) const COMMIT_LIMIT: Duration = Duration::from_secs(60);
+
+/// Handles one encoded frame of the cluster `from`.
+pub(super) async fn answer(
+    instance: &Instance,
+    parts: &Reassembly,
+    from: &ClusterName,
+    body: &[u8],
+) -> Result<Vec<u8>, RecordError> {
+    let (frame, attachment) = record::decode_with::<Frame<Request>>(body)?;
+    let reply = match frame.message {
+        Request::Part(part) => match parts.add(from, part, &attachment) {
+            Received::Whole(body) => {
+                let (frame, attachment) = record::decode_with(&body)?;
+                reply(instance, from, frame, attachment).await
+            }
+            Received::UpTo(offset) => Reply::Received(offset),
+            Received::TooLarge => failed(format!("a message of {} bytes is too large", part.length)),
+        },
+        _ => reply(instance, from, frame, attachment).await,
+    };
+    record::encode(&Frame::new(instance.caller.group.lineage(), reply))
+}
+
+fn failed(why: impl ToString) -> Reply {
+    Reply::Refused(Refusal::Failed(why.to_string()))
+}
+
+async fn reply(instance: &Instance, from: &ClusterName, mut frame: Frame<Request>, attachment: Vec<u8>) -> Reply {
+    if let Err(refusal) = admit(instance, from, &frame).await {
+        tracing::debug!(%from, %refusal, "Raft request rejected");
+        return Reply::Refused(refusal);
+    }
+    if let Some(data) = frame.message.attachment().filter(|data| data.is_empty()) {
+        *data = attachment;
+    }
+    match handle(instance, frame.message).await {
+        // Version 0.1.0 has no such reply. Without one it reports an unknown outcome when its own time is up.
+        Reply::Unknown(_) if !frame.features.contains(POLICY_CHUNKED_APPEND) => std::future::pending().await,
+        reply => reply,
+    }
+}
+
+/// Handles a request that is known to be for this member.
+pub(super) async fn handle(instance: &Instance, request: Request) -> Reply {
+    let raft = &instance.raft;
+    let topology = instance.context.topology.borrow().clone();
+    match request {
+        Request::Introduce => match instance.metrics().running_state {
+            Ok(()) => {
+                let report = Some(elections::report(instance));
+                Reply::Seat { seat: instance.seat, topology_hash: topology.hash, report }
+            }
+            // A member that cannot vote must not count as reachable.
+            Err(error) => failed(error),
+        },
+        Request::Append { request, .. } => Reply::Append(raft.append_entries(request).await),
+        Request::Vote { request, .. } => Reply::Vote(raft.vote(request).await),
+        Request::Snapshot { request, .. } => Reply::Snapshot(raft.install_snapshot(request).await),
+        Request::Write(command) => write(instance, command).await,
+        Request::Voters { topology_hash } => {
+            let changed = voters::change(raft, &instance.caller, &instance.context.own, &topology, topology_hash).await;
+            changed.map_or_else(Reply::Refused, Reply::Voters)
+        }
+        Request::ReadIndex => match raft.get_read_log_id().await {
+            Ok((read, applied)) => Reply::ReadIndex(read.or(applied).map_or(0, |id| id.index)),
+            Err(RaftError::APIError(_)) => Reply::Refused(Refusal::NotLeader),
+            Err(RaftError::Fatal(error)) => failed(error),
+        },
+        Request::LastLog => instance.log.state().map_or_else(failed, |state| Reply::LastLog(state.last_log_id)),
+        Request::Part(_) => failed("a part cannot contain another part"),
+    }
+}
+
+/// Appends a command and waits for its commit. Once it is appended, a later leader may commit it whatever happens here.
+async fn write(instance: &Instance, command: Command) -> Reply {
+    let mut quorum = instance.quorum.subscribe();
+    if !instance.metrics().state.is_leader() || quorum.borrow().in_minority {
+        return Reply::Refused(Refusal::NotLeader);
+    }
+    tokio::select! {
+        biased;
+        written = timeout(COMMIT_LIMIT, instance.raft.client_write(command)) => match written {
+            Ok(Ok(written)) => Reply::Written { index: written.log_id.index, outcome: written.data },
+            Ok(Err(RaftError::APIError(_))) => Reply::Unknown("it lost its leadership before the commit".to_owned()),
+            Ok(Err(RaftError::Fatal(error))) => Reply::Unknown(error.to_string()),
+            Err(_) => Reply::Unknown(format!("no commit within {COMMIT_LIMIT:?}")),
+        },
+        _ = quorum.wait_for(|quorum| quorum.in_minority) => Reply::Unknown("it lost its quorum before the commit".to_owned()),
+    }
+}
+
+/// Checks that a request is for this member and this group, and that the sender speaks for itself.
+async fn admit(instance: &Instance, from: &ClusterName, frame: &Frame<Request>) -> Result<(), Refusal> {
+    let group = &instance.caller.group;
+    if instance.context.topology.borrow().cluster(from).is_some() {
+        group.observe(frame.lineage());
+    }
+    let seats = match &frame.message {
+        Request::Append { seat, request } => Some((*seat, request.vote.leader_id.voted_for())),
+        Request::Vote { seat, request } => Some((*seat, request.vote.leader_id.voted_for())),
+        Request::Snapshot { seat, request } => Some((*seat, request.vote.leader_id.voted_for())),
+        Request::Introduce => return Ok(()),
+        Request::Write(_) | Request::Voters { .. } | Request::ReadIndex | Request::LastLog | Request::Part(_) => None,
+    };
+    if group.is_fenced() {
+        return Err(Refusal::Failed("its Raft group was replaced by a recovery".to_owned()));
+    }
+    if let Some((to, speaker)) = seats {
+        if to != instance.seat {
+            return Err(Refusal::AnotherSeat { seat: instance.seat });
+        }
+        let membership = instance.raft.metrics().borrow().membership_config.clone();
+        let owner = speaker.and_then(|speaker| Some((speaker, membership.membership().get_node(&speaker)?)));
+        if let Some((seat, member)) = owner
+            && member.cluster != from.as_str()
+        {
+            return Err(Refusal::NotYourSeat { seat, owner: member.cluster.clone() });
+        }
+    }
+    match (group.id(), frame.lineage()) {
+        (Some(ours), Some(theirs)) if ours == theirs.id => Ok(()),
+        // A new member learns its group from Raft's first request.
+        (None, Some(theirs)) if seats.is_some() => {
+            group.join(theirs).await.map_err(|error| Refusal::Failed(format!("it cannot store the group id: {error}")))
+        }
+        (ours, _) => Err(Refusal::AnotherGroup { theirs: ours.unwrap_or_else(|| "none".to_owned()) }),
+    }
+}

@@ -1,0 +1,150 @@
+//! What a member publishes to the rest of the control plane: the applied policy, and the state of the group.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use openraft::ServerState;
+use openraft::error::Fatal;
+use portolan_topology::policy::PolicySet;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::elections::Reach;
+use super::instance::Instance;
+use super::machine::{Change, Machine};
+use super::voters::Voter;
+use crate::model::Role;
+
+/// A cluster's Raft status.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Standing {
+    /// The group's id. `None`: the group has not formed, or this cluster has not joined it yet.
+    pub group: Option<String>,
+    /// Leader, voter or learner. `None` while the group does not know this member.
+    pub role: Option<Role>,
+    /// The leader's cluster, if a leader is reachable and has a quorum.
+    pub leader: Option<String>,
+    /// The revision of the last applied change.
+    pub revision: u64,
+    /// How many voters there are, and how many are reachable.
+    pub reach: Reach,
+    /// The voters, sorted by cluster.
+    #[serde(default)]
+    pub voters: Vec<Voter>,
+    /// The storage error that stopped this cluster's Raft member. It stays stopped until its replica restarts.
+    #[serde(default)]
+    pub ended: Option<String>,
+}
+
+/// Whether the group can commit writes, and how far they have been replicated. It extends [`Standing`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct Progress {
+    /// No voter that this cluster reaches can reach a majority, so policy is read-only.
+    pub no_quorum: bool,
+    /// How many of the leader's log entries each cluster lacks. Clusters that lack none are left out.
+    pub lag: BTreeMap<String, u64>,
+}
+
+/// Everything that a member publishes, as of one moment.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Published {
+    pub(super) machine: Arc<Machine>,
+    /// The index of the last applied log entry.
+    pub(super) applied: Option<u64>,
+    pub(super) standing: Standing,
+    pub(super) progress: Progress,
+}
+
+/// The channels that readers watch. They outlive an [`Instance`].
+#[derive(Clone, Default)]
+pub(super) struct Outputs {
+    pub(super) published: watch::Sender<Published>,
+    pub(super) set: watch::Sender<Arc<PolicySet>>,
+    pub(super) standing: watch::Sender<Standing>,
+}
+
+impl Outputs {
+    /// The history of one object or of all, oldest first.
+    pub(super) fn history(&self, key: Option<&str>) -> Vec<Change> {
+        let machine = Arc::clone(&self.published.borrow().machine);
+        machine.history().filter(|change| key.is_none_or(|key| change.key == key)).cloned().collect()
+    }
+
+    /// Publishes `next`, waking only the readers of what changed. Only one task calls this at a time.
+    pub(super) fn publish(&self, next: Published) {
+        let last = self.published.borrow().clone();
+        let same_policy = Arc::ptr_eq(&last.machine, &next.machine);
+        if !same_policy && last.machine.set() != next.machine.set() {
+            self.set.send_replace(Arc::new(next.machine.set().clone()));
+        }
+        if last.standing != next.standing {
+            self.standing.send_replace(next.standing.clone());
+        }
+        // This comes last: a write returns when it sees itself here, and its caller then reads the set.
+        if !same_policy || (last.applied, &last.standing, &last.progress) != (next.applied, &next.standing, &next.progress) {
+            self.published.send_replace(next);
+        }
+    }
+
+    /// Publishes the state of `instance` until its Raft stops.
+    ///
+    /// # Panics
+    /// If Raft has panicked, so that the supervisor ends the process.
+    pub(super) async fn follow(&self, instance: &Instance) {
+        let (mut metrics, mut applied) = (instance.raft.metrics(), instance.applied.clone());
+        let (mut quorum, mut group) = (instance.quorum.subscribe(), instance.caller.group.watch());
+        loop {
+            self.publish(Published::of(instance));
+            tokio::select! {
+                changed = metrics.changed() => if changed.is_err() { break },
+                Ok(()) = applied.changed() => {}
+                Ok(()) = quorum.changed() => {}
+                Ok(()) = group.changed() => {}
+            }
+        }
+        let state = metrics.borrow().running_state.clone();
+        match state {
+            Err(Fatal::StorageError(error)) => self.end(&error),
+            Err(Fatal::Stopped) => {}
+            Ok(()) | Err(Fatal::Panicked) => panic!("the Raft core has panicked"),
+        }
+    }
+
+    /// Publishes that the member has stopped. Its policy remains in effect.
+    pub(super) fn end(&self, error: &dyn std::error::Error) {
+        tracing::error!(%error, "the Raft member has stopped and policy is frozen here; fix the cause and restart");
+        let last = self.published.borrow().clone();
+        let Standing { group, revision, .. } = last.standing;
+        let standing = Standing { group, revision, ended: Some(error.to_string()), ..Standing::default() };
+        self.publish(Published { standing, progress: Progress::default(), ..last });
+    }
+}
+
+impl Published {
+    pub(super) fn of(instance: &Instance) -> Self {
+        let (metrics, quorum) = (instance.metrics(), instance.quorum.borrow().clone());
+        let applied = instance.applied.borrow().clone();
+        let membership = metrics.membership_config.membership();
+        // openraft keeps naming a leader that has died or lost its quorum.
+        let leader = metrics.current_leader.filter(|seat| !quorum.lost && !quorum.unable_to_lead.contains(seat));
+        let role = match metrics.state {
+            ServerState::Leader if leader.is_some() => Some(Role::Leader),
+            _ if membership.voter_ids().any(|seat| seat == metrics.id) => Some(Role::Voter),
+            _ => membership.get_node(&metrics.id).map(|_| Role::Learner),
+        };
+        let standing = Standing {
+            group: applied.of_replaced_group.clone().or_else(|| instance.caller.group.id()),
+            role,
+            leader: leader.and_then(|seat| membership.get_node(&seat)).map(|member| member.cluster.clone()),
+            revision: applied.machine.set().revision,
+            reach: Reach::of(&quorum.voters),
+            voters: quorum.voters,
+            ended: None,
+        };
+        let progress = Progress { no_quorum: quorum.lost, lag: quorum.lag };
+        Self { machine: Arc::clone(&applied.machine), applied: applied.last.map(|last| last.index), standing, progress }
+    }
+}

@@ -1,0 +1,83 @@
+//! The keys of the policy store, and durable access to them.
+
+use std::io;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::record;
+use crate::disk::Store;
+
+/// This member's Raft id.
+pub(super) const SEAT: &[u8] = b"meta/seat";
+/// The group's id.
+pub(super) const GROUP: &[u8] = b"meta/group";
+/// The ids of the groups that this group has replaced.
+pub(super) const REPLACES: &[u8] = b"meta/replaces";
+pub(super) const VOTE: &[u8] = b"meta/vote";
+pub(super) const COMMITTED: &[u8] = b"meta/committed";
+pub(super) const PURGED: &[u8] = b"meta/purged";
+pub(super) const SNAPSHOT: &[u8] = b"snapshot";
+/// The policy that this member held when it last left a group.
+pub(super) const REPLACED_POLICY: &[u8] = b"replaced";
+/// Log entries follow this prefix with their index, as eight big-endian bytes.
+pub(super) const ENTRIES: &[u8] = b"log/";
+/// The first key after all entries.
+pub(super) const ENTRIES_END: &[u8] = b"log0";
+
+/// A key and its new value. `None` removes it.
+pub(super) type Write = (Vec<u8>, Option<Vec<u8>>);
+
+pub(super) fn put(key: &[u8], value: &impl Serialize) -> io::Result<Write> {
+    Ok((key.to_vec(), Some(record::encode(value)?)))
+}
+
+/// The store as one Raft instance uses it. Clones share it.
+#[derive(Clone)]
+pub(super) struct Storage {
+    pub(super) store: Arc<dyn Store>,
+    /// Held during a write.
+    closed: Arc<Mutex<bool>>,
+}
+
+impl Storage {
+    pub(super) fn new(store: Arc<dyn Store>) -> Self {
+        Self { store, closed: Arc::default() }
+    }
+
+    pub(super) fn get<T: DeserializeOwned>(&self, key: &[u8]) -> io::Result<Option<T>> {
+        Ok(self.store.get(key)?.map(|bytes| record::decode(&bytes)).transpose()?)
+    }
+
+    /// The writes that remove all keys with `from <= key < to`.
+    pub(super) fn removals(&self, from: &[u8], to: &[u8]) -> io::Result<Vec<Write>> {
+        Ok(self.store.sizes(from, to)?.into_iter().map(|(key, _)| (key, None)).collect())
+    }
+
+    /// Applies all writes or none, and returns when they are durable.
+    pub(super) async fn commit(&self, writes: Vec<Write>) -> io::Result<()> {
+        let storage = self.clone();
+        blocking(move || {
+            let closed = storage.closed.lock();
+            if *closed {
+                return Err(io::Error::other("the Raft instance has stopped"));
+            }
+            storage.store.apply(writes)?;
+            storage.store.flush()
+        })
+        .await
+    }
+
+    /// Waits for a write in progress and rejects later ones: openraft's snapshot tasks outlive its shutdown.
+    pub(super) async fn close(&self) {
+        let closed = Arc::clone(&self.closed);
+        let _ = tokio::task::spawn_blocking(move || *closed.lock() = true).await;
+    }
+}
+
+/// Runs slow work off the runtime's threads.
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
