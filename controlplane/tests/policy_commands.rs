@@ -221,8 +221,8 @@ async fn an_object_is_applied_read_guarded_rolled_back_and_removed() {
     assert_eq!(
         refused,
         format!(
-            "portolan: TrafficPolicy/shop/checkout is at revision {first}, it was expected not to exist; nothing was \
-             written: read it and try again\n"
+            "portolan: TrafficPolicy/shop/checkout is at revision {first}, but was expected not to exist; nothing was \
+             written. Read the object again and retry\n"
         )
     );
     let second = revision(&portolan.ok(&apply(&[]), &slower).await);
@@ -235,7 +235,7 @@ async fn an_object_is_applied_read_guarded_rolled_back_and_removed() {
 
     portolan.ok(&["policy", "delete", key], "").await;
     let gone = portolan.fails(1, &["policy", "get", key], "").await;
-    assert_eq!(gone, "portolan: there is no TrafficPolicy/shop/checkout\n");
+    assert_eq!(gone, "portolan: TrafficPolicy/shop/checkout not found\n");
     let history = portolan.ok(&["policy", "history", key], "").await;
     let changes: Vec<&str> = history.lines().skip(1).filter_map(|line| line.rsplit("  ").next()).collect();
     assert_eq!(changes, ["written", "written", "written", "removed"]);
@@ -276,11 +276,11 @@ async fn a_drain_says_first_which_services_it_would_leave_nothing() {
     let refused = portolan.fails(1, &["drain", "zone=us-east-1b", "--reason", "x"], "").await;
     assert_eq!(
         refused,
-        "portolan: this leaves cart.shop nothing ready that is not drained, so what is drained would serve on; force \
-         it if that is meant\n"
+        "portolan: the drain leaves cart.shop without other ready endpoints, so the drained endpoints would keep \
+         serving; use --force or `force: true` to drain anyway\n"
     );
     let refused = portolan.fails(1, &["drain", "region=us-east", "--reason", "x"], "").await;
-    assert!(refused.contains("this leaves 2 services (cart.shop, checkout.shop) nothing"), "{refused}");
+    assert!(refused.contains("leaves 2 services (cart.shop, checkout.shop) without"), "{refused}");
     assert_eq!(portolan.ok(&["policy", "list"], "").await, "no policy objects\n");
 
     let one = ["drain", "zone=us-east-1b", "--reason", "x", "--service", "checkout.shop", "--dry-run"];
@@ -288,7 +288,7 @@ async fn a_drain_says_first_which_services_it_would_leave_nothing() {
     assert!(said.starts_with("Drain/zone-us-east-1b-") && said.ends_with(" would be created (dry run)\n"), "{said}");
     let forced = portolan.run(&["drain", "zone=us-east-1b", "--reason", "x", "--force"], "").await;
     assert_eq!(forced.status, 0, "{forced:?}");
-    assert!(forced.err.starts_with("portolan: warning: this leaves cart.shop nothing"), "{forced:?}");
+    assert!(forced.err.starts_with("portolan: warning: the drain leaves cart.shop without"), "{forced:?}");
     portolan.running.stop().await;
 }
 
@@ -319,13 +319,13 @@ async fn mistakes_say_where_what_was_expected_and_what_may_be_meant() {
         (2, &["drain", "region=us-east", "--reason", "x", "--over", "5"], "", "not a duration"),
         (2, &["drain", "region=us-east", "--reason", "x", "--percent", "0"], "", "1..=100"),
         (2, &["policy", "get", "checkout"], "", "expected TrafficPolicy/NAMESPACE/NAME or Drain/NAME"),
-        (1, &["policy", "get", "Drain/x"], "", "there is no Drain/x"),
+        (1, &["policy", "get", "Drain/x"], "", "Drain/x not found"),
         (1, &["policy", "apply", "-f", "-"], "kind: [", "stdin:1:"),
-        (1, &["policy", "apply", "-f", "-"], "", "stdin: there is no object in it"),
+        (1, &["policy", "apply", "-f", "-"], "", "stdin: no objects found"),
         (1, &["policy", "apply", "-f", "-"], &POLICY.replace("timeout", "timeuot"), "did you mean `timeout`?"),
-        (1, &["policy", "apply", "-f", "/nonexistent/policy.yaml"], "", "/nonexistent/policy.yaml cannot be read"),
-        (1, &["policy", "delete", "Drain/x"], "", "there is no Drain/x"),
-        (1, &["undrain", "region=us-east"], "", "region=us-east is not drained; nothing is"),
+        (1, &["policy", "apply", "-f", "/nonexistent/policy.yaml"], "", "cannot read /nonexistent/policy.yaml"),
+        (1, &["policy", "delete", "Drain/x"], "", "Drain/x not found"),
+        (1, &["undrain", "region=us-east"], "", "region=us-east is not drained; there are no drains"),
         (1, &["policy", "list", "--address", "127.0.0.1:1"], "", "no control plane answers at 127.0.0.1:1"),
     ] {
         let said = portolan.fails(status, words, input).await;
@@ -343,9 +343,40 @@ async fn who_votes_is_shown_and_changed_only_if_the_topology_marks_others() {
     tokio::time::timeout(Duration::from_secs(20), votes).await.expect("it does not vote").unwrap();
     assert_eq!(
         portolan.ok(&["policy", "voters"], "").await,
-        "CLUSTER  VOTES  ANSWERS  MARKED\nuse1-a   yes    yes      yes\n"
+        "CLUSTER  VOTER  REACHABLE  MARKED\nuse1-a   yes    yes        yes\n"
     );
     let unchanged = portolan.ok(&["policy", "voters", "--as-topology"], "").await;
-    assert_eq!(unchanged, "unchanged: those vote that the topology marks\n");
+    assert_eq!(unchanged, "unchanged: the voters already match the topology\n");
     portolan.running.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_restores_objects_history_and_drain_progress_after_confirmation() {
+    let (old, new) = (ControlPlane::start().await, ControlPlane::start().await);
+    old.ok(&["policy", "apply", "-f", "-"], POLICY).await;
+    old.ok(&["policy", "apply", "-f", "-"], &POLICY.replace("2s", "3s")).await;
+    old.ok(&["drain", "zone=us-east-1a", "--reason", "x", "--over", "0s"], "").await;
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("backup.json");
+    let file = file.to_str().unwrap();
+    assert!(old.ok(&["policy", "backup", file], "").await.ends_with("(objects: 2)\n"));
+    assert!(old.fails(1, &["policy", "recover", "--yes"], "").await.contains("has a quorum"));
+
+    new.ok(&["policy", "apply", "-f", "-"], &POLICY.replace("2s", "9s")).await;
+    let before = new.ok(&["policy", "history"], "").await;
+    assert!(new.fails(2, &["policy", "restore", file], "yes\n").await.contains("add --yes to confirm"));
+    assert!(new.ok(&["policy", "restore", file, "--dry-run"], "").await.contains("would start a new Raft group"));
+    let wrong = new.fails(1, &["policy", "restore", "-", "--yes"], POLICY).await;
+    assert!(wrong.contains("stdin: not a complete policy backup"), "{wrong}");
+    assert_eq!(new.ok(&["policy", "history"], "").await, before);
+
+    assert!(new.ok(&["policy", "restore", file, "--yes"], "").await.contains("voters: use1-a"));
+    for command in [["policy", "history", "-o", "json"], ["policy", "list", "-o", "wide"]] {
+        assert_eq!(new.ok(&command, "").await, old.ok(&command, "").await);
+    }
+    new.own_share_becomes(0.0).await;
+    assert!(new.ok(&["policy", "backup", "-", "--replaced"], "").await.contains(r#""secs":9"#));
+    new.ok(&["undrain", "zone=us-east-1a"], "").await;
+    old.running.stop().await;
+    new.running.stop().await;
 }

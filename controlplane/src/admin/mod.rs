@@ -10,6 +10,7 @@ mod loads;
 mod metrics;
 pub mod model;
 mod policy;
+mod recovery;
 mod refusal;
 mod show;
 mod voters;
@@ -69,5 +70,6 @@ pub(crate) fn router(admin: Arc<Admin>) -> Router {
         .merge(api::router(admin.clone()))
         .merge(policy::router(admin.clone()))
         .merge(drain::router(admin.clone()))
+        .merge(recovery::router(admin.clone()))
         .merge(voters::router(admin))
 }

@@ -1,13 +1,4 @@
-//! Policy objects over HTTP: written through the group's leader, read as this node has applied them.
-//!
-//! * `GET /api/v1/policies?kind=&namespace=&consistent=`, `GET /api/v1/policies/KEY`: KEY is `TrafficPolicy/NAMESPACE/NAME`
-//!   or `Drain/NAME`.
-//! * `POST` or `PUT /api/v1/policies?dryRun=&expectRevision=&file=`: the body is YAML or JSON, one object or several,
-//!   written all or none. `file` is its name in messages.
-//! * `DELETE /api/v1/policies/KEY?dryRun=&expectRevision=`.
-//! * `GET /api/v1/history?key=`.
-//!
-//! The header `x-portolan-user` says who.
+//! HTTP handlers for policy objects and their history. docs/reference/admin-api.md lists the routes.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! Who votes on policy: `GET /api/v1/voters` shows it, `POST /api/v1/voters` lets exactly those clusters vote that the
-//! topology marks, each with the data directory that it has now. Neither a new topology nor a new disk does so alone.
+//! HTTP handlers for the Raft voters. Only `POST /api/v1/voters` changes them; a new topology or disk does not.
 
 use std::sync::Arc;
 

@@ -12,44 +12,44 @@ use super::admin_client::{At, Parameters};
 use super::format::Output;
 use super::policy::written;
 
-/// Takes a region, cluster or zone out of service
+/// Move traffic away from a region, cluster or zone
 #[derive(Debug, Args)]
 pub(super) struct Drain {
-    /// What: region=NAME, cluster=NAME or zone=NAME
+    /// The scope: region=NAME, cluster=NAME or zone=NAME
     #[arg(value_name = "SCOPE")]
     scope: Scope,
-    /// Why, for the people who find it
+    /// Why it is drained; shown by `policy list -o wide`
     #[arg(long, value_name = "TEXT")]
     reason: String,
-    /// How long the way out takes [default: 5m]
+    /// How long traffic takes to move away [default: 5m]
     #[arg(long, value_name = "DURATION")]
     over: Option<DurationText>,
-    /// How long the way back takes [default: 10m]
+    /// How long traffic takes to return after the drain ends [default: 10m]
     #[arg(long, value_name = "DURATION")]
     restore_over: Option<DurationText>,
-    /// How much of its capacity is taken away [default: 100]
+    /// The percentage of its capacity to drain [default: 100]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     percent: Option<u32>,
-    /// For this service alone; may be given again
+    /// Drain only this service; repeatable
     #[arg(long = "service", value_name = "SERVICE.NAMESPACE")]
     services: Vec<ServiceId>,
-    /// From when, such as 2026-12-01T02:00:00Z [default: now]
+    /// When the drain starts, such as 2026-12-01T02:00:00Z [default: now]
     #[arg(long, value_name = "TIME")]
     start_time: Option<Timestamp>,
-    /// Until when [default: until it is given back]
+    /// When the drain ends [default: at `undrain`]
     #[arg(long, value_name = "TIME")]
     end_time: Option<Timestamp>,
-    /// Even if a service has nowhere left
+    /// Drain even if a service has no other ready endpoints
     #[arg(long)]
     force: bool,
     #[command(flatten)]
     write: Write,
 }
 
-/// Gives a region, cluster or zone back
+/// End every drain of a region, cluster or zone
 #[derive(Debug, Args)]
 pub(super) struct Undrain {
-    /// What: region=NAME, cluster=NAME or zone=NAME
+    /// The scope: region=NAME, cluster=NAME or zone=NAME
     #[arg(value_name = "SCOPE")]
     scope: Scope,
     #[command(flatten)]
@@ -58,7 +58,7 @@ pub(super) struct Undrain {
 
 #[derive(Debug, Args)]
 struct Write {
-    /// Checks everything and writes nothing
+    /// Validate the change without writing it
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

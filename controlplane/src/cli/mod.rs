@@ -11,6 +11,7 @@ mod output;
 mod policy;
 mod policy_text;
 mod read;
+mod recovery;
 mod render;
 mod serve;
 mod voters;

@@ -8,10 +8,11 @@ use serde_json::{Value, json};
 
 use super::admin_client::{At, Parameters};
 use super::format::{Format, Output};
+use super::recovery::{Backup, Recover, Restore};
 use super::voters::Voters;
 use super::{Failure, format, output, policy_text};
 
-/// Writes and reads policy objects: TrafficPolicy and Drain
+/// Manage TrafficPolicies, Drains and their Raft group
 #[derive(Debug, Args)]
 pub(super) struct Policy {
     #[command(subcommand)]
@@ -20,25 +21,31 @@ pub(super) struct Policy {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Creates or replaces the objects of a file, all or none
+    /// Create or replace the objects in a file, atomically
     Apply(Apply),
-    /// Shows objects; what `-o yaml` prints can be applied again
+    /// Show objects; the output of `-o yaml` can be applied again
     Get(Get),
-    /// Shows all objects
+    /// List all objects
     List(List),
-    /// Removes objects
+    /// Delete objects
     Delete(Delete),
-    /// Shows who changed what and when
+    /// Show who changed which object, and when
     History(History),
-    /// Writes an object again as it was at a revision
+    /// Reapply an object as it was at an earlier revision
     Rollback(Rollback),
-    /// Shows which clusters vote on policy, or lets those vote that the topology marks
+    /// Show the Raft voters, or set them from the topology
     Voters(Voters),
+    /// Save all objects with their owners, history and drain progress; works without a quorum
+    Backup(Backup),
+    /// Replace all policy with a backup, in a new Raft group
+    Restore(Restore),
+    /// Rebuild the Raft group from one surviving cluster after the quorum is lost for good
+    Recover(Recover),
 }
 
 #[derive(Debug, Args)]
 struct Apply {
-    /// The file, YAML or JSON; `-` reads standard input
+    /// A YAML or JSON file; `-` reads standard input
     #[arg(short, long, value_name = "FILE|-")]
     file: String,
     #[command(flatten)]
@@ -52,10 +59,10 @@ struct Apply {
 /// How a write is to be done.
 #[derive(Debug, Args)]
 struct Write {
-    /// Checks everything and writes nothing
+    /// Validate the change without writing it
     #[arg(long)]
     dry_run: bool,
-    /// Writes only if every object is at this revision; 0: only if it does not exist
+    /// Write only if every object is at this revision; 0 means that it must not exist
     #[arg(long, value_name = "N")]
     expect_revision: Option<u64>,
 }
@@ -65,7 +72,7 @@ struct Get {
     /// TrafficPolicy/NAMESPACE/NAME or Drain/NAME
     #[arg(required = true, value_name = "KIND/NAME", value_parser = key)]
     keys: Vec<String>,
-    /// Reads through the leader: sees every write that was acknowledged before
+    /// Confirm with the Raft leader that the result includes every acknowledged write
     #[arg(long)]
     consistent: bool,
     #[command(flatten)]
@@ -76,13 +83,13 @@ struct Get {
 
 #[derive(Debug, Args)]
 struct List {
-    /// Of this kind alone
+    /// Only this kind: TrafficPolicy or Drain
     #[arg(long, value_parser = kind)]
     kind: Option<&'static str>,
-    /// In this namespace alone
+    /// Only this namespace
     #[arg(id = "in", long = "in", value_name = "NAMESPACE")]
     namespace: Option<String>,
-    /// Reads through the leader: sees every write that was acknowledged before
+    /// Confirm with the Raft leader that the result includes every acknowledged write
     #[arg(long)]
     consistent: bool,
     #[command(flatten)]
@@ -106,7 +113,7 @@ struct Delete {
 
 #[derive(Debug, Args)]
 struct History {
-    /// Of this object alone: TrafficPolicy/NAMESPACE/NAME or Drain/NAME
+    /// Only this object: TrafficPolicy/NAMESPACE/NAME or Drain/NAME
     #[arg(value_name = "KIND/NAME", value_parser = key)]
     key: Option<String>,
     #[command(flatten)]
@@ -120,7 +127,7 @@ struct Rollback {
     /// TrafficPolicy/NAMESPACE/NAME or Drain/NAME
     #[arg(value_name = "KIND/NAME", value_parser = key)]
     key: String,
-    /// The revision whose object is written again, as `history` shows it
+    /// The revision to return to, as `history` shows it
     #[arg(long, value_name = "N")]
     to_revision: u64,
     #[command(flatten)]
@@ -141,6 +148,9 @@ impl Policy {
             Command::History(history) => history.run(),
             Command::Rollback(rollback) => rollback.run(),
             Command::Voters(voters) => voters.run(),
+            Command::Backup(backup) => backup.run(),
+            Command::Restore(restore) => restore.run(),
+            Command::Recover(recover) => recover.run(),
         }
     }
 }
@@ -153,14 +163,7 @@ impl Write {
 
 impl Apply {
     fn run(self) -> Result<(), Failure> {
-        let (name, text) = if self.file == "-" {
-            let mut text = Vec::new();
-            std::io::stdin().lock().read_to_end(&mut text).context("standard input cannot be read")?;
-            ("stdin", text)
-        } else {
-            let text = std::fs::read(&self.file).with_context(|| format!("{} cannot be read", self.file))?;
-            (self.file.as_str(), text)
-        };
+        let (name, text) = read_input(&self.file)?;
         let parameters = self.write.parameters().with("file", Some(name));
         written(&self.at.post("/api/v1/policies", parameters, text)?, self.output.format)
     }
@@ -190,7 +193,7 @@ impl List {
         match (self.output.format, answer["items"].as_array()) {
             (Format::Json, _) => output::print(&format::json(&answer)),
             (format, Some(objects)) => show(objects, format)?,
-            (_, None) => return Err(anyhow!("{}: an answer without `items`", self.at).into()),
+            (_, None) => return Err(anyhow!("{}: the response has no `items`", self.at).into()),
         }
         Ok(())
     }
@@ -209,7 +212,7 @@ impl Delete {
 impl History {
     fn changes(at: &At, key: Option<&String>) -> anyhow::Result<Vec<Value>> {
         let answer = at.get("/api/v1/history", Parameters::default().with("key", key))?;
-        answer["changes"].as_array().cloned().ok_or_else(|| anyhow!("{at}: an answer without `changes`"))
+        answer["changes"].as_array().cloned().ok_or_else(|| anyhow!("{at}: the response has no `changes`"))
     }
 
     fn run(self) -> Result<(), Failure> {
@@ -235,12 +238,22 @@ impl Rollback {
         };
         if change["object"].is_null() {
             let (key, revision) = (&self.key, self.to_revision);
-            return Err(anyhow!("{key} was removed at revision {revision}: there is nothing to write again").into());
+            return Err(anyhow!("{key} was deleted at revision {revision}; choose an earlier revision").into());
         }
         let parameters = self.write.parameters().with("file", Some(format!("{}@r{}", self.key, self.to_revision)));
         let answer = self.at.post("/api/v1/policies", parameters, change["object"].to_string())?;
         written(&answer, self.output.format)
     }
+}
+
+/// Reads `file`, or standard input for `-`. Returns its name for messages, and its bytes.
+pub(super) fn read_input(file: &str) -> anyhow::Result<(&str, Vec<u8>)> {
+    if file != "-" {
+        return Ok((file, std::fs::read(file).with_context(|| format!("cannot read {file}"))?));
+    }
+    let mut bytes = Vec::new();
+    std::io::stdin().lock().read_to_end(&mut bytes).context("cannot read standard input")?;
+    Ok(("stdin", bytes))
 }
 
 /// Objects, but for JSON.
@@ -281,11 +294,11 @@ fn kind(text: &str) -> Result<&'static str, String> {
 fn key(text: &str) -> Result<String, String> {
     let wanted = "expected TrafficPolicy/NAMESPACE/NAME or Drain/NAME";
     let mut parts = text.split('/');
-    let kind = kind(parts.next().unwrap_or_default()).map_err(|_| format!("`{text}` names no object: {wanted}"))?;
+    let kind = kind(parts.next().unwrap_or_default()).map_err(|_| format!("`{text}` is not an object key: {wanted}"))?;
     let rest: Vec<&str> = parts.collect();
     let parts = if kind == "Drain" { 1 } else { 2 };
     if rest.len() != parts || rest.iter().any(|part| part.is_empty()) {
-        return Err(format!("`{text}` names no object: {wanted}"));
+        return Err(format!("`{text}` is not an object key: {wanted}"));
     }
     Ok(format!("{kind}/{}", rest.join("/")))
 }

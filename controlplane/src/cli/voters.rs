@@ -10,7 +10,7 @@ use crate::admin::model;
 
 #[derive(Debug, Args)]
 pub(super) struct Voters {
-    /// Lets exactly those clusters vote that the topology marks, each with the data directory that it has now
+    /// Make the clusters with `voter: true` in the topology the voters, each with its current data directory
     #[arg(long)]
     as_topology: bool,
     #[command(flatten)]
@@ -42,7 +42,7 @@ fn shown(voters: &model::Voters) -> String {
         let answers = match voter.answers {
             Answers::Yes => "yes",
             Answers::No => "no",
-            Answers::WithAnotherSeat => "no, its data directory is gone",
+            Answers::WithAnotherSeat => "no, data directory lost",
         };
         let marked = voters.marked.iter().any(|cluster| cluster.as_str() == voter.cluster);
         Vec::from([voter.cluster.as_str(), "yes", answers, if marked { "yes" } else { "no" }].map(str::to_owned))
@@ -50,19 +50,19 @@ fn shown(voters: &model::Voters) -> String {
     let others = voters.marked.iter().filter(|cluster| voters.voters.iter().all(|it| it.cluster != cluster.as_str()));
     let others = others.map(|cluster| Vec::from([cluster.as_str(), "no", "–", "yes"].map(str::to_owned)));
     let rows: Vec<_> = votes.chain(others).collect();
-    let mut text = table(&["CLUSTER", "VOTES", "ANSWERS", "MARKED"], &rows);
+    let mut text = table(&["CLUSTER", "VOTER", "REACHABLE", "MARKED"], &rows);
     text.extend(voters.trouble.iter().map(|trouble| format!("! {trouble}\n")));
     text
 }
 
 fn changed(VotersChanged { added, removed }: &VotersChanged) -> String {
     let votes = added.iter().map(|cluster| match removed.contains(cluster) {
-        true => format!("{cluster} votes with its new data directory\n"),
-        false => format!("{cluster} votes now\n"),
+        true => format!("{cluster} is a voter again, with its new data directory\n"),
+        false => format!("{cluster} is now a voter\n"),
     });
-    let gone = removed.difference(added).map(|cluster| format!("{cluster} votes no more\n"));
+    let gone = removed.difference(added).map(|cluster| format!("{cluster} is no longer a voter\n"));
     let text: String = votes.chain(gone).collect();
-    if text.is_empty() { "unchanged: those vote that the topology marks\n".to_owned() } else { text }
+    if text.is_empty() { "unchanged: the voters already match the topology\n".to_owned() } else { text }
 }
 
 #[cfg(test)]
@@ -81,10 +81,10 @@ mod tests {
         assert_eq!(
             shown(&serde_json::from_value(answer).unwrap()),
             "\
-CLUSTER  VOTES  ANSWERS                         MARKED
-euw1     yes    yes                             no
-use1     yes    no, its data directory is gone  yes
-usw2     no     –                               yes
+CLUSTER  VOTER  REACHABLE                MARKED
+euw1     yes    yes                      no
+use1     yes    no, data directory lost  yes
+usw2     no     –                        yes
 ! the topology marks others
 "
         );
@@ -98,8 +98,8 @@ usw2     no     –                               yes
         };
         assert_eq!(
             of(&["use1", "usw2"], &["euw1", "use1"]),
-            "use1 votes with its new data directory\nusw2 votes now\neuw1 votes no more\n"
+            "use1 is a voter again, with its new data directory\nusw2 is now a voter\neuw1 is no longer a voter\n"
         );
-        assert_eq!(of(&[], &[]), "unchanged: those vote that the topology marks\n");
+        assert_eq!(of(&[], &[]), "unchanged: the voters already match the topology\n");
     }
 }

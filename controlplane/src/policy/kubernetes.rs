@@ -27,7 +27,7 @@ impl PolicyService {
         let owner = Owner::Kubernetes(self.cluster.clone());
         let by = owner.to_string();
         let writer = || Writer { owner: owner.clone(), by: by.clone() };
-        // An object that another owns is looked at again every few seconds: that must not fill the group's log.
+        // An object that another owns is looked at again every few seconds: that must not load the Raft leader.
         let foretold = WriteOptions { dry_run: true, ..WriteOptions::default() };
         self.write(change.clone(), &foretold, writer()).await?;
         self.write(change, &WriteOptions::default(), writer()).await.map(drop)

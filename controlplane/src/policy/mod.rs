@@ -1,6 +1,7 @@
 //! The policy service: validates, writes and reports on TrafficPolicies and Drains for the admin API and the Kubernetes
 //! controllers. Replication and storage are in [`portolan_federation::policy`].
 
+pub(crate) mod backup;
 pub(crate) mod drain;
 mod kubernetes;
 pub(crate) mod refusal;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use portolan_federation::policy::{Reason, WriteError};
+use portolan_federation::policy::{Reason, RecoveryError, WriteError};
 use portolan_topology::diagnostic::Diagnostics;
 use serde_json::Value;
 
@@ -70,6 +70,18 @@ impl From<WriteError> for Refusal {
             Reason::NotAppliedHere => "NotAppliedHere",
         };
         Self::new(Class::Unavailable, reason, error)
+    }
+}
+
+impl From<RecoveryError> for Refusal {
+    fn from(error: RecoveryError) -> Self {
+        match error {
+            RecoveryError::HasQuorum => Self::conflict("HasQuorum", error),
+            RecoveryError::NoData => Self::conflict("NoData", error),
+            RecoveryError::Behind(_) => Self::conflict("Behind", error),
+            RecoveryError::Outdated(_) => Self::conflict("Outdated", error),
+            _ => Self::new(Class::Unavailable, "RecoveryFailed", error),
+        }
     }
 }
 

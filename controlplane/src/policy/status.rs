@@ -167,7 +167,7 @@ pub(super) fn conflict(conflict: &Conflict) -> String {
         TargetRef::Service { name, section_name: Some(port) } => format!("port {port} of Service {name}"),
         TargetRef::Namespace { name } => format!("Namespace {name}"),
     };
-    format!("{} is older and holds for {target}", conflict.winner)
+    format!("{} is older and takes precedence for {target}", conflict.winner)
 }
 
 fn programmed<'a>(revision: u64, clusters: impl Iterator<Item = &'a ClusterStatus> + Clone) -> Condition {
@@ -184,7 +184,7 @@ fn programmed<'a>(revision: u64, clusters: impl Iterator<Item = &'a ClusterStatu
     }
     if !unheard.is_empty() {
         let names: Vec<_> = unheard.iter().map(|cluster| cluster.name.to_string()).collect();
-        return condition("Unknown", "NotHeard", Some(format!("nothing heard of {}", names.join(", "))));
+        return condition("Unknown", "NotHeard", Some(format!("no status received from {}", names.join(", "))));
     }
     condition("True", "AllClusters", None)
 }
@@ -196,9 +196,9 @@ fn drained(spec: &DrainSpec, progress: &Progress, programmed: &Condition) -> Con
     match progress.phase {
         Phase::Complete if !progress.stranded.is_empty() => {
             let services: Vec<_> = progress.stranded.iter().map(ToString::to_string).collect();
-            no("NothingElse", Some(format!("serves on, with nothing else ready: {}", services.join(", "))))
+            no("NothingElse", Some(format!("still serving, for lack of other ready endpoints: {}", services.join(", "))))
         }
-        Phase::Complete if spec.percent < 100 => no("Partial", Some(format!("takes {}% only", spec.percent))),
+        Phase::Complete if spec.percent < 100 => no("Partial", Some(format!("drains only {}%", spec.percent))),
         Phase::Complete if programmed.status != "True" => Condition {
             kind: "Drained",
             status: programmed.status,
@@ -339,7 +339,7 @@ spec:
         let status = statuses(&two, None).remove(0);
         assert_eq!(
             condition(&status, "Programmed"),
-            json!({"status": "Unknown", "reason": "NotHeard", "message": "nothing heard of use1-b"})
+            json!({"status": "Unknown", "reason": "NotHeard", "message": "no status received from use1-b"})
         );
         assert_eq!(status["clusters"][1], json!({"name": "use1-b"}));
     }
@@ -351,7 +351,7 @@ spec:
         assert_eq!(condition(older, "Accepted"), json!({"status": "True", "reason": "Accepted"}));
         assert_eq!(
             condition(younger, "Accepted"),
-            json!({"status": "False", "reason": "Conflicted", "message": "old is older and holds for Service checkout"})
+            json!({"status": "False", "reason": "Conflicted", "message": "old is older and takes precedence for Service checkout"})
         );
     }
 
@@ -382,7 +382,7 @@ spec:
     #[test]
     fn a_drain_is_done_only_once_every_cluster_is_known_to_have_it() {
         for (told, status, message) in
-            [(Some(0), "False", "use1-b is at r0"), (None, "Unknown", "nothing heard of use1-b")]
+            [(Some(0), "False", "use1-b is at r0"), (None, "Unknown", "no status received from use1-b")]
         {
             let found = statuses(&[drain("scope: {region: us-east}")], told).remove(0);
             assert_eq!(found["phase"], "Complete");

@@ -13,11 +13,11 @@ impl PolicyService {
     pub(crate) async fn set_voters_from_topology(&self, writer: &Writer) -> Result<VotersChanged, Refusal> {
         let topology = self.topology.borrow().clone();
         if marked(&topology).is_empty() {
-            return Err(Refusal::invalid("the topology marks no cluster `voter: true`, and policy needs one at least"));
+            return Err(Refusal::invalid("no cluster has `voter: true` in the topology; Raft needs at least one voter"));
         }
         let changed = self.raft().change_voters(topology.hash).await?;
         if changed != VotersChanged::default() {
-            tracing::info!(by = writer.by, ?changed, "the voters of policy are those of the topology now");
+            tracing::info!(by = writer.by, ?changed, "Raft voters set from the topology");
         }
         Ok(changed)
     }
@@ -27,7 +27,7 @@ pub(crate) fn marked(topology: &Topology) -> BTreeSet<ClusterName> {
     topology.voters().into_iter().map(|cluster| cluster.name.clone()).collect()
 }
 
-/// What is amiss with our part in policy or with who votes on it, and what mends it.
+/// What is wrong with this cluster's Raft member or with the voters, and the fix.
 pub(crate) fn trouble(standing: &Standing, topology: &Topology) -> Option<String> {
     if let Some(why) = &standing.ended {
         return Some(WriteError::Ended { why: why.clone() }.to_string());
@@ -38,20 +38,38 @@ pub(crate) fn trouble(standing: &Standing, topology: &Topology) -> Option<String
     }
     if standing.group.is_none() {
         return Some(format!(
-            "this control plane has no policy yet, neither drains nor TrafficPolicies: the leader of the group must \
-             reach it, and a first group needs all its voters ({}) with one topology, and nobody in an older group",
+            "this cluster has not joined a Raft group, so it has no Drains or TrafficPolicies. The leader must be able \
+             to reach it. A new group needs all voters ({}) running, with the same topology and no earlier group. If \
+             most voters lost their data, run `portolan policy recover` against a cluster that kept its own",
             marked.join(", ")
         ));
     }
+    let count = |answers| standing.voters.iter().filter(|voter| voter.answers == answers).count();
+    let (all, replaced) = (standing.voters.len(), count(Answers::WithAnotherSeat));
+    // Changing the voters needs a quorum.
+    if all > 0 && (all - replaced) * 2 <= all {
+        return Some(format!(
+            "{replaced} of {all} voters lost their data directory, so the quorum cannot return. Next: portolan policy recover"
+        ));
+    }
+    if all > 0 && standing.leader.is_none() && count(Answers::Yes) * 2 <= all {
+        let missing = standing.voters.iter().filter(|voter| voter.answers != Answers::Yes);
+        let missing: Vec<&str> = missing.map(|voter| voter.cluster.as_str()).collect();
+        return Some(format!(
+            "unreachable Raft voters: {}. Bring them back; only if their data is lost for good, run \
+             `portolan policy recover`",
+            missing.join(", ")
+        ));
+    }
     let voters = standing.voters.iter().map(|voter| match voter.answers {
-        Answers::WithAnotherSeat => format!("{} (with a data directory that is gone)", voter.cluster),
+        Answers::WithAnotherSeat => format!("{} (data directory lost)", voter.cluster),
         Answers::Yes | Answers::No => voter.cluster.clone(),
     });
     let voters: Vec<String> = voters.collect();
-    // Who has just started does not know them yet.
+    // The list is empty until the first probe.
     (!voters.is_empty() && voters != marked).then(|| {
         let (voters, marked) = (voters.join(", "), marked.join(", "));
-        format!("on policy vote {voters}; the topology marks {marked}. Next: portolan policy voters --as-topology")
+        format!("the Raft voters are {voters}, but the topology marks {marked}. Next: portolan policy voters --as-topology")
     })
 }
 
@@ -84,25 +102,32 @@ spec:
 
     #[test]
     fn voters_other_than_the_topology_s_are_told_with_the_mend() {
-        assert_eq!(told(Some("g"), &[("a", Answers::Yes), ("b", Answers::No)]), None);
+        assert_eq!(told(Some("g"), &[("a", Answers::Yes), ("b", Answers::Yes)]), None);
         assert_eq!(told(Some("g"), &[]), None, "not known yet");
         let next = "Next: portolan policy voters --as-topology";
         assert_eq!(
             told(Some("g"), &[("a", Answers::Yes)]),
-            Some(format!("on policy vote a; the topology marks a, b. {next}"))
+            Some(format!("the Raft voters are a, but the topology marks a, b. {next}"))
         );
         assert_eq!(
-            told(Some("g"), &[("a", Answers::WithAnotherSeat), ("b", Answers::Yes)]),
-            Some(format!("on policy vote a (with a data directory that is gone), b; the topology marks a, b. {next}"))
+            told(Some("g"), &[("a", Answers::WithAnotherSeat), ("b", Answers::Yes), ("c", Answers::Yes)]),
+            Some(format!("the Raft voters are a (data directory lost), b, c, but the topology marks a, b. {next}"))
         );
     }
 
     #[test]
+    fn without_a_quorum_the_advice_is_a_command_that_works() {
+        let of = |a, b| told(Some("g"), &[("a", a), ("b", b), ("c", Answers::Yes)]).unwrap();
+        assert!(of(Answers::WithAnotherSeat, Answers::WithAnotherSeat).ends_with("Next: portolan policy recover"));
+        assert!(of(Answers::WithAnotherSeat, Answers::No).starts_with("unreachable Raft voters: a, b. Bring them back"));
+    }
+
+    #[test]
     fn a_control_plane_without_a_group_or_with_a_broken_disk_says_so() {
-        assert!(told(None, &[]).unwrap().contains("has no policy yet, neither drains nor TrafficPolicies"));
+        assert!(told(None, &[]).unwrap().contains("has not joined a Raft group"));
         let (topology, _) = Topology::parse("topology.yaml", TOPOLOGY).unwrap();
         let broken = Standing { ended: Some("no space left".to_owned()), ..Standing::default() };
         let said = trouble(&broken, &topology).unwrap();
-        assert!(said.contains("has ended (no space left)") && said.ends_with("restart the control plane"), "{said}");
+        assert!(said.contains("has stopped (no space left)") && said.ends_with("restart the control plane"), "{said}");
     }
 }

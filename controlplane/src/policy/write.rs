@@ -12,8 +12,7 @@ use super::drain::reach::{Stranded, stranded, unknown_services};
 use super::{PolicyService, Refusal, status};
 use crate::catalog::Inputs;
 
-/// The largest change, as JSON. It goes to the other voters in one message, and gRPC takes 4 MB: a larger one would never
-/// be written, and cost the leader its place.
+/// The largest change, as JSON. Version 0.1.0 receives it in one message, and gRPC accepts 4 MB.
 const LARGEST_CHANGE: usize = 2 << 20;
 
 /// How a write is to be done.
@@ -65,7 +64,7 @@ impl PolicyService {
         let objects = parse(file, text, Some(&topology))?;
         if objects.is_empty() {
             return Err(Refusal::invalid(format!(
-                "{file}: there is no object in it; expected a TrafficPolicy or a Drain"
+                "{file}: no objects found; expected a TrafficPolicy or a Drain"
             )));
         }
         self.write(PolicyChange::Apply(objects), options, writer).await
@@ -105,7 +104,11 @@ impl PolicyService {
         let take_over = self.are_abandoned(&before, &change, &owner);
         let command = Command { change, expected_revision: options.expect_revision, owner, take_over, by, at };
         check_size(&command)?;
-        let outcome = if dry_run { foretell(&before, &command) } else { policy.write(command).await? };
+        let outcome = if dry_run {
+            policy.machine().outcome_without_change(&command).unwrap_or(Outcome::Unchanged { revision: before.revision })
+        } else {
+            policy.write(command).await?
+        };
         match outcome {
             Outcome::Applied { revision } | Outcome::Unchanged { revision } => {
                 Ok(Written { revision, dry_run, objects, warnings })
@@ -113,7 +116,7 @@ impl PolicyService {
             Outcome::NotFound { key } => Err(self.no_such(&key)),
             Outcome::Owned { key, owner } => Err(owned(&key, &owner)),
             Outcome::Conflict { key, found } => Err(conflict(&key, found, options.expect_revision)),
-            Outcome::Nothing => Err(Refusal::conflict("Nothing", "the leader did not take it for a change of policy")),
+            Outcome::Nothing => Err(Refusal::conflict("Nothing", "the Raft leader did not treat the request as a policy change")),
         }
     }
 
@@ -145,14 +148,14 @@ impl PolicyService {
         let refused = stranded(&inputs, &exported, after, &careful, now);
         if !refused.is_empty() {
             let services: Vec<String> = refused.iter().map(|stranded| stranded.service.to_string()).collect();
-            let error = format!("{}; force it if that is meant", left_nothing(&refused));
+            let error = format!("{}; use --force or `force: true` to drain anyway", left_nothing(&refused));
             return Err(Refusal::conflict("LeavesNothing", error).with("services", services));
         }
         let left = stranded(&inputs, &exported, after, &forced, now);
         let mut warnings: Vec<String> = (!left.is_empty()).then(|| left_nothing(&left)).into_iter().collect();
         for drain in drains() {
             let unknown = unknown_services(&inputs, &drain.spec);
-            warnings.extend(unknown.iter().map(|service| format!("no cluster tells of a service {service}")));
+            warnings.extend(unknown.iter().map(|service| format!("no cluster has a service {service}")));
         }
         Ok(warnings)
     }
@@ -161,7 +164,7 @@ impl PolicyService {
         let set = self.raft().set().borrow().clone();
         let nearest = portolan_topology::diagnostic::nearest(key, set.objects.keys().map(String::as_str));
         let hint = nearest.map_or(String::new(), |nearest| format!("; did you mean `{nearest}`?"));
-        Refusal::not_found(format!("there is no {key}{hint}"))
+        Refusal::not_found(format!("{key} not found{hint}"))
     }
 }
 
@@ -184,7 +187,7 @@ fn left_nothing(stranded: &[Stranded]) -> String {
     } else {
         format!("{} services ({})", names.len(), names.join(", "))
     };
-    format!("this leaves {which} nothing ready that is not drained, so what is drained would serve on")
+    format!("the drain leaves {which} without other ready endpoints, so the drained endpoints would keep serving")
 }
 
 /// The set as it will be. A new object is younger than all others.
@@ -215,41 +218,23 @@ fn check_size(command: &Command) -> Result<(), Refusal> {
     Err(Refusal::invalid(format!("the change is larger than {} MiB: split the file", LARGEST_CHANGE >> 20)))
 }
 
-/// What the group would say, as far as this node knows.
-fn foretell(set: &PolicySet, command: &Command) -> Outcome {
-    for key in command.change.keys() {
-        let stored = set.objects.get(&key);
-        let found = stored.map_or(0, |stored| stored.revision);
-        if let Some(stored) = stored.filter(|stored| stored.owner != command.owner && !command.take_over) {
-            return Outcome::Owned { key, owner: stored.owner.clone() };
-        }
-        if command.expected_revision.is_some_and(|expected| expected != found) {
-            return Outcome::Conflict { key, found };
-        }
-        if found == 0 && matches!(command.change, PolicyChange::Delete(_)) {
-            return Outcome::NotFound { key };
-        }
-    }
-    Outcome::Unchanged { revision: set.revision }
-}
-
 fn owned(key: &str, owner: &Owner) -> Refusal {
     let mend = match owner {
-        Owner::Admin => format!("`portolan policy delete {key}` gives it up"),
+        Owner::Admin => format!("release it with `portolan policy delete {key}`"),
         Owner::Kubernetes(_) => "change or delete the object there, with kubectl".to_owned(),
     };
-    let error = format!("{key} belongs to {owner}, and only there it can be changed: {mend}");
+    let error = format!("{key} is owned by {owner} and can be changed only there: {mend}");
     Refusal::conflict("Owned", error).with("key", key).with("owner", owner.to_string())
 }
 
 fn conflict(key: &str, found: u64, expected: Option<u64>) -> Refusal {
     let is = if found == 0 { format!("{key} does not exist") } else { format!("{key} is at revision {found}") };
     let wanted = match expected {
-        Some(0) => "it was expected not to exist".to_owned(),
-        Some(expected) => format!("revision {expected} was expected"),
-        None => "another was expected".to_owned(),
+        Some(0) => "but was expected not to exist".to_owned(),
+        Some(expected) => format!("but revision {expected} was expected"),
+        None => "but another was expected".to_owned(),
     };
-    let error = format!("{is}, {wanted}; nothing was written: read it and try again");
+    let error = format!("{is}, {wanted}; nothing was written. Read the object again and retry");
     Refusal::conflict("Conflict", error).with("key", key).with("found", found)
 }
 

@@ -21,7 +21,7 @@ impl PolicyService {
     /// Writes the Drain whose `spec` is `body`, in JSON.
     pub(crate) async fn drain(&self, body: &[u8], options: &WriteOptions, writer: Writer) -> Result<Written, Refusal> {
         let spec: Value = serde_json::from_slice(body)
-            .map_err(|error| Refusal::invalid(format!("the body is not a Drain's spec in JSON: {error}")))?;
+            .map_err(|error| Refusal::invalid(format!("the body is not a Drain spec in JSON: {error}")))?;
         // What the scope lacks is told with everything else that is wrong.
         let metadata = json!({"name": name(&spec).unwrap_or_else(|| "drain".to_owned())});
         let document = json!({"apiVersion": API_VERSION, "kind": "Drain", "metadata": metadata, "spec": spec});
@@ -72,7 +72,7 @@ fn name(spec: &Value) -> Option<String> {
 fn not_drained<'a>(scope: &Scope, drains: impl Iterator<Item = &'a Drain>) -> Refusal {
     let scopes: BTreeSet<String> = drains.map(|drain| drain.spec.scope.to_string()).collect();
     let scopes = Vec::from_iter(scopes).join(", ");
-    let there = if scopes.is_empty() { "nothing is".to_owned() } else { format!("drained: {scopes}") };
+    let there = if scopes.is_empty() { "there are no drains".to_owned() } else { format!("drained: {scopes}") };
     Refusal::not_found(format!("{scope} is not drained; {there}"))
 }
 

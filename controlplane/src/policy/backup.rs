@@ -1,0 +1,151 @@
+//! Backups of policy, and recovery of the Raft group from a backup or from this cluster's log.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use portolan_federation::policy::{Change, Machine, Recovery};
+use portolan_topology::policy::PolicySet;
+use portolan_topology::policy::document::parse;
+use portolan_topology::topology::API_VERSION;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::refusal::without_places;
+use super::{PolicyService, Refusal, WriteOptions, Writer};
+
+/// The largest backup that is restored. The history in it is limited to 16 MiB.
+pub(crate) const LARGEST_BACKUP: usize = 60 << 20;
+const KIND: &str = "PolicyBackup";
+
+/// A backup file: all objects with their owners, revisions and times, and the history.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Backup {
+    api_version: String,
+    kind: String,
+    /// The cluster that it was taken from.
+    cluster: String,
+    taken_at: Timestamp,
+    /// Whether the leader confirmed that it has every acknowledged write.
+    consistent: bool,
+    #[serde(deserialize_with = "complete")]
+    policy: Arc<Machine>,
+}
+
+/// Reads a [`Machine`] without its defaults: a backup that lacks a part must not restore as empty.
+fn complete<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<Machine>, D::Error> {
+    #[derive(Deserialize)]
+    struct Parts {
+        set: PolicySet,
+        history: Vec<Change>,
+    }
+    Parts::deserialize(deserializer).map(|Parts { set, history }| Arc::new(Machine::from_parts(set, history)))
+}
+
+impl PolicyService {
+    /// A backup of the current policy, or of the policy that this cluster held before the last recovery.
+    pub(crate) async fn backup(&self, replaced: bool) -> Result<Backup, Refusal> {
+        let raft = self.raft();
+        let (policy, consistent) = if replaced {
+            let none = || Refusal::not_found("no recovery has replaced this cluster's policy");
+            (Arc::new(raft.replaced_policy().await?.ok_or_else(none)?), false)
+        } else if raft.standing().borrow().group.is_none() {
+            // An empty backup could overwrite the last good one.
+            return Err(Refusal::not_found("this cluster has no policy data yet; take the backup from another cluster"));
+        } else {
+            let consistent = raft.read_barrier().await.is_ok();
+            (raft.machine(), consistent)
+        };
+        let (api_version, kind, cluster) = (API_VERSION.to_owned(), KIND.to_owned(), self.cluster.to_string());
+        Ok(Backup { api_version, kind, cluster, taken_at: Timestamp::now(), consistent, policy })
+    }
+
+    /// Starts a new Raft group from the backup file `body`, or else from this cluster's log.
+    pub(crate) async fn recover(
+        &self,
+        body: Option<&[u8]>,
+        options: &WriteOptions,
+        writer: &Writer,
+    ) -> Result<Recovery, Refusal> {
+        let file = options.file.as_deref().unwrap_or("body");
+        let backup = body.map(read).transpose().map_err(|error| Refusal::invalid(format!("{file}: {error}")))?;
+        let recovery = self.raft().recover(backup, options.dry_run).await?;
+        if !options.dry_run {
+            let (from_backup, revision) = (body.is_some(), recovery.revision);
+            tracing::warn!(by = writer.by, from_backup, revision, "policy recovered into a new Raft group");
+        }
+        Ok(recovery)
+    }
+}
+
+/// Parses and validates a backup file.
+fn read(bytes: &[u8]) -> Result<Arc<Machine>, String> {
+    let invalid = |error| format!("not a complete policy backup ({error}); `portolan policy backup` writes one");
+    let backup: Backup = serde_json::from_str(&text(bytes)).map_err(invalid)?;
+    if (backup.api_version.as_str(), backup.kind.as_str()) != (API_VERSION, KIND) {
+        return Err(format!("expected apiVersion {API_VERSION} and kind {KIND}; was it taken with a newer version?"));
+    }
+    let set = backup.policy.set();
+    // The log continues after the revision, and JSON readers know no integer above 2^53.
+    if set.revision >= 1 << 52 || backup.policy.history().any(|change| change.revision > set.revision) {
+        return Err("its revisions are inconsistent; use an unmodified backup".to_owned());
+    }
+    for (key, stored) in &set.objects {
+        if *key != stored.object.key() || !(1..=set.revision).contains(&stored.revision) {
+            return Err(format!("the key or revision of {key:?} is inconsistent; use an unmodified backup"));
+        }
+        let parsed = parse(key, &stored.object.to_json().to_string(), None);
+        parsed.map_err(|errors| format!("{key:?} is invalid: {}", without_places(&errors)))?;
+    }
+    Ok(backup.policy)
+}
+
+/// Decodes UTF-8, or the UTF-16 that a redirection in PowerShell writes.
+fn text(bytes: &[u8]) -> Cow<'_, str> {
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        Cow::Owned(String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()))
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BACKUP: &str = r#"{"apiVersion": "portolan.dev/v1alpha1", "kind": "PolicyBackup", "cluster": "a",
+        "takenAt": "2026-01-01T00:00:00Z", "consistent": true, "policy": {"history": [], "set": {"revision": 7, "objects": {
+        "Drain/x": {"owner": {"kubernetes": "a"}, "created": 5, "revision": 6, "by": "Zoë", "at": "2026-01-01T00:00:00Z",
+            "object": {"kind": "Drain", "name": "x", "spec": {"scope": {"region": "east"}, "percent": 100, "force": false,
+                "over": {"secs": 0, "nanos": 0}, "restoreOver": {"secs": 0, "nanos": 0}, "reason": "test"}}}}}}}"#;
+
+    #[test]
+    fn a_backup_reads_the_same_however_it_was_saved() {
+        let plain = read(BACKUP.as_bytes()).unwrap();
+        assert_eq!(plain.set().objects["Drain/x"].by, "Zoë");
+        let marked = format!("\u{feff}{}", BACKUP.replace('\n', "\r\n"));
+        let utf16 = |unit: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(unit).collect::<Vec<_>>();
+        for bytes in [marked.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            assert_eq!(read(&bytes).as_ref(), Ok(&plain));
+        }
+    }
+
+    #[test]
+    fn a_damaged_backup_is_rejected_with_the_cause() {
+        for (text, wanted) in [
+            (BACKUP[..200].to_owned(), "at line 2 column"),
+            ("kind: Drain".to_owned(), "not a complete policy backup"),
+            (BACKUP.replace("v1alpha1", "v2"), "newer version"),
+            (BACKUP.replace("\"set\"", "\"Set\""), "missing field `set`"),
+            (BACKUP.replace("Drain/x", "Drain/y"), "key or revision of \"Drain/y\""),
+            (BACKUP.replace("\"revision\": 7", "\"revision\": 2"), "key or revision"),
+            (BACKUP.replace("\"percent\": 100", "\"percent\": 700"), "\"Drain/x\" is invalid"),
+        ] {
+            let error = read(text.as_bytes()).unwrap_err();
+            assert!(error.contains(wanted), "{wanted}: {error}");
+        }
+    }
+}
