@@ -262,6 +262,7 @@ pub async fn start(
         nodes::keep_following(shared.clone(), net.clone(), credentials.clone(), needs, node_events, copy, follow_rng);
     let (supervisor, progress) = (&shared.supervisor, coordinator.progress());
     let tasks = vec![
+        supervisor.spawn_fallible("Raft member", policy.clone().panicked()),
         supervisor.spawn("replica follower", following),
         supervisor.spawn_fallible("peer server", server),
         supervisor.spawn("peer dialer", peers::keep_dialled(shared.clone(), net, credentials, dial_rng)),

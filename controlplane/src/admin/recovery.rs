@@ -42,7 +42,10 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
         .with_state(admin)
 }
 
-async fn backup(State(admin): State<Arc<Admin>>, Query(options): Query<BackupOptions>) -> Result<Json<Backup>, Refusal> {
+async fn backup(
+    State(admin): State<Arc<Admin>>,
+    Query(options): Query<BackupOptions>,
+) -> Result<Json<Backup>, Refusal> {
     admin.policy.backup(options.replaced).await.map(Json)
 }
 

@@ -294,7 +294,8 @@ fn kind(text: &str) -> Result<&'static str, String> {
 fn key(text: &str) -> Result<String, String> {
     let wanted = "expected TrafficPolicy/NAMESPACE/NAME or Drain/NAME";
     let mut parts = text.split('/');
-    let kind = kind(parts.next().unwrap_or_default()).map_err(|_| format!("`{text}` is not an object key: {wanted}"))?;
+    let kind =
+        kind(parts.next().unwrap_or_default()).map_err(|_| format!("`{text}` is not an object key: {wanted}"))?;
     let rest: Vec<&str> = parts.collect();
     let parts = if kind == "Drain" { 1 } else { 2 };
     if rest.len() != parts || rest.iter().any(|part| part.is_empty()) {

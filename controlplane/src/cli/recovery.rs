@@ -90,7 +90,8 @@ impl Recover {
     }
 
     fn carry_out(&self, path: &str, file: Option<&str>, body: Vec<u8>) -> Result<(), Failure> {
-        let post = |dry_run, body| self.at.post(path, Parameters::default().flag("dryRun", dry_run).with("file", file), body);
+        let post =
+            |dry_run, body| self.at.post(path, Parameters::default().flag("dryRun", dry_run).with("file", file), body);
         if !self.yes && !self.dry_run {
             confirm(&describe(&serde_json::from_value(post(true, body.clone())?)?))?;
         }
@@ -106,12 +107,18 @@ impl Recover {
 
 fn confirm(plan: &str) -> Result<(), Failure> {
     if !io::stdin().is_terminal() {
-        return Err(Failure::Usage(format!("{plan}Nothing was changed. Standard input is not a terminal: add --yes to confirm")));
+        return Err(Failure::Usage(format!(
+            "{plan}Nothing was changed. Standard input is not a terminal: add --yes to confirm"
+        )));
     }
     write!(io::stderr(), "{plan}Type `yes` to continue: ")?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
-    if answer.trim().eq_ignore_ascii_case("yes") { Ok(()) } else { Err(anyhow!("cancelled; nothing was changed").into()) }
+    if answer.trim().eq_ignore_ascii_case("yes") {
+        Ok(())
+    } else {
+        Err(anyhow!("cancelled; nothing was changed").into())
+    }
 }
 
 fn describe(recovery: &Recovery) -> String {

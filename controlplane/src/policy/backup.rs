@@ -51,7 +51,9 @@ impl PolicyService {
             (Arc::new(raft.replaced_policy().await?.ok_or_else(none)?), false)
         } else if raft.standing().borrow().group.is_none() {
             // An empty backup could overwrite the last good one.
-            return Err(Refusal::not_found("this cluster has no policy data yet; take the backup from another cluster"));
+            return Err(Refusal::not_found(
+                "this cluster has no policy data yet; take the backup from another cluster",
+            ));
         } else {
             let consistent = raft.read_barrier().await.is_ok();
             (raft.machine(), consistent)

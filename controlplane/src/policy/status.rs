@@ -196,7 +196,10 @@ fn drained(spec: &DrainSpec, progress: &Progress, programmed: &Condition) -> Con
     match progress.phase {
         Phase::Complete if !progress.stranded.is_empty() => {
             let services: Vec<_> = progress.stranded.iter().map(ToString::to_string).collect();
-            no("NothingElse", Some(format!("still serving, for lack of other ready endpoints: {}", services.join(", "))))
+            no(
+                "NothingElse",
+                Some(format!("still serving, for lack of other ready endpoints: {}", services.join(", "))),
+            )
         }
         Phase::Complete if spec.percent < 100 => no("Partial", Some(format!("drains only {}%", spec.percent))),
         Phase::Complete if programmed.status != "True" => Condition {

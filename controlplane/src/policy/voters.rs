@@ -13,7 +13,9 @@ impl PolicyService {
     pub(crate) async fn set_voters_from_topology(&self, writer: &Writer) -> Result<VotersChanged, Refusal> {
         let topology = self.topology.borrow().clone();
         if marked(&topology).is_empty() {
-            return Err(Refusal::invalid("no cluster has `voter: true` in the topology; Raft needs at least one voter"));
+            return Err(Refusal::invalid(
+                "no cluster has `voter: true` in the topology; Raft needs at least one voter",
+            ));
         }
         let changed = self.raft().change_voters(topology.hash).await?;
         if changed != VotersChanged::default() {
@@ -69,7 +71,9 @@ pub(crate) fn trouble(standing: &Standing, topology: &Topology) -> Option<String
     // The list is empty until the first probe.
     (!voters.is_empty() && voters != marked).then(|| {
         let (voters, marked) = (voters.join(", "), marked.join(", "));
-        format!("the Raft voters are {voters}, but the topology marks {marked}. Next: portolan policy voters --as-topology")
+        format!(
+            "the Raft voters are {voters}, but the topology marks {marked}. Next: portolan policy voters --as-topology"
+        )
     })
 }
 
@@ -119,7 +123,9 @@ spec:
     fn without_a_quorum_the_advice_is_a_command_that_works() {
         let of = |a, b| told(Some("g"), &[("a", a), ("b", b), ("c", Answers::Yes)]).unwrap();
         assert!(of(Answers::WithAnotherSeat, Answers::WithAnotherSeat).ends_with("Next: portolan policy recover"));
-        assert!(of(Answers::WithAnotherSeat, Answers::No).starts_with("unreachable Raft voters: a, b. Bring them back"));
+        assert!(
+            of(Answers::WithAnotherSeat, Answers::No).starts_with("unreachable Raft voters: a, b. Bring them back")
+        );
     }
 
     #[test]

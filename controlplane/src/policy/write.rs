@@ -63,9 +63,7 @@ impl PolicyService {
         let topology = self.topology.borrow().clone();
         let objects = parse(file, text, Some(&topology))?;
         if objects.is_empty() {
-            return Err(Refusal::invalid(format!(
-                "{file}: no objects found; expected a TrafficPolicy or a Drain"
-            )));
+            return Err(Refusal::invalid(format!("{file}: no objects found; expected a TrafficPolicy or a Drain")));
         }
         self.write(PolicyChange::Apply(objects), options, writer).await
     }
@@ -105,7 +103,10 @@ impl PolicyService {
         let command = Command { change, expected_revision: options.expect_revision, owner, take_over, by, at };
         check_size(&command)?;
         let outcome = if dry_run {
-            policy.machine().outcome_without_change(&command).unwrap_or(Outcome::Unchanged { revision: before.revision })
+            policy
+                .machine()
+                .outcome_without_change(&command)
+                .unwrap_or(Outcome::Unchanged { revision: before.revision })
         } else {
             policy.write(command).await?
         };
@@ -116,7 +117,9 @@ impl PolicyService {
             Outcome::NotFound { key } => Err(self.no_such(&key)),
             Outcome::Owned { key, owner } => Err(owned(&key, &owner)),
             Outcome::Conflict { key, found } => Err(conflict(&key, found, options.expect_revision)),
-            Outcome::Nothing => Err(Refusal::conflict("Nothing", "the Raft leader did not treat the request as a policy change")),
+            Outcome::Nothing => {
+                Err(Refusal::conflict("Nothing", "the Raft leader did not treat the request as a policy change"))
+            }
         }
     }
 

@@ -105,13 +105,13 @@ impl Policy {
         }
     }
 
-    /// Returns, with its name, when a Raft task has panicked. A disk error is reported in [`Standing::ended`] instead.
-    pub(crate) async fn failed(&self) -> &'static str {
-        match self {
+    /// Fails when the Raft member has panicked. A disk error is reported in [`Standing::ended`] instead.
+    pub(crate) async fn panicked(self) -> Result<(), &'static str> {
+        match &self {
             Self::Seat(seat) => seat.panicked().await,
             Self::Copy(_) => std::future::pending().await,
         }
-        "Raft member"
+        Err("it panicked")
     }
 
     /// Stops taking part in the group. The data stays on disk.

@@ -121,7 +121,9 @@ impl Seat {
             Err(error) => Answer::Refused { reason: error.reason(), said: error.to_string() },
         };
         record::encode(&match record::decode(body)? {
-            Question::Write(command) => done(self.write(command).await.map(|outcome| (outcome, VotersChanged::default()))),
+            Question::Write(command) => {
+                done(self.write(command).await.map(|outcome| (outcome, VotersChanged::default())))
+            }
             Question::Barrier => done(self.read_barrier().await.map(|()| Default::default())),
             Question::Voters { topology_hash } => {
                 done(self.change_voters(topology_hash).await.map(|voters| (Outcome::Nothing, voters)))
@@ -183,7 +185,8 @@ impl Copy {
     /// Applies a message of the [`Feed`].
     pub(crate) fn take(&self, body: &[u8]) -> Result<(), RecordError> {
         let News { standing, progress, update } = record::decode(body)?;
-        let Published { mut machine, standing: Standing { group: ours, .. }, .. } = self.outputs.published.borrow().clone();
+        let Published { mut machine, standing: Standing { group: ours, .. }, .. } =
+            self.outputs.published.borrow().clone();
         let takes = match &update {
             Update::Since { changes, .. } => !changes.is_empty(),
             // A member that has just started may not know yet how much of its log is committed.
@@ -238,7 +241,9 @@ impl Copy {
     fn recovery_failed(&self, error: Option<CallError>) -> RecoveryError {
         let cause = error.map_or_else(|| "unexpected reply".to_owned(), |error| error.to_string());
         let replica = &self.seat;
-        RecoveryError::Failed(format!("this needs replica {replica}, the cluster's Raft member, running this version: {cause}"))
+        RecoveryError::Failed(format!(
+            "this needs replica {replica}, the cluster's Raft member, running this version: {cause}"
+        ))
     }
 
     async fn ask(&self, question: Question) -> Result<Answer, CallError> {
@@ -275,7 +280,8 @@ impl Copy {
 }
 
 async fn keep_saved(disk: Arc<dyn Disk>, mut published: watch::Receiver<Published>, mut saved: Published) {
-    let differs = |a: &Published, b: &Published| a.standing.group != b.standing.group || !Arc::ptr_eq(&a.machine, &b.machine);
+    let differs =
+        |a: &Published, b: &Published| a.standing.group != b.standing.group || !Arc::ptr_eq(&a.machine, &b.machine);
     while published.wait_for(|now| differs(now, &saved)).await.is_ok() {
         tokio::time::sleep(SAVE_AFTER).await;
         saved = published.borrow().clone();

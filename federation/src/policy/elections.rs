@@ -66,7 +66,8 @@ pub(super) async fn guard(instance: &Instance) {
         let cluster_of = |seat| membership.get_node(&seat).map(|member| (seat, member.cluster.as_str()));
         let clusters: BTreeMap<u64, &str> = membership.voter_ids().filter_map(cluster_of).collect();
         probed.retain(|seat, _| clusters.contains_key(seat));
-        for (seat, found) in join_all(clusters.iter().map(async |(seat, at)| (*seat, probe(instance, at).await))).await {
+        for (seat, found) in join_all(clusters.iter().map(async |(seat, at)| (*seat, probe(instance, at).await))).await
+        {
             let new = || Probed { since: Instant::now(), replied: None, replaced: false, report: None };
             let voter = probed.entry(seat).or_insert_with(new);
             if let Some((found, report)) = found {
@@ -82,7 +83,10 @@ pub(super) async fn guard(instance: &Instance) {
         majority_since = is_majority(&silence(|voter| voter.replied), timing.election_min)
             .then(|| majority_since.unwrap_or_else(Instant::now));
         // A member that comes back must hear the leader first: its own timer ran out while it was cut off.
-        instance.raft.runtime_config().elect(majority_since.is_some_and(|since| since.elapsed() >= 2 * timing.heartbeat));
+        instance
+            .raft
+            .runtime_config()
+            .elect(majority_since.is_some_and(|since| since.elapsed() >= 2 * timing.heartbeat));
 
         let last_sign = |voter: &Probed| voter.replied.or(Some(voter.since));
         let in_minority = !probed.is_empty() && !is_majority(&silence(last_sign), timing.quorum_lost());
@@ -98,7 +102,8 @@ pub(super) async fn guard(instance: &Instance) {
             _ => Answers::No,
         };
         let voters = clusters.values().zip(probed.values());
-        let mut voters: Vec<_> = voters.map(|(at, voter)| Voter { cluster: (*at).to_owned(), answers: answers(voter) }).collect();
+        let mut voters: Vec<_> =
+            voters.map(|(at, voter)| Voter { cluster: (*at).to_owned(), answers: answers(voter) }).collect();
         voters.sort_by(|a, b| a.cluster.cmp(&b.cluster));
         let leader = metrics.current_leader.filter(|seat| !unable_to_lead.contains(seat));
         let report = leader.and_then(|seat| probed.get(&seat)?.report.as_ref());

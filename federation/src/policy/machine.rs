@@ -117,7 +117,8 @@ impl Machine {
                 return Some(Outcome::NotFound { key });
             }
         }
-        let unchanged = matches!(&command.change, PolicyChange::Apply(objects) if objects.iter().all(|it| self.holds(it, command)));
+        let unchanged =
+            matches!(&command.change, PolicyChange::Apply(objects) if objects.iter().all(|it| self.holds(it, command)));
         unchanged.then_some(Outcome::Unchanged { revision: self.set.revision })
     }
 
@@ -158,7 +159,10 @@ impl Machine {
     }
 
     fn holds(&self, object: &PolicyObject, command: &Command) -> bool {
-        self.set.objects.get(&object.key()).is_some_and(|stored| stored.object == *object && stored.owner == command.owner)
+        self.set
+            .objects
+            .get(&object.key())
+            .is_some_and(|stored| stored.object == *object && stored.owner == command.owner)
     }
 
     fn put(&mut self, revision: u64, object: &PolicyObject, command: &Command) {

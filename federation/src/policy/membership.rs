@@ -58,9 +58,16 @@ pub(super) struct Keeper<'a> {
 }
 
 /// Every other cluster, and what it reports about itself. `None`: it is unreachable.
-pub(super) async fn introductions<'a>(instance: &Instance, topology: &'a Topology) -> Vec<(&'a Cluster, Option<Introduction>)> {
+pub(super) async fn introductions<'a>(
+    instance: &Instance,
+    topology: &'a Topology,
+) -> Vec<(&'a Cluster, Option<Introduction>)> {
     let others = topology.clusters().filter(|cluster| cluster.name != instance.context.own);
-    join_all(others.map(|cluster| async move { (cluster, instance.caller.introduction(cluster.name.as_str(), LIMIT).await) })).await
+    join_all(
+        others
+            .map(|cluster| async move { (cluster, instance.caller.introduction(cluster.name.as_str(), LIMIT).await) }),
+    )
+    .await
 }
 
 impl<'a> Keeper<'a> {
@@ -115,7 +122,8 @@ impl<'a> Keeper<'a> {
         if is_recovered || voters.first().is_none_or(|first| first.name != self.instance.context.own) {
             return Ok(());
         }
-        let mut members = BTreeMap::from([(self.instance.seat, Member { cluster: self.instance.context.own.to_string() })]);
+        let mut members =
+            BTreeMap::from([(self.instance.seat, Member { cluster: self.instance.context.own.to_string() })]);
         for voter in voters.iter().filter(|voter| voter.name != self.instance.context.own) {
             let why = match self.instance.caller.introduction(voter.name.as_str(), LIMIT).await {
                 None => "it is unreachable",

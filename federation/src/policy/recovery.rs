@@ -105,7 +105,9 @@ impl Seat {
         for (cluster, found) in &peers {
             let list = match found {
                 None => &mut recovery.unreachable,
-                Some(found) if found.group.is_some() && !found.features.contains(POLICY_RESTORE) => &mut recovery.outdated,
+                Some(found) if found.group.is_some() && !found.features.contains(POLICY_RESTORE) => {
+                    &mut recovery.outdated
+                }
                 Some(_) => &mut recovery.joining,
             };
             list.insert(cluster.name.to_string());

@@ -84,7 +84,9 @@ impl Outputs {
             self.standing.send_replace(next.standing.clone());
         }
         // This comes last: a write returns when it sees itself here, and its caller then reads the set.
-        if !same_policy || (last.applied, &last.standing, &last.progress) != (next.applied, &next.standing, &next.progress) {
+        if !same_policy
+            || (last.applied, &last.standing, &last.progress) != (next.applied, &next.standing, &next.progress)
+        {
             self.published.send_replace(next);
         }
     }

@@ -99,7 +99,9 @@ impl Courier for Wire {
             let cut = self.wires.cut.lock();
             cut.contains(self.from.as_str()) || cut.contains(cluster.as_str())
         };
-        if body.len() < 1_000 && matches!(record::decode::<Frame<Request>>(&body), Ok(Frame { message: Request::Vote { .. }, .. })) {
+        if body.len() < 1_000
+            && matches!(record::decode::<Frame<Request>>(&body), Ok(Frame { message: Request::Vote { .. }, .. }))
+        {
             let mut left = self.wires.votes_lost.lock();
             if let Some(fewer) = left.checked_sub(1) {
                 *left = fewer;
@@ -543,7 +545,8 @@ async fn a_change_of_the_voters_that_was_broken_off_half_way_is_ended() {
     let names = ["a", "b", "c", "d"];
     let at = names.into_iter().position(|name| name == leader).unwrap();
     let gone = (at + 1) % 3;
-    let stay = nodes.iter().enumerate().filter(|(number, _)| *number != gone).map(|(_, node)| node.instance().seat).collect();
+    let stay =
+        nodes.iter().enumerate().filter(|(number, _)| *number != gone).map(|(_, node)| node.instance().seat).collect();
     let raft = nodes[at].instance().raft.clone();
     let mut metrics = raft.metrics();
     tokio::select! {

@@ -12,9 +12,9 @@ use portolan_topology::topology::Topology;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
+use super::caller::{Caller, Introduction};
 use super::membership::{LIMIT, leads};
 use super::message::Refusal;
-use super::caller::{Caller, Introduction};
 use super::types::{Member, PolicyRaft};
 
 /// How long new voters may take to have the leader's log; with the questions, less than a write waits for its leader.
@@ -80,7 +80,8 @@ pub(super) async fn change(
     let marked: BTreeSet<&str> = topology.voters().into_iter().map(|cluster| cluster.name.as_str()).collect();
     let others = marked.iter().copied().chain(voters.keys().map(String::as_str)).filter(|name| *name != own.as_str());
     let mut answers = introductions(caller, others.collect()).await;
-    let ours = Introduction { seat: metrics.id, topology_hash: topology.hash, group: caller.group.id(), ..Default::default() };
+    let ours =
+        Introduction { seat: metrics.id, topology_hash: topology.hash, group: caller.group.id(), ..Default::default() };
     answers.insert(own.as_str(), ours);
     let mut seats: BTreeMap<u64, &str> = BTreeMap::new();
     for cluster in marked {

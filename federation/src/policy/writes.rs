@@ -110,7 +110,8 @@ impl Seat {
     async fn ask(&self, leader: &str, request: Request) -> Result<Reply, CallError> {
         let instance = self.instance();
         let timing = instance.context.timing;
-        let limit = if matches!(request, Request::ReadIndex) { LIMIT.max(timing.election_min) } else { COMMIT_LIMIT + LIMIT };
+        let limit =
+            if matches!(request, Request::ReadIndex) { LIMIT.max(timing.election_min) } else { COMMIT_LIMIT + LIMIT };
         let unreachable = |why: &str| {
             let source = io::Error::new(io::ErrorKind::TimedOut, why);
             CallError::Unreachable { cluster: leader.to_owned(), source }

@@ -97,3 +97,16 @@ async fn a_store_whose_log_was_purged_before_its_snapshot_arrived_rejoins_as_a_n
     has(&restarted, "Drain/before").await;
     until(&restarted, |standing| standing.role == Some(Role::Learner)).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_in_raft_is_reported_to_the_supervisor_and_a_disk_error_is_not() {
+    let (group, nodes, leader) = three().await;
+    let (full, panicking) = ((leader + 1) % 3, 3);
+    group.stores[NAMES[full]].fill(true);
+    nodes[leader].write(command("x", 10)).await.unwrap();
+    until(&nodes[full], |standing| standing.ended.is_some()).await;
+    nodes[panicking].instance().raft.external_request(|_| panic!("a bug in Raft"));
+    let report = |at: usize| timeout(LONG, Policy::Seat(nodes[at].clone()).panicked());
+    assert_eq!(report(panicking).await, Ok(Err("it panicked")));
+    assert!(report(full).await.is_err());
+}
