@@ -71,7 +71,7 @@ pub(super) async fn printed(
     let who = ["bootstrap", kind, "--zone", ZONE, "--node-id", node];
     let arguments = [&who[..], security, flags].concat();
     let text = federation.portolan.run(&arguments).await?;
-    serde_json::from_str(&text).with_context(|| format!("`portolan bootstrap {kind}` prints no JSON"))
+    serde_json::from_str(&text).with_context(|| format!("`portolan bootstrap {kind}` did not print JSON"))
 }
 
 /// The same from the topology file: the control plane may not be there yet.
@@ -123,15 +123,15 @@ pub(super) async fn envoy(
     if !delta {
         let routed = routes::BACKENDS.map(routes::cluster);
         let clusters = std::iter::once(&service).chain(&routed).map(|name| cluster(name));
-        own["clusters"].as_array_mut().context("a bootstrap without clusters")?.extend(clusters);
+        own["clusters"].as_array_mut().context("the bootstrap has no clusters")?.extend(clusters);
         speak_the_state_of_the_world(&mut bootstrap);
     }
     Ok(bootstrap)
 }
 
-/// Route and cluster are its own, and the endpoints come from `EndpointDiscoveryService`, as `docs/clients.md` shows it.
+/// Route and cluster are its own, and the endpoints come from `EndpointDiscoveryService`, as `docs/envoy.md` shows it.
 fn without_ads(mut bootstrap: Value, listen: SocketAddr, service: &str, delta: bool) -> anyhow::Result<Value> {
-    bootstrap.as_object_mut().context("a bootstrap that is no object")?.remove("dynamic_resources");
+    bootstrap.as_object_mut().context("the bootstrap is not a JSON object")?.remove("dynamic_resources");
     let api_type = if delta { "DELTA_GRPC" } else { "GRPC" };
     let mut cluster = cluster(service);
     cluster["eds_cluster_config"]["eds_config"] = json!({
@@ -146,7 +146,7 @@ fn without_ads(mut bootstrap: Value, listen: SocketAddr, service: &str, delta: b
     let routes = json!({"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": [route]}]});
     let own = &mut bootstrap["static_resources"];
     own["listeners"] = json!([listener(listen, ("route_config", routes), false)]);
-    own["clusters"].as_array_mut().context("a bootstrap without clusters")?.push(cluster);
+    own["clusters"].as_array_mut().context("the bootstrap has no clusters")?.push(cluster);
     Ok(bootstrap)
 }
 

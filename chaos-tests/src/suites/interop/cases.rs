@@ -55,7 +55,7 @@ pub(super) async fn play(
     if let Err(error) = played {
         // What was found until then stands.
         for player in &mut play.players {
-            player.found("the play goes on to its end", false, format!("{error:#}"));
+            player.found("completes all test cases", false, format!("{error:#}"));
         }
     }
     play.end().await
@@ -96,7 +96,7 @@ impl Play<'_> {
         for player in &mut self.players {
             player.end_calls();
             if let Err(error) = player.stop().await {
-                player.found("ends when it is killed", false, format!("{error:#}"));
+                player.found("exits when killed", false, format!("{error:#}"));
             }
         }
         self.tell();

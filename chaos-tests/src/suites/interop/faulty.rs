@@ -51,14 +51,14 @@ struct State {
 impl Faulty {
     /// Nothing is wrong with it yet.
     pub(super) fn start(address: SocketAddr) -> anyhow::Result<Self> {
-        let listener = sockets::listen(address).with_context(|| format!("cannot listen at {address}"))?;
+        let listener = sockets::listen(address).with_context(|| format!("cannot listen on {address}"))?;
         let state = Arc::new(Mutex::new(State::default()));
         let served = Server::builder()
             .add_service(EchoServer::new(Answering(Arc::clone(&state))))
             .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true)));
         let server = AbortOnDropHandle::new(tokio::spawn(async move {
             if let Err(error) = served.await {
-                tracing::error!(%error, "a faulty backend ended");
+                tracing::error!(%error, "a faulty backend exited");
             }
         }));
         Ok(Self { state, _server: server })
@@ -100,7 +100,7 @@ impl Echo for Answering {
         let (fault, _open) = self.begin();
         let name = match fault {
             None => NAME,
-            Some(Fault::Fails | Fault::FailsByTurns) => return Err(Status::unavailable("told to fail")),
+            Some(Fault::Fails | Fault::FailsByTurns) => return Err(Status::unavailable("injected failure")),
             Some(Fault::Slow) => {
                 tokio::time::sleep(SLOW).await;
                 LATE

@@ -144,7 +144,7 @@ impl Federation {
         }
         let site = Arc::new(site);
         let paths = RunPaths(folder.to_owned());
-        let portolan = Portolan::new(None).context("cannot find this program")?;
+        let portolan = Portolan::new(None).context("cannot find the path of this executable")?;
         site.prepare(&topology, &portolan, &paths).await?;
         let mut services = Vec::new();
         let mut servers = BTreeMap::new();
@@ -219,7 +219,7 @@ impl Federation {
     /// them elsewhere.
     pub(super) fn offer_part(&mut self, service: &str, backends: &'static str) -> anyhow::Result<()> {
         let known = self.site.backends.iter().any(|backend| backend.name.starts_with(backends));
-        anyhow::ensure!(known, "no backend is called {backends}…");
+        anyhow::ensure!(known, "no backend name starts with {backends}");
         self.parts.insert(ServiceId::new(service, NAMESPACE)?, backends);
         self.write()
     }
@@ -237,7 +237,7 @@ impl Federation {
             let known = self.ask::<Services>(&["services"]).await?.services;
             let is_missing = |part: &&ServiceId| known.iter().all(|it| it.service != **part);
             let Some(missing) = self.parts.keys().find(is_missing) else { return Ok(()) };
-            anyhow::ensure!(Instant::now() < deadline, "the clients' control plane does not hear of {missing}");
+            anyhow::ensure!(Instant::now() < deadline, "the clients' control plane has not discovered {missing}");
             tokio::time::sleep(ASK_EVERY).await;
         }
     }
@@ -308,12 +308,16 @@ impl Federation {
 
     /// Where the clients' control plane serves xDS over TLS.
     pub(super) fn home(&self) -> anyhow::Result<&ControlPlaneSite> {
-        self.site.control_planes.iter().find(|plane| plane.cluster.as_str() == HOME).context("no control plane at home")
+        self.site
+            .control_planes
+            .iter()
+            .find(|plane| plane.cluster.as_str() == HOME)
+            .context("the clients' cluster has no control plane")
     }
 
     /// Where an xDS server listens.
     pub(super) fn server_address(&self, service: &ServiceId) -> anyhow::Result<SocketAddr> {
-        self.servers.get(service).copied().with_context(|| format!("{service} is no xDS server"))
+        self.servers.get(service).copied().with_context(|| format!("{service} is not an xDS server"))
     }
 
     pub(super) async fn end(&mut self) {

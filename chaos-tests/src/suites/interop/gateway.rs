@@ -107,16 +107,16 @@ async fn share(gateways: &mut [Gateway], pair: &Pair) -> anyhow::Result<()> {
         let (own, shares, sharded) = (gateway.echo.total(), gateway.split.total(), gateway.sharded.total());
         let own_zone = own.percent_from(OWN_ZONE);
         let passed = enough && own_zone >= 95.0 && own.failures() == 0;
-        let detail = format!("{own_zone:.1}% in the own zone, {own}");
+        let detail = format!("{own_zone:.1}% in its own zone, {own}");
         gateway.found("the gateway serves gRPC from its own zone", passed, detail);
         let shard = sharded.percent_from(SHARD_POD);
         let passed = enough && shard == 100.0 && sharded.failures() == 0;
         let detail = format!("{shard:.1}% to its one of two pods, {sharded}");
-        gateway.found("a request's header chooses the shard", passed, detail);
+        gateway.found("a request header selects the shard", passed, detail);
         let west = shares.percent_from(WEST);
         let passed = enough && (west - 20.0).abs() <= 4.0 && shares.failures() == 0;
         let detail = format!("{:.1}/{west:.1}, {shares}", 100.0 - west);
-        gateway.found("a route's 80/20 over two clusters within 4 points", passed, detail);
+        gateway.found("a route splits 80/20 across two clusters, within 4 points", passed, detail);
     }
     Ok(())
 }
@@ -148,7 +148,7 @@ async fn move_it_back_unseen(
         anyhow::Ok(until_one(gateway, |gateway| goes(gateway, |now| now.percent_from(OWN_ZONE) >= 95.0)).await)
     }));
     let took = took.await.into_iter().collect::<Result<_, _>>()?;
-    followed(gateways, &marks, took, "follows a route that changed while the control plane was gone");
+    followed(gateways, &marks, took, "follows a route that changed while the control plane was down");
     Ok(())
 }
 
@@ -163,8 +163,8 @@ fn followed(gateways: &mut [Gateway], marks: &[Counts], took: Vec<Option<Duratio
     for ((gateway, mark), took) in gateways.iter_mut().zip(marks).zip(took) {
         let since = gateway.echo.total().since(mark);
         let detail = match took {
-            Some(took) => format!("there after {}, {since}", seconds(took)),
-            None => format!("not there, {since}"),
+            Some(took) => format!("moved after {}, {since}", seconds(took)),
+            None => format!("did not move, {since}"),
         };
         gateway.found(check, in_time(took) && since.failures() == 0, detail);
     }
@@ -183,18 +183,18 @@ async fn renew_the_certificate(
     for (((gateway, mark), new), open) in gateways.iter_mut().zip(marks).zip(new).zip(open) {
         let old = match open {
             Some(mut connection) => connection.get("/livez").await,
-            None => Err(anyhow::anyhow!("there was none")),
+            None => Err(anyhow::anyhow!("no connection was open")),
         };
         let since = gateway.echo.total().since(&mark);
         let passed = new.is_ok() && old.is_ok() && since.failures() == 0 && since.answers() > 0;
         let detail = match (new, old) {
             (Ok((_, took)), Ok(())) => {
-                format!("a new connection saw it after {}, the old one was answered on; {since}", seconds(took))
+                format!("a new connection got it after {}, the old connection kept working; {since}", seconds(took))
             }
-            (Err(error), _) => format!("no new connection saw it: {error:#}"),
+            (Err(error), _) => format!("no new connection got it: {error:#}"),
             (_, Err(error)) => format!("the open connection was dropped: {error:#}"),
         };
-        gateway.found("a certificate rotated under an open connection", passed, detail);
+        gateway.found("certificate rotation keeps open connections", passed, detail);
     }
     Ok(())
 }
@@ -261,7 +261,8 @@ impl Gateway {
             speak_the_state_of_the_world(&mut bootstrap);
         }
         let config = federation.paths.bootstrap(self.name);
-        std::fs::write(&config, serde_json::to_vec_pretty(&bootstrap)?).context("cannot write a bootstrap")?;
+        std::fs::write(&config, serde_json::to_vec_pretty(&bootstrap)?)
+            .context("cannot write an xDS bootstrap file")?;
         let launch = envoy::launch(&federation.portolan, folder, self.name, federation.paths.log(self.name), &config);
         self.process = Some(launch.start()?);
         Ok(())

@@ -25,7 +25,7 @@ pub(super) enum InstallError {
     #[error("`{}` is not on the PATH: install {}", .0.program, .0.what)]
     Missing(&'static Tool),
     /// A command failed.
-    #[error("`{command}` in {folder}: {how}; the end of its log:\n{log}")]
+    #[error("`{command}` in {folder}: {how}; last lines of its log:\n{log}")]
     Command {
         /// The command.
         command: String,
@@ -117,7 +117,7 @@ async fn run(command: &[&str], folder: &Path) -> Result<(), InstallError> {
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => Err(failed(status.to_string())),
         Ok(Err(error)) => Err(failed(error.to_string())),
-        Err(_) => Err(failed(format!("not done after {} s", COMMAND_WITHIN.as_secs()))),
+        Err(_) => Err(failed(format!("timed out after {} s", COMMAND_WITHIN.as_secs()))),
     }
 }
 

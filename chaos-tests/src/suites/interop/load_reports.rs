@@ -37,13 +37,13 @@ pub(super) fn judge(reported: &Loads, called: &Called, subject: &Subject) -> (bo
         held &= (share - real).abs() <= SHARE_WITHIN;
         shares.push(format!("{share:.0}% to {}", load.upstream));
     }
-    let mut detail = format!("{said:.0} of {rate:.0} calls a second, {}", shares.join(", "));
+    let mut detail = format!("{said:.0} of {rate:.0} calls per second, {}", shares.join(", "));
     let mut metrics = reported.loads.iter().flat_map(|load| &load.total.metrics);
     let in_flight = metrics.find(|(name, _)| name.ends_with(IN_FLIGHT));
     held &= subject.lacks(Lack::ServerMetrics) || in_flight.is_some_and(|(_, mean)| *mean >= 1.0);
     detail.push_str(&match in_flight {
         Some((name, mean)) => format!(", {name} {mean:.1}"),
-        None => ", nothing of what backends say".to_owned(),
+        None => ", no backend metrics".to_owned(),
     });
     if matches!(subject.kind, Kind::Envoy { .. }) {
         let endpoints: usize = reported.loads.iter().map(|load| load.endpoints.len()).sum();

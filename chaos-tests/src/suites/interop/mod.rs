@@ -1,7 +1,8 @@
-//! The interop suite: real Envoys and gRPC clients, as their users get them, run on a federation of real control planes.
+//! The interop suite: runs released builds of Envoy and the gRPC implementations against a federation of real control
+//! planes.
 //!
-//! All clients take part in the same play, each with a service of its own, and each is judged by itself. A client that
-//! cannot be had fails; nothing is skipped.
+//! All clients go through the same test cases at the same time. Each has its own service and its own result. A client
+//! that cannot be installed fails; nothing is skipped.
 
 mod bootstrap;
 mod cases;
@@ -66,7 +67,7 @@ pub fn subjects(only: &[String]) -> Result<Subjects, String> {
         let suggestion = nearest(unknown, known()).map(|name| format!("; did you mean `{name}`?")).unwrap_or_default();
         let mut names: Vec<_> = known().collect();
         names.dedup();
-        return Err(format!("no client `{unknown}`; expected one of {}{suggestion}", names.join(", ")));
+        return Err(format!("unknown client `{unknown}`; expected one of {}{suggestion}", names.join(", ")));
     }
     let wanted = |subject: &&Subject| only.is_empty() || only.iter().any(|name| subject.client.starts_with(name));
     Ok(Subjects(subject::ALL.iter().filter(wanted).collect()))
@@ -77,7 +78,7 @@ pub fn cache() -> Result<PathBuf, String> {
     let given = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let cache = given("XDG_CACHE_HOME").or_else(|| Some(given("HOME")?.join(".cache")));
     cache.map(|cache| cache.join("portolan-interop")).ok_or_else(|| {
-        "neither XDG_CACHE_HOME nor HOME says where clients are to be installed; pass --cache DIR".to_owned()
+        "cannot choose a directory for the clients: neither XDG_CACHE_HOME nor HOME is set; pass --cache DIR".to_owned()
     })
 }
 
@@ -85,13 +86,13 @@ pub fn cache() -> Result<PathBuf, String> {
 pub async fn run(options: Options, terminal: &Terminal) -> anyhow::Result<bool> {
     let began = Instant::now();
     let Subjects(subjects) = &options.subjects;
-    let folder = RunFolder::create(&std::env::temp_dir()).context("cannot make a folder for the run")?;
-    let mut interrupts = Interrupts::new().context("cannot wait for signals")?;
+    let folder = RunFolder::create(&std::env::temp_dir()).context("cannot create the run's temporary directory")?;
+    let mut interrupts = Interrupts::new().context("cannot install signal handlers")?;
     let mut federation = Federation::new(folder.path(), subjects, options.seed).await?;
     let outcomes = install_and_play(&options, &mut federation, &mut interrupts, terminal).await;
     federation.end().await;
     let kept = keep_logs(&folder.path().join("log"), &options.report);
-    let kept = kept.with_context(|| format!("cannot keep the logs in {}", options.report.display()));
+    let kept = kept.with_context(|| format!("cannot copy the logs to {}", options.report.display()));
     let written = kept.and_then(|()| write_report(&options.report, &outcomes));
     terminal.say(&format!(
         "{:.0} s; the report is {}/report.json",
@@ -155,8 +156,10 @@ async fn install_all(
     let installs = recipes.into_iter().map(|recipe| async move {
         let installed = install(recipe, cache).await;
         match &installed {
-            Ok(_) => terminal.say(&format!("{} is there after {:.0} s", recipe.name, began.elapsed().as_secs_f64())),
-            Err(error) => terminal.say(&format!("{} cannot be had: {error}", recipe.name)),
+            Ok(_) => {
+                terminal.say(&format!("{} is installed after {:.0} s", recipe.name, began.elapsed().as_secs_f64()))
+            }
+            Err(error) => terminal.say(&format!("cannot install {}: {error}", recipe.name)),
         }
         (recipe.name, installed.map_err(|error: InstallError| format!("{:#}", anyhow::Error::new(error))))
     });

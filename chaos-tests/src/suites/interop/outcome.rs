@@ -56,7 +56,7 @@ const PASSED_AT_LEAST: usize = 5;
 impl Outcome {
     /// Of a subject that could not be had or did not run.
     pub(super) fn never_ran(subject: &Subject, error: String) -> Self {
-        let check = Check { name: "can be had", passed: false, detail: error };
+        let check = Check { name: "can be installed and started", passed: false, detail: error };
         Self {
             client: subject.client,
             title: subject.title(),

@@ -178,7 +178,7 @@ impl Player {
     pub(super) fn runs(&mut self) -> bool {
         let Some(running) = &mut self.running else { return false };
         let Err(ended) = running.process.check() else { return true };
-        self.found("does not end by itself", false, ended.to_string());
+        self.found("did not exit", false, ended.to_string());
         self.running = None;
         false
     }
@@ -236,7 +236,7 @@ impl Player {
                 (bootstrap::grpc(federation, &connection).await?, program, arguments)
             }
         };
-        std::fs::write(&config, serde_json::to_vec_pretty(&text)?).context("cannot write a bootstrap")?;
+        std::fs::write(&config, serde_json::to_vec_pretty(&text)?).context("cannot write an xDS bootstrap file")?;
         let launch = supervised(&federation.portolan, program, arguments, &name, paths.log(&name), &config);
         let (process, stdout) = launch.start_reading()?;
         let (serving, introduced) = (Arc::<AtomicBool>::default(), Arc::default());
@@ -280,7 +280,7 @@ fn read(
                 Ok(Line::Mode { serving: now }) => serving.store(now, Ordering::Relaxed),
                 Ok(Line::Counts(counts)) => tally.add(counts),
                 // Libraries print what they like; it is no answer.
-                Err(_) => tracing::debug!(line, "a line that is none of ours"),
+                Err(_) => tracing::debug!(line, "unexpected output line"),
             }
         }
     }))
@@ -340,6 +340,6 @@ async fn envoy_version(folder: &Path) -> anyhow::Result<String> {
     let output = output.context("cannot run Envoy")?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let version = said.rsplit_once(' ').and_then(|(_, build)| build.split('/').nth(1));
-    let version = version.with_context(|| format!("Envoy says no version: {said}"))?;
+    let version = version.with_context(|| format!("Envoy printed no version: {said}"))?;
     Ok(version.to_owned())
 }

@@ -63,7 +63,7 @@ impl Relay {
             .ca_certificate(Certificate::from_pem(read("ca.pem")?))
             .identity(Identity::from_pem(read("client.pem")?, read("client-key.pem")?));
         let channel = Channel::from_shared(format!("https://{upstream}"))?.tls_config(tls)?.connect_lazy();
-        let listener = sockets::listen(address).with_context(|| format!("cannot listen at {address}"))?;
+        let listener = sockets::listen(address).with_context(|| format!("cannot listen on {address}"))?;
         let (spoiled, nameless) = (watch::channel(Spoiled::Nothing).0, watch::channel(false).0);
         let streams = watch::channel(CancellationToken::new()).0;
         let relaying = Relaying {
@@ -77,7 +77,7 @@ impl Relay {
             .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true)));
         let server = AbortOnDropHandle::new(tokio::spawn(async move {
             if let Err(error) = served.await {
-                tracing::error!(%error, "the relay ended");
+                tracing::error!(%error, "the relay exited");
             }
         }));
         Ok(Self { address, spoiled, nameless, streams, _server: server })
@@ -176,7 +176,7 @@ fn spoil(any: &mut Any, what: Spoiled) -> Result<(), Status> {
     match (what, any.type_url.as_str()) {
         (Spoiled::Assignments, ASSIGNMENT) => {
             let mut assignment = ClusterLoadAssignment::decode(any.value.as_slice())
-                .map_err(|error| Status::data_loss(format!("an assignment that is none: {error}")))?;
+                .map_err(|error| Status::data_loss(format!("invalid ClusterLoadAssignment: {error}")))?;
             for locality in &mut assignment.endpoints {
                 locality.priority += 1;
                 for endpoint in &mut locality.lb_endpoints {

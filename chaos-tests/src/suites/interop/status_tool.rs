@@ -52,23 +52,23 @@ pub(super) async fn fetch(tool: &Path, server: SocketAddr, certs: &Path) -> anyh
     grpcurl.arg("-cert").arg(certs.join("client.pem")).arg("-key").arg(certs.join("client-key.pem"));
     grpcurl.args(["-d", "{}", &server.to_string(), METHOD]).stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(WITHIN, grpcurl.output());
-    let output = output.await.context("grpcurl takes too long")?.context("cannot run grpcurl")?;
+    let output = output.await.context("grpcurl timed out")?.context("cannot run grpcurl")?;
     anyhow::ensure!(output.status.success(), "grpcurl failed: {}", String::from_utf8_lossy(&output.stderr).trim());
-    let answer: Answer = serde_json::from_slice(&output.stdout).context("cannot read what grpcurl printed")?;
+    let answer: Answer = serde_json::from_slice(&output.stdout).context("cannot parse the output of grpcurl")?;
     Ok(answer.config)
 }
 
 /// Whether `node` is among those shown, with resources that it all took and whose contents could be read; what was found.
 pub(super) fn judge(shown: &[Shown], node: &str) -> (bool, String) {
     let Some(client) = shown.iter().find(|client| client.node.id == node) else {
-        return (false, format!("it is not among the {} that are shown", shown.len()));
+        return (false, format!("the client is not among the {} listed", shown.len()));
     };
     if let Some(other) = client.configs.iter().find(|config| config.config_status != "SYNCED") {
         return (false, format!("`{}` is {}", other.name, other.config_status));
     }
     let unread = |config: &&Config| config.xds_config.as_ref().is_none_or(|any| any.get("@error").is_some());
     if let Some(unread) = client.configs.iter().find(unread) {
-        return (false, format!("`{}` has no contents that can be read: {:?}", unread.name, unread.xds_config));
+        return (false, format!("`{}` has no readable contents: {:?}", unread.name, unread.xds_config));
     }
     (!client.configs.is_empty(), format!("grpcurl shows {} resources, all SYNCED", client.configs.len()))
 }

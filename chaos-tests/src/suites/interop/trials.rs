@@ -78,7 +78,7 @@ fn timeout() -> Trial {
 
 fn two_choices() -> Trial {
     Trial {
-        check: "two choices spare a backend that holds its calls",
+        check: "least-request balancing avoids a backend that hangs",
         policy: format!("  timeout: 13s\n  loadBalancer: {{type: LeastRequest}}\n{NO_EJECTION}"),
         fault: Fault::Slow,
         unless: &[Lack::ServedCluster, Lack::TwoChoices],
@@ -93,7 +93,7 @@ fn two_choices() -> Trial {
 
 fn limit() -> Trial {
     Trial {
-        check: "a policy's maxRequests bounds open calls",
+        check: "a policy's maxRequests limits concurrent calls",
         policy: format!("  timeout: 11s\n  connection: {{maxRequests: {MAX_REQUESTS}}}\n{NO_EJECTION}"),
         fault: Fault::Slow,
         unless: &[Lack::ServedCluster],

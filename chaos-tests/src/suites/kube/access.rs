@@ -38,9 +38,9 @@ spec: {targetRefs: [{group: '', kind: Service, name: checkout}], timeout: 2s}
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
-        Check::new("access: commands read and write by a port-forward through the API server", by_port_forward),
-        Check::new("access: what keeps commands from a control plane is told with the mend", kept_away),
-        Check::new("access: `portolan check` sees what is there, before an install and after", checked),
+        Check::new("access: commands read and write through a port-forward", by_port_forward),
+        Check::new("access: errors in reaching a control plane name the cause and the fix", kept_away),
+        Check::new("access: `portolan check` reports the cluster's state before and after installation", checked),
     ]
 }
 
@@ -154,9 +154,12 @@ async fn by_port_forward(lab: Lab) -> anyhow::Result<()> {
     let status = ask(&["status"]).await?.done()?;
     ensure!(status.contains("\neast-a *  east    fresh"), "status: {status}");
     let direct = lab.portolan(&["services", "--address", &site.admin.to_string()]).await?.done()?;
-    ensure!(ask(&["services"]).await?.done()? == direct, "services differ from those of the admin port itself");
+    ensure!(
+        ask(&["services"]).await?.done()? == direct,
+        "`services` differs between the port-forward and the admin port"
+    );
     std::fs::write(lab.folder.join("policy.yaml"), POLICY)?;
-    eventually("a write is taken", READY_WITHIN, || async {
+    eventually("a write is accepted", READY_WITHIN, || async {
         ask(&["policy", "apply", "-f", "policy.yaml"]).await?.done().map(Some)
     })
     .await?;
@@ -171,8 +174,7 @@ async fn kept_away(lab: Lab) -> anyhow::Result<()> {
     let site = Site::new(&lab).await?;
     let kubeconfig = site.kubeconfig();
     let status = async |more: &[&str]| lab.portolan(&[&["status", "--kubeconfig", &kubeconfig], more].concat()).await;
-    let elsewhere =
-        "the namespace `shop` has no pod with the label app.kubernetes.io/name=portolan; -n NAME says where";
+    let elsewhere = "the namespace `shop` has no pod with the label app.kubernetes.io/name=portolan; set Portolan's namespace with -n NAME";
     status(&["-n", "shop"]).await?.failed_with(1, elsewhere)?;
     status(&["--context", "nowhere"]).await?.failed_with(1, "there is no context `nowhere`; expected ")?;
     status(&["--pod", "portolan-7"]).await?.failed_with(1, "has no control plane `portolan-7`; expected portolan-0")?;
@@ -195,13 +197,13 @@ async fn kept_away(lab: Lab) -> anyhow::Result<()> {
         site.create::<RoleBinding>(Some("portolan"), binding).await
     };
     allow("list", "pods", &["list"]).await?;
-    eventually("the first role is in force", READY_WITHIN, || async {
+    eventually("the first Role takes effect", READY_WITHIN, || async {
         let refused = lab.portolan(&["status", "--kubeconfig", &nobody]).await?;
-        refused.failed_with(1, "it takes the rights to get and create pods/portforward").map(Some)
+        refused.failed_with(1, "this needs permission to get and create pods/portforward").map(Some)
     })
     .await?;
     allow("forward", "pods/portforward", &["get", "create"]).await?;
-    eventually("the second role is enough", READY_WITHIN, || async {
+    eventually("the second Role is sufficient", READY_WITHIN, || async {
         lab.portolan(&["status", "--kubeconfig", &nobody]).await?.done().map(|_| Some(()))
     })
     .await
@@ -217,7 +219,7 @@ async fn checked(lab: Lab) -> anyhow::Result<()> {
     let pre = check(&["--pre"]).await?;
     ensure!(pre.status == 0, "--pre ended with {}: {}{}", pre.status, pre.out, pre.err);
     let missing = "serviceexports.multicluster.x-k8s.io, serviceimports.multicluster.x-k8s.io";
-    let storage = "install one; persistence.storageClassName names it if it is not the default";
+    let storage = "install one, and set persistence.storageClassName if it is not the default";
     same(
         &pre.out.replace(&hash(&pre.out), "HASH"),
         &format!(
@@ -225,10 +227,10 @@ async fn checked(lab: Lab) -> anyhow::Result<()> {
 ✓ API server     Kubernetes {version}
 ✓ zones          1 nodes in e1
 ! storage        no default StorageClass: portolan-0 would wait for its volume → {storage}
-✓ rights         you may do all 12 things that it takes
-! multi-cluster  missing: {missing} → install the Multi-Cluster Services API, or choose services by label or all of them
+✓ permissions    all 12 required permissions are granted to you
+! multi-cluster  missing: {missing} → install the Multi-Cluster Services API, or export services by namespace label, or export all of them
 ✓ clocks         the API server and this machine agree
-5 good, 2 to look at, 0 to mend
+5 passed, 2 with warnings, 0 failed
 "
         ),
     )?;
@@ -242,12 +244,13 @@ async fn checked(lab: Lab) -> anyhow::Result<()> {
     let after = check(&[]).await?;
     after
         .failed_with(1, "✗ definitions    missing: drains.portolan.dev, trafficpolicies.portolan.dev → helm upgrade")?;
-    after.failed_with(1, "✗ zones          no zone on n2 → kubectl label node n2 topology.kubernetes.io/zone=")?;
+    after
+        .failed_with(1, "✗ zones          no zone label on n2 → kubectl label node n2 topology.kubernetes.io/zone=")?;
     after
         .failed_with(1, "! pods           1 of 2 ready: portolan-1 is Running, but not ready → kubectl -n portolan")?;
     after.failed_with(1, "✓ readiness      portolan-0 is ready\n")?;
     after.failed_with(1, "✗ control plane  portolan-1: the port-forward broke: error forwarding port 7480")?;
-    after.failed_with(1, "✗ rights         the service account portolan/portolan may not list services, ")?;
+    after.failed_with(1, "✗ permissions    the service account portolan/portolan may not list services, ")?;
     after.failed_with(1, "✗ watched pods   the service account portolan/portolan may not list pods, watch pods → ")?;
     for lease in ["portolan", "portolan-publisher"] {
         after.failed_with(1, &format!("get leases.coordination.k8s.io/{lease}, update "))?;
@@ -255,15 +258,15 @@ async fn checked(lab: Lab) -> anyhow::Result<()> {
     // With them, policy can be written as objects; but this topology has nobody who would read them.
     let definitions = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/crds");
     lab.kubectl(site.server.kubeconfig(), &["apply", "--server-side", "-f", definitions]).await?.done()?;
-    eventually("the definitions are seen", READY_WITHIN, || async {
+    eventually("the CRDs are found", READY_WITHIN, || async {
         let defined = check(&[]).await?;
         defined.failed_with(1, "✓ definitions    drains.portolan.dev, trafficpolicies.portolan.dev\n")?;
-        defined.failed_with(1, "! policy         TrafficPolicies and Drains in Kubernetes do nothing: ").map(Some)
+        defined.failed_with(1, "! policy         TrafficPolicies and Drains in Kubernetes have no effect: ").map(Some)
     })
     .await?;
     let nobody = site.server.kubeconfig_of(Some("nobody"), site.server.address())?.display().to_string();
     let forbidden = lab.portolan(&["check", "--pre", "--kubeconfig", &nobody]).await?;
-    forbidden.failed_with(1, "✗ rights         you may not create customresourcedefinitions.apiextensions.k8s.io, ")?;
+    forbidden.failed_with(1, "✗ permissions    you may not create customresourcedefinitions.apiextensions.k8s.io, ")?;
     forbidden.failed_with(1, "! zones          cannot list nodes: ")?;
     forbidden.failed_with(1, "! storage        cannot list StorageClasses: ")
 }
@@ -277,7 +280,7 @@ pub(super) fn same(is: &str, wanted: &str) -> anyhow::Result<()> {
     let lines = is.lines().map(Some).chain(std::iter::repeat(None));
     let all = lines.zip(wanted.lines().map(Some).chain(std::iter::repeat(None)));
     for (number, (is, wanted)) in all.enumerate().take_while(|(_, (is, wanted))| is.is_some() || wanted.is_some()) {
-        ensure!(is == wanted, "line {}:\n  is      {is:?}\n  wanted  {wanted:?}", number + 1);
+        ensure!(is == wanted, "line {}:\n  actual    {is:?}\n  expected  {wanted:?}", number + 1);
     }
     Ok(())
 }

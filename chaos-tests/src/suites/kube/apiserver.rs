@@ -38,7 +38,7 @@ struct At {
 impl ApiServer {
     /// Starts one on a folder of its own.
     pub(super) async fn start(program: &Path, folder: &Path, flags: &[&str]) -> anyhow::Result<Self> {
-        std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+        std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
         let flags: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
         let (process, at) = launch(program, folder, 0, &flags).await?;
         Ok(Self { program: program.to_owned(), folder: folder.to_owned(), flags, at, process: Some(process) })
@@ -46,9 +46,9 @@ impl ApiServer {
 
     /// Sends SIGKILL and waits for the end.
     pub(super) async fn kill(&mut self) -> anyhow::Result<()> {
-        let mut process = self.process.take().context("the API server is down already")?;
+        let mut process = self.process.take().context("the API server is already stopped")?;
         let killed = process.kill();
-        process.gone(killed).await.context("cannot wait for the API server's end")?;
+        process.gone(killed).await.context("cannot wait for the API server to exit")?;
         Ok(())
     }
 
@@ -105,7 +105,7 @@ impl ApiServer {
     /// Makes etcd forget every revision but the last.
     pub(super) async fn compact(&self) -> anyhow::Result<()> {
         let status = crate::sockets::http_status(self.at.admin, "POST", "/compact").await?;
-        if status == 200 { Ok(()) } else { Err(anyhow!("compaction answered {status}")) }
+        if status == 200 { Ok(()) } else { Err(anyhow!("compaction returned {status}")) }
     }
 }
 

@@ -199,7 +199,7 @@ async fn event_to_send(client: &kube::Client, plane: &Plane, terminal: &Terminal
         patched.context("a change's task failed")??;
     }
     let rate = f64::from(CHANGES) / began.elapsed().as_secs_f64();
-    ensure!(rate >= LEAST_RATE, "only {rate:.0} of {CHANGES_A_SECOND} changes a second were made");
+    ensure!(rate >= LEAST_RATE, "only {rate:.0} of {CHANGES_A_SECOND} changes per second were made");
     // A service that is changed twice within a batch is sent once: the last change of each is sent.
     let last = (CHANGES - u32::try_from(SERVICES).unwrap_or(0))..CHANGES;
     eventually("the last changes are sent", Duration::from_secs(30), || async {
@@ -217,7 +217,7 @@ async fn event_to_send(client: &kube::Client, plane: &Plane, terminal: &Terminal
     millis.sort_by(f64::total_cmp);
     let at = |percent: usize| millis[(millis.len() * percent / 100).min(millis.len() - 1)];
     terminal.say(&format!(
-        "{} changes at {rate:.0} a second: event to send p50 {:.1} ms, p99 {:.1} ms",
+        "{} changes at {rate:.0} per second: event to send p50 {:.1} ms, p99 {:.1} ms",
         millis.len(),
         at(50),
         at(99)
@@ -241,7 +241,7 @@ async fn relist(plane: &Plane, proxy: &Proxy) -> anyhow::Result<[Figure; 2]> {
     proxy.forget();
     let all_again = |_: &usize| watched().iter().zip(first).all(|(now, first)| *now > first);
     let again = tokio::time::timeout(Duration::from_secs(60), opened.wait_for(all_again));
-    again.await.context("not everything is watched again")??;
+    again.await.context("some watches did not resume")??;
     let took = began.elapsed().as_secs_f64() * 1_000.0;
     tokio::time::sleep(AFTER_RELIST).await;
     let pushes = subscriber.responses() - before;

@@ -59,7 +59,7 @@ pub(super) fn write_bootstrap(
         "node": {"id": format!("{cluster}-{zone}"), "cluster": cluster,
                  "locality": {"region": region, "zone": zone, "sub_zone": cluster}}});
     let file = folder.join(format!("bootstrap-{cluster}-{zone}.json"));
-    fs::write(&file, serde_json::to_vec(&bootstrap)?).context("cannot write a bootstrap")?;
+    fs::write(&file, serde_json::to_vec(&bootstrap)?).context("cannot write an xDS bootstrap file")?;
     Ok(file)
 }
 
@@ -83,7 +83,7 @@ impl RustCalls {
     /// Begins once a call was answered.
     pub(super) async fn start(service: &str, bootstrap: &Path, a_second: f64) -> anyhow::Result<Self> {
         let caller = Caller::connect(&format!("xds:///{service}"), bootstrap)?;
-        eventually("an answer to the Rust client", FIRST_WITHIN, || async {
+        eventually("a call of the Rust client succeeds", FIRST_WITHIN, || async {
             caller.call(Duration::from_secs(1)).await.map(Some).map_err(anyhow::Error::from)
         })
         .await?;
@@ -172,8 +172,9 @@ impl PythonCalls {
             .context("cannot start Python")?;
         let stdin = child.stdin.take().context("no standard input")?;
         let mut lines = BufReader::new(child.stdout.take().context("no standard output")?).lines();
-        let first = tokio::time::timeout(FIRST_WITHIN, lines.next_line()).await.context("grpcio had no answer")??;
-        ensure!(first.as_deref() == Some("ready"), "grpcio ended before its first answer");
+        let first =
+            tokio::time::timeout(FIRST_WITHIN, lines.next_line()).await.context("no grpcio call succeeded")??;
+        ensure!(first.as_deref() == Some("ready"), "grpcio exited before its first successful call");
         Ok(Self { child, stdin, lines })
     }
 
@@ -181,8 +182,8 @@ impl PythonCalls {
     pub(super) async fn stop(mut self) -> anyhow::Result<Tally> {
         drop(self.stdin);
         let line =
-            tokio::time::timeout(FIRST_WITHIN, self.lines.next_line()).await.context("grpcio does not end")??;
+            tokio::time::timeout(FIRST_WITHIN, self.lines.next_line()).await.context("grpcio did not exit")??;
         let _ = self.child.wait().await;
-        Ok(serde_json::from_str(&line.context("grpcio said nothing")?)?)
+        Ok(serde_json::from_str(&line.context("grpcio printed no result")?)?)
     }
 }

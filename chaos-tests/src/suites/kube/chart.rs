@@ -25,18 +25,18 @@ const OLDER_COLUMN: &str = "State";
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
-        Check::new("chart: it lints and renders as deploy/helm/golden shows", renders),
-        Check::new("chart: values that cannot work are refused with the mend", refuses),
-        Check::new("chart: helm installs it, and a change of the topology restarts nothing", installs),
+        Check::new("chart: passes `helm lint` and matches deploy/helm/golden", renders),
+        Check::new("chart: invalid values are rejected with a fix", refuses),
+        Check::new("chart: installs with Helm, and a topology change restarts no Pod", installs),
         Check::new(
-            "chart: everything on, the API server takes it; an upgrade renews its definitions, which outlive it",
+            "chart: installs with every option; an upgrade updates the CRDs, and an uninstall keeps them",
             installs_everything,
         ),
         Check::new(
-            "chart: the API server takes every file of deploy/examples, and a client its bootstrap",
+            "chart: the API server accepts deploy/examples, and a client accepts their bootstrap",
             takes_examples,
         ),
-        Check::new("chart: docs/kubernetes.md has a sound topology, and flags that exist", renders_page),
+        Check::new("chart: the topology and flags in docs/kubernetes.md are valid", renders_page),
     ]
 }
 
@@ -98,13 +98,13 @@ async fn renders(lab: Lab) -> anyhow::Result<()> {
         let golden = deploy(&format!("helm/golden/{name}.yaml"));
         let wanted = std::fs::read_to_string(&golden).with_context(|| golden.clone())?;
         same(&rendered, &wanted)
-            .with_context(|| format!("{golden}; if it is meant: helm {} > {golden}", template.join(" ")))?;
+            .with_context(|| format!("{golden}; if the change is intended: helm {} > {golden}", template.join(" ")))?;
     }
     let values = least(&deploy(LEAST[1]));
     let values: Vec<&str> = values.iter().map(String::as_str).collect();
     let without = [&["template", "portolan", &chart, "--set", "crds.install=false"], &values[..]].concat();
     let rendered = lab.helm(nowhere, &without).await?.done()?;
-    ensure!(!rendered.contains("kind: CustomResourceDefinition"), "crds.install=false renders definitions");
+    ensure!(!rendered.contains("kind: CustomResourceDefinition"), "crds.install=false renders CRDs");
     Ok(())
 }
 
@@ -120,13 +120,13 @@ async fn refuses(lab: Lab) -> anyhow::Result<()> {
         ("cluster=use2", "cluster: the topology has no cluster `use2`; expected one of use1, usw2, euw1"),
         ("topology.content=", "topology: set it with --set-file topology.content=topology.yaml"),
         ("topology.existingConfigMap=mine", "topology: set content or existingConfigMap, not both"),
-        ("topology.content=a: [", "`portolan topology check FILE` says where"),
+        ("topology.content=a: [", "`portolan topology check FILE` shows the position"),
         ("tls.existingSecret=", "tls: set existingSecret, or certManager.enabled with its issuerRef.name"),
         ("tls.certManager.enabled=true", "tls: set existingSecret or certManager.enabled, not both"),
-        ("listenAddress=example.com", "listenAddress: `example.com` is not an IP address; `::` stands for all"),
+        ("listenAddress=example.com", "listenAddress: `example.com` is not an IP address; use `::` for all"),
         ("ipFamilyPolicy=DualStack", "value must be one of '', 'SingleStack', 'PreferDualStack', 'RequireDualStack'"),
-        ("xds.plaintext.enabled=true", "xds.plaintext.from: say who may use the plain-text port"),
-        ("serviceAccount.create=false", "serviceAccount.name: needed with serviceAccount.create=false"),
+        ("xds.plaintext.enabled=true", "xds.plaintext.from: list the CIDRs that may use the plaintext port"),
+        ("serviceAccount.create=false", "serviceAccount.name: required with serviceAccount.create=false"),
     ] {
         let arguments = [&["template", "portolan", &chart], &values[..], &["--set", set]].concat();
         // A topology in --set comes after the file's only so.
@@ -152,7 +152,7 @@ async fn installs(lab: Lab) -> anyhow::Result<()> {
         lab.helm(kubeconfig, &[command, &["portolan", &chart, "-n", "portolan"], &values[..]].concat()).await
     };
     let notes = helm(&["install", "--create-namespace"]).await?.done()?;
-    ensure!(notes.contains("\n    portolan check -n portolan\n"), "the notes name no next command: {notes}");
+    ensure!(notes.contains("\n    portolan check -n portolan\n"), "the chart's notes have no next command: {notes}");
     let sets: Api<StatefulSet> = Api::namespaced(client.clone(), "portolan");
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), "portolan");
     let template = async || anyhow::Ok(sets.get("portolan").await?.spec.context("no spec")?.template);
@@ -160,16 +160,16 @@ async fn installs(lab: Lab) -> anyhow::Result<()> {
         async || anyhow::Ok(maps.get("portolan-topology").await?.data.unwrap_or_default().remove("topology.yaml"));
     let before = template().await?;
     // As helm indents it, and no other.
-    ensure!(content().await?.as_deref() == Some(first.as_str()), "the ConfigMap is not the file");
+    ensure!(content().await?.as_deref() == Some(first.as_str()), "the ConfigMap differs from the topology file");
     let second = first.replace("weight: 70", "weight: 60");
     std::fs::write(&topology, &second)?;
     helm(&["upgrade"]).await?.done()?;
-    ensure!(content().await?.as_deref() == Some(second.as_str()), "the ConfigMap is not the new file");
-    ensure!(template().await? == before, "a new topology would restart the nodes");
+    ensure!(content().await?.as_deref() == Some(second.as_str()), "the ConfigMap differs from the new topology file");
+    ensure!(template().await? == before, "a new topology would restart the replicas");
     helm(&["upgrade", "--set", "log.filter=debug"]).await?.done()?;
-    ensure!(template().await? != before, "another log filter reaches no node");
+    ensure!(template().await? != before, "a changed log filter does not reach the replicas");
     helm(&["upgrade", "--reset-values"]).await?.done()?;
-    ensure!(template().await? == before, "the nodes are not what they were");
+    ensure!(template().await? == before, "the replicas have changed");
     Ok(())
 }
 
@@ -182,7 +182,7 @@ async fn installs_everything(lab: Lab) -> anyhow::Result<()> {
     let (chart, older) = (deploy("helm/portolan"), older_chart(&lab.folder)?);
     let values = deploy("helm/golden/full.values.yaml");
     let install = ["install", "portolan", &older, "-n", "portolan", "--create-namespace", "-f", &values];
-    super::suite::eventually("helm finds the definitions", std::time::Duration::from_secs(20), || async {
+    super::suite::eventually("Helm finds the CRDs", std::time::Duration::from_secs(20), || async {
         lab.helm(kubeconfig, &install).await?.done().map(Some)
     })
     .await?;
@@ -198,11 +198,11 @@ async fn installs_everything(lab: Lab) -> anyhow::Result<()> {
         services.list(&Default::default()).await?.items.into_iter().filter_map(|it| it.metadata.name).collect();
     ensure!(names == ["portolan", "portolan-nodes", "portolan-peers"], "the Services are {names:?}");
     lab.helm(kubeconfig, &["uninstall", "portolan", "-n", "portolan", "--wait"]).await?.done()?;
-    ensure!(services.list(&Default::default()).await?.items.is_empty(), "Services are left");
+    ensure!(services.list(&Default::default()).await?.items.is_empty(), "Services remain after the uninstall");
     let ours = definitions()?;
     let crds: Api<Crd> = Api::all(client);
     for name in &ours {
-        ensure!(crds.get_opt(name).await?.is_some(), "{name} went with the release, and every object with it");
+        ensure!(crds.get_opt(name).await?.is_some(), "the uninstall deleted the CRD {name} and its objects");
     }
     Ok(())
 }
@@ -216,7 +216,7 @@ async fn takes_examples(lab: Lab) -> anyhow::Result<()> {
     let (chart, topology) = (deploy("helm/portolan"), format!("topology.content={}", deploy(LEAST[1])));
     let rendered = lab.folder.join("rendered.yaml").display().to_string();
     let taken = async |file: &str| {
-        super::suite::eventually("the API server takes it", std::time::Duration::from_secs(20), || async {
+        super::suite::eventually("the API server accepts the example", std::time::Duration::from_secs(20), || async {
             let apply = ["apply", "--dry-run=server", "-n", "portolan", "-f", file];
             lab.kubectl(kubeconfig, &apply).await?.done().map(Some)
         })
@@ -238,7 +238,7 @@ async fn takes_examples(lab: Lab) -> anyhow::Result<()> {
     ensure!(secured, "the client's certificates are not read: {servers:?}");
     let locality = Some(("REGION".to_owned(), "ZONE".to_owned(), String::new()));
     let pod = NodeConfig { id: "POD".to_owned(), cluster: "CLUSTER".to_owned(), locality, metadata: None };
-    ensure!(node == pod, "the Pod cannot put its own values in: {node:?}");
+    ensure!(node == pod, "the bootstrap has no placeholders for the Pod's values: {node:?}");
     Ok(())
 }
 
@@ -273,7 +273,7 @@ async fn renders_page(lab: Lab) -> anyhow::Result<()> {
 /// What stands between the first `from` and the next `to`.
 fn between<'a>(text: &'a str, from: &str, to: &str) -> anyhow::Result<&'a str> {
     let (_, rest) = text.split_once(from).with_context(|| format!("there is no `{from}`"))?;
-    Ok(rest.split_once(to).with_context(|| format!("nothing ends `{from}`"))?.0)
+    Ok(rest.split_once(to).with_context(|| format!("`{from}` is not terminated"))?.0)
 }
 
 /// The names of the definitions that the chart carries.

@@ -26,7 +26,7 @@ impl Said {
     /// Its standard output, if it succeeded.
     pub(super) fn done(self) -> anyhow::Result<String> {
         if self.status != 0 {
-            bail!("`{}` ended with {}: {}{}", self.line, self.status, self.out, self.err);
+            bail!("`{}` exited with {}: {}{}", self.line, self.status, self.out, self.err);
         }
         Ok(self.out)
     }
@@ -37,7 +37,7 @@ impl Said {
         if self.status == status && said.contains(part) && !said.contains("panicked") {
             return Ok(());
         }
-        bail!("`{}` ended with {} instead of {status}, or did not say `{part}`: {said}", self.line, self.status)
+        bail!("`{}` exited with {} instead of {status}, or did not print `{part}`: {said}", self.line, self.status)
     }
 }
 
@@ -59,7 +59,7 @@ impl Lab {
 
     /// Runs `portolan`.
     pub(super) async fn portolan(&self, arguments: &[&str]) -> anyhow::Result<Said> {
-        let mut command = Command::new(std::env::current_exe().context("cannot find this program")?);
+        let mut command = Command::new(std::env::current_exe().context("cannot find the path of this executable")?);
         command.arg(AS_PORTOLAN).current_dir(&self.folder);
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("PORTOLAN_") || name == "KUBECONFIG") {
             command.env_remove(name);

@@ -43,12 +43,8 @@ const OTHER: &str = "example.com/other";
 pub(super) fn checks() -> Vec<Check> {
     let within = Duration::from_secs(180);
     vec![
-        Check::lasting(
-            "gateway: objects of the API server are served by a real Envoy, and conditions say what is amiss",
-            within,
-            served,
-        ),
-        Check::lasting("gateway: routes of Services need no flag, and no right to Secrets", within, of_services),
+        Check::lasting("gateway: Envoy serves Gateway API objects, and conditions report their errors", within, served),
+        Check::lasting("gateway: routes for Services need no flag and no access to Secrets", within, of_services),
     ]
 }
 
@@ -207,11 +203,11 @@ impl Objects {
         read: impl Fn(&Value) -> Vec<String>,
         wanted: &[&str],
     ) -> anyhow::Result<()> {
-        let what = format!("{name} says {wanted:?}");
+        let what = format!("{name} reports {wanted:?}");
         eventually(&what, SOON, || async {
             let status = api.get(name).await?.data["status"].take();
             let now = read(&status);
-            ensure!(now == wanted, "it says {now:?} in {status}");
+            ensure!(now == wanted, "it reports {now:?} in {status}");
             Ok(Some(()))
         })
         .await
@@ -235,7 +231,7 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
     put_secret(&lab, &kubeconfig, &first).await?;
     let objects = Objects::new(&admin);
     let class = json!({"controllerName": "portolan.dev/gateway"});
-    eventually("the definitions are in force", SOON, || async {
+    eventually("the CRDs are established", SOON, || async {
         objects.put(&objects.classes, "GatewayClass", "edges", class.clone()).await.map(Some)
     })
     .await?;
@@ -244,7 +240,7 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
         {"name": "secure", "port": 8443, "protocol": "HTTPS", "tls": {"certificateRefs": [{"name": "edge-cert"}]}},
     ]);
     let edge = json!({"gatewayClassName": "edges", "listeners": listeners});
-    eventually("the Gateway is taken", SOON, || async {
+    eventually("the Gateway is accepted", SOON, || async {
         objects.put(&objects.gateways, "Gateway", "edge", edge.clone()).await?;
         objects.route("web", "/", "a", 80).await?;
         objects.route("lost", "/lost", "nowhere", 80).await.map(Some)
@@ -278,9 +274,8 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
     let missing = ["True Accepted observed 1", "False BackendNotFound observed 1"];
     objects.says(&objects.routes, "lost", of_route, &missing).await?;
     let status = plane.status_text().await?;
-    let line =
-        "HTTPRoute shop/lost: ResolvedRefs no, BackendNotFound: there is no Service shop/nowhere with the port 80";
-    ensure!(status.contains(line), "status does not say `{line}`:\n{status}");
+    let line = "HTTPRoute shop/lost: ResolvedRefs no, BackendNotFound: Service shop/nowhere with port 80 not found";
+    ensure!(status.contains(line), "status does not contain `{line}`:\n{status}");
 
     // A route whose parent is a Service steers that service's own clients.
     objects.put(&objects.grpc_routes, "GRPCRoute", "canary", canary("shop")).await?;
@@ -310,9 +305,9 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
     let kept = parents.as_array().is_some_and(|all| all.contains(&other));
     ensure!(kept, "another controller's entry is gone: {parents}");
     let after = objects.gateways.get("edge").await?.metadata.resource_version;
-    ensure!(after == version, "the Gateway was written and nothing of it had changed");
+    ensure!(after == version, "the unchanged Gateway was written again");
     let after = objects.routes.get("web").await?.metadata.resource_version;
-    ensure!(after == of_web, "the route `web` was written and nothing of it had changed");
+    ensure!(after == of_web, "the unchanged route `web` was written again");
 
     let mut calls = canary("shop");
     (calls["parentRefs"], calls["hostnames"]) = (json!([{"name": "edge"}]), json!(["calls.test"]));
@@ -370,7 +365,7 @@ async fn of_services(lab: Lab) -> anyhow::Result<()> {
     let folder = lab.tools.gateway_api.display().to_string();
     lab.kubectl(&kubeconfig, &["apply", "--server-side", "-f", &folder]).await?.done()?;
     let objects = Objects::new(&admin);
-    eventually("the routes are taken", SOON, || async {
+    eventually("the routes are accepted", SOON, || async {
         objects.put(&objects.grpc_routes, "GRPCRoute", "canary", canary("shop")).await?;
         objects.put(&objects.grpc_routes, "GRPCRoute", "consumer", canary("till")).await?;
         objects.route("edge", "/", "a", 80).await.map(Some)
@@ -385,15 +380,15 @@ async fn of_services(lab: Lab) -> anyhow::Result<()> {
     let refused = ["False UnsupportedValue observed 1", "True ResolvedRefs observed 1"];
     objects.says(&objects.grpc_routes, "consumer", of_route, &refused).await?;
     let status = plane.status_text().await?;
-    let line = "! GRPCRoute shop/consumer: Accepted no, UnsupportedValue: a route for the Service till/a must stand in";
-    ensure!(status.contains(line), "status does not say `{line}`:\n{status}");
-    ensure!(!status.contains("forbidden"), "the chart's rights do not suffice:\n{status}");
+    let line = "! GRPCRoute shop/consumer: Accepted no, UnsupportedValue: a route for the Service till/a must be in";
+    ensure!(status.contains(line), "status does not contain `{line}`:\n{status}");
+    ensure!(!status.contains("forbidden"), "the chart's RBAC rules are insufficient:\n{status}");
     // A route of a gateway is somebody else's here.
     let of_gateway = objects.routes.get("edge").await?.data;
-    ensure!(of_gateway["status"]["parents"].is_null(), "a route of a gateway was told of: {of_gateway}");
+    ensure!(of_gateway["status"]["parents"].is_null(), "a Gateway's route has a status: {of_gateway}");
     let definition = "grpcroutes.gateway.networking.k8s.io";
     lab.kubectl(&kubeconfig, &["delete", "-n", "shop", definition, "canary"]).await?.done()?;
-    eventually("the route goes", SOON, || async {
+    eventually("the route is removed", SOON, || async {
         Ok((!contains(&client.has(ROUTES, "a.shop:80").unwrap_or_default(), b"lane")).then_some(()))
     })
     .await?;

@@ -12,8 +12,8 @@ use super::suite::{Check, Lab};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
-        Check::new("lease: one of two holds it, and it changes hands when it is given up", given_up),
-        Check::new("lease: it is taken within 15 s of its holder's end, and not before it has run out", run_out),
+        Check::new("lease: only one candidate holds it, and the other acquires it on release", given_up),
+        Check::new("lease: is acquired within 15 s after its holder dies, but not before it expires", run_out),
     ]
 }
 
@@ -26,8 +26,10 @@ fn claim(client: &Client, identity: &str) -> Lease {
 async fn until(lease: &Lease, what: &str, holds: impl Fn(&Standing) -> bool) -> anyhow::Result<Standing> {
     let mut standing = lease.standing();
     let found = timeout(Duration::from_secs(30), standing.wait_for(|standing| holds(standing))).await;
-    let found = found.with_context(|| format!("not within 30 s: {what}; it is {:?}", lease.standing().borrow()))?;
-    Ok(found.context("the Lease has ended")?.clone())
+    let found = found.with_context(|| {
+        format!("condition not met within 30 s: {what}; the state is {:?}", lease.standing().borrow())
+    })?;
+    Ok(found.context("the Lease task has exited")?.clone())
 }
 
 async fn given_up(lab: Lab) -> anyhow::Result<()> {
@@ -44,7 +46,12 @@ async fn given_up(lab: Lab) -> anyhow::Result<()> {
     ensure!(taken.transitions > seen.transitions, "{seen:?} then {taken:?}");
     let lease = Api::<api::Lease>::namespaced(client, "default").get("portolan").await?;
     let spec = lease.spec.context("a Lease without a spec")?;
-    ensure!(spec.holder_identity == taken.holder, "the object says {:?}, we {:?}", spec.holder_identity, taken.holder);
+    ensure!(
+        spec.holder_identity == taken.holder,
+        "the Lease object has {:?}, the holder has {:?}",
+        spec.holder_identity,
+        taken.holder
+    );
     Ok(())
 }
 
@@ -62,7 +69,7 @@ async fn run_out(lab: Lab) -> anyhow::Result<()> {
     let Timing { duration, interval, .. } = Timing::default();
     let took = ended.elapsed();
     // Its last renewal may be an interval old.
-    ensure!(took + interval >= duration, "taken after {took:?}, before it ran out");
-    ensure!(took <= Duration::from_secs(15), "taken after {took:?}");
+    ensure!(took + interval >= duration, "acquired after {took:?}, before it expired");
+    ensure!(took <= Duration::from_secs(15), "acquired after {took:?}");
     Ok(())
 }

@@ -27,21 +27,21 @@ const DECLARED: [&str; 2] = ["--write-imports", "--export=declared"];
 pub(super) fn checks() -> Vec<Check> {
     vec![
         Check::lasting(
-            "mcs: an export is imported elsewhere, and what is written goes with the export",
+            "mcs: an export is imported by other clusters, and deleting it removes the import",
             Duration::from_secs(180),
             imported,
         ),
-        Check::new("mcs: where everything is exported, everything is imported", everything),
-        Check::new("mcs: of two exports in conflict the older holds, and both are told", conflict),
-        Check::new("mcs: without the API's definitions a namespace's label exports", labelled),
-        Check::new("mcs: an import of somebody else is left alone until it is deleted", somebody_else_s),
+        Check::new("mcs: a cluster that exports all Services has all of them imported", everything),
+        Check::new("mcs: the older of two conflicting exports wins, and both report the conflict", conflict),
+        Check::new("mcs: without the CRDs, a namespace label exports Services", labelled),
+        Check::new("mcs: another controller's import is not modified until it is deleted", somebody_else_s),
         Check::lasting(
-            "mcs: a silent cluster keeps its slices, and a dead one loses them, but not its import",
+            "mcs: a stale cluster keeps its slices; a dead one loses them but keeps its import",
             Duration::from_secs(240),
             silent_then_dead,
         ),
         Check::lasting(
-            "mcs: a new writer removes what went meanwhile or left the topology, and nothing of whom it knows nothing",
+            "mcs: a new writer removes obsolete imports and keeps those of clusters it has not heard from",
             Duration::from_secs(240),
             new_writer,
         ),
@@ -59,7 +59,7 @@ async fn imported(lab: Lab) -> anyhow::Result<()> {
     all.create(&PostParams::default(), &theirs).await?;
     west.export().await?;
     east.shows(&[WEST]).await?;
-    let import = eventually("the import says where from, and has its address", WITHIN, || async {
+    let import = eventually("the import lists its source clusters and has an address", WITHIN, || async {
         let import = east.imports().get("checkout").await?.data;
         let whole = import["status"]["clusters"] == json!([{"cluster": "west"}]) && import["spec"]["ips"].is_array();
         Ok(whole.then_some(import))
@@ -72,12 +72,12 @@ async fn imported(lab: Lab) -> anyhow::Result<()> {
     let of_imports = ListParams::default().labels("multicluster.kubernetes.io/service-name=checkout");
     let derived = services.list(&of_imports).await?.items.pop().context("no Service has the address")?;
     let (name, spec) = (derived.metadata.name.unwrap_or_default(), derived.spec.unwrap_or_default());
-    ensure!(json!(spec.cluster_ips) == import["spec"]["ips"], "{spec:?} has another address than {import}");
+    ensure!(json!(spec.cluster_ips) == import["spec"]["ips"], "{spec:?} has a different address from {import}");
     let behind = ListParams::default().labels(&format!("kubernetes.io/service-name={name}"));
-    ensure!(all.list(&behind).await?.items.len() == 1, "{name} leads to no slice");
+    ensure!(all.list(&behind).await?.items.len() == 1, "{name} has no EndpointSlice");
     // It is no service of the east, and what is not exported is not imported.
     let known = east.plane()?.ask(&["services"]).await?.to_string();
-    ensure!(!known.contains(&name), "the control plane takes it for a service of its cluster: {known}");
+    ensure!(!known.contains(&name), "the control plane treats the import as a local service: {known}");
     let imports = east.imports().list(&ListParams::default()).await?.items.len();
     ensure!(imports == 1, "there are {imports} imports");
 
@@ -95,16 +95,16 @@ async fn imported(lab: Lab) -> anyhow::Result<()> {
     .await?;
     east.has(&[WEST]).await?;
     let now = east.imports().get("checkout").await?.metadata.uid;
-    ensure!(now == uid, "the import {uid:?} went with the restart, and {now:?} came");
+    ensure!(now == uid, "the restart replaced the import {uid:?} with {now:?}");
 
     west.no_export().await?;
     east.shows(&[]).await?;
-    eventually("the import goes, and its Service", WITHIN, || async {
+    eventually("the import and its Service are deleted", WITHIN, || async {
         let gone = east.imports().get_opt("checkout").await?.is_none() && services.get_opt(&name).await?.is_none();
         Ok(gone.then_some(()))
     })
     .await?;
-    ensure!(all.get_opt("theirs").await?.is_some(), "a slice of somebody else is gone");
+    ensure!(all.get_opt("theirs").await?.is_some(), "another controller's EndpointSlice was deleted");
     Ok(())
 }
 
@@ -125,7 +125,7 @@ async fn conflict(lab: Lab) -> anyhow::Result<()> {
         site.shows(&[EAST, WEST]).await?;
         let import = site.imports().get("checkout").await?;
         ensure!(import.data["spec"]["ports"][0]["port"] == 80, "{}", import.data);
-        eventually("the export says the conflict", WITHIN, || async {
+        eventually("the export reports the conflict", WITHIN, || async {
             let export = site.exports().get("checkout").await?;
             let conditions = export.data["status"]["conditions"].as_array().cloned().unwrap_or_default();
             let is = |kind: &str, status: &str, reason: &str| {
@@ -147,7 +147,7 @@ async fn labelled(lab: Lab) -> anyhow::Result<()> {
     let label = json!({"metadata": {"labels": {"portolan.dev/export": "true"}}});
     let namespaces: Api<Namespace> = Api::all(west.client.clone());
     namespaces.patch("shop", &PatchParams::default(), &Patch::Merge(label)).await?;
-    eventually("the east knows of the west's endpoint", WITHIN, || async {
+    eventually("east has west's endpoint", WITHIN, || async {
         let known = east.plane()?.ask(&["services"]).await?;
         let told = |it: &Value| it["service"] == "checkout.shop" && it["clusters"]["west"]["ready"] == 1;
         Ok(known["services"].as_array().is_some_and(|all| all.iter().any(told)).then_some(()))
@@ -162,7 +162,7 @@ async fn somebody_else_s(lab: Lab) -> anyhow::Result<()> {
     let theirs = east.imports().create(&PostParams::default(), &serde_json::from_value(theirs)?).await?;
     west.export().await?;
     let events: Api<Event> = Api::namespaced(east.client.clone(), "shop");
-    eventually("its owner is told", WITHIN, || async {
+    eventually("the conflict is reported", WITHIN, || async {
         let events = events.list(&ListParams::default()).await?.items;
         let said = events.iter().any(|event| {
             event.reason.as_deref() == Some("NotOurs")
@@ -202,7 +202,7 @@ async fn silent_then_dead(lab: Lab) -> anyhow::Result<()> {
 
 /// Waits until the west is in a state in the eyes of the east.
 async fn state(east: &Site, wanted: &str, within: Duration) -> anyhow::Result<()> {
-    eventually(&format!("the west is {wanted}"), within, || async {
+    eventually(&format!("west is {wanted}"), within, || async {
         let status = east.plane()?.ask(&["status"]).await?;
         let clusters = status["clusters"].as_array().cloned().unwrap_or_default();
         Ok(clusters.iter().any(|it| it["name"] == "west" && it["state"] == wanted).then_some(()))

@@ -1,8 +1,8 @@
-//! `cargo kube`: checks against a real Kubernetes API server, one line each. No fake of a server stands here; what a real
-//! one does not do on demand is done by a proxy in front of it.
+//! `cargo kube`: checks against a real Kubernetes API server. Faults that the server cannot produce on demand are
+//! injected by a proxy in front of it.
 //!
-//! [`tools`] finds or builds the server, [`namespace`] makes a network of the run's own, [`suite`] runs the checks of the
-//! topics below, each of which gets a [`suite::Lab`] to start [`apiserver::ApiServer`]s in.
+//! `tools` finds or builds the server and the other programs, and `namespace` creates the run's network namespace. Each
+//! check starts its own API servers and control planes through a `suite::Lab`.
 
 mod access;
 mod apiserver;
@@ -45,7 +45,7 @@ pub struct Arguments {
     /// List the checks.
     #[arg(long, conflicts_with = "names")]
     list: bool,
-    /// Measure instead, with 10,000 Pods in 1,000 Services; the last line is JSON.
+    /// Run the benchmark instead: 10,000 Pods in 1,000 Services. The last line of output is JSON.
     #[arg(long, conflicts_with_all = ["names", "list"])]
     bench: bool,
 }

@@ -36,8 +36,8 @@ impl Network {
             refusals.push_str(&String::from_utf8_lossy(&tried.stderr));
         }
         bail!(
-            "cannot make a network namespace. The checks need one, since EndpointSlices refuse loopback addresses. Run \
-             as root, or allow unprivileged user namespaces, and install `ip` (iproute2). What was said:\n{}",
+            "cannot create a network namespace. The checks need one because EndpointSlices reject loopback addresses. Run \
+             as root, or allow unprivileged user namespaces, and install `ip` (iproute2). Output of `unshare`:\n{}",
             refusals.trim_end()
         )
     }
@@ -48,7 +48,7 @@ impl Network {
             Ok(program) => {
                 anyhow::Error::new(self.command(program).args(arguments).exec()).context("cannot run unshare")
             }
-            Err(error) => anyhow::Error::new(error).context("cannot find this program"),
+            Err(error) => anyhow::Error::new(error).context("cannot find the path of this executable"),
         }
     }
 

@@ -56,16 +56,12 @@ const TAKEOVER: Duration = Duration::from_secs(15);
 pub(super) fn checks() -> Vec<Check> {
     vec![
         Check::lasting(
-            "nodes: others take over from a killed publisher within 15 s and from a killed writer, and no client notices",
+            "nodes: replicas replace a killed publisher within 15 s, and a killed writer, with no failed call",
             Duration::from_secs(240),
             taken_over,
         ),
-        Check::lasting(
-            "nodes: an upgrade restarts them one after the other, and no client notices",
-            Duration::from_secs(240),
-            upgraded,
-        ),
-        Check::lasting("nodes: one becomes three, and no client notices", Duration::from_secs(240), grown),
+        Check::lasting("nodes: a rolling upgrade of the replicas fails no call", Duration::from_secs(240), upgraded),
+        Check::lasting("nodes: scaling from one replica to three fails no call", Duration::from_secs(240), grown),
     ]
 }
 
@@ -163,12 +159,12 @@ impl Site {
 
     /// Ends a node as a kubelet does, and starts it as the release says now; `calls` must not notice.
     async fn restart(&mut self, node: usize, calls: &RustCalls) -> anyhow::Result<()> {
-        self.nodes[node].take().context("the node is not there")?.terminate().await?;
+        self.nodes[node].take().context("the replica is not running")?.terminate().await?;
         self.start(node).await?;
-        let plane = self.nodes[node].as_mut().context("the node is not there")?;
+        let plane = self.nodes[node].as_mut().context("the replica is not running")?;
         plane.until_ready().await.with_context(|| format!("{} after its restart", NODES[node]))?;
         let tally = calls.tally();
-        ensure!(tally.failed == 0, "calls failed through the restart of {}: {:?}", NODES[node], tally.errors);
+        ensure!(tally.failed == 0, "calls failed during the restart of {}: {:?}", NODES[node], tally.errors);
         Ok(())
     }
 
@@ -268,7 +264,7 @@ impl Site {
 
     /// Replaces west's Pods: a client in east can only follow if east still hears of west, by whoever publishes now.
     async fn west_is_followed(&mut self, calls: &RustCalls, after: &str) -> anyhow::Result<()> {
-        eventually("west hears east", SOON, || async {
+        eventually("west receives east's state", SOON, || async {
             let status = self.west.ask(&["status"]).await?;
             let clusters = status["clusters"].as_array().cloned().unwrap_or_default();
             Ok(clusters.iter().any(|it| it["name"] == "east" && it["state"] == "fresh").then_some(()))
@@ -333,7 +329,7 @@ async fn rendered(folder: &Path, east: &ApiServer, node: usize) -> anyhow::Resul
     };
     let arguments: Vec<String> = container.args.unwrap_or_default().into_iter().map(argument).collect();
     let left = arguments.iter().find(|argument| ["$(", "/etc/portolan", ".svc"].iter().any(|it| argument.contains(it)));
-    ensure!(left.is_none(), "nothing stands for `{}` here", left.map_or("", String::as_str));
+    ensure!(left.is_none(), "no substitute for `{}`", left.map_or("", String::as_str));
     Ok(Rendered { arguments, environment })
 }
 
@@ -365,7 +361,7 @@ async fn taken_over(lab: Lab) -> anyhow::Result<()> {
     let first = eventually("a publisher", SOON, || site.publisher()).await?;
     let calls = site.calls(first).await?;
     site.west_is_followed(&calls, "nothing yet").await?;
-    let plane = site.nodes[first].take().context("the publisher is not there")?;
+    let plane = site.nodes[first].take().context("the publisher is not running")?;
     let killed = Instant::now();
     plane.kill().await?;
     let second = eventually("another publisher", TAKEOVER, || site.publisher()).await?;
@@ -373,14 +369,14 @@ async fn taken_over(lab: Lab) -> anyhow::Result<()> {
     site.west_is_followed(&calls, "the publisher's death").await?;
     // It comes back as one that follows.
     site.start(first).await?;
-    site.nodes[first].as_mut().context("the node is not there")?.until_ready().await?;
-    let publishers = eventually("every node's status", SOON, || async { site.publishers().await.map(Some) }).await?;
-    ensure!(publishers == [second], "the node that came back publishes");
+    site.nodes[first].as_mut().context("the replica is not running")?.until_ready().await?;
+    let publishers = eventually("every replica's status", SOON, || async { site.publishers().await.map(Some) }).await?;
+    ensure!(publishers == [second], "the restarted replica publishes");
     // What is written to Kubernetes is kept up after its writer's death, too.
     let writer = site.writer_beside(second).await?;
     site.policy_is_taken("2s").await?;
     site.import_follows().await?;
-    site.nodes[writer].take().context("the writer is not there")?.kill().await?;
+    site.nodes[writer].take().context("the writer is not running")?.kill().await?;
     site.west_is_followed(&calls, "the writer's death").await?;
     site.import_follows().await?;
     // It may be the one that has the cluster's seat, without which there is no policy.
@@ -411,9 +407,9 @@ async fn upgraded(lab: Lab) -> anyhow::Result<()> {
     site.export_is_taken().await?;
     site.import_follows().await?;
     for node in NODES {
-        let log = fs::read_to_string(site.lab.folder.join(format!("{node}.log"))).context("a node has no log")?;
+        let log = fs::read_to_string(site.lab.folder.join(format!("{node}.log"))).context("a replica has no log")?;
         let refused = log.lines().find(|line| line.contains("is forbidden"));
-        ensure!(refused.is_none(), "{node} lacks a right: {}", refused.unwrap_or_default());
+        ensure!(refused.is_none(), "{node} lacks a permission: {}", refused.unwrap_or_default());
     }
     let tally = calls.stop().await;
     ensure!(tally.failed == 0 && tally.calls > 300, "of {} calls failed: {:?}", tally.calls, tally.errors);
@@ -422,7 +418,7 @@ async fn upgraded(lab: Lab) -> anyhow::Result<()> {
 
 async fn grown(lab: Lab) -> anyhow::Result<()> {
     let mut site = Site::new(lab, 1, true).await?;
-    eventually("the only node publishes", SOON, || site.publisher()).await?;
+    eventually("the only replica publishes", SOON, || site.publisher()).await?;
     let calls = site.calls(0).await?;
     site.west_is_followed(&calls, "nothing yet").await?;
     put(&site.lab, &site.east, "upgrade", &["replicas=3"]).await?;
@@ -433,10 +429,10 @@ async fn grown(lab: Lab) -> anyhow::Result<()> {
     for node in site.nodes.iter_mut().flatten() {
         node.until_ready().await?;
     }
-    let publishers = eventually("every node's status", SOON, || async { site.publishers().await.map(Some) }).await?;
-    ensure!(publishers == [0], "a new node publishes beside the old one");
+    let publishers = eventually("every replica's status", SOON, || async { site.publishers().await.map(Some) }).await?;
+    ensure!(publishers == [0], "a new replica publishes at the same time as the old one");
     site.restart(0, &calls).await?;
-    eventually("a publisher of three", SOON, || site.publisher()).await?;
+    eventually("one of the three replicas publishes", SOON, || site.publisher()).await?;
     site.west_is_followed(&calls, "the cluster has grown").await?;
     let tally = calls.stop().await;
     ensure!(tally.failed == 0 && tally.calls > 300, "of {} calls failed: {:?}", tally.calls, tally.errors);

@@ -138,7 +138,7 @@ impl Site {
         let export = json!({"apiVersion": "multicluster.x-k8s.io/v1alpha1", "kind": "ServiceExport",
             "metadata": {"name": service}});
         let export = serde_json::from_value(export)?;
-        eventually("the export is taken", WITHIN, || async {
+        eventually("the export is accepted", WITHIN, || async {
             Ok(Some(self.exports().create(&PostParams::default(), &export).await?))
         })
         .await?;
@@ -173,7 +173,7 @@ impl Site {
         let what = format!("slices with {wanted:?}");
         let shown = eventually(&what, WITHIN, || async { Ok((self.slices().await? == wanted).then_some(())) });
         let log = || self.plane.as_ref().map(Plane::log_end).unwrap_or_default();
-        shown.await.with_context(|| format!("the log ends:\n{}", log()))
+        shown.await.with_context(|| format!("last lines of the log:\n{}", log()))
     }
 
     /// That they are there now.

@@ -133,7 +133,7 @@ impl Plane {
 
     /// Starts one by what `changed` makes of its launch.
     fn start_by(folder: &Path, serve: &Serve, changed: impl FnOnce(Launch) -> Launch) -> anyhow::Result<Self> {
-        let portolan = Portolan::new(serve.program.clone()).context("cannot find this program")?;
+        let portolan = Portolan::new(serve.program.clone()).context("cannot find the path of this executable")?;
         let name = serve.node.as_ref().unwrap_or(&serve.cluster);
         let log = folder.join(format!("{name}.log"));
         let mut arguments = vec!["serve".to_owned(), format!("--cluster={}", serve.cluster)];
@@ -213,7 +213,7 @@ impl Plane {
         });
         shown.await.with_context(|| {
             let seen = seen.lock();
-            format!("{service} has {seen:#?}, wanted {wanted:#?}; the log ends:\n{}", self.log_end())
+            format!("{service} has {seen:#?}, expected {wanted:#?}; last lines of the log:\n{}", self.log_end())
         })
     }
 
@@ -231,28 +231,28 @@ impl Plane {
 
     /// What it holds of memory.
     pub(super) fn resident_bytes(&self) -> anyhow::Result<u64> {
-        let mut id = self.process.id().context("the control plane has ended")?;
+        let mut id = self.process.id().context("the control plane has exited")?;
         if self.supervised {
             let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children"))?;
             id = children.trim().parse().with_context(|| format!("the supervisor's children are `{children}`"))?;
         }
         let status = fs::read_to_string(format!("/proc/{id}/status")).context("this system has no /proc")?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
-        let kilobytes: u64 = line.trim().trim_end_matches(" kB").parse().context("VmRSS is no number")?;
+        let kilobytes: u64 = line.trim().trim_end_matches(" kB").parse().context("VmRSS is not a number")?;
         Ok(kilobytes * 1024)
     }
 
     /// SIGTERM, as a kubelet sends it; returns when it is gone.
     pub(super) async fn terminate(self) -> anyhow::Result<()> {
-        let ended = self.process.terminate(GRACE).await.context("cannot end a control plane")?;
-        ensure!(ended, "a control plane that was told to end is there after {} s", GRACE.as_secs());
+        let ended = self.process.terminate(GRACE).await.context("cannot terminate a control plane")?;
+        ensure!(ended, "a control plane is still running {} s after SIGTERM", GRACE.as_secs());
         Ok(())
     }
 
     /// SIGKILL; returns when it is gone.
     pub(super) async fn kill(mut self) -> anyhow::Result<()> {
         let killed = self.process.kill();
-        self.process.gone(killed).await.context("cannot wait for a control plane's end")?;
+        self.process.gone(killed).await.context("cannot wait for a control plane to exit")?;
         Ok(())
     }
 }

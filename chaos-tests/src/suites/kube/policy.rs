@@ -13,8 +13,8 @@ use super::suite::{Check, Lab, eventually};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
-        Check::new("policy: the API server refuses what makes no sense, and says why", refuses),
-        Check::new("policy: a whole object is kept as it was written", keeps),
+        Check::new("policy: the API server rejects invalid objects with a reason", refuses),
+        Check::new("policy: the API server stores every field of an object", keeps),
     ]
 }
 
@@ -73,8 +73,11 @@ async fn refuses(lab: Lab) -> anyhow::Result<()> {
         (drain(json!({"startTime": "2026-12-01T06:00:00Z", "endTime": "2026-12-01T02:00:00Z"})), "is not after"),
         (traffic(json!({"targetRefs": []})), "at least 1 items"),
         (traffic(json!({"targetRefs": [{"kind": "Pod", "name": "x"}]})), "Unsupported value"),
-        (traffic(json!({"targetRefs": [{"kind": "Namespace", "name": "x", "sectionName": "p"}]})), "only a Service"),
-        (traffic(json!({"timeout": "0s"})), "fails every request"),
+        (
+            traffic(json!({"targetRefs": [{"kind": "Namespace", "name": "x", "sectionName": "p"}]})),
+            "only valid for a Service",
+        ),
+        (traffic(json!({"timeout": "0s"})), "would fail every request"),
         (traffic(json!({"capacity": {}})), "exactly one of `requestsPerSecond`"),
         (traffic(json!({"capacity": {"requestsPerSecond": 0}})), "more than 0"),
         (traffic(json!({"locality": {"failover": weights}})), "every weight is zero"),
@@ -82,7 +85,7 @@ async fn refuses(lab: Lab) -> anyhow::Result<()> {
             traffic(
                 json!({"locality": {"failover": [{"region": "a", "weight": 1}], "clusterWeights": [{"cluster": "b", "weight": 1}]}}),
             ),
-            "exclude each other",
+            "mutually exclusive",
         ),
         (traffic(json!({"locality": {"preference": "Planet"}})), "Unsupported value"),
         (traffic(json!({"retry": {"attempts": 0}})), "greater than or equal to 1"),
@@ -90,10 +93,14 @@ async fn refuses(lab: Lab) -> anyhow::Result<()> {
         let sent = objects(&client, kind).create(&PostParams::default(), &object(kind, "bad", &spec)?).await;
         match sent {
             Err(kube::Error::Api(status)) if status.code == 422 => {
-                ensure!(status.message.contains(said), "{spec} is refused with `{}`, not `{said}`", status.message);
+                ensure!(
+                    status.message.contains(said),
+                    "{spec} is rejected with `{}`, expected `{said}`",
+                    status.message
+                );
             }
             Err(error) => return Err(error.into()),
-            Ok(_) => bail!("{kind} {spec} is taken"),
+            Ok(_) => bail!("{kind} {spec} was accepted"),
         }
     }
     Ok(())

@@ -87,7 +87,7 @@ impl Proxy {
         let router = Router::new().fallback(pass).with_state(Arc::clone(&faults));
         let task = tokio::spawn(async move {
             if let Err(error) = axum::serve(listener, router).await {
-                tracing::error!(%error, "the proxy has ended");
+                tracing::error!(%error, "the proxy has exited");
             }
         });
         Ok(Self { address, faults, _task: AbortOnDropHandle::new(task) })

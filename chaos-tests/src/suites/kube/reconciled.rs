@@ -23,13 +23,16 @@ const SOON: Duration = Duration::from_secs(30);
 pub(super) fn checks() -> Vec<Check> {
     vec![
         Check::lasting(
-            "policy: an object is policy until it is deleted, and its status stands still",
+            "policy: an object is in effect until it is deleted, and its status is not rewritten",
             Duration::from_secs(180),
             taken,
         ),
-        Check::new("policy: what people wrote stays theirs, and an object of that name says Conflicted", owned),
-        Check::new("policy: a cluster that is no config cluster says so, and takes its Drains once it is one", config),
-        Check::new("policy: of objects taken together the older wins, and a refused Drain stays refused", later),
+        Check::new("policy: an object does not replace a policy applied with the CLI, and reports Conflicted", owned),
+        Check::new(
+            "policy: a cluster reports that it is not a config cluster, and applies its Drains once it is one",
+            config,
+        ),
+        Check::new("policy: the older of two conflicting objects wins, and a rejected Drain stays rejected", later),
     ]
 }
 
@@ -66,7 +69,7 @@ impl Site {
     /// Waits until an object says `wanted`; its status, and its version.
     async fn says(&self, kind: &str, name: &str, wanted: &[Condition]) -> anyhow::Result<(Value, String)> {
         let seen = Mutex::new(Value::Null);
-        let what = format!("{kind} {name} says {wanted:?}");
+        let what = format!("{kind} {name} reports {wanted:?}");
         let said = eventually(&what, SOON, || async {
             let object = objects(&self.client, kind).get(name).await?;
             let status = object.data["status"].clone();
@@ -78,7 +81,8 @@ impl Site {
             let version = object.metadata.resource_version.unwrap_or_default();
             Ok(wanted.iter().all(has).then_some((status, version)))
         });
-        said.await.with_context(|| format!("it says {}; the log ends:\n{}", seen.lock(), self.plane.log_end()))
+        said.await
+            .with_context(|| format!("it reports {}; last lines of the log:\n{}", seen.lock(), self.plane.log_end()))
     }
 
     /// What `portolan policy COMMAND` comes to.
@@ -135,7 +139,7 @@ async fn taken(lab: Lab) -> anyhow::Result<()> {
         let spec = json!({"targetRefs": [{"group": "", "kind": "Service", "name": name}], "timeout": "1s"});
         site.create("TrafficPolicy", name, &spec).await?;
         let key = format!("TrafficPolicy/default/{name}");
-        eventually(&format!("{key} is policy"), HEARD_AGAIN, || async {
+        eventually(&format!("{key} is in effect"), HEARD_AGAIN, || async {
             site.plane.ask(&["policy", "get", &key]).await.map(Some)
         })
         .await?;
@@ -147,13 +151,13 @@ async fn taken(lab: Lab) -> anyhow::Result<()> {
 
     let policies = objects(&site.client, "TrafficPolicy");
     policies.patch("checkout", &PatchParams::default(), &Patch::Merge(json!({"spec": {"timeout": "3s"}}))).await?;
-    eventually("the change is policy", SOON, || async {
+    eventually("the change is in effect", SOON, || async {
         let kept = site.plane.ask(&["policy", "get", KEY]).await?;
         Ok(kept.to_string().contains(r#""timeout":"3s""#).then_some(()))
     })
     .await?;
     policies.delete("checkout", &DeleteParams::default()).await?;
-    eventually("the policy goes with its object", SOON, || async {
+    eventually("the policy is deleted with its object", SOON, || async {
         let all = site.plane.ask(&["policy", "list"]).await?.to_string();
         Ok((!all.contains("checkout") && all.contains("second")).then_some(()))
     })
@@ -169,7 +173,10 @@ async fn owned(lab: Lab) -> anyhow::Result<()> {
     site.policy(&["apply", "-f", &file.display().to_string()]).await?.done()?;
     site.create("TrafficPolicy", "checkout", &timeout("2s")).await?;
     let (status, _) = site.says("TrafficPolicy", "checkout", &[("Accepted", "False", "Conflicted")]).await?;
-    ensure!(status["conditions"][0]["message"].to_string().contains("gives it up"), "no mend is said: {status}");
+    ensure!(
+        status["conditions"][0]["message"].to_string().contains("gives it up"),
+        "the status suggests no fix: {status}"
+    );
     let kept = site.plane.ask(&["policy", "get", KEY]).await?;
     ensure!(kept.to_string().contains(r#""timeout":"9s""#), "policy has {kept}");
     // As the message says.
@@ -204,7 +211,7 @@ async fn later(lab: Lab) -> anyhow::Result<()> {
     let site = Site::new(lab, false).await?;
     site.create("TrafficPolicy", "z-older", &timeout("1s")).await?;
     let made = Timestamp::now().as_second();
-    eventually("the next second begins: an API server tells ages no finer", SOON, || async {
+    eventually("the next second begins, because creation timestamps have one-second resolution", SOON, || async {
         Ok((Timestamp::now().as_second() > made).then_some(()))
     })
     .await?;

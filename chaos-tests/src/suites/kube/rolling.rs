@@ -18,7 +18,7 @@ const AFTER: Duration = Duration::from_secs(2);
 
 pub(super) fn checks() -> Vec<Check> {
     vec![Check::lasting(
-        "rolling: every Pod is replaced, and no call of the Rust client or of stock gRPC fails",
+        "rolling: replacing every Pod fails no call of the Rust client or grpcio",
         Duration::from_secs(180),
         unnoticed,
     )]
@@ -55,7 +55,7 @@ pub(super) async fn roll(
     tokio::time::sleep(AFTER).await;
     let took = began.elapsed();
     let (rust, grpcio) = (rust.stop().await, python.stop().await?);
-    ensure!(rust.calls > 500 && grpcio.calls > 500, "too few calls to say anything");
+    ensure!(rust.calls > 500 && grpcio.calls > 500, "too few calls to evaluate");
     Ok(Rolled { rust, grpcio, took })
 }
 

@@ -17,11 +17,11 @@ use super::suite::{Check, Lab, eventually};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
-        Check::new("server: it keeps what was written through a SIGKILL", keeps),
-        Check::new("server: who watches from before a restart is told 410", forgets),
-        Check::new("server: a compacted history is told as 410 to who watches without a cache", compacts),
-        Check::new("server: a user may nothing until RBAC says so", allows),
-        Check::new("server: a Pod that turns ready has an EndpointSlice", slices_follow),
+        Check::new("server: stored objects survive SIGKILL", keeps),
+        Check::new("server: a watch from before a restart gets 410 Gone", forgets),
+        Check::new("server: an uncached watch gets 410 Gone after compaction", compacts),
+        Check::new("server: RBAC denies a user until a Role allows access", allows),
+        Check::new("server: a ready Pod appears in an EndpointSlice", slices_follow),
     ]
 }
 

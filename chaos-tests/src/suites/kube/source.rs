@@ -35,33 +35,33 @@ const MOVED: Duration = Duration::from_secs(90);
 pub(super) fn checks() -> Vec<Check> {
     vec![
         Check::new("source: Services, EndpointSlices, Nodes and Pods become endpoints", becomes),
-        Check::new("source: in a Pod it goes by its service account, with the rights that the chart grants", in_pod),
-        Check::lasting("source: hostile objects are named, and the rest goes on", Duration::from_secs(180), hostile),
-        Check::new("source: who restarts while the API server is away serves what was seen last", restarted),
+        Check::new("source: in a Pod, the service account works with the chart's RBAC rules", in_pod),
         Check::lasting(
-            "source: nothing goes while the API server is away for a minute, and 410 is got over",
+            "source: invalid objects are reported and do not affect valid ones",
+            Duration::from_secs(180),
+            hostile,
+        ),
+        Check::new("source: a restart while the API server is unreachable serves the last known endpoints", restarted),
+        Check::lasting(
+            "source: endpoints survive a one-minute API server outage and 410 Gone",
             Duration::from_secs(180),
             away,
         ),
         Check::lasting(
-            "source: a type that RBAC forbids is named, and taken up once it is allowed",
+            "source: a resource that RBAC forbids is reported, and watched once it is allowed",
             Duration::from_secs(240),
             forbidden,
         ),
         Check::lasting(
-            "source: a truncated watch, 429 and an expired page are got over",
+            "source: recovers from a truncated watch, 429 and an expired continue token",
             Duration::from_secs(180),
             faults,
         ),
-        Check::new("source: a watch that hangs half open is noticed", hangs),
+        Check::new("source: a half-open watch is detected", hangs),
+        Check::lasting("source: unanswered requests time out and are reported", Duration::from_secs(240), silent),
+        Check::new("source: an idle watch resumes from its last bookmark", bookmarked),
         Check::lasting(
-            "source: requests that are taken and never answered are given up, and told of",
-            Duration::from_secs(240),
-            silent,
-        ),
-        Check::new("source: a watch that has nothing to tell is renewed where its last bookmark was", bookmarked),
-        Check::lasting(
-            "source: what exceeds an annotated capacity goes elsewhere, and comes back with the capacity",
+            "source: traffic above an annotated capacity spills over, and returns when the capacity is raised",
             Duration::from_secs(240),
             spills,
         ),
@@ -148,7 +148,7 @@ async fn in_pod(lab: Lab) -> anyhow::Result<()> {
     })
     .await?;
     let status = plane.status_text().await?;
-    ensure!(!status.contains("forbidden"), "the chart's rights do not suffice:\n{status}");
+    ensure!(!status.contains("forbidden"), "the chart's RBAC rules are insufficient:\n{status}");
     Ok(())
 }
 
@@ -156,7 +156,7 @@ async fn in_pod(lab: Lab) -> anyhow::Result<()> {
 async fn var_run(lab: &Lab, server: &ApiServer) -> anyhow::Result<PathBuf> {
     let folder = lab.folder.join("run");
     let account = folder.join("secrets/kubernetes.io/serviceaccount");
-    std::fs::create_dir_all(&account).context("cannot make the service account's folder")?;
+    std::fs::create_dir_all(&account).context("cannot create the service account's directory")?;
     let token = ["create", "token", "portolan", "-n", "portolan"];
     let token = lab.kubectl(server.kubeconfig(), &token).await?.done()?;
     let authority = r#"go-template={{index (index .clusters 0).cluster "certificate-authority-data" | base64decode}}"#;
@@ -197,7 +197,7 @@ async fn hostile(lab: Lab) -> anyhow::Result<()> {
         "Node lost: the topology has no zone here-z in this cluster, only here-a, here-b",
         "Service shop/hasty: portolan.dev/warmup: `-5s` is not a duration such as `30s` or `2m`",
     ] {
-        ensure!(status.contains(named), "status does not say `{named}`:\n{status}");
+        ensure!(status.contains(named), "status does not contain `{named}`:\n{status}");
     }
     // Their owners are told where they look.
     let events: Api<Event> = Api::namespaced(server.client().await?, "shop");
@@ -215,7 +215,7 @@ async fn hostile(lab: Lab) -> anyhow::Result<()> {
         .await?;
     }
     let note = "the topology has no zone here-z in this cluster, only here-a, here-b";
-    eventually("`kubectl describe` tells the Node's owner", SOON, || async {
+    eventually("the Node has an Event", SOON, || async {
         let told = lab.kubectl(server.kubeconfig(), &["describe", "node", "lost"]).await?.done()?;
         Ok(told.contains(note).then_some(()))
     })
@@ -223,7 +223,7 @@ async fn hostile(lab: Lab) -> anyhow::Result<()> {
     shop.service("minus", port_80(), json!({"portolan.dev/weight": "7"})).await?;
     plane.shows("minus.shop", &["10.1.0.9:8080 ready 7 here-a"], SOON).await?;
     let status = plane.status_text().await?;
-    ensure!(!status.contains("shop/minus"), "it is well now, and status still says:\n{status}");
+    ensure!(!status.contains("shop/minus"), "the object is valid now, but status still reports it:\n{status}");
     // Its slice stays behind.
     shop.no_service("letters").await?;
     eventually("the deleted Service is gone", SOON, || async {
@@ -231,15 +231,15 @@ async fn hostile(lab: Lab) -> anyhow::Result<()> {
     })
     .await?;
     for (slice, service) in [("orphan", "deleted"), ("letters-1", "letters")] {
-        let named = format!("EndpointSlice shop/{slice}: the Service `{service}.shop` that it belongs to is not there");
-        eventually(&format!("status says `{named}`"), Duration::from_secs(90), || async {
+        let named = format!("EndpointSlice shop/{slice}: its Service `{service}.shop` is missing or invalid");
+        eventually(&format!("status contains `{named}`"), Duration::from_secs(90), || async {
             Ok(plane.status_text().await?.contains(&named).then_some(()))
         })
         .await?;
-        eventually("`kubectl describe` tells the slice's owner", SOON, || async {
+        eventually("the EndpointSlice has an Event", SOON, || async {
             let describe = ["-n", "shop", "describe", "endpointslice", slice];
             let told = lab.kubectl(server.kubeconfig(), &describe).await?.done()?;
-            Ok(told.contains("that it belongs to is not there").then_some(()))
+            Ok(told.contains("is missing or invalid").then_some(()))
         })
         .await?;
     }
@@ -249,7 +249,7 @@ async fn hostile(lab: Lab) -> anyhow::Result<()> {
 /// A client that has been sent the endpoint of `a.shop`.
 async fn subscribed(plane: &Plane) -> anyhow::Result<Subscriber> {
     let client = Subscriber::start(plane.xds(), "one", "here-a", vec!["a.shop:80".to_owned()]).await?;
-    eventually("a client that comes is sent the endpoint", SOON, || async { Ok(client.first("10.1.0.1")) }).await?;
+    eventually("a new client receives the endpoint", SOON, || async { Ok(client.first("10.1.0.1")) }).await?;
     Ok(client)
 }
 
@@ -272,13 +272,16 @@ async fn restarted(lab: Lab) -> anyhow::Result<()> {
     plane.shows("a.shop", &stands, SOON).await?;
     subscribed(&plane).await?;
     let status = plane.status_text().await?;
-    ensure!(status.contains("its services are served as they were"), "status does not tell:\n{status}");
+    ensure!(status.contains("its services are served as they were"), "status does not report the outage:\n{status}");
     server.start_again().await?;
     let shop = Writer::new(server.client().await?, "shop").await?;
     shop.slice("a-1", "a", json!([{"port": 8080}]), &[endpoint("10.1.0.2", "here-b")]).await?;
     plane.shows("a.shop", &["10.1.0.2:8080 ready 1 here-b"], Duration::from_secs(30)).await?;
     let status = plane.status_text().await?;
-    ensure!(!status.contains("served as they were"), "it has been read, and status still says:\n{status}");
+    ensure!(
+        !status.contains("served as they were"),
+        "the API server is reachable again, but status still reports the outage:\n{status}"
+    );
     Ok(())
 }
 
@@ -292,15 +295,15 @@ async fn away(lab: Lab) -> anyhow::Result<()> {
     let client = subscribed(&plane).await?;
     let sent = client.responses();
     server.kill().await?;
-    let told = "status says how long it has been away";
+    let told = "status shows the outage duration";
     eventually(told, SOON, || async {
         let status = plane.status_text().await?;
-        Ok(status.contains("not everything can be seen for").then_some(()))
+        Ok(status.contains("fully or partly unreachable for").then_some(()))
     })
     .await?;
     let killed = Instant::now();
     while killed.elapsed() < AWAY {
-        ensure!(plane.is_ready().await, "it is not ready any more after {:?}", killed.elapsed());
+        ensure!(plane.is_ready().await, "the control plane became unready after {:?}", killed.elapsed());
         let seen = plane.endpoints("a.shop").await?;
         ensure!(seen == stands, "after {:?} the endpoints are {seen:?}", killed.elapsed());
         ensure!(client.responses() == sent, "after {:?} the client was sent something", killed.elapsed());
@@ -315,8 +318,8 @@ async fn away(lab: Lab) -> anyhow::Result<()> {
         Ok(client.first("10.1.0.2"))
     })
     .await?;
-    eventually("status has nothing to say of it", SOON, || async {
-        Ok((!plane.status_text().await?.contains("not everything")).then_some(()))
+    eventually("status no longer reports the outage", SOON, || async {
+        Ok((!plane.status_text().await?.contains("partly unreachable")).then_some(()))
     })
     .await
 }
@@ -338,9 +341,9 @@ async fn forbidden(lab: Lab) -> anyhow::Result<()> {
     ensure!(!plane.is_ready().await, "it is ready without any EndpointSlice");
     allow(&admin, "portolan", json!([services, slices])).await?;
     plane.shows("a.shop", &["10.1.0.1:8080 ready 1 here-a"], Duration::from_secs(30)).await?;
-    ensure!(plane.is_ready().await, "services do without Nodes");
+    ensure!(plane.is_ready().await, "services are served without access to Nodes");
     let status = plane.status_text().await?;
-    ensure!(status.contains("nodes are forbidden: allow get, list and watch by RBAC"), "{status}");
+    ensure!(status.contains("nodes are forbidden: allow get, list and watch in RBAC"), "{status}");
     ensure!(status.contains("serviceexports.multicluster.x-k8s.io are forbidden: allow list and watch"), "{status}");
     // Who may hold the Lease and write Events says so there, and what only that node watches is named as well.
     let lease =
@@ -357,7 +360,7 @@ async fn forbidden(lab: Lab) -> anyhow::Result<()> {
         "grpcroutes.gateway.networking.k8s.io",
     ] {
         let named = format!("{kind} are forbidden: allow ");
-        eventually(&format!("an Event of the Lease says that {named}"), Duration::from_secs(40), || async {
+        eventually(&format!("the Lease has an Event with `{named}`"), Duration::from_secs(40), || async {
             let uid = leases.get("portolan").await?.metadata.uid;
             let said = said.list(&ListParams::default()).await?.items;
             let about = |event: &Event| event.regarding.as_ref().is_some_and(|about| about.uid == uid);
@@ -372,11 +375,11 @@ async fn forbidden(lab: Lab) -> anyhow::Result<()> {
     let groups = ["", "portolan.dev", "multicluster.x-k8s.io", "gateway.networking.k8s.io"];
     let rest = json!({"apiGroups": groups, "resources": ["*"], "verbs": read});
     allow(&admin, "portolan", json!([services, slices, lease, events, rest])).await?;
-    eventually("status has nothing to say of Nodes", Duration::from_secs(30), || async {
+    eventually("status no longer reports Nodes", Duration::from_secs(30), || async {
         Ok((!plane.status_text().await?.contains("nodes are forbidden")).then_some(()))
     })
     .await?;
-    eventually("status has nothing to say of any other type", Duration::from_secs(60), || async {
+    eventually("status no longer reports any other resource", Duration::from_secs(60), || async {
         Ok((!plane.status_text().await?.contains("forbidden")).then_some(()))
     })
     .await
@@ -402,7 +405,10 @@ async fn faults(lab: Lab) -> anyhow::Result<()> {
     let serve = Serve::alone(&lab.folder, &proxy.kubeconfig(&lab.folder)?, &[])?;
     let plane = Plane::start(&lab.folder, &serve).await?;
     let (refused, expired, pages) = proxy.left();
-    ensure!((refused, expired) == (0, 0) && pages >= 3, "no fault came: {refused} and {expired} left, {pages} pages");
+    ensure!(
+        (refused, expired) == (0, 0) && pages >= 3,
+        "the faults were not injected: {refused} and {expired} left, {pages} pages"
+    );
     plane.shows("a.shop", &["10.1.0.1:8080 ready 1 here-a"], SOON).await?;
     let of_all_pages = plane.endpoints("b.shop").await?.len();
     ensure!(of_all_pages == 1_050, "{of_all_pages} of 1,050 slices were read");
@@ -412,8 +418,8 @@ async fn faults(lab: Lab) -> anyhow::Result<()> {
     // An API server that refuses for long is told of at once.
     proxy.refuse(usize::MAX);
     proxy.forget();
-    eventually("status names the refusal", SOON, || async {
-        Ok(plane.status_text().await?.contains("the API server answers 429").then_some(()))
+    eventually("status reports the 429", SOON, || async {
+        Ok(plane.status_text().await?.contains("the API server returned 429").then_some(()))
     })
     .await?;
     proxy.refuse(2);
@@ -426,7 +432,7 @@ async fn hangs(lab: Lab) -> anyhow::Result<()> {
     proxy.hang();
     shop.slice("a-1", "a", json!([{"port": 8080}]), &[endpoint("10.1.0.2", "here-b")]).await?;
     let noticed = plane.shows("a.shop", &["10.1.0.2:8080 ready 1 here-b"], Duration::from_secs(60)).await;
-    noticed.context("the watches that hang were not given up")
+    noticed.context("the hanging watches were not restarted")
 }
 
 async fn silent(lab: Lab) -> anyhow::Result<()> {
@@ -435,14 +441,14 @@ async fn silent(lab: Lab) -> anyhow::Result<()> {
     proxy.silence(true);
     proxy.forget();
     shop.slice("a-1", "a", json!([{"port": 8080}]), &[endpoint("10.1.0.2", "here-b")]).await?;
-    eventually("status says that not everything can be seen", Duration::from_secs(75), || async {
-        Ok(plane.status_text().await?.contains("not everything can be seen for").then_some(()))
+    eventually("status reports the outage", Duration::from_secs(75), || async {
+        Ok(plane.status_text().await?.contains("fully or partly unreachable for").then_some(()))
     })
     .await?;
     plane.shows("a.shop", &["10.1.0.1:8080 ready 1 here-a"], SOON).await?;
     proxy.silence(false);
     let noticed = plane.shows("a.shop", &["10.1.0.2:8080 ready 1 here-b"], Duration::from_secs(75)).await;
-    noticed.context("the requests that are not answered were not given up")
+    noticed.context("the unanswered requests did not time out")
 }
 
 /// Of the Secrets only those of certificates are watched: what becomes of others passes by, and moves the version on.
@@ -457,8 +463,8 @@ async fn bookmarked(lab: Lab) -> anyhow::Result<()> {
         let made = secrets.create(&PostParams::default(), &serde_json::from_value(secret)?).await?;
         last = made.metadata.resource_version.context("no version")?.parse()?;
     }
-    ensure!(last > begun, "the version did not move on: {last} after {begun}");
-    let renewed = format!("the watch goes on from version {last} or later, not from {begun}");
+    ensure!(last > begun, "the resource version did not advance: {last} after {begun}");
+    let renewed = format!("the watch resumes from version {last} or later, not from {begun}");
     eventually(&renewed, Duration::from_secs(60), || async {
         Ok(proxy.begun("secrets").iter().any(|version| *version >= last).then_some(()))
     })
@@ -482,7 +488,7 @@ async fn spills(lab: Lab) -> anyhow::Result<()> {
     let calls = RustCalls::start("checkout.shop", &bootstrap, 50.0).await?;
     in_zone(&calls, 0.99..1.01).await.context("without a known capacity")?;
     capacity("20").await?;
-    in_zone(&calls, 0.56..0.72).await.context("32 of 50 calls a second fit")?;
+    in_zone(&calls, 0.56..0.72).await.context("32 of 50 calls per second fit")?;
     capacity("100").await?;
     in_zone(&calls, 0.99..1.01).await.context("all fit")?;
     let tally = calls.stop().await;
@@ -503,5 +509,5 @@ async fn in_zone(calls: &RustCalls, wanted: Range<f64>) -> anyhow::Result<()> {
             return Ok(());
         }
     }
-    bail!("wanted a share of {wanted:?} from here-a; in the last 3 s it was {last:.2}")
+    bail!("expected a share of {wanted:?} from here-a; in the last 3 s it was {last:.2}")
 }

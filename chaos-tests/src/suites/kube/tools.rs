@@ -58,7 +58,7 @@ impl Tools {
         // The quick ones first: what is missing is told before minutes of building.
         let (kubectl_helm, python) = (script("kubectl-helm.sh", &[])?, script("grpc-python.sh", &[])?);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let envoy = runtime.block_on(interop::envoy::installed()).context("Envoy cannot be had")?;
+        let envoy = runtime.block_on(interop::envoy::installed()).context("cannot install Envoy")?;
         let definitions = |at: &[&str]| script("definitions.sh", at);
         let (gateway_api, mcs_api) = (definitions(&GATEWAY_API)?, definitions(&MCS_API)?);
         let (certificates, service_monitors) = (definitions(&CERTIFICATES)?, definitions(&SERVICE_MONITORS)?);
@@ -97,14 +97,14 @@ impl Tools {
 /// Builds `portolan` with optimisations beside this build, which has none: what it takes says nothing of those that are
 /// deployed.
 fn optimised() -> anyhow::Result<PathBuf> {
-    let program = std::env::current_exe().context("cannot find this program")?;
-    let target = program.ancestors().nth(2).context("this program is in no target folder")?;
+    let program = std::env::current_exe().context("cannot find the path of this executable")?;
+    let target = program.ancestors().nth(2).context("this executable is not in a cargo target directory")?;
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut build = Command::new(cargo);
     build.args(["build", "--locked", "--release", "--bin", "portolan", "--target-dir"]).arg(target);
     let built = build.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).stdin(Stdio::null()).status();
     if !built.context("cannot run cargo")?.success() {
-        bail!("cargo cannot build an optimised `portolan`");
+        bail!("cargo cannot build an optimized `portolan`");
     }
     Ok(target.join("release").join("portolan"))
 }
@@ -129,7 +129,7 @@ fn script(name: &str, arguments: &[&str]) -> anyhow::Result<PathBuf> {
     let printed = String::from_utf8_lossy(&output.stdout);
     let path = printed.lines().last().unwrap_or_default();
     if !Path::new(path).exists() {
-        bail!("{} printed no path but `{path}`", script.display());
+        bail!("{} printed `{path}`, which is not an existing path", script.display());
     }
     Ok(path.into())
 }

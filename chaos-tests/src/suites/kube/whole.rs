@@ -26,7 +26,7 @@ const SERVICE: &str = "checkout.shop";
 
 pub(super) fn checks() -> Vec<Check> {
     vec![Check::lasting(
-        "whole: three clusters live through a rolling restart, a lost API server and a lost cluster",
+        "whole: three clusters survive a rolling restart, an API server outage and the loss of a cluster",
         Duration::from_secs(240),
         lives_through,
     )]
@@ -70,7 +70,7 @@ async fn lives_through(lab: Lab) -> anyhow::Result<()> {
         let server = lab.api_server(cluster).await?;
         let network = 10 + u8::try_from(index).unwrap_or(0);
         let logs = lab.folder.join(format!("pods-{cluster}"));
-        fs::create_dir_all(&logs).context("cannot make a folder for logs")?;
+        fs::create_dir_all(&logs).context("cannot create the log directory")?;
         let mut pods = Pods::new(server.client().await?, ("checkout", "shop"), network, &[*zone], logs).await?;
         pods.add(PODS).await?;
         let plane = Plane::start_unready(&lab.folder, &serve(cluster, index, &file, &certs, server.kubeconfig()))?;
@@ -83,7 +83,7 @@ async fn lives_through(lab: Lab) -> anyhow::Result<()> {
         clusters.push(Cluster { server, plane: Some(plane), pods, client });
     }
     for (cluster, (_, _, zone)) in clusters.iter().zip(CLUSTERS) {
-        answered_by(&cluster.client, zone).await.with_context(|| format!("clients in {zone} before anything"))?;
+        answered_by(&cluster.client, zone).await.with_context(|| format!("clients in {zone} before any fault"))?;
     }
 
     clusters[0].pods.roll(2).await.context("the rolling restart")?;
@@ -161,13 +161,13 @@ async fn answered_by(client: &RustCalls, zone: &str) -> anyhow::Result<()> {
             return Ok(());
         }
     }
-    anyhow::bail!("wanted all answers from {zone}; in the last second they came from {last:?}")
+    anyhow::bail!("expected all responses from {zone}; in the last second they came from {last:?}")
 }
 
 fn nobody_failed(clusters: &[Cluster], after: &str) -> anyhow::Result<()> {
     for (cluster, (name, ..)) in clusters.iter().zip(CLUSTERS) {
         let tally = cluster.client.tally();
-        ensure!(tally.failed == 0, "calls of {name} failed through {after}: {:?}", tally.errors);
+        ensure!(tally.failed == 0, "calls of {name} failed during {after}: {:?}", tally.errors);
     }
     Ok(())
 }

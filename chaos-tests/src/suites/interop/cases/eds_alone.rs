@@ -40,11 +40,11 @@ impl Play<'_> {
             let since = probe.tally().total().since(&before);
             let detail = match (served[place], moved[place]) {
                 (None, _) => format!("its own zone does not answer all calls; {before}"),
-                (_, None) => format!("calls do not follow; {since}"),
-                (_, Some(took)) => format!("asks for {types}; in the other zone after {}, {since}", seconds(took)),
+                (_, None) => format!("calls did not move; {since}"),
+                (_, Some(took)) => format!("subscribes to {types}; in the other zone after {}, {since}", seconds(took)),
             };
             let passed = served[place].is_some() && in_time(moved[place]) && since.failures() == 0 && types == "EDS";
-            self.players[place].found("takes endpoints by EDS alone, and follows them", passed, detail);
+            self.players[place].found("follows endpoints with EDS only", passed, detail);
             probe.stop().await?;
         }
         self.tell();

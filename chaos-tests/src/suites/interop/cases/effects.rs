@@ -65,7 +65,7 @@ impl Play<'_> {
                 (None, None) => "`portolan clients` does not show it SYNCED".to_owned(),
             };
             let calls = first_words(&since.to_string());
-            let detail = format!("{when}; the fault hit {hit} calls, {open} are open there; {calls}");
+            let detail = format!("{when}; the fault hit {hit} calls, {open} are in flight to it; {calls}");
             self.players[place].found(trial.check, held[place].is_some(), detail);
         }
         self.tell();

@@ -49,9 +49,9 @@ impl Play<'_> {
                         seconds(called)
                     )
                 }
-                None => "it is never called".to_owned(),
+                None => "the new pod received no call".to_owned(),
             };
-            player.found("a new pod is held, and its zone counts it by its warm-up", passed, detail);
+            player.found("a new pod is held back, and its zone's weight follows the warm-up", passed, detail);
         }
         self.federation.apply("{failback: {ramp: 1s, holdDown: 1s}}").await?;
         self.until_clients(|now| now.percent_from(OWN_ZONE) >= 95.0).await?;
@@ -78,11 +78,11 @@ impl Play<'_> {
                 let since = player.tally.total().since(&before);
                 let (passed, detail) = match (away, back) {
                     (Some(away), Some(back)) => {
-                        let times = format!("away after {}, back after {}", seconds(away), seconds(back));
+                        let times = format!("failed over after {}, failed back after {}", seconds(away), seconds(back));
                         (away < FOLLOWS_WITHIN && since.failures() == 0, format!("{times}, {since}"))
                     }
-                    (None, _) => (false, format!("calls still go there; {since}")),
-                    (_, None) => (false, format!("calls do not come back; {since}")),
+                    (None, _) => (false, format!("calls did not fail over; {since}")),
+                    (_, None) => (false, format!("calls did not fail back; {since}")),
                 };
                 player.found(check, passed, detail);
             }
@@ -93,7 +93,7 @@ impl Play<'_> {
 
     /// No endpoint anywhere is ready: calls fail at once, in each client, rather than go to what was ready last.
     pub(super) async fn lose_every_endpoint(&mut self) -> anyhow::Result<()> {
-        self.stop_and_go_on("leaves the last endpoints too", |federation, gone| {
+        self.stop_and_go_on("stops calling when all endpoints are removed", |federation, gone| {
             federation.set(EVERYWHERE, Some(if gone { Readiness::Unready } else { Readiness::Ready }))
         })
         .await
@@ -102,7 +102,7 @@ impl Play<'_> {
     /// The services themselves are deleted in every cluster, and made again just as they were. Not for long enough that they
     /// count as never having been: what other clusters had of them is a last resort for a minute.
     pub(super) async fn delete_the_services(&mut self) -> anyhow::Result<()> {
-        self.stop_and_go_on("takes back a deleted service that comes again as it was", |federation, gone| {
+        self.stop_and_go_on("recovers when a deleted service is recreated unchanged", |federation, gone| {
             federation.offer(!gone)
         })
         .await
@@ -130,13 +130,13 @@ impl Play<'_> {
             let errors = first_words(&player.tally.recent(NOW).errors());
             let detail = match refused {
                 Some(took) => format!("UNAVAILABLE after {} ({errors})", seconds(took)),
-                None => format!("calls are not refused as UNAVAILABLE: {errors}"),
+                None => format!("calls do not fail with UNAVAILABLE: {errors}"),
             };
-            player.found("calls to a service that does not exist fail at once", in_time(refused), detail);
+            player.found("calls to a service that does not exist fail immediately", in_time(refused), detail);
         }
         self.federation.offer_part(NOTHING, HOME)?;
         self.until_clients(|now| now.failures() == 0 && now.percent_from(OWN_ZONE) >= 95.0).await?;
-        self.stop_and_go_on("takes back a service that was gone from every cluster", |federation, gone| {
+        self.stop_and_go_on("recovers when a service returns after deletion from every cluster", |federation, gone| {
             if gone { federation.withdraw_part(NOTHING) } else { federation.offer_part(NOTHING, HOME) }
         })
         .await
@@ -163,8 +163,8 @@ impl Play<'_> {
                     let error = first_words(&errors[place]);
                     format!("fails after {} ({error}), back after {}", seconds(stopped), seconds(back))
                 }
-                (None, _) => "calls are still answered".to_owned(),
-                (_, None) => format!("calls do not come back: {}", player.tally.recent(NOW).errors()),
+                (None, _) => "calls still succeed".to_owned(),
+                (_, None) => format!("calls did not fail back: {}", player.tally.recent(NOW).errors()),
             };
             player.found(check, in_time(stopped[place]) && back[place].is_some(), detail);
         }

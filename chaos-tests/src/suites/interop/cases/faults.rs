@@ -20,7 +20,7 @@ impl Play<'_> {
         for (player, before) in self.players.iter_mut().zip(&before) {
             let since = player.tally.total().since(before);
             let passed = since.failures() == 0 && since.answers() > 0;
-            player.found("calls go on without the control plane", passed, since.to_string());
+            player.found("calls continue without the control plane", passed, since.to_string());
         }
         self.federation.restart_plane().await?;
         let synced = self.until_seen(WITHIN, |_, seen| seen.is_synced()).await?;
@@ -39,7 +39,7 @@ impl Play<'_> {
                 (_, None) => "a change of endpoints had no effect".to_owned(),
             };
             let passed = synced.is_some() && in_time(followed) && since.failures() == 0;
-            player.found("follows the control plane that came back", passed, detail);
+            player.found("resynchronizes with a restarted control plane", passed, detail);
         }
         self.tell();
         Ok(())
@@ -87,8 +87,8 @@ impl Play<'_> {
         for (place, player) in self.players.iter_mut().enumerate() {
             let since = player.tally.total().since(&before[place]);
             let server = player.subject.is_server();
-            let reason = reasons[place].clone().unwrap_or_else(|| "`portolan clients` shows no refusal".to_owned());
-            player.found("refuses a spoiled response", refused[place].is_some() && reasons[place].is_some(), reason);
+            let reason = reasons[place].clone().unwrap_or_else(|| "`portolan clients` shows no NACK".to_owned());
+            player.found("NACKs an invalid response", refused[place].is_some() && reasons[place].is_some(), reason);
             let back = if server { serve[place] } else { recovered[place] };
             // A server's Listener comes with its next stream, which it opens when it likes.
             let followed = if server { back.is_some() } else { in_time(back) && since.failures() == 0 };
@@ -97,10 +97,10 @@ impl Play<'_> {
                 (Some(took), Some(_)) => {
                     format!("SYNCED, and calls follow after {}; {since}", seconds(took))
                 }
-                (None, _) => format!("calls do not follow the next response; {since}"),
+                (None, _) => format!("calls did not follow the next response; {since}"),
                 (_, None) => "`portolan clients` does not show it SYNCED".to_owned(),
             };
-            player.found("takes the next good response", passed, detail);
+            player.found("ACKs the next valid response", passed, detail);
         }
         self.tell();
         Ok(())
@@ -120,7 +120,7 @@ impl Play<'_> {
             let shown = if taken.is_some() { "SYNCED" } else { "`portolan clients` does not show it SYNCED" };
             let detail = format!("{shown}; {}", player.tally.total().since(restarted));
             let passed = taken.is_some() && player.tally.recent(NOW).answers() > 0;
-            player.found("works though nobody knows what it is", passed, detail);
+            player.found("works with an unknown user agent", passed, detail);
         }
         relay.hide_names(false);
         relay.break_streams();
@@ -154,7 +154,7 @@ impl Play<'_> {
             };
             let served = since.answers() >= CALLS_AT_LEAST && since.failures() == 0;
             let passed = in_time(moved) && served && (west - 70.0).abs() <= 6.0;
-            player.found("its region lost, 70/30 elsewhere", passed, detail);
+            player.found("fails over 70/30 when its region is lost", passed, detail);
         }
         self.tell();
         Ok(())

@@ -38,7 +38,7 @@ impl Play<'_> {
                 let why = match seen.iter().filter(|seen| seen.node == node).find_map(Seen::nack) {
                     Some(refusal) => first_words(refusal),
                     None if taken[place].is_none() => "`portolan clients` does not show it SYNCED".to_owned(),
-                    None if !called[place] => "calls are not answered".to_owned(),
+                    None if !called[place] => "calls do not succeed".to_owned(),
                     None => continue,
                 };
                 missed[place].push(format!("{}: {why}", strategy.as_str()));
@@ -56,7 +56,11 @@ impl Play<'_> {
                 missed => format!("{}; {since}", missed.join("; ")),
             };
             let passed = missed.is_empty() && since.failures() == 0;
-            player.found("takes every load balancer, with limits, retries and ejection", passed, detail);
+            player.found(
+                "accepts every load balancer type, with limits, retries and outlier detection",
+                passed,
+                detail,
+            );
         }
         self.tell();
         Ok(())

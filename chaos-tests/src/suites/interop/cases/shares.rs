@@ -18,6 +18,9 @@ const REPORTED_CALLS: u64 = 1_000;
 const STRAGGLERS: u64 = 100;
 /// Of so many calls, 6 points are four standard deviations of a 70/30 split.
 const SPILL_CALLS: u64 = 1_000;
+/// With this many calls, 3 points are 4.7 standard deviations of a random 80/20 split. With half as many, a correct client
+/// would fail in one of 1,300 runs.
+const WEIGHT_CALLS: u64 = 4_000;
 
 impl Play<'_> {
     /// A policy splits a service 80/20 over two clusters.
@@ -31,7 +34,7 @@ impl Play<'_> {
         // What is left of the shift passes.
         tokio::time::sleep(Duration::from_secs(3)).await;
         let before = self.mark();
-        let enough = self.until_since(&before, WITHIN * 2, |since| since.answers() >= SHARE_CALLS).await?;
+        let enough = self.until_since(&before, WITHIN * 4, |since| since.answers() >= WEIGHT_CALLS).await?;
         for ((player, before), enough) in self.players.iter_mut().zip(&before).zip(enough) {
             if player.subject.is_server() {
                 continue;
@@ -67,13 +70,13 @@ impl Play<'_> {
             let (own, other) = (split.percent_from(&stays), split.percent_from(OTHER_ZONE));
             let times = match (spilled[place], back[place]) {
                 (Some(spilled), Some(back)) => format!("after {}, back after {}", seconds(spilled), seconds(back)),
-                (None, _) => "calls do not spill".to_owned(),
-                (_, None) => "calls do not come back".to_owned(),
+                (None, _) => "calls did not spill over".to_owned(),
+                (_, None) => "calls did not fail back".to_owned(),
             };
             let as_planned = enough[place] && (own - 70.0).abs() <= 6.0 && (other - 30.0).abs() <= 6.0;
             let passed = as_planned && in_time(spilled[place]) && back[place].is_some() && all.failures() == 0;
             let detail = format!("{own:.1}/{other:.1} over {} calls; {times}; {all}", split.answers());
-            player.found("half its zone unready, 70/30 within 6 points", passed, detail);
+            player.found("spills 70/30 when half its zone is unready, within 6 points", passed, detail);
         }
         self.tell();
         Ok(())
@@ -106,7 +109,7 @@ impl Play<'_> {
             .await?;
         for ((player, (_, detail)), held) in self.players.iter_mut().zip(found).zip(held) {
             if !player.subject.is_server() {
-                player.found("its load reports arrive, and say what it did", held.is_some(), detail);
+                player.found("its load reports match its calls", held.is_some(), detail);
             }
         }
         Ok(())
@@ -159,18 +162,18 @@ impl Play<'_> {
             let detail = format!("{blue:.1}% by the header, {steady:.1}/{fresh:.1} of the others, {since}");
             let split = (100.0 * fresh / (steady + fresh).max(1.0) - 20.0).abs() <= 4.0;
             let held = came[place].is_some() && enough[place] && (blue - 50.0).abs() <= 1.0 && split;
-            player.found("a GRPCRoute's header and 80/20 within 4 points", held, detail);
+            player.found("follows a GRPCRoute's header match and 80/20 split, within 4 points", held, detail);
             let all = player.tally.total().since(&whole[place]);
             let detail = match (came[place], went[place]) {
                 (Some(came), Some(went)) => {
-                    format!("there after {}, gone after {}, {all}", seconds(came), seconds(went))
+                    format!("applied after {}, removed after {}, {all}", seconds(came), seconds(went))
                 }
-                (None, _) => format!("calls do not follow it; {all}"),
-                (_, None) => format!("calls follow it still; {all}"),
+                (None, _) => format!("calls did not follow the route; {all}"),
+                (_, None) => format!("calls still follow the deleted route; {all}"),
             };
             let clean = routes::clean(player.subject, &all);
             let passed = came[place].is_some() && went[place].is_some() && clean;
-            player.found("a GRPCRoute comes and goes", passed, detail);
+            player.found("follows the creation and deletion of a GRPCRoute", passed, detail);
         }
         self.tell();
         Ok(())

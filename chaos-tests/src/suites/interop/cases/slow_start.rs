@@ -32,7 +32,7 @@ impl Play<'_> {
         let (new, old) = (since.percent_from(faulty::NAME), since.percent_from(OWN_ZONE) / 2.0);
         let detail = match called[place] {
             Some(_) => format!("{new:.1}% to it, {old:.1}% to each old one; {since}"),
-            None => "it is never called".to_owned(),
+            None => "the new pod received no call".to_owned(),
         };
         let passed = since.answers() >= CALLS && new > 0.0 && new < old / 2.0 && since.failures() == 0;
         self.players[place].found("a policy's warm-up starts a new pod slowly", passed, detail);

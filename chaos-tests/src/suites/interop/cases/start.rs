@@ -46,15 +46,17 @@ impl Play<'_> {
         for (((player, took), early), tried) in self.players.iter_mut().zip(took).zip(early).zip(tried) {
             player.learn_version();
             let detail = match took {
-                _ if tried.is_none() => "it did not call before there was a control plane".to_owned(),
-                Some(took) if early == 0 => format!("calls are answered {} after that was ready", seconds(took)),
-                Some(_) => format!("{early} calls were answered before there was a control plane"),
-                None => format!("no calls were answered: {}", player.tally.total().errors()),
+                _ if tried.is_none() => "the client made no call before the control plane started".to_owned(),
+                Some(took) if early == 0 => {
+                    format!("calls succeed {} after the control plane was ready", seconds(took))
+                }
+                Some(_) => format!("{early} calls succeeded before the control plane started"),
+                None => format!("no call succeeded: {}", player.tally.total().errors()),
             };
             let passed = tried.is_some() && took.is_some() && early == 0;
-            player.found("started before its control plane", passed, detail);
+            player.found("works when started before its control plane", passed, detail);
             let said = player.version == player.subject.version;
-            player.found("is what was installed", said, format!("it says {}", player.version));
+            player.found("reports the installed version", said, format!("it reports {}", player.version));
         }
         self.tell();
         Ok(())
@@ -115,7 +117,7 @@ impl Play<'_> {
             let best = player.subject.best_security();
             let after = works.contains(&best);
             let verb = if after { "works" } else { "does not work" };
-            player.found("started after its control plane", after, format!("{best} {verb}"));
+            player.found("works when started after its control plane", after, format!("{best} {verb}"));
             let held = works == player.subject.security;
             let detail = format!("works: {}; documented: {}{errors}", names(&works), names(player.subject.security));
             player.found("security is as documented", held, detail);
@@ -139,10 +141,10 @@ impl Play<'_> {
             let works = |of: usize| of != place || probe.answers() >= FEW_CALLS;
             let took = self.until_looked(WITHIN, async |play| Ok((0..play.players.len()).map(works).collect())).await?;
             let detail = match took[place] {
-                Some(took) => format!("{FEW_CALLS} calls were answered within {}", seconds(took)),
+                Some(took) => format!("{FEW_CALLS} calls succeeded within {}", seconds(took)),
                 None => format!("calls fail: {}", probe.errors()),
             };
-            self.players[place].found("names its service by an authority (xdstp)", took[place].is_some(), detail);
+            self.players[place].found("resolves an xdstp name with an authority", took[place].is_some(), detail);
             probe.stop().await?;
         }
         self.tell();

@@ -17,7 +17,7 @@ impl Play<'_> {
             .until_looked(WITHIN, async |play| {
                 let shown = match grpcurl {
                     Ok(tool) => status_tool::fetch(tool, server, &certs).await.map_err(|error| format!("{error:#}")),
-                    Err(why) => Err(format!("grpcurl cannot be had: {why}")),
+                    Err(why) => Err(format!("cannot install grpcurl: {why}")),
                 };
                 let judge = |player: &Player| match &shown {
                     Ok(shown) => status_tool::judge(shown, &player.subject.slug()),
@@ -28,7 +28,7 @@ impl Play<'_> {
             })
             .await?;
         for ((player, (_, detail)), held) in self.players.iter_mut().zip(found).zip(held) {
-            player.found("its status is shown by a public tool", held.is_some(), detail);
+            player.found("grpcurl shows its status through CSDS", held.is_some(), detail);
         }
         self.tell();
         Ok(())

@@ -62,13 +62,13 @@ impl Connection {
         let handshake = TlsConnector::from(Arc::new(config)).connect(name, stream);
         let stream = timeout(ANSWERS_WITHIN, handshake).await.context("no TLS handshake within 5 s")??;
         let presented = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        anyhow::ensure!(presented == Some(&pair.der), "the certificate is another one");
+        anyhow::ensure!(presented == Some(&pair.der), "the gateway presented a different certificate");
         Ok(Self(BufReader::new(stream)))
     }
 
     /// Asks for a path; an error unless the answer is 200.
     pub(super) async fn get(&mut self, path: &str) -> anyhow::Result<()> {
-        timeout(ANSWERS_WITHIN, self.answered(path)).await.context("no answer within 5 s")?
+        timeout(ANSWERS_WITHIN, self.answered(path)).await.context("no response within 5 s")?
     }
 
     async fn answered(&mut self, path: &str) -> anyhow::Result<()> {
@@ -78,7 +78,7 @@ impl Connection {
         let mut length = 0;
         loop {
             let mut line = String::new();
-            anyhow::ensure!(self.0.read_line(&mut line).await? > 0, "the connection ended");
+            anyhow::ensure!(self.0.read_line(&mut line).await? > 0, "the connection was closed");
             if line.trim().is_empty() {
                 break;
             }

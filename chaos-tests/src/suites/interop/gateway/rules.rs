@@ -53,10 +53,10 @@ const NOT_RE2: &str = "
 type Case = (&'static str, u16, &'static str);
 
 const CHECKS: [(&str, &[Case]); 4] = [
-    ("a route with a bad expression disturbs no other", &[("GET /exact", 200, "")]),
+    ("a route with an invalid regular expression does not affect others", &[("GET /exact", 200, "")]),
     ("the gateway redirects plain HTTP", &[("GET /moved/a", 301, "location: https://rules.test/moved/a\r\n")]),
     (
-        "matches by path, expression, method and query",
+        "matches by path, regular expression, method and query",
         &[
             ("GET /exact/a", 404, ""),
             ("GET /prefix/a", 200, ""),
@@ -108,14 +108,14 @@ pub(super) async fn play(federation: &mut Federation, gateways: &mut [Gateway]) 
         for (check, cases) in CHECKS {
             note(gateway, check, ask(plain, cases).await);
         }
-        note(gateway, "a GRPCRoute's expression with anchors matches", call(plain).await);
+        note(gateway, "a GRPCRoute's anchored regular expression matches", call(plain).await);
     }
     federation.unpublish(FILE)
 }
 
 fn note(gateway: &mut Gateway, check: &'static str, outcome: anyhow::Result<()>) {
     match outcome {
-        Ok(()) => gateway.found(check, true, "answered as the route says".to_owned()),
+        Ok(()) => gateway.found(check, true, "responses match the route".to_owned()),
         Err(error) => gateway.found(check, false, format!("{error:#}")),
     }
 }
@@ -130,7 +130,7 @@ async fn mirror(uri: Uri, headers: HeaderMap) -> String {
 
 async fn ask(address: SocketAddr, cases: &[Case]) -> anyhow::Result<()> {
     for (request, status, text) in cases {
-        let answer = timeout(ANSWERS_WITHIN, answer(address, request)).await.context("no answer within 5 s")??;
+        let answer = timeout(ANSWERS_WITHIN, answer(address, request)).await.context("no response within 5 s")??;
         let fits = answer.starts_with(&format!("HTTP/1.1 {status} ")) && answer.contains(*text);
         anyhow::ensure!(fits, "{request}: expected {status} with {text:?}, got {answer:?}");
     }
@@ -149,6 +149,6 @@ async fn answer(address: SocketAddr, request: &str) -> anyhow::Result<String> {
 async fn call(address: SocketAddr) -> anyhow::Result<()> {
     let endpoint = Channel::from_shared(format!("http://{address}"))?.origin(Uri::from_static("http://anchored.test"));
     let mut client = EchoClient::new(endpoint.connect_lazy());
-    timeout(ANSWERS_WITHIN, client.call(CallRequest {})).await.context("no answer within 5 s")??;
+    timeout(ANSWERS_WITHIN, client.call(CallRequest {})).await.context("no response within 5 s")??;
     Ok(())
 }

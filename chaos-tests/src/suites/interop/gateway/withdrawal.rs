@@ -25,13 +25,13 @@ pub(super) async fn play(federation: &mut Federation, gateways: &mut [Gateway]) 
     for ((gateway, closed), back) in gateways.iter_mut().zip(closed).zip(back) {
         let (passed, detail) = match (closed, back) {
             (Ok(closed), Ok((_, back))) => {
-                let detail = format!("refuses after {}, back after {}", seconds(closed), seconds(back));
+                let detail = format!("closed after {}, reopened after {}", seconds(closed), seconds(back));
                 (in_time(Some(closed.max(back))), detail)
             }
             (Err(error), _) => (false, format!("{error:#}")),
-            (_, Err(error)) => (false, format!("it does not come back: {error:#}")),
+            (_, Err(error)) => (false, format!("the listener did not reopen: {error:#}")),
         };
-        gateway.found("a listener goes with its Secret, and comes with a new one", passed, detail);
+        gateway.found("a listener closes when its Secret is deleted, and reopens with a new one", passed, detail);
     }
     Ok(())
 }
@@ -41,10 +41,10 @@ async fn until_closed(gateway: &Gateway) -> anyhow::Result<Duration> {
     let began = Instant::now();
     let is_refusal = |error: std::io::Error| error.kind() == ErrorKind::ConnectionRefused;
     while !sockets::connect(gateway.listen, WITHIN).await.is_err_and(is_refusal) {
-        ensure!(began.elapsed() < WITHIN, "the HTTPS port still takes connections");
+        ensure!(began.elapsed() < WITHIN, "the HTTPS port still accepts connections");
         sleep(LOOK_EVERY).await;
     }
     let took = began.elapsed();
-    sockets::http_status(gateway.plain, "GET", "/").await.context("the plain listener answers no more")?;
+    sockets::http_status(gateway.plain, "GET", "/").await.context("the HTTP listener stopped responding")?;
     Ok(took)
 }

@@ -25,20 +25,20 @@ pub(super) async fn through_envoy(lab: &Lab, plane: &Plane, objects: &Objects) -
     let listener = sockets::listen(BACKEND).context("cannot listen as a gateway's backend")?;
     let router: axum::Router = axum::Router::new().fallback(|| async { ANSWER });
     let _backend = AbortOnDropHandle::new(tokio::spawn(async move { axum::serve(listener, router).await }));
-    let portolan = Portolan::new(None).context("cannot find this program")?;
+    let portolan = Portolan::new(None).context("cannot find the path of this executable")?;
     let asked = format!("--address={}", plane.admin());
     let command =
         ["bootstrap", "envoy", "--gateway=shop/edge", "--zone=here-a", "--node-id=edge-2", "--plaintext", &asked];
     let printed = portolan.run(&command).await?;
     let (bootstrap, log) = (lab.folder.join("envoy.json"), lab.folder.join("envoy.log"));
-    std::fs::write(&bootstrap, printed).context("cannot write a bootstrap")?;
+    std::fs::write(&bootstrap, printed).context("cannot write an xDS bootstrap file")?;
     let mut process = envoy::launch(&portolan, &lab.tools.envoy, "Envoy", log, &bootstrap).start()?;
 
     until_answered("a request reaches the backend through Envoy", ANSWER).await?;
     objects.route("cart", "/cart", "nowhere", 80).await?;
     until_answered("Envoy fails the requests of a route without a backend", StatusCode::INTERNAL_SERVER_ERROR).await?;
     objects.route("cart", "/cart", "a", 80).await?;
-    until_answered("Envoy follows the mended route", ANSWER).await?;
+    until_answered("Envoy follows the corrected route", ANSWER).await?;
 
     // Later checks need its ports.
     let killed = process.kill();
@@ -49,7 +49,7 @@ pub(super) async fn through_envoy(lab: &Lab, plane: &Plane, objects: &Objects) -
 async fn until_answered(what: &str, wanted: StatusCode) -> anyhow::Result<()> {
     eventually(what, SOON, || async {
         let status = sockets::http_status(WEB, "GET", "/cart").await?;
-        ensure!(status == wanted.as_u16(), "it answers {status}, not {wanted}");
+        ensure!(status == wanted.as_u16(), "HTTP status {status}, expected {wanted}");
         Ok(Some(()))
     })
     .await
