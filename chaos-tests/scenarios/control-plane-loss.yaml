@@ -1,4 +1,4 @@
-# One control plane dies, then all of them: no call notices.
+# Kills one control plane, then all of them. No call fails, and the affected clients are no slower than the others.
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
 metadata: {name: control-plane-loss}
@@ -16,7 +16,7 @@ spec:
   duration: 36s
   expect:
     - {name: one-gone, after: kill-one, processGone: true}
-    - {name: latency, after: kill-one, p99Within: {factor: 1.5, of: {from: 2s, until: 10s}}}
+    - {name: latency, after: kill-one, clientsIn: $one, p99Within: {factor: 1.5}}
     - {name: all-gone, after: kill-all, processGone: true}
     - {name: in-zone, after: kill-all, inZoneSharePercent: {min: 99}}
     - {name: failed, failed: {max: 0}}

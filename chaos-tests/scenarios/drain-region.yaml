@@ -1,4 +1,4 @@
-# A region is drained for maintenance, and given back.
+# Drains a region for maintenance, then restores it. No call fails.
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
 metadata: {name: drain-region}

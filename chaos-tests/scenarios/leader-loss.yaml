@@ -1,4 +1,4 @@
-# The control plane that leads the policy group dies: another one leads, and nothing acknowledged is lost.
+# Kills the Raft leader. A new leader accepts policy writes, and no acknowledged write is lost.
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
 metadata: {name: leader-loss}

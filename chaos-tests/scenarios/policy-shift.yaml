@@ -1,4 +1,4 @@
-# A TrafficPolicy moves a service's weight from one cluster to another.
+# Shifts a service's traffic from one cluster to another with a TrafficPolicy.
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
 metadata: {name: policy-shift}

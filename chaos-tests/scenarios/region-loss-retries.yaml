@@ -1,4 +1,4 @@
-# region-loss with retries on: nobody notices.
+# Like region-loss, with retries enabled. No call fails.
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
 metadata: {name: region-loss-retries}

@@ -1,4 +1,5 @@
-# A whole region dies, its control planes too: its clients go where the topology says, and come back as a ramp.
+# Kills a region's backends and control planes. Its clients fail over by the topology's weights, and fail back gradually
+# after the restart.
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
 metadata: {name: region-loss}

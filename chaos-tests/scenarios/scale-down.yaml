@@ -1,5 +1,4 @@
-# A service that has callers and calls another loses half its backends: what is left shares the load evenly, and so do
-# those that it calls.
+# Halves the backends of a service that calls another service. Load stays even across the backends of both.
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
 metadata: {name: scale-down}

@@ -1,5 +1,5 @@
-# 60% of a zone's backends turn unready. What is left carries 1.4 × 40% = 56% of the zone's load (`overprovisioningPercent`
-# is 140 by default); 44% leaves.
+# Marks 60% of a zone's backends unready. The zone keeps 1.4 × 40% = 56% of its traffic (`overprovisioningPercent` is 140
+# by default), and 44% spills over.
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
 metadata: {name: zone-degraded}

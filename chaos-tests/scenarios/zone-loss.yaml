@@ -1,4 +1,4 @@
-# One zone loses all its backends: its clients go on in the zones next to it.
+# Kills all backends in one zone. Its clients fail over to the other zones of the region.
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
 metadata: {name: zone-loss}
@@ -11,7 +11,7 @@ spec:
     - {name: checkout.shop, port: 8080, backendsPerZone: 2, latency: 5ms}
   clients:
     - {service: checkout.shop, rate: 80, timeout: 1s}
-    - {service: checkout.shop, within: $lost, perZone: 2, rate: 220, timeout: 1s}   # enough calls behind the split
+    - {service: checkout.shop, within: $lost, perZone: 2, rate: 220, timeout: 1s}   # enough calls to measure `near`
   steps:
     - {name: kill, at: 8s, kill: {scope: $lost, what: [backends]}}
   duration: 20s

@@ -1,6 +1,6 @@
-//! A backend process: answers [`Echo`](crate::echo) calls at one address, with its name, after its latency.
+//! A backend process: serves `Echo` calls on one address and replies with its name after a configured latency.
 //!
-//! It holds on to its runner's [`lifeline`], and ends in good order when told to, as a terminating pod does.
+//! It exits when the runner does. On request it shuts down gracefully, like a terminating Pod.
 
 pub(crate) mod load_report;
 
@@ -31,19 +31,19 @@ const TRY_EVERY: Duration = Duration::from_millis(100);
 /// What a backend is started with.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Options {
-    /// Its name, as it answers.
+    /// The name that the backend sends in its replies.
     #[arg(long)]
     pub name: String,
-    /// Where it listens.
+    /// The address to listen on.
     #[arg(long)]
     pub listen: SocketAddr,
-    /// How long an answer takes, in milliseconds.
+    /// Delay before each reply, in milliseconds.
     #[arg(long, default_value_t = 0)]
     pub latency_ms: u64,
-    /// The xDS name of the service that it calls once for each request.
+    /// The xDS target that the backend calls once per request.
     #[arg(long, requires = "bootstrap")]
     pub calls: Option<String>,
-    /// The xDS bootstrap for that.
+    /// The xDS bootstrap file for `--calls`.
     #[arg(long)]
     pub bootstrap: Option<PathBuf>,
 }
@@ -87,9 +87,11 @@ pub async fn run(options: Options) -> anyhow::Result<()> {
     }
     let latency = Duration::from_millis(options.latency_ms);
     let backend = Backend { name: options.name, latency, callee, open: Arc::default() };
-    let listener = sockets::listen(options.listen).with_context(|| format!("cannot listen at {}", options.listen))?;
+    let listener = sockets::listen(options.listen).with_context(|| format!("cannot listen on {}", options.listen))?;
     let mut stdout = std::io::stdout();
-    writeln!(stdout, "{LISTENING}").and_then(|()| stdout.flush()).context("cannot tell that it listens")?;
+    writeln!(stdout, "{LISTENING}")
+        .and_then(|()| stdout.flush())
+        .context("cannot write the readiness line to standard output")?;
     tonic::transport::Server::builder()
         .layer(MapResponseLayer::new(load_report::tell))
         .add_service(EchoServer::new(backend))
@@ -97,5 +99,5 @@ pub async fn run(options: Options) -> anyhow::Result<()> {
             drop(told_to_finish.await)
         })
         .await
-        .context("serving failed")
+        .context("the gRPC server failed")
 }

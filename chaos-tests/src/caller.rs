@@ -1,5 +1,5 @@
-//! A client of the test service over the Portolan client library: what the scenario's clients and the backends that call
-//! others use.
+//! A client of the test service, built on `portolan-client`. Used by a scenario's clients and by backends that call
+//! another service.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,11 +1,11 @@
-//! The command line of `portolan-chaos`.
+//! The `portolan-chaos` command line.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use portolan_topology::diagnostic::nearest;
 use portolan_topology::topology::Topology;
 
@@ -15,7 +15,7 @@ use crate::scenario::{self, Scenario, builtin};
 use crate::terminal::Terminal;
 use crate::{backend, lifeline, simulate};
 
-/// Proves failover: runs a scenario against real control planes, backends and clients, and says what held.
+/// Tests failover: runs a scenario against real control planes, backends and clients, and checks its expectations.
 #[derive(Debug, Parser)]
 #[command(name = "portolan-chaos", version, arg_required_else_help = true)]
 struct Arguments {
@@ -25,19 +25,24 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a scenario: exit status 0 if every expectation held.
+    /// Run a scenario. Exits with 0 if every expectation is met.
     Run(RunArguments),
-    /// List the scenarios that come with this program.
+    /// List the built-in scenarios.
     List,
-    /// Simulate the gossip of a large fleet: exit status 0 if changes spread as fast and as cheaply as they must.
+    /// Simulate gossip in a large fleet. Exits with 0 if propagation time and bandwidth meet their targets.
     Simulate(simulate::Arguments),
     #[cfg(feature = "suites")]
     #[command(flatten)]
     Suite(crate::suites::Command),
-    /// A scenario's backend.
+    /// Print a shell completion script.
+    Completion {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Run one backend of a scenario.
     #[command(hide = true)]
     Backend(backend::Options),
-    /// Another build of the control plane, tied to the runner.
+    /// Run another program, and kill it when the runner exits.
     #[command(hide = true)]
     Supervise {
         program: PathBuf,
@@ -48,19 +53,19 @@ enum Command {
 
 #[derive(Debug, clap::Args)]
 struct RunArguments {
-    /// A scenario that comes with this program, or a file.
+    /// The name of a built-in scenario, or a scenario file.
     #[arg(value_name = "NAME|FILE")]
     scenario: String,
-    /// Run it on this topology instead of the scenario's own.
+    /// Use this topology file instead of the scenario's `spec.topology`.
     #[arg(long, value_name = "FILE")]
     topology: Option<PathBuf>,
-    /// Where report.json and report.html go.
+    /// Directory for report.json and report.html. Default: `report/NAME`.
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
-    /// Run this build of the control plane instead of the one in this program.
+    /// Run this `portolan` binary instead of the built-in control plane.
     #[arg(long, value_name = "PATH")]
     portolan: Option<PathBuf>,
-    /// Leave everything running after the verdict, until Ctrl-C.
+    /// Keep the processes running after the verdict, until Ctrl-C.
     #[arg(long)]
     keep: bool,
 }
@@ -81,6 +86,7 @@ pub fn main() -> ExitCode {
         Command::Simulate(arguments) => simulate::run(&arguments, &Terminal::new()),
         #[cfg(feature = "suites")]
         Command::Suite(suite) => suite.run(),
+        Command::Completion { shell } => completion(shell),
         Command::Backend(options) => serve_backend(options),
         Command::Supervise { program, arguments } => supervise(&program, &arguments),
     };
@@ -107,6 +113,14 @@ fn supervise(program: &Path, arguments: &[String]) -> anyhow::Result<ExitCode> {
     let status = runner::supervise::supervise(program, arguments)?;
     let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal)).unwrap_or(1);
     Ok(ExitCode::from(u8::try_from(code).unwrap_or(1)))
+}
+
+fn completion(shell: clap_complete::Shell) -> anyhow::Result<ExitCode> {
+    // Buffered, because clap_complete panics if the reader closes the pipe.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Arguments::command(), "portolan-chaos", &mut script);
+    Terminal::plain().say(String::from_utf8(script)?.trim_end());
+    Ok(ExitCode::SUCCESS)
 }
 
 fn list() {
@@ -167,7 +181,7 @@ fn load(arguments: &RunArguments) -> Result<(Scenario, Topology), Refusal> {
             let suggestion = nearest(given, builtin::ALL.iter().map(|builtin| builtin.name));
             let suggestion = suggestion.map(|name| format!("; did you mean `{name}`?")).unwrap_or_default();
             return Err(Refusal::usage(format!(
-                "no scenario `{given}`; expected a file or a name that `portolan-chaos list` shows{suggestion}"
+                "unknown scenario `{given}`; expected a file or a name from `portolan-chaos list`{suggestion}"
             )));
         }
         None => (given.clone(), read(Path::new(given))?),
@@ -183,7 +197,9 @@ fn load(arguments: &RunArguments) -> Result<(Scenario, Topology), Refusal> {
             (path.display().to_string(), read(&path)?)
         }
         (None, None) => {
-            return Err(Refusal::usage(format!("{file} names no topology; give it one, or pass --topology FILE")));
+            return Err(Refusal::usage(format!(
+                "{file} has no topology; set `spec.topology`, or pass --topology FILE"
+            )));
         }
     };
     let (topology, _) = Topology::parse(&topology_file, &topology_text)?;
@@ -197,8 +213,6 @@ fn read(path: &Path) -> anyhow::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]

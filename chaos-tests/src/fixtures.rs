@@ -1,4 +1,4 @@
-//! A scenario and a run made by hand, for the tests of verdicts and reports.
+//! A synthetic scenario and run, for the verdict and report tests.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! What ties a child process to its runner: standard input, a pipe that closes however the runner ends.
+//! Ends a child process when its runner exits. The child's standard input is a pipe, which closes even if the runner is
+//! killed.
 
 use std::io::BufRead;
 

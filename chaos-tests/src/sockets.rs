@@ -1,4 +1,4 @@
-//! The one place of this crate that opens sockets: real processes on real loopback addresses are its subject.
+//! Socket helpers: listen, connect and probe. Other modules open their sockets through these.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener as StdListener};
@@ -50,7 +50,7 @@ pub(crate) async fn http_status(address: SocketAddr, method: &str, path: &str) -
         let mut line = [0; 12];
         stream.read_exact(&mut line).await?;
         let status = std::str::from_utf8(&line[9..]).ok().and_then(|digits| digits.parse().ok());
-        status.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "not an HTTP answer"))
+        status.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the response is not HTTP"))
     };
     tokio::time::timeout(Duration::from_secs(2), talk).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }

@@ -1,5 +1,5 @@
-//! What a person sees while a scenario runs: lines, and on a terminal a progress bar and a live table of who sends where.
-//! The one place of this crate that writes to standard output.
+//! Console output: plain lines and, on a terminal, a progress bar and a live traffic table. No other module writes a
+//! run's output to standard output.
 
 use std::io::{IsTerminal, Write};
 use std::time::Duration;

@@ -79,7 +79,7 @@ fn a_backend_says_which_address_it_cannot_have() {
     let mut message = String::new();
     refused.0.stderr.as_mut().unwrap().read_to_string(&mut message).unwrap();
     assert_eq!(refused.0.wait().unwrap().code(), Some(1));
-    assert!(message.contains(&format!("cannot listen at {address}")), "{message}");
+    assert!(message.contains(&format!("cannot listen on {address}")), "{message}");
 }
 
 #[test]
@@ -104,6 +104,12 @@ fn the_list_names_every_scenario_and_says_what_it_is_about() {
     for builtin in portolan_chaos::scenario::builtin::ALL {
         assert!(list.lines().any(|line| line.starts_with(builtin.name) && line.len() > builtin.name.len() + 20));
     }
+}
+
+#[test]
+fn the_completion_script_has_the_subcommands_and_flags() {
+    let script = String::from_utf8(chaos(&["completion", "bash"]).stdout).unwrap();
+    assert!(script.contains("simulate") && script.contains("--topology"), "{script}");
 }
 
 #[test]

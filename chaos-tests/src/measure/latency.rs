@@ -2,13 +2,23 @@
 
 use std::time::Duration;
 
-use super::record::{Record, Selection};
+use super::record::{Call, Record, Selection};
 
 /// The 99th percentile of the selected successful calls, and how many they are. `None` without any.
 #[must_use]
 pub fn p99(record: &Record, selection: &Selection) -> Option<(Duration, usize)> {
-    let mut latencies: Vec<_> =
-        record.select(selection).filter(|call| call.ok).map(|call| call.end - call.start).collect();
+    p99_of(record.select(selection))
+}
+
+/// Like [`p99`], for the clients outside the selection's scope.
+pub(crate) fn p99_of_other_clients(record: &Record, selection: &Selection) -> Option<(Duration, usize)> {
+    let scope = selection.clients_in.as_ref()?;
+    let all = Selection { clients_in: None, ..selection.clone() };
+    p99_of(record.select(&all).filter(|call| !scope.contains(&record.client(call.client).locality)))
+}
+
+fn p99_of<'a>(calls: impl Iterator<Item = &'a Call>) -> Option<(Duration, usize)> {
+    let mut latencies: Vec<_> = calls.filter(|call| call.ok).map(|call| call.end - call.start).collect();
     let calls = latencies.len();
     percentile(&mut latencies, 99).map(|latency| (latency, calls))
 }

@@ -1,7 +1,7 @@
-//! What a run's record says: shares, failures, how fast traffic moved, how slowly it came back. Pure: every figure of a
-//! report is a function of the [`Record`], so that it can be checked on records made by hand.
+//! Statistics of a run: traffic shares, failures, failover time and failback ramp. Each is a pure function of the
+//! [`Record`], so it can be tested on synthetic records.
 //!
-//! A call belongs to the moment at which it started; windows are half open.
+//! A call is attributed to its start time. Windows are half-open.
 
 mod balance;
 mod latency;
@@ -14,6 +14,7 @@ mod shares;
 mod tests;
 
 pub use balance::{Balance, balance};
+pub(crate) use latency::p99_of_other_clients;
 pub use latency::{p99, percentile};
 pub use moved::{MOVED_PERCENT, WINDOW, moved};
 pub use ramp::{Ramp, ramp};

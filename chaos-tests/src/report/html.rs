@@ -33,7 +33,7 @@ pub(super) fn page(report: &Report, scenario: &Scenario, observed: &Observed) ->
     let requests = &report.requests;
     let _ = writeln!(
         page,
-        "<p>{} calls in {:.0} s, {} failed; {} were in flight at a kill. Portolan {}.</p>",
+        "<p>{} calls in {:.0} s, {} failed; {} were in flight to a killed backend. Portolan {}.</p>",
         requests.total,
         scenario.duration.as_secs_f64(),
         requests.failed,
@@ -49,7 +49,7 @@ pub(super) fn page(report: &Report, scenario: &Scenario, observed: &Observed) ->
 }
 
 fn expectations(page: &mut String, report: &Report) {
-    page.push_str("<h2>Expectations</h2>\n<table><tr><th></th><th>Name</th><th>Measured</th><th>Wanted</th></tr>\n");
+    page.push_str("<h2>Expectations</h2>\n<table><tr><th></th><th>Name</th><th>Measured</th><th>Expected</th></tr>\n");
     for outcome in &report.expectations {
         let (class, sign) = if outcome.held { ("pass", "✓") } else { ("fail", "✗") };
         let _ = writeln!(
@@ -68,8 +68,8 @@ fn steps(page: &mut String, report: &Report) {
         return;
     }
     page.push_str(
-        "<h2>Steps</h2>\n<table><tr><th>At</th><th>Name</th><th>Action</th><th>Moved after</th><th>Then answered \
-         by</th></tr>\n",
+        "<h2>Steps</h2>\n<table><tr><th>At</th><th>Name</th><th>Action</th><th>Failover time</th><th>Traffic \
+         afterwards</th></tr>\n",
     );
     for step in &report.steps {
         let moved = step.moved_after_ms.map_or_else(|| "–".to_owned(), |ms| format!("{ms} ms"));
@@ -112,13 +112,13 @@ fn plots(page: &mut String, scenario: &Scenario, observed: &Observed) {
         format!("c{}", place % COLOURS)
     };
 
-    page.push_str("<h2>Who answers</h2>\n<p class=\"legend\">");
+    page.push_str("<h2>Traffic by region</h2>\n<p class=\"legend\">");
     for region in &regions {
         let _ = write!(page, "<span><i class=\"{}\"></i>{region}</span>", class(region));
     }
     page.push_str("</p>\n");
     for (from, by_region) in &series.answered {
-        let title = format!("Successful calls of clients in {from}, by the answering region");
+        let title = format!("Successful calls from clients in {from}, by backend region");
         let frame = frame(title.clone(), 170.0, 100.0, "%");
         let totals: Vec<usize> =
             (0..series.calls.len()).map(|index| by_region.values().map(|values| values[index]).sum()).collect();
@@ -134,7 +134,7 @@ fn plots(page: &mut String, scenario: &Scenario, observed: &Observed) {
 
     let failed: Vec<f64> = series.failed.iter().map(|count| *count as f64).collect();
     let most = failed.iter().copied().fold(0.0, f64::max);
-    let title = format!("Failed calls in each {} ms", series.window.as_millis());
+    let title = format!("Failed calls per {} ms", series.window.as_millis());
     page.push_str("<h2>Errors</h2>\n");
     // An axis of whole calls.
     let frame_of_errors = frame(title.clone(), 130.0, round_up(most).max(4.0), "");

@@ -1,4 +1,4 @@
-//! What a run leaves behind: `report.json` for programs and `report.html` for people. Pure up to [`write`].
+//! The reports of a run: `report.json` and `report.html`. Only [`write()`] does I/O.
 
 mod html;
 mod json;

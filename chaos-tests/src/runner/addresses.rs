@@ -67,7 +67,7 @@ impl Addresses {
                 return Ok(address);
             }
         }
-        Err(io::Error::new(io::ErrorKind::AddrInUse, format!("no free port at {host}")))
+        Err(io::Error::new(io::ErrorKind::AddrInUse, format!("no free port on {host}")))
     }
 }
 

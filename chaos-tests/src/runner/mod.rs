@@ -1,4 +1,4 @@
-//! Runs a scenario: starts everything, puts the faults in on time, and takes everything down again.
+//! Runs a scenario: starts the processes, injects the faults on schedule, and stops everything afterwards.
 
 pub(crate) mod addresses;
 pub(crate) mod bootstrap;

@@ -42,13 +42,14 @@ impl PolicyWriter {
                 Ok(said) => {
                     let revision =
                         serde_json::from_str(&said).ok().and_then(|said| revisions_in(&said).into_iter().max());
-                    return revision
-                        .ok_or_else(|| anyhow::anyhow!("`policy apply` named no revision: {}", said.trim()));
+                    return revision.ok_or_else(|| {
+                        anyhow::anyhow!("the output of `policy apply` has no revision: {}", said.trim())
+                    });
                 }
                 Err(error) => last = Some(error),
             }
         }
-        Err(last.map_or_else(|| anyhow::anyhow!("no control plane runs"), Into::into))
+        Err(last.map_or_else(|| anyhow::anyhow!("no control plane is running"), Into::into))
     }
 
     /// The same, tried again until `deadline`: the policy group may not be born yet.
@@ -70,7 +71,9 @@ impl PolicyWriter {
             }
         };
         let applied = tokio::time::timeout_at(deadline, tries).await;
-        applied.map_err(|_| last.unwrap_or_else(|| anyhow::anyhow!("no control plane took it in time")))
+        applied.map_err(|_| {
+            last.unwrap_or_else(|| anyhow::anyhow!("no control plane accepted the policy before the timeout"))
+        })
     }
 
     /// Runs a command at the first of `planes` at which it works.
@@ -83,7 +86,7 @@ impl PolicyWriter {
                 Err(error) => last = Some(error),
             }
         }
-        Err(last.map_or_else(|| anyhow::anyhow!("no control plane runs"), Into::into))
+        Err(last.map_or_else(|| anyhow::anyhow!("no control plane is running"), Into::into))
     }
 
     /// The control plane that leads the policy group, as the first of `planes` that knows says.
@@ -96,19 +99,19 @@ impl PolicyWriter {
                 return Ok(found);
             }
         }
-        anyhow::bail!("no control plane knows who leads the policy group")
+        anyhow::bail!("no control plane reports a Raft leader")
     }
 
     /// The version that the first of `planes` runs: all are the same program.
     pub(crate) async fn version(&self, planes: &[usize]) -> anyhow::Result<String> {
-        let plane = planes.first().ok_or_else(|| anyhow::anyhow!("no control plane runs"))?;
+        let plane = planes.first().ok_or_else(|| anyhow::anyhow!("no control plane is running"))?;
         let status = self.status(*plane).await?;
-        version_in(&status).map(str::to_owned).ok_or_else(|| anyhow::anyhow!("`status` names no version"))
+        version_in(&status).map(str::to_owned).ok_or_else(|| anyhow::anyhow!("the output of `status` has no version"))
     }
 
     /// The revisions that are in the history.
     pub(crate) async fn history(&self, planes: &[usize]) -> anyhow::Result<Vec<u64>> {
-        let plane = planes.first().ok_or_else(|| anyhow::anyhow!("no control plane runs"))?;
+        let plane = planes.first().ok_or_else(|| anyhow::anyhow!("no control plane is running"))?;
         let said = self.portolan.run(&["policy", "history", "-o", "json", "--address", &self.admin(*plane)]).await?;
         Ok(revisions_in(&serde_json::from_str(&said)?))
     }

@@ -31,7 +31,7 @@ pub(crate) enum CommandError {
         source: io::Error,
     },
     /// It took too long.
-    #[error("`{command}` took more than {} s", COMMAND_TIMEOUT.as_secs())]
+    #[error("`{command}` timed out after {} s", COMMAND_TIMEOUT.as_secs())]
     TooLong {
         /// The command.
         command: String,

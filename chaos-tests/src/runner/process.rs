@@ -28,7 +28,7 @@ pub(crate) enum ProcessError {
         source: io::Error,
     },
     /// It ended by itself.
-    #[error("{name} ended by itself ({status}); the end of its log:\n{log}")]
+    #[error("{name} exited unexpectedly ({status}); last lines of its log:\n{log}")]
     Ended {
         /// Which.
         name: String,
@@ -38,7 +38,7 @@ pub(crate) enum ProcessError {
         log: String,
     },
     /// It did not come up.
-    #[error("{name} was not ready within {} s; the end of its log:\n{log}", within.as_secs())]
+    #[error("{name} was not ready within {} s; last lines of its log:\n{log}", within.as_secs())]
     NotReady {
         /// Which.
         name: String,
@@ -125,7 +125,7 @@ impl Launch {
         let stdin = child.stdin.take();
         match child.stdout.take() {
             Some(stdout) => Ok((Process { launch: self, child, stdin }, stdout)),
-            None => Err(self.failed(io::Error::other("it has no standard output"))),
+            None => Err(self.failed(io::Error::other("its standard output is not captured"))),
         }
     }
 
@@ -254,7 +254,7 @@ pub(crate) fn tail(log: &Path) -> String {
         })
     };
     match read() {
-        Ok(text) if text.trim().is_empty() => "(it wrote nothing)".to_owned(),
+        Ok(text) if text.trim().is_empty() => "(empty)".to_owned(),
         Ok(text) => text.trim_end().to_owned(),
         Err(error) => format!("({}: {error})", log.display()),
     }

@@ -54,12 +54,12 @@ pub struct Options {
 
 /// Runs a scenario; whether every expectation held. Nothing of the run but its report is left.
 pub async fn run(options: Options, terminal: &mut Terminal) -> anyhow::Result<bool> {
-    let folder = RunFolder::create(&std::env::temp_dir()).context("cannot make a folder for the run")?;
+    let folder = RunFolder::create(&std::env::temp_dir()).context("cannot create the run's temporary directory")?;
     let paths = RunPaths(folder.path().to_owned());
     let scenario = Arc::new(options.scenario.clone());
     let mut addresses = Addresses::new(options.seed);
     let site = Arc::new(Site::new(&scenario, &options.topology, &mut addresses).context("cannot find free addresses")?);
-    let portolan = Portolan::new(options.portolan.clone()).context("cannot find this program")?;
+    let portolan = Portolan::new(options.portolan.clone()).context("cannot find the path of this executable")?;
     let mut run = Run {
         fleet: Fleet::new(Arc::clone(&site), Arc::clone(&scenario), portolan.clone(), paths.clone()),
         policy: PolicyWriter { site: Arc::clone(&site), portolan, paths: paths.clone() },
@@ -70,7 +70,7 @@ pub async fn run(options: Options, terminal: &mut Terminal) -> anyhow::Result<bo
         site,
         paths,
     };
-    let mut interrupts = Interrupts::new().context("cannot wait for signals")?;
+    let mut interrupts = Interrupts::new().context("cannot install signal handlers")?;
     let played = tokio::select! {
         played = run.play(terminal) => played,
         () = interrupts.next() => Err(anyhow::anyhow!("interrupted")),
@@ -124,11 +124,11 @@ impl Run {
         self.prepare().await?;
         let starting = Instant::now();
         self.fleet.start().await?;
-        terminal.say(&format!("up after {:.1} s", starting.elapsed().as_secs_f64()));
+        terminal.say(&format!("ready after {:.1} s", starting.elapsed().as_secs_f64()));
         let version = self.policy.version(&self.fleet.living_planes()).await?;
         self.apply_policies(terminal).await;
         let connected = Clients::connect(&self.site, &self.paths).await?;
-        terminal.say("every client has had an answer; time 0");
+        terminal.say("all clients are connected; the scenario starts (time 0)");
         self.observe(connected, terminal).await?;
         self.conclude(&version, terminal)
     }
@@ -156,7 +156,7 @@ impl Run {
             && let Err(error) = self.policy.apply_by(deadline, "born", &super::policy::probe_document(0), &planes).await
         {
             let message = format!("{error:#}");
-            self.observed.troubles.push(Trouble { what: "policy group".to_owned(), message });
+            self.observed.troubles.push(Trouble { what: "Raft group".to_owned(), message });
         }
     }
 
@@ -271,7 +271,7 @@ impl Run {
     fn show_commands(&self, terminal: &Terminal) {
         let living = self.fleet.living_planes();
         let Some(plane) = living.first().map(|plane| &self.site.control_planes[*plane]) else {
-            terminal.say("no control plane is left to ask; Ctrl-C ends");
+            terminal.say("no control plane is running; press Ctrl-C to stop");
             return;
         };
         let admin = plane.admin.to_string();
@@ -279,11 +279,11 @@ impl Run {
         let zone = plane.locality.zone.as_ref().map_or("", |zone| zone.as_str());
         let scope = scope_of_interest(&self.scenario)
             .map_or_else(|| format!("region={}", plane.locality.region), ToString::to_string);
-        terminal.say("everything stays up until Ctrl-C; try:");
+        terminal.say("the processes keep running until Ctrl-C; try:");
         let commands: [&[&str]; 3] = [
             &["status", "--address", &admin],
             &["explain", &service, "--from", zone, "--address", &admin],
-            &["drain", &scope, "--reason", "a trial", "--over", "10s", "--address", &admin],
+            &["drain", &scope, "--reason", "test", "--over", "10s", "--address", &admin],
         ];
         for command in commands {
             terminal.say(&format!("  {}", self.policy.portolan.command_line(command)));
@@ -307,7 +307,7 @@ fn table(outcomes: &[Outcome], terminal: &Terminal) -> Vec<String> {
     let width = |text: fn(&Outcome) -> &str| outcomes.iter().map(|outcome| text(outcome).chars().count()).max();
     let name = width(|outcome| &outcome.name).unwrap_or(0).max(11);
     let measured = width(|outcome| &outcome.measured).unwrap_or(0).clamp(8, 60);
-    let header = format!("  {:<name$}  {:<measured$}  {}", "EXPECTATION", "MEASURED", "WANTED");
+    let header = format!("  {:<name$}  {:<measured$}  {}", "EXPECTATION", "MEASURED", "EXPECTED");
     let rows = outcomes.iter().map(|outcome| {
         let sign = if outcome.held { terminal.tone("✓", Tone::Good) } else { terminal.tone("✗", Tone::Bad) };
         format!("{sign} {:<name$}  {:<measured$}  {}", outcome.name, outcome.measured, outcome.wanted)

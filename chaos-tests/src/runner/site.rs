@@ -132,7 +132,7 @@ impl Site {
         paths: &RunPaths,
     ) -> anyhow::Result<()> {
         let clusters = self.control_planes.iter().map(|plane| &plane.cluster);
-        paths.make(clusters).context("cannot make the run's folders")?;
+        paths.make(clusters).context("cannot create the run's directories")?;
         std::fs::write(paths.topology(), self.rewritten(topology).to_yaml()).context("cannot write the topology")?;
         let (certs, topology) = (paths.certs().display().to_string(), paths.topology().display().to_string());
         // Where the topology gives addresses that nobody has, the certificates still name those that are dialled.

@@ -45,7 +45,7 @@ impl Stage<'_> {
             Action::Scale { service, per_zone } => {
                 let gone = self.fleet.scale(service, *per_zone)?;
                 self.removed.extend(gone.iter().map(|backend| (*backend, began)));
-                format!("{} backends go", gone.len())
+                format!("{} backends removed", gone.len())
             }
             Action::Drain { scope, over, restore_over } => {
                 let [over, back] = [over, restore_over].map(|time| format!("{}ms", time.as_millis()));
@@ -104,7 +104,7 @@ impl Stage<'_> {
             });
         }
         let who = leader.map(|leader| format!("{}, ", site.control_planes[leader].cluster)).unwrap_or_default();
-        Ok(format!("{who}{count} processes gone after {}", spoken(longest)))
+        Ok(format!("{who}{count} processes exited after {}", spoken(longest)))
     }
 
     async fn command(&mut self, step: &str, arguments: &[&str]) -> String {

@@ -26,7 +26,7 @@ const MOST_CLIENTS: usize = 2_000;
 pub(super) fn check(file: doc::File, topology: &Topology, report: &mut Report) -> Option<Scenario> {
     for (value, wanted) in [(&file.api_version, super::API_VERSION), (&file.kind, super::KIND)] {
         if **value != wanted {
-            report.error(value.span, format!("`{}` is not known here", **value)).expected(format!("`{wanted}`"));
+            report.error(value.span, format!("unsupported value `{}`", **value)).expected(format!("`{wanted}`"));
         }
     }
     let spec = file.spec;
@@ -64,9 +64,7 @@ pub(super) fn check(file: doc::File, topology: &Topology, report: &mut Report) -
         Some(expect) if !expect.is_empty() => Expectations { scenario: &scenario, roles: &roles }.all(expect, report),
         other => {
             let span = other.as_ref().map_or(spec.duration.span, |expect| expect.span);
-            report
-                .error(span, "the scenario expects nothing, so it would prove nothing")
-                .expected("`expect` with entries");
+            report.error(span, "the scenario has no expectations").expected("at least one entry in `expect`");
             Vec::new()
         }
     };
@@ -83,8 +81,8 @@ fn sizes(scenario: &Scenario, topology: &Topology, services: Span, clients: Span
         .sum();
     if backends > MOST_BACKENDS {
         report
-            .error(services, format!("{backends} backends"))
-            .expected(format!("at most {MOST_BACKENDS}: each is a process"));
+            .error(services, format!("too many backends: {backends}"))
+            .expected(format!("at most {MOST_BACKENDS}, because each is a process"));
     }
     let (mut count, mut rate) = (0, 0.0);
     for group in &scenario.clients {
@@ -93,11 +91,13 @@ fn sizes(scenario: &Scenario, topology: &Topology, services: Span, clients: Span
         rate += here as f64 * group.rate;
     }
     if count > MOST_CLIENTS {
-        report.error(clients, format!("{count} clients")).expected(format!("at most {MOST_CLIENTS}"));
+        report.error(clients, format!("too many clients: {count}")).expected(format!("at most {MOST_CLIENTS}"));
     }
     let calls = rate * scenario.duration.as_secs_f64();
     if calls > MOST_CALLS {
-        report.error(clients, format!("{calls:.0} calls")).expected(format!("at most {MOST_CALLS:.0}: all are kept"));
+        report
+            .error(clients, format!("too many calls: {calls:.0}"))
+            .expected(format!("at most {MOST_CALLS:.0}, because each is kept in memory"));
     }
 }
 
@@ -109,7 +109,7 @@ fn services(list: &[doc::Service], roles: &Roles<'_>, report: &mut Report) -> Ve
     for raw in list {
         match raw.name.parse::<ServiceId>() {
             Ok(id) if ids.contains(&id) => {
-                report.error(raw.name.span, format!("the service `{id}` stands here twice"));
+                report.error(raw.name.span, format!("duplicate service `{id}`"));
             }
             Ok(id) => ids.push(id),
             Err(error) => {
@@ -124,7 +124,7 @@ fn services(list: &[doc::Service], roles: &Roles<'_>, report: &mut Report) -> Ve
         let within = optional(raw.within.as_ref(), |text| roles.scope(text, report));
         let calls = optional(raw.calls.as_ref(), |text| service(text, &ids, report));
         if raw.port.value == 0 {
-            report.error(raw.port.span, "0 is not a port").expected("1 to 65535");
+            report.error(raw.port.span, "invalid port 0").expected("1 to 65535");
         }
         if let (Ok(id), Some(latency), Some(within), Some(calls)) = (raw.name.parse(), latency, within, calls) {
             checked.push(Service {
@@ -141,8 +141,8 @@ fn services(list: &[doc::Service], roles: &Roles<'_>, report: &mut Report) -> Ve
         let callee = raw.calls.as_ref().and_then(|calls| list.iter().find(|other| *other.name == **calls));
         if let (Some(calls), Some(_)) = (&raw.calls, callee.filter(|callee| callee.calls.is_some())) {
             report
-                .error(calls.span, format!("`{}` calls another service itself", **calls))
-                .expected("a service that calls none: one level is measured");
+                .error(calls.span, format!("`{}` also has `calls`", **calls))
+                .expected("a service without `calls`: only one level is supported");
         }
     }
     checked
@@ -155,7 +155,9 @@ fn clients(list: &[doc::Clients], ids: &[ServiceId], roles: &Roles<'_>, report: 
             at_least_one(per_zone, report);
         }
         if !(raw.rate.is_finite() && (0.1..=5_000.0).contains(&raw.rate.value)) {
-            report.error(raw.rate.span, format!("{} calls a second", *raw.rate)).expected("0.1 to 5000");
+            report
+                .error(raw.rate.span, format!("the rate {} is out of range", *raw.rate))
+                .expected("0.1 to 5000 calls per second");
         }
         let timeout = raw.timeout.as_ref().map_or(Some(Duration::from_secs(1)), |text| positive(text, report));
         let within = optional(raw.within.as_ref(), |text| roles.scope(text, report));
@@ -187,16 +189,18 @@ fn steps(
     for raw in list {
         let name = checked_name(&raw.name, report);
         if !names.insert((*raw.name).clone()) {
-            report.error(raw.name.span, format!("two steps are called `{}`", *raw.name));
+            report.error(raw.name.span, format!("duplicate step name `{}`", *raw.name));
         }
         let at = time(&raw.at, report);
         if let (Some(at), Some(duration)) = (at, duration) {
             if at >= duration {
                 report
-                    .error(raw.at.span, "the step comes when the scenario is over")
+                    .error(raw.at.span, "the step starts at or after the end of the scenario")
                     .expected("a time before `duration`");
             } else if at < previous {
-                report.error(raw.at.span, "the step comes before the one above it").expected("steps in order of time");
+                report
+                    .error(raw.at.span, "the step starts before the previous step")
+                    .expected("steps in chronological order");
             }
             previous = at;
         }
@@ -225,7 +229,9 @@ fn action(
     }
     if let Some(degrade) = &step.degrade {
         if !(1..=100).contains(&degrade.percent.value) {
-            report.error(degrade.percent.span, format!("{} percent", *degrade.percent)).expected("1 to 100");
+            report
+                .error(degrade.percent.span, format!("the percentage {} is out of range", *degrade.percent))
+                .expected("1 to 100");
         }
         let scope = roles.scope(&degrade.scope, report);
         actions.push(scope.map(|scope| Action::Degrade { scope, percent: *degrade.percent }));
@@ -248,7 +254,7 @@ fn action(
     }
     if actions.len() != 1 {
         report
-            .error(step.span, format!("the step `{}` does {} things", *step.name, actions.len()))
+            .error(step.span, format!("the step `{}` has {} actions", *step.name, actions.len()))
             .expected("exactly one of `kill`, `restart`, `degrade`, `drain`, `undrain`, `policy`, `scale`");
         return None;
     }
@@ -267,16 +273,16 @@ fn kill(kill: &doc::Kill, span: Span, roles: &Roles<'_>, report: &mut Report) ->
         (None, Some(role)) => {
             let doc::Role::Leader = role.value;
             if backends {
-                report.error(role.span, "the leader is a control plane").expected("`what: [controlPlane]` beside it");
+                report.error(role.span, "`role: leader` cannot select backends").expected("`what: [controlPlane]`");
             }
             Target::Leader
         }
         (Some(_), Some(role)) => {
-            report.error(role.span, "`role` stands beside `scope`").expected("one of them");
+            report.error(role.span, "`role` and `scope` are mutually exclusive").expected("one of them");
             return None;
         }
         (None, None) => {
-            report.error(span, "the kill does not say of what").expected("`scope` or `role: leader`");
+            report.error(span, "`kill` has no target").expected("`scope` or `role: leader`");
             return None;
         }
     };
@@ -299,14 +305,14 @@ fn scale(scale: &Spanned<doc::Scale>, ids: &[ServiceId], services: &[Service], r
         }
         (None, Some(to)) => **to,
         _ => {
-            report.error(scale.span, "`scale` needs one figure").expected("either `percent` or `to`");
+            report.error(scale.span, "`scale` needs exactly one size").expected("either `percent` or `to`");
             return None;
         }
     };
     if per_zone > now {
         report
-            .error(scale.span, format!("from {now} to {per_zone} backends a zone: scaling up is not supported yet"))
-            .expected("fewer backends than before");
+            .error(scale.span, format!("cannot scale up from {now} to {per_zone} backends per zone"))
+            .expected("at most the service's `backendsPerZone`");
         return None;
     }
     Some(Action::Scale { service: id, per_zone })
@@ -332,8 +338,8 @@ fn policy_document(
     };
     let (Some(service), Some(name)) = (service, text("name")) else {
         report
-            .error(spec.span, "the policy is for no service of this scenario")
-            .expected("`targetRefs` that name a Service or Namespace of `services`");
+            .error(spec.span, "the policy targets no service of this scenario")
+            .expected("`targetRefs` that name a Service or Namespace from `services`");
         return None;
     };
     if let Some(fields) = value.as_object_mut().filter(|_| retried.contains(service)) {
@@ -366,7 +372,9 @@ fn retried(list: &[doc::Clients], report: &mut Report) -> BTreeSet<ServiceId> {
         if list.iter().any(|other| *other.service == *raw.service && other.retries != raw.retries) {
             report
                 .error(raw.service.span, format!("some clients of `{}` retry and others do not", *raw.service))
-                .expected("the same `retries` for all clients of a service: it becomes a TrafficPolicy");
+                .expected(
+                    "the same `retries` for all clients of a service, because retries are set by its TrafficPolicy",
+                );
         }
     }
     list.iter().filter(|raw| raw.retries).filter_map(|raw| raw.service.parse().ok()).collect()
@@ -388,7 +396,9 @@ fn policies_for_retries(retried: &BTreeSet<ServiceId>, policies: &mut Vec<String
 pub(super) fn time(text: &Spanned<String>, report: &mut Report) -> Option<Duration> {
     let parsed = text.parse::<jiff::SignedDuration>().ok().and_then(|time| Duration::try_from(time).ok());
     if parsed.is_none() {
-        report.error(text.span, format!("`{}` is not a time", **text)).expected("such as `500ms`, `5s` or `1m30s`");
+        report
+            .error(text.span, format!("invalid duration `{}`", **text))
+            .expected("a duration such as `500ms`, `5s` or `1m30s`");
     }
     parsed
 }
@@ -397,7 +407,7 @@ pub(super) fn time(text: &Spanned<String>, report: &mut Report) -> Option<Durati
 pub(super) fn positive(text: &Spanned<String>, report: &mut Report) -> Option<Duration> {
     let time = time(text, report)?;
     if time.is_zero() {
-        report.error(text.span, "0 is too short").expected("a time above 0");
+        report.error(text.span, "the duration is 0").expected("a positive duration");
         return None;
     }
     Some(time)
@@ -405,7 +415,7 @@ pub(super) fn positive(text: &Spanned<String>, report: &mut Report) -> Option<Du
 
 fn at_least_one(count: &Spanned<u16>, report: &mut Report) {
     if **count == 0 {
-        report.error(count.span, "0 of them").expected("at least 1");
+        report.error(count.span, "the count is 0").expected("at least 1");
     }
 }
 
@@ -414,7 +424,7 @@ fn checked_name(name: &Spanned<String>, report: &mut Report) -> Option<String> {
     let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     if name.is_empty() || name.len() > 63 || !name.chars().all(plain) {
         report
-            .error(name.span, format!("`{}` is not a name", **name))
+            .error(name.span, format!("invalid name `{}`", **name))
             .expected("1 to 63 lower-case letters, digits and `-`");
         return None;
     }

@@ -185,7 +185,7 @@ pub(super) struct Ramp {
 #[derive(Debug, serde::Deserialize)]
 pub(super) struct P99 {
     pub(super) factor: Spanned<f64>,
-    pub(super) of: Spanned<WindowText>,
+    pub(super) of: Option<Spanned<WindowText>>,
 }
 
 #[derive(Debug, serde::Deserialize)]
@@ -246,4 +246,4 @@ macro_rules! text_or_mapping {
 }
 
 text_or_mapping!(ScopeText, Fields, String, "`$role`, `all` or one of `region`, `cluster`, `zone` with a name");
-text_or_mapping!(SharesText, Parts, f64, "`topology` or a part for each name");
+text_or_mapping!(SharesText, Parts, f64, "`topology` or a weight for each name");

@@ -33,7 +33,7 @@ impl Expectations<'_> {
         let mut names = BTreeSet::new();
         for raw in list {
             if !names.insert(raw.name.as_str()) {
-                report.error(raw.name.span, format!("two expectations are called `{}`", *raw.name));
+                report.error(raw.name.span, format!("duplicate expectation name `{}`", *raw.name));
             }
         }
         list.iter().filter_map(|raw| self.one(raw, report)).collect()
@@ -53,13 +53,15 @@ impl Expectations<'_> {
     fn between(&self, raw: &Spanned<doc::Expectation>, report: &mut Report) -> Option<Between> {
         if let Some(after) = &raw.after {
             if let Some(from) = raw.from.as_ref().or(raw.until.as_ref()) {
-                report.error(from.span, "`from` and `until` stand beside `after`").expected("one way to say when");
+                report
+                    .error(from.span, "`after` cannot be combined with `from` or `until`")
+                    .expected("only one of the two forms");
                 return None;
             }
             let step = self.scenario.steps.iter().position(|step| step.name == **after);
             if step.is_none() {
                 let names = self.scenario.steps.iter().map(|step| step.name.as_str());
-                report.error(after.span, format!("no step `{}`", **after)).nearest(after, names);
+                report.error(after.span, format!("unknown step `{}`", **after)).nearest(after, names);
             }
             return step.map(Between::AfterStep);
         }
@@ -71,7 +73,7 @@ impl Expectations<'_> {
 
     fn window(&self, from: Duration, until: Duration, span: Span, report: &mut Report) -> Option<Window> {
         if from >= until {
-            report.error(span, "the window ends before it begins").expected("`from` before `until`");
+            report.error(span, "the window is empty").expected("`from` before `until`");
             return None;
         }
         if until > self.scenario.duration {
@@ -103,36 +105,38 @@ impl Expectations<'_> {
             wanted.push(shares.map(|shares| Wanted::ClusterShares { shares, tolerance_points }));
         }
         if let Some(within) = &raw.moved_within {
-            let killed = self.step_scope(raw, window, "a `kill` of backends", report, |action| match action {
-                Action::Kill { target: Target::Scope(scope), backends: true, .. } => Some(scope.clone()),
-                _ => None,
-            });
+            let killed =
+                self.step_scope(raw, window, "a `kill` of the backends in one scope", report, |action| match action {
+                    Action::Kill { target: Target::Scope(scope), backends: true, .. } => Some(scope.clone()),
+                    _ => None,
+                });
             let within = positive(within, report);
             wanted.push(within.zip(killed).map(|(within, killed)| Wanted::MovedWithin { within, killed }));
         }
         if let Some(failed) = &raw.failed {
             if !failed.max_in_flight_at_kill && failed.max.is_none() {
-                report.error(failed.span, "`failed` says no bound").expected("`maxInFlightAtKill: true` or `max: 0`");
+                report.error(failed.span, "`failed` has no limit").expected("`maxInFlightAtKill: true` or `max: 0`");
             }
             let (max_in_flight_at_kill, max) = (failed.max_in_flight_at_kill, failed.max);
             wanted.push(Some(Wanted::Failed { max_in_flight_at_kill, max }));
         }
         if let Some(ramp) = &raw.ramps_back_over {
-            let returned = self.step_scope(raw, window, "a `restart` or `undrain`", report, |action| match action {
-                Action::Restart { target: Target::Scope(scope) } | Action::Undrain { scope } => Some(scope.clone()),
-                _ => None,
-            });
+            let returned =
+                self.step_scope(raw, window, "a `restart` or `undrain` of one scope", report, |action| match action {
+                    Action::Restart { target: Target::Scope(scope) } | Action::Undrain { scope } => Some(scope.clone()),
+                    _ => None,
+                });
             let steps = ramp.steps.map_or(RAMP_STEPS, |steps| *steps);
             if let Some(few) = ramp.steps.filter(|steps| !(1..=9).contains(&steps.value)) {
                 report
-                    .error(few.span, format!("{} steps", *few))
-                    .expected("1 to 9: they are seen when they are a tenth apart");
+                    .error(few.span, format!("the step count {} is out of range", *few))
+                    .expected("1 to 9, because steps are measured in tenths of the ramp");
             }
             let min = time(&ramp.min, report);
             wanted.push(min.zip(returned).map(|(min, returned)| Wanted::RampsBackOver { min, steps, returned }));
         }
         if let Some(p99) = &raw.p99_within {
-            wanted.push(self.p99(p99, report));
+            wanted.push(self.p99(p99, window, clients_in, report));
         }
         if let Some(gone) = &raw.process_gone {
             self.must_be_true(gone, report);
@@ -153,7 +157,7 @@ impl Expectations<'_> {
         if let Some(balance) = &raw.max_over_mean {
             let within = balance.within.as_ref().map_or(Some(Duration::ZERO), |text| time(text, report));
             if balance.max.value < 1.0 || !balance.max.is_finite() {
-                report.error(balance.max.span, "nothing is below its own mean").expected("at least 1.0");
+                report.error(balance.max.span, "the maximum cannot be below the mean").expected("at least 1.0");
             }
             let of = service(&balance.service, ids, report);
             wanted.push(of.zip(within).map(|(service, within)| Wanted::MaxOverMean {
@@ -163,7 +167,7 @@ impl Expectations<'_> {
             }));
         }
         if wanted.len() != 1 {
-            let message = format!("the expectation `{}` wants {} things", *raw.name, wanted.len());
+            let message = format!("the expectation `{}` has {} checks", *raw.name, wanted.len());
             report.error(raw.span, message).expected(KINDS);
             return None;
         }
@@ -183,15 +187,17 @@ impl Expectations<'_> {
         if found.is_none() {
             let span = raw.after.as_ref().map_or(raw.span, |after| after.span);
             report
-                .error(span, format!("the expectation `{}` does not say after what", *raw.name))
-                .expected(format!("`after` with the name of {wanted} of one scope"));
+                .error(span, format!("the expectation `{}` does not refer to a suitable step", *raw.name))
+                .expected(format!("`after` with the name of {wanted}"));
         }
         found
     }
 
     fn must_be_true(&self, flag: &Spanned<bool>, report: &mut Report) {
         if !flag.value {
-            report.error(flag.span, "`false` would expect nothing").expected("`true`, or no such expectation");
+            report
+                .error(flag.span, "`false` disables the check")
+                .expected("`true`; remove the expectation to check nothing");
         }
     }
 
@@ -209,17 +215,19 @@ impl Expectations<'_> {
             return Some(Wanted::RegionShares { shares, tolerance_points, from_topology: false });
         }
         if !matches!(&shares.value, doc::SharesText::Text(text) if text == "topology") {
-            report.error(shares.span, "not shares").expected("`topology`, or a part for each region");
+            report.error(shares.span, "invalid shares").expected("`topology`, or a weight for each region");
             return None;
         }
         let Some(region) = clients_in.and_then(|scope| self.roles.region_of(scope)) else {
-            report.error(shares.span, "`topology` needs to know whose failover").expected("`clientsIn` beside it");
+            report
+                .error(shares.span, "`topology` needs the clients' region to look up its failover weights")
+                .expected("`clientsIn`");
             return None;
         };
         let Some(targets) = topology.failover.get(&region) else {
             report
                 .error(shares.span, format!("the topology has no failover for {region}"))
-                .expected("`failover` there, or a part for each region here");
+                .expected("a `failover` entry in the topology, or a weight for each region");
             return None;
         };
         let sum: f64 = targets.iter().map(|target| f64::from(target.weight)).sum();
@@ -236,12 +244,12 @@ impl Expectations<'_> {
         report: &mut Report,
     ) -> Option<BTreeMap<K, f64>> {
         let doc::SharesText::Parts(parts) = &shares.value else {
-            report.error(shares.span, "not shares").expected(format!("a part for each {kind}"));
+            report.error(shares.span, "invalid shares").expected(format!("a weight for each {kind}"));
             return None;
         };
         let sum: f64 = parts.iter().map(|(_, part)| part).sum();
         if parts.iter().any(|(_, part)| !part.is_finite() || *part < 0.0) || sum <= 0.0 {
-            report.error(shares.span, "parts must be 0 or more, and one above 0");
+            report.error(shares.span, "weights must not be negative, and at least one must be positive");
             return None;
         }
         let mut named = BTreeMap::new();
@@ -259,12 +267,22 @@ impl Expectations<'_> {
         Some(named)
     }
 
-    fn p99(&self, p99: &doc::P99, report: &mut Report) -> Option<Wanted> {
+    fn p99(&self, p99: &doc::P99, window: &Between, clients_in: Option<&Scope>, report: &mut Report) -> Option<Wanted> {
         if !p99.factor.is_finite() || p99.factor.value <= 0.0 {
-            report.error(p99.factor.span, format!("{} times", *p99.factor)).expected("a factor such as `1.5`");
+            report
+                .error(p99.factor.span, format!("invalid factor {}", *p99.factor))
+                .expected("a positive number such as `1.5`");
         }
-        let (from, until) = (time(&p99.of.from, report)?, time(&p99.of.until, report)?);
-        let of = self.window(from, until, p99.of.span, report)?;
+        let of = match (&p99.of, clients_in) {
+            (Some(of), _) => self.window(time(&of.from, report)?, time(&of.until, report)?, of.span, report)?,
+            (None, Some(_)) => self.scenario.planned(window),
+            (None, None) => {
+                report
+                    .error(p99.factor.span, "`p99Within` has no baseline")
+                    .expected("`of` to compare with another window, or `clientsIn` to compare with the other clients");
+                return None;
+            }
+        };
         Some(Wanted::P99Within { factor: *p99.factor, of })
     }
 
@@ -281,6 +299,10 @@ impl Expectations<'_> {
             }
             Wanted::MovedWithin { killed, .. } => (count(Some(killed), window.length()), FEWEST_CALLS),
             Wanted::Failed { .. } => (count(clients_in, window.length()), FEWEST_CALLS),
+            Wanted::P99Within { of, .. } if self.scenario.compares_clients(expectation, *of) => {
+                let selected = count(clients_in, window.length());
+                (selected.min(count(None, window.length()) - selected), FEWEST_CALLS)
+            }
             Wanted::P99Within { of, .. } => (count(clients_in, window.length().min(of.length())), FEWEST_CALLS),
             Wanted::MaxOverMean { service, within, .. } => {
                 let callers = self.scenario.services.iter().filter(|other| other.calls.as_ref() == Some(service));
@@ -292,8 +314,8 @@ impl Expectations<'_> {
         };
         if calls < least as f64 {
             report
-                .error(span, format!("{calls:.0} calls are behind the expectation `{}`", expectation.name))
-                .expected(format!("at least {least}: a higher `rate` or a longer window"));
+                .error(span, format!("the expectation `{}` covers only {calls:.0} calls", expectation.name))
+                .expected(format!("at least {least}; raise `rate` or lengthen the window"));
         }
     }
 
@@ -320,7 +342,7 @@ fn in_zone(bounds: &Spanned<doc::Bounds>, report: &mut Report) -> Option<Wanted>
         || !percents.contains(&max)
         || min > max
     {
-        report.error(bounds.span, "not bounds").expected("`min`, `max` or both, from 0 to 100");
+        report.error(bounds.span, "invalid bounds").expected("`min`, `max` or both, from 0 to 100");
         return None;
     }
     Some(Wanted::InZoneSharePercent { min, max })

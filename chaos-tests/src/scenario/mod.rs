@@ -1,7 +1,7 @@
-//! Scenarios: what is to happen to a federation, and what must hold while it does.
+//! Scenario files: the faults to inject into a federation, and the expectations to check.
 //!
-//! A file is parsed and checked whole against the topology that it runs on; a bad one is refused with every mistake's
-//! place. Nothing here runs anything.
+//! A file is validated against the topology that it runs on, and every error is reported with its position. This module
+//! does no I/O. `docs/reference/scenario.md` lists the fields.
 
 pub mod builtin;
 mod check;
@@ -36,7 +36,7 @@ pub fn topology_path(file: &str, text: &str) -> Result<Option<String>, Diagnosti
     let document = documents::parse_one(file, text)?;
     if let Some(other) = document.text_at(&["kind"]).filter(|kind| kind.value != KIND) {
         let mut report = document.report();
-        report.error(other.span, format!("this is a {}", other.value)).expected(format!("a {KIND}"));
+        report.error(other.span, format!("the file's kind is {}", other.value)).expected(format!("a {KIND}"));
         report.finish()?;
     }
     Ok(document.text_at(&["spec", "topology"]).map(|path| path.value.to_owned()))
@@ -50,6 +50,6 @@ pub fn parse(file: &str, text: &str, topology: &Topology) -> Result<Scenario, Di
         .read_into::<document::File>(Fields::Known, &mut report)
         .and_then(|file| check::check(file, topology, &mut report));
     report.finish()?;
-    let unreadable = || Source::new(file, text).refuse(document.span(), "the scenario could not be read");
+    let unreadable = || Source::new(file, text).refuse(document.span(), "the scenario cannot be parsed");
     scenario.ok_or_else(unreadable)
 }

@@ -214,11 +214,12 @@ pub enum Wanted {
         /// What was restarted or given back.
         returned: Scope,
     },
-    /// The 99th percentile of latency, against another window's.
+    /// The 99th percentile of latency, compared with a baseline.
     P99Within {
-        /// At most so many times the other's.
+        /// The largest allowed ratio to the baseline.
         factor: f64,
-        /// The other window.
+        /// The baseline's window. If it is the expectation's own window and the expectation selects clients, the
+        /// baseline is the other clients; otherwise it is the same clients.
         of: Window,
     },
     /// The killed processes were seen to end, and nobody answers where they listened.
@@ -257,6 +258,11 @@ impl Scenario {
                 Window::new(self.steps[*step].at, until)
             }
         }
+    }
+
+    /// Whether the baseline of a [`Wanted::P99Within`] is the other clients at the same time.
+    pub(crate) fn compares_clients(&self, expectation: &Expectation, of: Window) -> bool {
+        expectation.clients_in.is_some() && of == self.planned(&expectation.window)
     }
 
     /// The localities in which a thing confined to `within` exists: every zone of every cluster there, in order.

@@ -31,7 +31,7 @@ impl<'a> Roles<'a> {
                 ScopeText::Fields(fields) => this.resolve(fields, text.span, report),
                 ScopeText::Text(_) => {
                     report
-                        .error(text.span, format!("the role `{name}` selects nothing"))
+                        .error(text.span, format!("the role `{name}` is not a mapping"))
                         .expected("a mapping such as `{region: first}`");
                     None
                 }
@@ -56,7 +56,7 @@ impl<'a> Roles<'a> {
                 Some(name) => self.role(name, text.span, report),
                 None => {
                     report
-                        .error(text.span, format!("`{role}` is not a scope"))
+                        .error(text.span, format!("invalid scope `{role}`"))
                         .expected("`$ROLE` from `select`, or a mapping such as `{region: us-east}`");
                     None
                 }
@@ -102,7 +102,7 @@ impl<'a> Roles<'a> {
 
     fn resolve(&self, fields: &[(String, String)], span: Span, report: &mut Report) -> Option<Scope> {
         let [(kind, wanted)] = fields else {
-            report.error(span, "a scope has exactly one field").expected("`region`, `cluster` or `zone`");
+            report.error(span, "a scope must have exactly one field").expected("`region`, `cluster` or `zone`");
             return None;
         };
         let regions = &self.topology.regions;
@@ -123,7 +123,7 @@ impl<'a> Roles<'a> {
             }
             other => {
                 report
-                    .error(span, format!("`{other}` is not a kind of scope"))
+                    .error(span, format!("unknown scope type `{other}`"))
                     .expected("`region`, `cluster` or `zone`")
                     .nearest(other, ["region", "cluster", "zone"]);
                 return None;

@@ -54,7 +54,7 @@ fn every_builtin_scenario_fits_its_topology_and_names_it() {
 #[test]
 fn a_topology_is_not_a_scenario_and_is_told_so() {
     let refused = topology_path("t.yaml", builtin::TOPOLOGY).unwrap_err();
-    assert_eq!(refused.first().headline(), "t.yaml:7:7: this is a Topology; expected a Scenario");
+    assert_eq!(refused.first().headline(), "t.yaml:7:7: the file's kind is Topology; expected a Scenario");
 }
 
 #[test]
@@ -157,28 +157,38 @@ fn mistakes_have_a_place_what_was_expected_and_a_suggestion() {
 fn a_scenario_that_expects_nothing_is_refused() {
     let nothing = GOOD.split("  expect:").next().unwrap();
     let said = read(nothing).unwrap_err();
-    assert!(said.contains("expects nothing"), "{said}");
+    assert!(said.contains("has no expectations"), "{said}");
     let said = read(&format!("{nothing}  expect: []\n")).unwrap_err();
-    assert!(said.contains("expects nothing"), "{said}");
+    assert!(said.contains("has no expectations"), "{said}");
 }
 
 #[test]
 fn an_expectation_needs_a_thousand_calls_and_a_share_five_thousand() {
     // 4 clients of us-east, 13 s: 1.92 × 52 = 100.
     let said = read(&GOOD.replacen("rate: 200", "rate: 96", 1)).unwrap_err();
-    insta::assert_snapshot!(said, @"s.yaml:13:7: 4992 calls are behind the expectation `split`; expected at least 5000: a higher `rate` or a longer window");
+    insta::assert_snapshot!(said, @"s.yaml:13:7: the expectation `split` covers only 4992 calls; expected at least 5000; raise `rate` or lengthen the window");
     assert!(read(&GOOD.replacen("rate: 200", "rate: 97", 1)).is_ok());
     let no_share =
         GOOD.replacen("    - {name: split, from: 12s, until: 25s, clientsIn: $lost, regionShares: topology}\n", "", 1);
     assert!(read(&no_share.replacen("rate: 200", "rate: 17", 1)).is_ok());
     let said = read(&no_share.replacen("rate: 200", "rate: 16", 1)).unwrap_err();
-    assert!(said.contains("960 calls are behind the expectation `moved`; expected at least 1000"), "{said}");
+    assert!(said.contains("`moved` covers only 960 calls; expected at least 1000"), "{said}");
+}
+
+#[test]
+fn a_latency_expectation_needs_a_baseline_with_enough_calls() {
+    let error = refusal("movedWithin: 1s", "p99Within: {factor: 1.5}");
+    assert!(error.contains("`p99Within` has no baseline"), "{error}");
+    let compared = GOOD.replacen("movedWithin: 1s", "clientsIn: $lost, p99Within: {factor: 1.5}", 1);
+    read(&compared).unwrap();
+    let error = read(&compared.replacen("rate: 200", "rate: 200, within: $lost", 1)).unwrap_err();
+    assert!(error.contains("`moved` covers only 0 calls"), "{error}");
 }
 
 #[test]
 fn sizes_that_a_machine_cannot_bear_are_refused() {
     let said = refusal("backendsPerZone: 2", "backendsPerZone: 40");
-    assert!(said.contains("480 backends; expected at most 400"), "{said}");
+    assert!(said.contains("too many backends: 480; expected at most 400"), "{said}");
     let said = refusal("rate: 200", "rate: 4000");
-    assert!(said.contains("2400000 calls; expected at most 2000000"), "{said}");
+    assert!(said.contains("too many calls: 2400000; expected at most 2000000"), "{said}");
 }

@@ -96,14 +96,14 @@ impl Fleet {
         let pause = *LATENCY.end() + self.rng.random_range(Duration::ZERO..SimulatedMember::ROUND);
         self.pass(pause).await;
         let changed = self.members.keys().choose(&mut self.rng).cloned().context("the fleet is empty")?;
-        let member = self.members.get_mut(&changed).context("the cluster has left")?;
+        let member = self.members.get_mut(&changed).context("the cluster has left the fleet")?;
         member.ready = if member.ready == ENDPOINTS { ENDPOINTS - 1 } else { ENDPOINTS };
         let ready = member.ready;
         member.gossip.tell(local(&self.service, ready)).await;
         let begun = self.now;
         let mut waiting: BTreeSet<_> = self.members.keys().filter(|name| **name != changed).cloned().collect();
         while !waiting.is_empty() {
-            ensure!(self.now - begun < LOST, "a change in {changed} has not reached {waiting:?} within {LOST:?}");
+            ensure!(self.now - begun < LOST, "a change in {changed} did not reach {waiting:?} within {LOST:?}");
             if let Some(reached) = self.step().await
                 && waiting.contains(&reached)
                 && self.knows(&reached, &changed, ready)

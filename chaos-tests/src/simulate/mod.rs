@@ -1,5 +1,5 @@
-//! `portolan-chaos simulate`: how long a change takes to reach every cluster of a large fleet, and what gossip costs a node,
-//! in simulated time and over a simulated network.
+//! `portolan-chaos simulate`: measures how long a change takes to reach every cluster of a large fleet, and the gossip
+//! bandwidth per control plane. Time and network are simulated.
 
 mod fleet;
 
@@ -16,13 +16,13 @@ use fleet::Fleet;
 /// What is to be simulated.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Arguments {
-    /// How many clusters there are.
+    /// Number of clusters.
     #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u16).range(2..=256))]
     clusters: u16,
-    /// How many changes are made, one after the other.
+    /// Number of endpoint changes, made one at a time.
     #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     changes: u32,
-    /// Where chance begins: the same seed gives the same figures.
+    /// Random seed. The same seed gives the same results.
     #[arg(long, value_name = "NUMBER", default_value_t = 7)]
     seed: u64,
 }
@@ -105,11 +105,16 @@ fn report(figures: &Figures, terminal: &Terminal) -> bool {
         held
     };
     let shown = |what: &str, measured: u64, unit: &str| terminal.say(&format!("  {what:<36}{measured:>9} {unit}"));
-    terminal.say(&format!("  {:<36}{:>9}      TARGET", "FIGURE", "MEASURED"));
-    shown("a change everywhere, p50", figures.change_everywhere_p50_ms, "ms");
-    let fast =
-        judged("a change everywhere, p99", figures.change_everywhere_p99_ms, target.change_everywhere_p99_ms, "ms");
-    let cheap = judged("sent by a node", figures.bytes_per_second_per_node, target.bytes_per_second_per_node, "B/s");
+    terminal.say(&format!("  {:<36}{:>9}      TARGET", "METRIC", "MEASURED"));
+    shown("propagation to all clusters, p50", figures.change_everywhere_p50_ms, "ms");
+    let fast = judged(
+        "propagation to all clusters, p99",
+        figures.change_everywhere_p99_ms,
+        target.change_everywhere_p99_ms,
+        "ms",
+    );
+    let cheap =
+        judged("sent per control plane", figures.bytes_per_second_per_node, target.bytes_per_second_per_node, "B/s");
     shown("of which heartbeats", figures.heartbeat_bytes_per_second_per_node, "B/s");
     fast && cheap
 }

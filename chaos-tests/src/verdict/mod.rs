@@ -1,4 +1,4 @@
-//! Compares what was seen with what was wanted. Pure.
+//! Evaluates a scenario's expectations against the measurements of a run. Does no I/O.
 
 mod observed;
 mod wording;
@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use portolan_topology::policy::Scope;
 
-use crate::measure::{Selection, Window, balance, in_zone, moved, p99, ramp, shares_by_cluster, shares_by_region};
+use crate::measure::{
+    Selection, Window, balance, in_zone, moved, p99, p99_of_other_clients, ramp, shares_by_cluster, shares_by_region,
+};
 use crate::scenario::{
     Action, Between, Expectation, FEWEST_CALLS, FEWEST_CALLS_BEHIND_A_SHARE, Scenario, Target, Wanted,
 };
@@ -34,13 +36,13 @@ pub struct Outcome {
 /// What became of every expectation, in the scenario's order; what went wrong with the scenario's own commands follows.
 #[must_use]
 pub fn judge(scenario: &Scenario, observed: &Observed) -> Vec<Outcome> {
-    let judge = Judge { observed };
+    let judge = Judge { scenario, observed };
     let expectations = scenario.expectations.iter().map(|expectation| judge.one(expectation));
     let troubles = observed.troubles.iter().map(|trouble| Outcome {
         name: trouble.what.clone(),
         held: false,
         measured: trouble.message.clone(),
-        wanted: "done".to_owned(),
+        wanted: "success".to_owned(),
     });
     expectations.chain(troubles).collect()
 }
@@ -62,6 +64,7 @@ pub fn killed_scope(action: &Action) -> Option<&Scope> {
 }
 
 struct Judge<'a> {
+    scenario: &'a Scenario,
     observed: &'a Observed,
 }
 
@@ -114,7 +117,7 @@ impl Judge<'_> {
             }
             Wanted::Failed { max_in_flight_at_kill, max } => self.failed(&calls, *max_in_flight_at_kill, *max),
             Wanted::RampsBackOver { min, steps, returned } => {
-                let wanted = format!("over {} or more, through {steps} steps or more", spoken(*min));
+                let wanted = format!("at least {}, in at least {steps} steps", spoken(*min));
                 let count = record.select(&Selection::by_clients_in(window, returned)).count();
                 if count < FEWEST_CALLS_BEHIND_A_SHARE {
                     return unseen(count, wanted);
@@ -122,30 +125,37 @@ impl Judge<'_> {
                 match ramp(record, returned, window) {
                     Some(ramp) => (
                         ramp.took >= *min && ramp.steps >= *steps,
-                        format!("over {}, through {} steps", spoken(ramp.took), ramp.steps),
+                        format!("{}, in {} steps", spoken(ramp.took), ramp.steps),
                         wanted,
                     ),
-                    None => (false, "not back".to_owned(), wanted),
+                    None => (false, "traffic did not return".to_owned(), wanted),
                 }
             }
             Wanted::P99Within { factor, of } => {
-                let wanted = format!("at most {factor}× of before");
-                let before = p99(record, &Selection { window: *of, ..calls.clone() });
-                let (Some((now, count)), Some((before, count_before))) = (p99(record, &calls), before) else {
+                let (baseline, name) = if self.scenario.compares_clients(expectation, *of) {
+                    (p99_of_other_clients(record, &calls), "the other clients".to_owned())
+                } else {
+                    (
+                        p99(record, &Selection { window: *of, ..calls.clone() }),
+                        format!("{} to {}", spoken(of.from), spoken(of.until)),
+                    )
+                };
+                let wanted = format!("at most {factor}× the p99 of {name}");
+                let (Some((now, count)), Some((baseline, baseline_count))) = (p99(record, &calls), baseline) else {
                     return unseen(0, wanted);
                 };
-                if count.min(count_before) < FEWEST_CALLS {
-                    return unseen(count.min(count_before), wanted);
+                if count.min(baseline_count) < FEWEST_CALLS {
+                    return unseen(count.min(baseline_count), wanted);
                 }
-                let ratio = now.as_secs_f64() / before.as_secs_f64();
-                let measured = format!("{ratio:.2}× ({:.1} ms against {:.1} ms)", millis(now), millis(before));
+                let ratio = now.as_secs_f64() / baseline.as_secs_f64();
+                let measured = format!("{ratio:.2}× ({:.1} ms against {:.1} ms)", millis(now), millis(baseline));
                 (ratio <= *factor, measured, wanted)
             }
             Wanted::ProcessGone { step } => self.process_gone(*step),
             Wanted::WritesWithin { within, step } => self.writes_within(*within, *step),
             Wanted::HistoryKept => self.history_kept(),
             Wanted::MaxOverMean { service, max, within } => {
-                let wanted = format!("at most {max}× the mean, from {} after", spoken(*within));
+                let wanted = format!("at most {max}× the mean, after {} to settle", spoken(*within));
                 let settled = Window::new(window.from + *within, window.until);
                 match balance(record, service, settled) {
                     Some(seen) if seen.calls >= FEWEST_CALLS => (
@@ -179,7 +189,7 @@ impl Judge<'_> {
     }
 
     fn process_gone(&self, step: usize) -> (bool, String, String) {
-        let wanted = "killed, and nobody answers there".to_owned();
+        let wanted = "killed, and no longer accepting connections".to_owned();
         let ended: Vec<&Ended> = self.observed.ended.iter().filter(|ended| ended.step == step).collect();
         let not_gone: Vec<String> = ended
             .iter()
@@ -188,12 +198,12 @@ impl Judge<'_> {
             .collect();
         match (ended.as_slice(), not_gone.as_slice()) {
             ([], _) => (false, "no process was killed".to_owned(), wanted),
-            ([one], []) => (true, format!("{} gone after {}", one.name, spoken(one.took)), wanted),
+            ([one], []) => (true, format!("{} exited after {}", one.name, spoken(one.took)), wanted),
             (several, []) => {
                 let longest = several.iter().map(|ended| ended.took).max().unwrap_or_default();
-                (true, format!("{} processes gone after {}", several.len(), spoken(longest)), wanted)
+                (true, format!("{} processes exited after {}", several.len(), spoken(longest)), wanted)
             }
-            (_, alive) => (false, format!("not gone: {}", list(alive)), wanted),
+            (_, alive) => (false, format!("not ended by the kill: {}", list(alive)), wanted),
         }
     }
 
@@ -215,7 +225,7 @@ impl Judge<'_> {
     }
 
     fn history_kept(&self) -> (bool, String, String) {
-        let wanted = "every acknowledged revision in the history".to_owned();
+        let wanted = "every acknowledged revision is in the history".to_owned();
         let acknowledged: Vec<u64> =
             self.observed.writes.iter().filter_map(|write| write.acknowledged.map(|(_, revision)| revision)).collect();
         let Some(history) = &self.observed.history else {
@@ -249,7 +259,7 @@ fn shares<K: std::fmt::Display + Ord>(
 
 /// Too few calls to say anything: a failure, since nothing was shown.
 fn unseen(calls: usize, wanted: String) -> (bool, String, String) {
-    (false, format!("only {calls} calls, too few to tell"), wanted)
+    (false, format!("only {calls} calls, too few to evaluate"), wanted)
 }
 
 fn millis(duration: Duration) -> f64 {

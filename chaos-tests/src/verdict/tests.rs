@@ -76,7 +76,7 @@ fn what_rests_on_too_few_calls_does_not_hold() {
         "{name: e, after: restart, maxOverMean: {service: checkout.shop, max: 1.15}}",
     ] {
         let outcome = judged(expectation, &few);
-        assert!(!outcome.held && outcome.measured.contains("too few to tell"), "{outcome:?}");
+        assert!(!outcome.held && outcome.measured.contains("too few to evaluate"), "{outcome:?}");
     }
 }
 
@@ -93,6 +93,25 @@ fn latency_is_compared_with_another_window() {
 }
 
 #[test]
+fn latency_is_compared_with_the_other_clients_at_the_same_time() {
+    let expectation = "{name: p99, after: restart, clientsIn: $lost, p99Within: {factor: 1.5}}";
+    let delayed = |affected: fn(&crate::measure::Call) -> bool| {
+        let mut observed = fixtures::region_loss();
+        // A step never starts exactly on schedule.
+        observed.steps[1].began += ms(7);
+        for call in observed.record.calls.iter_mut().filter(|call| call.start >= ms(25_000) && affected(call)) {
+            call.end += ms(5);
+        }
+        judged(expectation, &observed)
+    };
+    let busy_machine = delayed(|_| true);
+    assert!(busy_machine.held && busy_machine.measured == "1.00× (10.0 ms against 10.0 ms)", "{busy_machine:?}");
+    let slower = delayed(|call| call.client.0 == 0);
+    assert!(!slower.held && slower.measured == "2.00× (10.0 ms against 5.0 ms)", "{slower:?}");
+    assert_eq!(slower.wanted, "at most 1.5× the p99 of the other clients");
+}
+
+#[test]
 fn a_killed_process_is_gone_only_if_nobody_answers_there() {
     let expectation = "{name: gone, after: kill, processGone: true}";
     let mut observed = fixtures::region_loss();
@@ -105,10 +124,10 @@ fn a_killed_process_is_gone_only_if_nobody_answers_there() {
         still_answers,
     };
     observed.ended = vec![ended("control plane use1-a", true, false)];
-    assert_eq!(judged(expectation, &observed).measured, "control plane use1-a gone after 3 ms");
+    assert_eq!(judged(expectation, &observed).measured, "control plane use1-a exited after 3 ms");
     observed.ended.push(ended("control plane use1-b", true, true));
     let outcome = judged(expectation, &observed);
-    assert!(!outcome.held && outcome.measured == "not gone: control plane use1-b", "{outcome:?}");
+    assert!(!outcome.held && outcome.measured == "not ended by the kill: control plane use1-b", "{outcome:?}");
     observed.ended[1] = ended("control plane use1-b", false, false);
     assert!(!judged(expectation, &observed).held);
 }
@@ -154,7 +173,7 @@ fn figures_read_well() {
     assert_eq!(said, ["0 ms", "210 ms", "999 ms", "1 s", "1.5 s", "90 s"]);
     let shares = [("us-west", 0.701), ("eu-west", 0.299)].into_iter().collect();
     assert_eq!(percents(&shares), "us-west 70.1%, eu-west 29.9%");
-    assert_eq!(percents::<String>(&Default::default()), "nobody");
+    assert_eq!(percents::<String>(&Default::default()), "no traffic");
     let bounds: Vec<String> = [(99.0, 100.0), (0.0, 5.5), (53.0, 59.0), (0.0, 100.0)]
         .into_iter()
         .map(|(min, max)| wording::bounds(min, max))

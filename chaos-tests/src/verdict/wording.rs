@@ -17,13 +17,13 @@ pub fn spoken(duration: Duration) -> String {
     }
 }
 
-/// `us-west 70%, eu-west 30%`: the largest first; `nobody` if there is none.
+/// `us-west 70%, eu-west 30%`: the largest first; `no traffic` if there is none.
 #[must_use]
 pub fn percents<K: Display + Ord>(fractions: &BTreeMap<K, f64>) -> String {
     let mut parts: Vec<_> = fractions.iter().collect();
     parts.sort_by(|a, b| b.1.total_cmp(a.1).then(a.0.cmp(b.0)));
     let parts: Vec<String> = parts.iter().map(|(key, part)| format!("{key} {}%", round(*part * 100.0))).collect();
-    if parts.is_empty() { "nobody".to_owned() } else { parts.join(", ") }
+    if parts.is_empty() { "no traffic".to_owned() } else { parts.join(", ") }
 }
 
 /// `a`, `a and b`, `a, b and c`.

@@ -1,8 +1,8 @@
-//! The clients: each calls its service at a steady rate, whatever becomes of earlier calls (an open loop), and every call
-//! is kept.
+//! The load generator. Each client calls its service at a fixed rate without waiting for earlier calls (open loop), and
+//! every call is recorded.
 //!
-//! They run in the runner's own process, each over a channel of its own to its own cluster's control plane: clients of a
-//! killed region stay alive.
+//! Clients run inside the runner's process, so they survive when their region is killed. Each has its own channel to its
+//! cluster's control plane.
 
 mod log;
 
@@ -119,7 +119,7 @@ async fn first_call(client: &ClientSite, caller: &Caller) -> anyhow::Result<()> 
                 let (service, locality) = (&client.group.service, &client.locality);
                 let within = FIRST_CALL_WITHIN.as_secs();
                 anyhow::bail!(
-                    "no client in {locality} got an answer from {service} within {within} s; the last said: {}",
+                    "no call from {locality} to {service} succeeded within {within} s; last error: {}",
                     status.message()
                 );
             }
