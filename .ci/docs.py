@@ -1,4 +1,4 @@
-"""Runs every command of README.md and docs/*.md as written, from the root of the clone.
+"""Runs every command of README.md and docs/**/*.md as written, from the root of the clone.
 
 A fenced block `sh` is run by bash and must succeed. What may stand after `sh`:
   background       runs until its page ends; the next block starts once its output shows the text of `until="…"`
@@ -92,7 +92,7 @@ def main():
         if signal.getsignal(number) != signal.SIG_IGN:  # as nohup has it
             signal.signal(number, lambda number, _: sys.exit(128 + number))
     already = set(filter(None, os.environ.get("PORTOLAN_DOCS_ALREADY", "").split("\n")))
-    pages = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+    pages = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
     with tempfile.TemporaryDirectory() as scratch:
         ran = sum(run_page(page, pathlib.Path(scratch), already) for page in pages)
     print(f"documents: {ran} commands ran as written")
