@@ -174,7 +174,7 @@ async fn owned(lab: Lab) -> anyhow::Result<()> {
     site.create("TrafficPolicy", "checkout", &timeout("2s")).await?;
     let (status, _) = site.says("TrafficPolicy", "checkout", &[("Accepted", "False", "Conflicted")]).await?;
     ensure!(
-        status["conditions"][0]["message"].to_string().contains("gives it up"),
+        status["conditions"][0]["message"].to_string().contains("release it with `portolan policy delete"),
         "the status suggests no fix: {status}"
     );
     let kept = site.plane.ask(&["policy", "get", KEY]).await?;
