@@ -19,10 +19,14 @@ stop_servers() {
 }
 trap 'stop_servers; rm -rf "$scratch"' EXIT
 
-# Builds outside the checkout reuse its compiled dependencies, which takes the same build directory and the same profiles.
-mkdir -p target
+# Builds outside the checkout reuse its compiled dependencies, which requires the same profiles.
+build=$(cargo metadata --no-deps --format-version 1 | sed 's/.*"build_directory":"\([^"]*\)".*/\1/')
 sed -n '/^\[profile/,$p' Cargo.toml >"$scratch/profiles.toml"
-shared=(--config "build.build-dir='$(realpath target)'" --config "$scratch/profiles.toml" --target-dir "$scratch/target")
+# Only the compiled files are shared. `cargo package` also keeps a registry of the packaged crates in the build directory,
+# and at an unchanged path it would verify against the sources that an earlier run unpacked for the same version.
+mkdir -p "$build/debug" "$scratch/build"
+ln -s "$build/debug" "$scratch/build/debug"
+shared=(--config "build.build-dir='$scratch/build'" --config "$scratch/profiles.toml" --target-dir "$scratch/target")
 
 fail() {
   echo "install check failed: $*" >&2
