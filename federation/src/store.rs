@@ -124,7 +124,17 @@ fn read_facts(bytes: &[u8]) -> Result<Facts, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk::MemoryDisk;
     use crate::gossip::key::Key;
+
+    #[tokio::test]
+    async fn a_failed_write_does_not_block_the_removals_that_free_space() {
+        let disk = Arc::new(MemoryDisk::default());
+        disk.write("lists/obsolete", b"x").unwrap();
+        let records = vec![("not a valid name".to_owned(), Some(Vec::new())), ("lists/obsolete".to_owned(), None)];
+        assert!(Records::new(disk.clone()).write(records).await.is_err());
+        assert_eq!(disk.read("lists/obsolete").unwrap(), None);
+    }
 
     #[test]
     fn a_recovery_does_not_begin_anew_with_a_restart() {

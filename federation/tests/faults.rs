@@ -241,19 +241,3 @@ async fn replicas_restarted_on_full_disks_serve_what_they_stored_then_publish_an
         until("every replica knows every build", || fleet.borrow().lacking(POLICY_RESTORE).is_empty()).await;
     }
 }
-
-#[tokio::test]
-async fn a_full_disk_does_not_keep_obsolete_lists_from_being_removed() {
-    let mut ground = Ground::new(&["a", "b"]).await;
-    let (disk, is_full) = (MemoryDisk::default(), Arc::new(Mutex::new(false)));
-    let fills = is_full.clone();
-    let filling =
-        FaultyDisk(disk.clone(), move || if *fills.lock() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) });
-    let (mut a, b) = (ground.start_on("a", Arc::new(filling)).await, ground.start("b").await);
-    b.local.send_replace(local(&[("checkout", 1, 1)]));
-    sees(&mut a, "b", 1).await;
-    until("the list is stored", || !disk.list("lists/").unwrap().is_empty()).await;
-    *is_full.lock() = true;
-    b.local.send_replace(local(&[("cart", 1, 1)]));
-    until("the list is removed", || disk.list("lists/").unwrap().is_empty()).await;
-}
