@@ -1,9 +1,15 @@
 //! Portolan's own integration test suites and their subcommands. They reuse the scenario runner's process management;
 //! the runner does not depend on them.
 
+mod admin;
+mod ads;
 mod checks;
+mod durability;
 pub mod interop;
 pub mod kube;
+mod planes;
+mod policies;
+mod upgrade;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -21,6 +27,11 @@ pub(crate) enum Command {
     /// Continue `kube` inside its network namespace.
     #[command(hide = true)]
     KubeInside(kube::Inside),
+    /// Test that policy survives power cuts, full disks, slow links and quorum loss. Needs Linux and root. Exits with 0 if
+    /// every check passes.
+    Durability(durability::Arguments),
+    /// Test a rolling upgrade from an older build and back, under load. Needs Linux. Exits with 0 if every check passes.
+    Upgrade(upgrade::Arguments),
 }
 
 #[derive(Debug, clap::Args)]
@@ -46,6 +57,8 @@ impl Command {
                 let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
                 runtime.block_on(kube::inside(inside, &Terminal::new()))
             }
+            Self::Durability(arguments) => Ok(verdict(durability::run(arguments, seed(), &Terminal::plain()))),
+            Self::Upgrade(arguments) => Ok(verdict(upgrade::run(arguments, seed(), &Terminal::plain()))),
         }
     }
 }
