@@ -10,6 +10,7 @@ mod exports;
 pub mod gateway;
 mod gateway_model;
 pub mod kube;
+mod liveness;
 mod local_state;
 pub mod lrs;
 mod policy;

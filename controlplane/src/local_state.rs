@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use crate::catalog::Demand;
 use crate::exports::Exports;
 use crate::slots::changed;
+use crate::tasks;
 use crate::xds::clients::ClientsRegistry;
 
 /// How often refusing clients are counted: one that refuses and accepts by turns must not gossip each time.
@@ -37,7 +38,7 @@ pub(crate) struct Inputs {
 pub(crate) fn start(of: Inputs) -> watch::Receiver<Arc<Local>> {
     let Inputs { mut services, mut exports, mut demand, mut nacked, mut topology, mut policy } = of;
     let (slot, receiver) = watch::channel(Arc::default());
-    tokio::spawn(async move {
+    tasks::spawn("local state", async move {
         loop {
             let exported = exports.borrow_and_update().clone();
             let local = Local {
@@ -61,7 +62,8 @@ pub(crate) fn start(of: Inputs) -> watch::Receiver<Arc<Local>> {
                 () = slot.closed() => return,
             }
         }
-    });
+    })
+    .detach();
     receiver
 }
 

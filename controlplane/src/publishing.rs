@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::kube::lease::{Claim, Lease, Standing, Timing};
+use crate::tasks::Tasks;
 
 /// How it is decided which node publishes.
 pub enum PublisherFrom {
@@ -52,8 +53,9 @@ impl Publishing {
         };
         let election = Arc::new(watch::Sender::new(first(only)));
         let receiver = election.subscribe();
-        let following = tokio::spawn(follow(standing, identity, election.clone()));
-        (Self { election, lease, _following: Some(AbortOnDropHandle::new(following)) }, receiver)
+        let following =
+            Tasks::current().spawn_finite("publisher election", follow(standing, identity, election.clone()));
+        (Self { election, lease, _following: Some(following) }, receiver)
     }
 
     /// Ends it in order: first this node publishes no more, then another may.

@@ -17,15 +17,16 @@ pub(crate) fn health_router(admin: Arc<Admin>) -> Router {
         .with_state(admin)
 }
 
-async fn livez() -> &'static str {
-    "ok\n"
+async fn livez(State(admin): State<Arc<Admin>>) -> (StatusCode, String) {
+    let stalled = admin.liveness.stalled().into_iter();
+    verdict(stalled.map(|(stage, time)| format!("stalled: {stage} has made no progress for {} s\n", time.as_secs())))
 }
 
 async fn readyz(State(admin): State<Arc<Admin>>) -> (StatusCode, String) {
-    let left = admin.readiness.left();
-    if left.is_empty() {
-        return (StatusCode::OK, "ok\n".to_owned());
-    }
-    let lines = left.iter().map(|task| format!("not ready: {task}\n")).collect();
-    (StatusCode::SERVICE_UNAVAILABLE, lines)
+    verdict(admin.readiness.left().iter().map(|task| format!("not ready: {task}\n")))
+}
+
+fn verdict(problems: impl Iterator<Item = String>) -> (StatusCode, String) {
+    let problems: String = problems.collect();
+    if problems.is_empty() { (StatusCode::OK, "ok\n".to_owned()) } else { (StatusCode::SERVICE_UNAVAILABLE, problems) }
 }

@@ -30,6 +30,7 @@ use crate::catalog::LiveCatalog;
 use crate::config::Network;
 use crate::gateway::conditions::Statuses;
 use crate::kube::api::mirror::Forbidden;
+use crate::liveness::Liveness;
 use crate::lrs::store::LoadStore;
 use crate::policy::PolicyService;
 use crate::ports::Addresses;
@@ -50,6 +51,7 @@ pub(crate) struct Admin {
     pub(crate) xds_security: model::XdsSecurity,
     pub(crate) plaintext_from: Vec<Network>,
     pub(crate) readiness: Readiness,
+    pub(crate) liveness: Liveness,
     pub(crate) topology: watch::Receiver<Arc<Topology>>,
     pub(crate) topology_status: watch::Receiver<Arc<TopologyStatus>>,
     pub(crate) source: Source,

@@ -23,6 +23,7 @@ use super::distinct::Duplicate;
 use super::memory::{Last, MemoryError};
 use super::served::{Catalog, Query, Served};
 use super::{Demand, Inputs, gateways, memory};
+use crate::tasks::{self, Tasks};
 
 /// How long changes to plans gather before they are written.
 const SAVE_AFTER: Duration = Duration::from_secs(2);
@@ -156,10 +157,10 @@ impl LiveCatalog {
     pub async fn run(self: Arc<Self>, mut streams: Streams, net: Arc<dyn Net>, shutdown: CancellationToken) {
         let (resolved, mut gateways) = watch::channel(Arc::default());
         let resolver = gateways::run(self.cluster.clone(), net, streams.topology.clone(), resolved);
-        let _resolver = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(resolver));
+        let _resolver = Tasks::current().spawn_finite("gateway resolver", resolver);
         // Beside this loop: a volume that hangs holds up no change.
         let ended = CancellationToken::new();
-        let keeper = tokio::spawn(self.clone().keep(ended.clone()));
+        let keeper = tasks::spawn("catalog writer", self.clone().keep(ended.clone()));
         let ended = ended.drop_guard();
         loop {
             let timer = self.next_tick();

@@ -1,10 +1,12 @@
 //! `portolan serve`: flags and environment become a configuration, and the control plane runs until it is told to end.
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
@@ -27,6 +29,7 @@ use super::{Failure, output};
 use crate::config::{Config, Exporting, Network, PlaintextPort, SourceFrom, TopologyFrom, XdsPort};
 use crate::kube::client::{self as kube_client, Access};
 use crate::kube::lease::{Claim, Timing};
+use crate::liveness::Liveness;
 use crate::ports::Addresses;
 use crate::publishing::{self, PublisherFrom};
 use crate::source::kube::{KubeConfig, LEASE};
@@ -243,7 +246,7 @@ impl Serve {
         let runtime = tokio::runtime::Builder::new_multi_thread().global_queue_interval(2).enable_all().build()?;
         let done = runtime.block_on(self.serve());
         // A task that hangs must not keep the process.
-        runtime.shutdown_timeout(std::time::Duration::from_secs(1));
+        runtime.shutdown_timeout(Duration::from_secs(1));
         done
     }
 
@@ -338,25 +341,28 @@ impl Serve {
         let config = self.config(source, publisher, Arc::new(credentials));
         let running = crate::run::start(config, Arc::new(TokioNet), Arc::new(disk), StdRng::from_seed(seed)).await?;
         let addresses = running.addresses();
-        write_addresses(&addresses_file, &addresses)
-            .with_context(|| format!("{}: cannot write where we listen", addresses_file.display()))?;
-        let end = end_asked()?;
-        tokio::pin!(end);
-        tokio::select! {
-            () = running.readiness().wait() => {
-                let Addresses { peers, xds, xds_plaintext, admin, metrics } = addresses;
-                let plaintext = xds_plaintext.map_or(String::new(), |at| format!("  xds-plaintext {at}"));
-                output::print(&format!(
-                    "ready  xds {xds}{plaintext}  peers {peers}  admin {admin}  metrics {metrics}"
-                ));
-                end.await;
-            }
-            () = &mut end => {}
+        if let Err(error) = write_addresses(&addresses_file, &addresses) {
+            // A full disk must not keep the control plane from serving.
+            tracing::warn!(file = %addresses_file.display(), %error, "cannot record the listening addresses");
         }
-        tracing::info!("ending");
-        running.stop().await;
+        let _watchdog = watchdog(running.liveness())?;
+        let (signal, readiness) = (end_asked()?, running.readiness().clone());
+        let announce = async {
+            readiness.wait().await;
+            let Addresses { peers, xds, xds_plaintext, admin, metrics } = addresses;
+            let plaintext = xds_plaintext.map_or(String::new(), |at| format!("  xds-plaintext {at}"));
+            output::print(&format!("ready  xds {xds}{plaintext}  peers {peers}  admin {admin}  metrics {metrics}"));
+            std::future::pending().await
+        };
+        let shutdown = async {
+            tokio::select! {
+                () = announce => {}
+                () = signal => tracing::info!("shutting down"),
+            }
+        };
+        let served = running.run_until(shutdown).await;
         let _ = std::fs::remove_file(&addresses_file);
-        Ok(())
+        Ok(served.context("the control plane stopped")?)
     }
 
     fn credentials(&self, topology: &Topology) -> Result<CredentialFiles, Failure> {
@@ -424,6 +430,26 @@ impl Serve {
     }
 }
 
+/// Logs stalled stages from a thread of its own, which runs even if every worker thread is blocked. It stops when the
+/// returned sender is dropped.
+fn watchdog(liveness: Liveness) -> std::io::Result<mpsc::Sender<()>> {
+    let (stop, stopped) = mpsc::channel();
+    let runtime = tokio::runtime::Handle::current();
+    std::thread::Builder::new().name("watchdog".into()).spawn(move || {
+        let mut logged = BTreeSet::new();
+        while stopped.recv_timeout(Duration::from_secs(1)) == Err(mpsc::RecvTimeoutError::Timeout) {
+            // If the blocked worker was the one that polls sockets, this makes an idle one take over and answer /livez.
+            runtime.spawn(async {});
+            let stalled: BTreeSet<_> = liveness.stalled().into_iter().map(|(stage, _)| stage).collect();
+            for stage in stalled.difference(&logged) {
+                tracing::error!(stage, "a pipeline stage is stalled and /livez fails; restart the control plane");
+            }
+            logged = stalled;
+        }
+    })?;
+    Ok(stop)
+}
+
 /// Replaced as a whole, so that who waits for the file never reads half of it.
 fn write_addresses(file: &Path, addresses: &Addresses) -> std::io::Result<()> {
     let unfinished = file.with_extension("json~");
@@ -450,7 +476,9 @@ fn start_log(log: Log) {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| {
         EnvFilter::new("info,openraft=warn,sled=warn,chitchat=warn,kube_client=off,kube_runtime=off")
     });
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    // A failed write would otherwise be reported with `eprintln!`, which panics if the log is on a full disk.
+    let subscriber =
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).log_internal_errors(false);
     let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let _ = match log {
         Log::Text => subscriber.with_ansi(colour).try_init(),

@@ -11,6 +11,7 @@ use portolan_federation::Federation;
 use portolan_federation::disk::Disk;
 use portolan_federation::net::Net;
 use portolan_federation::nodes::Nodes;
+use portolan_federation::supervisor::TaskFailure;
 use portolan_federation::tls::CredentialsError;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -23,14 +24,19 @@ use self::pipeline::{Inputs, Pipeline};
 use crate::catalog::LiveCatalog;
 use crate::config::Config;
 use crate::kube::controllers::Controllers;
+use crate::liveness::Liveness;
 use crate::ports::{Addresses, PortError};
 use crate::publishing::Publishing;
 use crate::readiness::Readiness;
 use crate::source::files::FilesError;
+use crate::tasks::Tasks;
 use crate::topology_file::TopologyError;
 
 /// How long open streams may go on after the end was asked for.
 const FAREWELL: Duration = Duration::from_millis(500);
+
+/// The longest time that stopping may take after a task failed.
+const STOP_AFTER_FAILURE: Duration = Duration::from_secs(3);
 
 /// Why a control plane cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -90,6 +96,28 @@ impl Running {
         &self.pipeline.federation
     }
 
+    pub(crate) fn liveness(&self) -> Liveness {
+        self.pipeline.liveness()
+    }
+
+    /// Serves until `shutdown` completes or a core task panics or exits, then stops the control plane. After a failure the
+    /// process should exit: its clients then reconnect to a replica whose endpoints are current.
+    pub async fn run_until(self, shutdown: impl Future<Output = ()>) -> Result<(), TaskFailure> {
+        let failure = tokio::select! {
+            biased;
+            failure = self.pipeline.tasks.failed() => failure,
+            failure = self.pipeline.federation.failed() => failure,
+            () = shutdown => {
+                self.stop().await;
+                return Ok(());
+            }
+        };
+        tracing::error!(task = failure.task, "stopping the control plane: {failure}");
+        // An orderly stop hands the Leases over at once, but it may wait for the task that failed.
+        let _ = tokio::time::timeout(STOP_AFTER_FAILURE, self.stop()).await;
+        Err(failure)
+    }
+
     /// Ends it: ports are closed, plans are on disk, policy's log is as it is.
     pub async fn stop(self) {
         self.shutdown.cancel();
@@ -111,6 +139,10 @@ impl Running {
 }
 
 /// Runs a control plane until `shutdown`.
+///
+/// # Panics
+///
+/// If a core task panics or exits. To get that as an error, use [`start`] and [`Running::run_until`].
 pub async fn run(
     config: Config,
     net: Arc<dyn Net>,
@@ -119,13 +151,19 @@ pub async fn run(
     shutdown: CancellationToken,
 ) -> Result<(), StartError> {
     let running = start(config, net, disk, rng).await?;
-    shutdown.cancelled().await;
-    running.stop().await;
+    if let Err(failure) = running.run_until(shutdown.cancelled()).await {
+        panic!("the control plane stopped: {failure}");
+    }
     Ok(())
 }
 
-/// Starts a control plane. Once this returns, its ports are open and every stage runs.
-pub async fn start(
+/// Starts a control plane. When this returns, its ports are open and every stage is running. Call [`Running::run_until`]
+/// next, or a failed task goes unnoticed.
+pub async fn start(config: Config, net: Arc<dyn Net>, disk: Arc<dyn Disk>, rng: StdRng) -> Result<Running, StartError> {
+    Tasks::default().scope(Box::pin(start_stages(config, net, disk, rng))).await
+}
+
+async fn start_stages(
     config: Config,
     net: Arc<dyn Net>,
     disk: Arc<dyn Disk>,

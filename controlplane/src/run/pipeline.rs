@@ -15,7 +15,6 @@ use portolan_topology::service::LocalServices;
 use portolan_topology::topology::Topology;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -29,6 +28,7 @@ use crate::kube::api::config::KubeConfig;
 use crate::kube::api::mirror::Forbidden;
 use crate::kube::controllers::mcs::exports;
 use crate::kube::controllers::{Context, Controllers};
+use crate::liveness::Liveness;
 use crate::local_state;
 use crate::lrs::demand;
 use crate::lrs::store::LoadStore;
@@ -38,6 +38,7 @@ use crate::slots::changed;
 use crate::source::files::FilesSource;
 use crate::source::kube::KubeSource;
 use crate::source::{Source, damped};
+use crate::tasks::{self, Tasks};
 use crate::topology_file::{TopologyFile, TopologyStatus};
 use crate::xds::server::XdsServer;
 
@@ -72,7 +73,7 @@ impl Inputs {
         };
         let trust_domain: Arc<str> = topology.borrow().name.as_str().into();
         credentials.check(&trust_domain, cluster)?;
-        watchers.push(Box::new(AbortOnDropHandle::new(tokio::spawn(credentials.clone().keep_current()))));
+        watchers.push(Box::new(tasks::spawn_file_reader("certificate watcher", credentials.clone().keep_current())));
         let mut kubernetes = None;
         let source = match source {
             SourceFrom::Files(folder) => {
@@ -102,12 +103,13 @@ pub(super) struct Pipeline {
     pub(super) federation: Arc<Federation>,
     pub(super) readiness: Readiness,
     pub(super) catalog: Arc<LiveCatalog>,
-    pub(super) catalog_task: JoinHandle<()>,
+    pub(super) catalog_task: AbortOnDropHandle<()>,
     pub(super) policy: PolicyService,
     pub(super) gateways: Gateways,
     pub(super) xds: XdsServer,
     pub(super) loads: Arc<LoadStore>,
     pub(super) forbidden: Forbidden,
+    pub(super) tasks: Tasks,
     /// The endpoint lists that ServiceImports need.
     imported: watch::Sender<BTreeSet<ServicePort>>,
 }
@@ -127,7 +129,7 @@ impl Pipeline {
         let (demand_slot, own_demand) = watch::channel(Arc::<Demand>::default());
         let (hanging_slot, hanging) = watch::channel(BTreeSet::new());
         federation.heed(hanging);
-        tokio::spawn(demand::run(cluster.clone(), loads.clone(), demand_slot, hanging_slot));
+        tasks::spawn("demand", demand::run(cluster.clone(), loads.clone(), demand_slot, hanging_slot)).detach();
         let streams = Streams {
             topology: topology.clone(),
             local: source.services.clone(),
@@ -143,13 +145,13 @@ impl Pipeline {
         let catalog = LiveCatalog::new(cluster.clone(), &streams, disk, Timestamp::now);
         let (imported, imports) = watch::channel(BTreeSet::new());
         federation.want(both(catalog.wanted(), imports));
-        let catalog_task = tokio::spawn(catalog.clone().run(streams, net, shutdown.clone()));
+        let catalog_task = tasks::spawn("catalog", catalog.clone().run(streams, net, shutdown.clone()));
         let readiness = Readiness::new();
         synced(source.services.clone(), &readiness);
 
         let xds = XdsServer::new(catalog.clone(), topology.clone(), cluster.clone());
         let (nacked_slot, nacked) = watch::channel(0);
-        tokio::spawn(local_state::count_nacked(xds.clients().clone(), nacked_slot));
+        tasks::spawn("NACK counter", local_state::count_nacked(xds.clients().clone(), nacked_slot)).detach();
         federation.publish(local_state::start(local_state::Inputs {
             services: source.services.clone(),
             exports: exports.clone(),
@@ -186,8 +188,14 @@ impl Pipeline {
             xds,
             loads,
             forbidden,
+            tasks: Tasks::current(),
             imported,
         }
+    }
+
+    /// Checks the stages for stalls.
+    pub(super) fn liveness(&self) -> Liveness {
+        Liveness { tasks: self.tasks.clone(), federation: self.federation.clone() }
     }
 
     /// Starts the Kubernetes controllers, if the source is Kubernetes.
@@ -226,7 +234,7 @@ fn both(
     mut imported: watch::Receiver<BTreeSet<ServicePort>>,
 ) -> watch::Receiver<BTreeSet<ServicePort>> {
     let (slot, receiver) = watch::channel(BTreeSet::new());
-    tokio::spawn(async move {
+    tasks::spawn("wanted endpoint lists", async move {
         loop {
             let wanted = asked.borrow_and_update().union(&imported.borrow_and_update()).cloned().collect();
             slot.send_if_modified(|before| {
@@ -240,7 +248,8 @@ fn both(
                 () = slot.closed() => return,
             }
         }
-    });
+    })
+    .detach();
     receiver
 }
 
@@ -251,7 +260,7 @@ fn loaded_policy(
 ) -> watch::Receiver<Option<Arc<PolicySet>>> {
     let (mut set, mut standing) = (policy.set(), policy.standing());
     let (slot, receiver) = watch::channel(None);
-    tokio::spawn(async move {
+    tasks::spawn("policy loader", async move {
         loop {
             let belongs = standing.borrow_and_update().group.is_some();
             let loaded = belongs || topology.borrow_and_update().voters().is_empty();
@@ -272,6 +281,7 @@ fn loaded_policy(
                 () = slot.closed() => return,
             }
         }
-    });
+    })
+    .detach();
     receiver
 }

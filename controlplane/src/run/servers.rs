@@ -17,6 +17,7 @@ use crate::admin::{self, Admin};
 use crate::lrs::known;
 use crate::lrs::service::LoadReports;
 use crate::ports::{Http, Only};
+use crate::tasks;
 use crate::xds::port::Port;
 use crate::xds::{grpc_health, grpc_reflection};
 
@@ -42,6 +43,7 @@ pub(super) async fn start(
         xds_security: XdsSecurity::of(listeners.xds_tls),
         plaintext_from: listeners.plaintext_from.clone(),
         readiness: readiness.clone(),
+        liveness: pipeline.liveness(),
         topology: inputs.topology.clone(),
         topology_status: inputs.topology_status.clone(),
         source: inputs.source.clone(),
@@ -64,8 +66,8 @@ pub(super) async fn start(
         .with(grpc_reflection::old_service()?);
     let mut servers = vec![
         serve_xds(&xds_services, listeners.xds.0, rule, refusals.clone(), shutdown),
-        serve_http(listeners.admin.0, admin::router(admin.clone()), shutdown),
-        serve_http(listeners.metrics.0, admin::health_router(admin), shutdown),
+        serve_http("admin server", listeners.admin.0, admin::router(admin.clone()), shutdown),
+        serve_http("metrics server", listeners.metrics.0, admin::health_router(admin), shutdown),
     ];
     if let Some((listener, _)) = listeners.plaintext {
         let only = Only { listener, from: listeners.plaintext_from, refusals: refusals.clone() };
@@ -82,19 +84,20 @@ fn serve_xds(
     shutdown: &CancellationToken,
 ) -> AbortOnDropHandle<()> {
     let incoming = Incoming::new(listener, rule, refusals);
-    AbortOnDropHandle::new(tokio::spawn(services.clone().serve(incoming, shutdown.clone())))
+    tasks::spawn("xDS server", services.clone().serve(incoming, shutdown.clone()))
 }
 
 fn serve_http(
+    name: &'static str,
     listener: Box<dyn Listener>,
     router: axum::Router,
     shutdown: &CancellationToken,
 ) -> AbortOnDropHandle<()> {
     let served = axum::serve(Http(listener), router).with_graceful_shutdown(shutdown.clone().cancelled_owned());
-    AbortOnDropHandle::new(tokio::spawn(async move {
+    tasks::spawn(name, async move {
         let ended: io::Result<()> = served.await;
         if let Err(error) = ended {
-            tracing::error!(%error, "an HTTP port is closed");
+            tracing::error!(%error, "the {name} stopped");
         }
-    }))
+    })
 }
