@@ -10,7 +10,7 @@ use portolan_topology::names::{ClusterName, Locality, ServiceId, ZoneName};
 use serde::Deserialize;
 
 use super::Admin;
-use super::model::{Clients, ClusterExplained, Endpoints, EndpointsOf, Explained, Loads, Services, Status};
+use super::model::{Clients, ClusterExplained, Endpoints, EndpointsOf, Explained, Extended, Loads, Services, Status};
 use crate::catalog::served::Query;
 use crate::policy::Refusal;
 use crate::resources::name::ResourceName;
@@ -27,7 +27,7 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
         .with_state(admin)
 }
 
-async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
+async fn status(State(admin): State<Arc<Admin>>) -> Json<Extended<Status>> {
     Json(admin.status())
 }
 
@@ -100,7 +100,7 @@ async fn explain(
 async fn explain_cluster(
     State(admin): State<Arc<Admin>>,
     Path(name): Path<String>,
-) -> Result<Json<ClusterExplained>, Refusal> {
+) -> Result<Json<Extended<ClusterExplained>>, Refusal> {
     let known = ClusterName::new(&name).ok().and_then(|name| admin.explain_cluster(&name));
     known.map(Json).ok_or_else(|| {
         let topology = admin.topology.borrow();

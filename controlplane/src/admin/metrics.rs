@@ -9,7 +9,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
 use super::Admin;
-use super::model::Status;
+use super::model::{Extended, Extension, Status};
 use crate::xds::counters::Counts;
 
 type Labels = Vec<(&'static str, String)>;
@@ -71,7 +71,9 @@ fn labelled(
 impl Admin {
     /// Everything that is counted, as text.
     pub(super) fn metrics(&self) -> String {
-        let mut metrics = of_status(&self.status());
+        let Extended { base: status, extension } = self.status();
+        let mut metrics = of_status(&status, &extension);
+        metrics.extend(of_fleet(&extension));
         metrics.extend(of_xds(self.xds.counts(), self.xds.encodes()));
         metrics.push(Metric {
             name: "portolan_load_reports",
@@ -108,7 +110,7 @@ fn gauge(name: &'static str, help: &'static str, value: f64) -> Metric {
     Metric { name, help, values: Values::Gauge(vec![(Labels::new(), value)]) }
 }
 
-fn of_status(status: &Status) -> Vec<Metric> {
+fn of_status(status: &Status, extension: &Extension) -> Vec<Metric> {
     let flag = |yes: bool| if yes { 1.0 } else { 0.0 };
     let cluster = |name: &dyn ToString| vec![("cluster", name.to_string())];
     let info = vec![
@@ -118,14 +120,15 @@ fn of_status(status: &Status) -> Vec<Metric> {
         ("topology", status.topology.hash.clone()),
     ];
     let states = status.clusters.iter().map(|it| {
-        let state = super::words::state(it.state).to_owned();
+        let state = super::words::state(it, extension).to_owned();
         ([cluster(&it.name), vec![("state", state)]].concat(), 1.0)
     });
     let endpoints = status.clusters.iter().flat_map(|it| {
         let labels = |state: &str| [cluster(&it.name), vec![("state", state.to_owned())]].concat();
         [(labels("ready"), it.ready as f64), (labels("listed"), it.total as f64)]
     });
-    let heard = status.clusters.iter().filter_map(|it| Some((cluster(&it.name), it.heard_ms? as f64 / 1000.0)));
+    let silent = status.clusters.iter().filter(|it| extension.lagging_ms(&it.name).is_none());
+    let heard = silent.filter_map(|it| Some((cluster(&it.name), it.heard_ms? as f64 / 1000.0)));
     vec![
         Metric {
             name: "portolan_build",
@@ -161,6 +164,11 @@ fn of_status(status: &Status) -> Vec<Metric> {
         ),
         gauge("portolan_policy_revision", "The last policy change applied here", status.policy.revision as f64),
         gauge("portolan_policy_leader_known", "Whether a policy leader is known", flag(status.policy.leader.is_some())),
+        gauge(
+            "portolan_policy_no_quorum",
+            "Whether the Raft group has lost its quorum, so that policy is read-only",
+            flag(extension.no_quorum),
+        ),
         gauge("portolan_policy_voters_answering", "Voters that answer us", status.policy.answering as f64),
         gauge("portolan_clients", "Open streams of xDS clients", status.clients as f64),
         gauge(
@@ -188,6 +196,32 @@ fn of_status(status: &Status) -> Vec<Metric> {
             help: "Seconds since another cluster was last heard, of those that are not fresh",
             values: Values::Gauge(heard.collect()),
         },
+    ]
+}
+
+fn of_fleet(extension: &Extension) -> Vec<Metric> {
+    let (mut versions, mut features, mut gossip_lag, mut raft_lag) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for (name, plane) in &extension.fleet {
+        let cluster = ("cluster", name.to_string());
+        versions.extend(plane.versions.iter().map(|it| (vec![cluster.clone(), ("version", it.clone())], 1.0)));
+        features.extend(plane.features.iter().map(|it| (vec![cluster.clone(), ("feature", it.clone())], 1.0)));
+        gossip_lag.push((vec![cluster.clone()], plane.lagging_ms.unwrap_or(0) as f64 / 1000.0));
+        raft_lag.push((vec![cluster], plane.policy_lag as f64));
+    }
+    let family = |name, help, values| Metric { name, help, values: Values::Gauge(values) };
+    vec![
+        family("portolan_cluster_version", "1 for each version that a cluster's replicas run", versions),
+        family("portolan_cluster_feature", "1 for each feature that all of a cluster's replicas support", features),
+        family(
+            "portolan_cluster_lagging_seconds",
+            "Seconds for which a cluster's state has been out of date although its heartbeats arrive; 0 unless it is lagging",
+            gossip_lag,
+        ),
+        family(
+            "portolan_policy_replication_lag_entries",
+            "Raft log entries that the leader has and a cluster lacks",
+            raft_lag,
+        ),
     ]
 }
 
@@ -237,6 +271,23 @@ mod tests {
             "# HELP portolan_ready Whether clients may be sent here\n# TYPE portolan_ready gauge\nportolan_ready 1.0\n\
              # HELP portolan_xds_events What happened\n# TYPE portolan_xds_events counter\n\
              portolan_xds_events_total{event=\"bad_frames\"} 3\n# EOF\n"
+        );
+    }
+
+    #[test]
+    fn each_cluster_has_its_version_features_and_lag() {
+        let plane =
+            serde_json::json!({"versions": ["0.1.0", "0.2.0"], "features": ["x"], "laggingMs": 7500, "policyLag": 3});
+        let shown = text(of_fleet(&serde_json::from_value(serde_json::json!({"fleet": {"b": plane}})).unwrap()));
+        assert_eq!(
+            shown.lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>(),
+            [
+                r#"portolan_cluster_version{cluster="b",version="0.1.0"} 1.0"#,
+                r#"portolan_cluster_version{cluster="b",version="0.2.0"} 1.0"#,
+                r#"portolan_cluster_feature{cluster="b",feature="x"} 1.0"#,
+                r#"portolan_cluster_lagging_seconds{cluster="b"} 7.5"#,
+                r#"portolan_policy_replication_lag_entries{cluster="b"} 3.0"#,
+            ]
         );
     }
 

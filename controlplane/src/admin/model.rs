@@ -76,6 +76,52 @@ pub struct Status {
     pub clients_refusing: u32,
 }
 
+/// A response with the fields of [`Extension`] beside its own: `GET /api/v1/status` and `GET /api/v1/explain/cluster/NAME`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Extended<T> {
+    /// The fields that every version returns.
+    #[serde(flatten)]
+    pub base: T,
+    /// The fields that were added since.
+    #[serde(flatten)]
+    pub extension: Extension,
+}
+
+/// Status fields that were added after the first release. Each has its default if the server is older.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct Extension {
+    /// Whether the Raft group has lost its quorum, which makes policy read-only.
+    pub no_quorum: bool,
+    /// The control plane of every cluster, including this one.
+    pub fleet: BTreeMap<ClusterName, ControlPlaneShown>,
+}
+
+/// The software of a cluster's control plane, and how far its state lags.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct ControlPlaneShown {
+    /// The versions of its replicas: several during a rolling upgrade, none if it has never been reached.
+    pub versions: BTreeSet<String>,
+    /// The features that all of its replicas support.
+    pub features: BTreeSet<String>,
+    /// For how long its gossiped state has been out of date here although its heartbeats arrive. While this is set,
+    /// [`ClusterShown::state`] is `suspect`, so that older readers do not take the cluster for fresh.
+    pub lagging_ms: Option<u64>,
+    /// The Raft log entries that the leader has and this cluster lacks.
+    pub policy_lag: u64,
+}
+
+impl Extension {
+    /// See [`ControlPlaneShown::lagging_ms`].
+    pub(crate) fn lagging_ms(&self, cluster: &ClusterName) -> Option<u64> {
+        self.fleet.get(cluster)?.lagging_ms
+    }
+}
+
 /// How the xDS port is protected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

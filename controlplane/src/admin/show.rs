@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use portolan_federation::fleet::Fleet;
 use portolan_federation::model::{PolicyStanding, RemoteCluster, Role, Unreachable};
+use portolan_federation::policy::Progress;
 use portolan_federation::tls::CertificateStatus;
 use portolan_topology::names::{ClusterName, ServiceId};
 use portolan_topology::service::{EndpointCounts, LocalService, LocalServices, Port};
@@ -12,8 +14,9 @@ use tokio::time::Instant;
 
 use super::Admin;
 use super::model::{
-    CertificateShown, ClientShown, Clients, ClusterExplained, ClusterShown, PolicyOfCluster, PolicyShown, ReadyOfTotal,
-    ServiceShown, Services, Status, SubscriptionShown, TopologyShown, UnreachableShown,
+    CertificateShown, ClientShown, Clients, ClusterExplained, ClusterShown, ControlPlaneShown, Extended, Extension,
+    PolicyOfCluster, PolicyShown, ReadyOfTotal, ServiceShown, Services, Status, SubscriptionShown, TopologyShown,
+    UnreachableShown,
 };
 use crate::catalog::{Demand, Inputs};
 use crate::xds::clients::{ClientState, SubscriptionState};
@@ -22,8 +25,9 @@ use crate::xds::protocol::holding::SyncState;
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 impl Admin {
-    pub(super) fn status(&self) -> Status {
+    pub(super) fn status(&self) -> Extended<Status> {
         let inputs = self.catalog.inputs();
+        let extension = self.extension(&inputs);
         let standing = self.federation.policy().standing().borrow().clone();
         let mut source = self.source.status.borrow().as_ref().clone();
         for (kind, why) in self.forbidden.kinds().borrow().iter() {
@@ -31,7 +35,7 @@ impl Admin {
         }
         let gateways = self.gateways.borrow().clone();
         let seconds_since = |since| u64::try_from(Timestamp::now().duration_since(since).as_secs()).unwrap_or(0);
-        Status {
+        let base = Status {
             cluster: self.cluster.clone(),
             node: self.node.clone(),
             nodes: self.federation.nodes(),
@@ -59,14 +63,19 @@ impl Admin {
                 answering: standing.reach.answering,
                 config: inputs.topology.config_clusters().map(|cluster| cluster.name.clone()).collect(),
             },
-            clusters: self.clusters(&inputs),
+            clusters: self.clusters(&inputs, &extension),
             unreachable: self.federation.unreachable().into_iter().map(|(name, it)| (name, unreachable(it))).collect(),
             duplicates: self.catalog.duplicates(),
             gateways: gateways.gateways.iter().map(|(name, status)| (name.to_string(), status.clone())).collect(),
             gateway_troubles: gateways.troubles(),
             clients: self.xds.clients().len(),
             clients_refusing: self.xds.clients().nacked(),
-        }
+        };
+        Extended { base, extension }
+    }
+
+    fn extension(&self, inputs: &Inputs) -> Extension {
+        extension(&self.federation.fleet().borrow(), &self.federation.policy().progress(), inputs)
     }
 
     fn certificate(&self) -> CertificateShown {
@@ -76,11 +85,11 @@ impl Admin {
     }
 
     /// Our own cluster first, then the topology's others in its order, then those that only their facts name.
-    fn clusters(&self, inputs: &Inputs) -> Vec<ClusterShown> {
+    fn clusters(&self, inputs: &Inputs, extension: &Extension) -> Vec<ClusterShown> {
         let known: Vec<&ClusterName> = inputs.topology.clusters().map(|cluster| &cluster.name).collect();
         let others = known.iter().copied().filter(|name| **name != self.cluster);
         let strays = inputs.remote.clusters.keys().filter(|name| !known.contains(name) && **name != self.cluster);
-        let others = others.chain(strays).map(|name| self.other_cluster(inputs, name));
+        let others = others.chain(strays).map(|name| other_cluster(inputs, name, extension.lagging_ms(name)));
         std::iter::once(self.own_cluster(inputs)).chain(others).collect()
     }
 
@@ -109,37 +118,10 @@ impl Admin {
         }
     }
 
-    fn other_cluster(&self, inputs: &Inputs, name: &ClusterName) -> ClusterShown {
-        let remote = inputs.remote.clusters.get(name);
-        let told = remote.into_iter().flat_map(|remote| remote.services.keys().map(|id| remote_counts(remote, id)));
-        let sum = told.fold(ReadyOfTotal::default(), add);
-        let hash = remote.and_then(|remote| remote.topology_hash);
-        let place = inputs.topology.cluster(name);
-        ClusterShown {
-            name: name.clone(),
-            region: place.map(|cluster| cluster.region.clone()),
-            zones: place.map(|cluster| cluster.zones.clone()).unwrap_or_default(),
-            own: false,
-            state: remote.map_or(Liveness::Suspect, |remote| remote.liveness),
-            // A fresh cluster was heard within seconds; the moment that stands here is as old as its last change.
-            heard_ms: remote
-                .filter(|remote| remote.liveness != Liveness::Fresh)
-                .and_then(|remote| remote.heard)
-                .map(milliseconds_since),
-            complete: remote.is_some_and(|remote| remote.complete),
-            services: remote.map_or(0, |remote| remote.services.len()),
-            ready: sum.ready,
-            total: sum.total,
-            utilization_percent: remote.and_then(|remote| utilization(told_capacities(remote), &remote.demand)),
-            policy: remote.and_then(|remote| remote.policy).map(standing_shown),
-            topology: hash.map(short),
-            nacked: remote.and_then(|remote| remote.nacked),
-        }
-    }
-
-    pub(super) fn explain_cluster(&self, name: &ClusterName) -> Option<ClusterExplained> {
+    pub(super) fn explain_cluster(&self, name: &ClusterName) -> Option<Extended<ClusterExplained>> {
         let inputs = self.catalog.inputs();
-        let cluster = self.clusters(&inputs).into_iter().find(|cluster| cluster.name == *name)?;
+        let extension = self.extension(&inputs);
+        let cluster = self.clusters(&inputs, &extension).into_iter().find(|cluster| cluster.name == *name)?;
         let services = if cluster.own {
             inputs.local.services.iter().map(|(id, service)| (id.clone(), local_counts(service))).collect()
         } else {
@@ -148,8 +130,11 @@ impl Admin {
             told.map(|(remote, id)| (id.clone(), remote_counts(remote, id))).collect()
         };
         let lists = inputs.remote.lists.keys().filter(|(cluster, _)| cluster == name).count();
-        let because = super::words::cluster(&cluster, &inputs.topology.short_hash());
-        Some(ClusterExplained { cluster, from: self.cluster.clone(), services, lists, because })
+        let because = super::words::cluster(&cluster, &extension, &inputs.topology.short_hash());
+        Some(Extended {
+            base: ClusterExplained { cluster, from: self.cluster.clone(), services, lists, because },
+            extension,
+        })
     }
 
     pub(super) fn clients(&self) -> Clients {
@@ -183,6 +168,51 @@ impl Admin {
             }
         }
         Services { services: services.into_values().collect() }
+    }
+}
+
+fn extension(fleet: &Fleet, raft: &Progress, inputs: &Inputs) -> Extension {
+    let fleet = fleet.clusters.iter().map(|(name, status)| {
+        let build = status.build.clone().unwrap_or_default();
+        // Missing heartbeats are the more serious state.
+        let heartbeats = inputs.remote.clusters.get(name).is_none_or(|remote| remote.liveness == Liveness::Fresh);
+        let shown = ControlPlaneShown {
+            versions: build.versions,
+            features: build.features,
+            lagging_ms: status.lagging_since.filter(|_| heartbeats).map(milliseconds_since),
+            policy_lag: raft.lag.get(name.as_str()).copied().unwrap_or(0),
+        };
+        (name.clone(), shown)
+    });
+    Extension { no_quorum: raft.no_quorum, fleet: fleet.collect() }
+}
+
+fn other_cluster(inputs: &Inputs, name: &ClusterName, lagging_ms: Option<u64>) -> ClusterShown {
+    let remote = inputs.remote.clusters.get(name);
+    let told = remote.into_iter().flat_map(|remote| remote.services.keys().map(|id| remote_counts(remote, id)));
+    let sum = told.fold(ReadyOfTotal::default(), add);
+    let hash = remote.and_then(|remote| remote.topology_hash);
+    let place = inputs.topology.cluster(name);
+    ClusterShown {
+        name: name.clone(),
+        region: place.map(|cluster| cluster.region.clone()),
+        zones: place.map(|cluster| cluster.zones.clone()).unwrap_or_default(),
+        own: false,
+        state: remote.filter(|_| lagging_ms.is_none()).map_or(Liveness::Suspect, |remote| remote.liveness),
+        // A fresh cluster was heard within seconds; the moment that stands here is as old as its last change.
+        heard_ms: remote
+            .filter(|remote| remote.liveness != Liveness::Fresh)
+            .and_then(|remote| remote.heard)
+            .map(milliseconds_since)
+            .or(lagging_ms),
+        complete: remote.is_some_and(|remote| remote.complete),
+        services: remote.map_or(0, |remote| remote.services.len()),
+        ready: sum.ready,
+        total: sum.total,
+        utilization_percent: remote.and_then(|remote| utilization(told_capacities(remote), &remote.demand)),
+        policy: remote.and_then(|remote| remote.policy).map(standing_shown),
+        topology: hash.map(short),
+        nacked: remote.and_then(|remote| remote.nacked),
     }
 }
 
@@ -301,6 +331,26 @@ mod tests {
 
     use super::*;
     use crate::policy::drain::fixtures::inputs;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lagging_cluster_is_not_fresh_and_a_failed_one_is_not_lagging() {
+        let inputs = inputs(&["use1-b/b", "usw1-a/d"], &["usw1-a"]);
+        let (mut fleet, mut raft) = (Fleet::default(), Progress::default());
+        let [lagging, failed]: [ClusterName; 2] = ["use1-b", "usw1-a"].map(|name| name.parse().unwrap());
+        for name in [&lagging, &failed] {
+            fleet.clusters.entry(name.clone()).or_default().lagging_since = Some(Instant::now());
+        }
+        raft.no_quorum = true;
+        raft.lag.insert("use1-b".to_owned(), 3);
+        tokio::time::advance(std::time::Duration::from_secs(12)).await;
+        let extension = extension(&fleet, &raft, &inputs);
+        assert!(extension.no_quorum);
+        assert_eq!((extension.fleet[&lagging].policy_lag, extension.fleet[&failed].policy_lag), (3, 0));
+        let shown = |name| other_cluster(&inputs, name, extension.lagging_ms(name));
+        assert_eq!((shown(&lagging).state, shown(&lagging).heard_ms), (Liveness::Suspect, Some(12_000)));
+        assert_eq!((shown(&failed).state, extension.lagging_ms(&failed)), (Liveness::Failed, None));
+        assert_eq!(other_cluster(&inputs, &lagging, None).state, Liveness::Fresh);
+    }
 
     /// `checkout.shop` has an endpoint in each cluster, which serves 200 a second; of `cart.shop` nobody says.
     #[test]

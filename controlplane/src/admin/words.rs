@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use portolan_topology::view::Liveness;
 
-use super::model::ClusterShown;
+use super::model::{ClusterShown, Extension};
 
 /// How long ago, as tables show it: `740ms` is `0s`, then `74s`, `12m`, `3h`, `2d`.
 pub(crate) fn age(milliseconds: u64) -> String {
@@ -17,9 +17,10 @@ pub(crate) fn age(milliseconds: u64) -> String {
     }
 }
 
-/// A cluster's state, as tables show it.
-pub(crate) fn state(state: Liveness) -> &'static str {
-    match state {
+/// A cluster's state, as tables and metrics show it.
+pub(crate) fn state(cluster: &ClusterShown, extension: &Extension) -> &'static str {
+    match cluster.state {
+        _ if extension.lagging_ms(&cluster.name).is_some() => "lagging",
         Liveness::Fresh => "fresh",
         Liveness::Suspect => "suspect",
         Liveness::Stale => "stale",
@@ -28,35 +29,47 @@ pub(crate) fn state(state: Liveness) -> &'static str {
     }
 }
 
-/// What there is to know of a cluster's state.
-pub(crate) fn cluster(cluster: &ClusterShown, own_topology: &str) -> Vec<String> {
-    if cluster.own {
-        let synced = if cluster.complete { "its source is synced" } else { "its source has not been read whole yet" };
-        return vec![format!("it is our own cluster: {synced}")];
+/// Why another cluster is not fresh, and the effect on traffic; `None` if it is fresh.
+pub(crate) fn not_fresh(cluster: &ClusterShown, extension: &Extension) -> Option<String> {
+    if let Some(lag) = extension.lagging_ms(&cluster.name) {
+        let lag = age(lag);
+        return Some(format!(
+            "heartbeats arrive, but its state has been out of date for {lag}; the last known state is used"
+        ));
     }
-    let heard = match cluster.heard_ms {
-        Some(ago) => format!("nothing heard for {}", age(ago)),
-        None => "nothing heard since this control plane started".to_owned(),
+    let silent = match cluster.heard_ms {
+        Some(ago) => format!("no heartbeat for {}", age(ago)),
+        None => "no heartbeat since this control plane started".to_owned(),
     };
-    let mut because = vec![match cluster.state {
-        Liveness::Fresh => "its control plane is heard; its state is used as it is".to_owned(),
-        Liveness::Suspect => format!("{heard}; its endpoints are still used, and probed first-hand"),
-        Liveness::Stale => format!("{heard}; its endpoints are still used, but get no more share than they had"),
+    Some(match cluster.state {
+        Liveness::Fresh => return None,
+        Liveness::Suspect => format!("{silent}; its endpoints are still used, and are being probed"),
+        Liveness::Stale => format!("{silent}; its endpoints are still used, but its share does not grow"),
         Liveness::Failed => {
-            format!("{heard}, and its endpoints do not answer first-hand: it gets no traffic until it is heard again")
+            format!("{silent}, and its endpoints are unreachable; it gets no traffic until heartbeats resume")
         }
         Liveness::Isolated => {
-            format!("{heard}, as of most regions: it is probably we who are cut off; nothing expires")
+            format!("{silent}, nor from most regions; this cluster is probably cut off, so no state expires")
         }
-    }];
+    })
+}
+
+/// The explanation of a cluster's state.
+pub(crate) fn cluster(cluster: &ClusterShown, extension: &Extension, own_topology: &str) -> Vec<String> {
+    if cluster.own {
+        let synced = if cluster.complete { "has synced" } else { "has not synced yet" };
+        return vec![format!("this is the local cluster; its source {synced}")];
+    }
+    let fresh = || "heartbeats arrive, and its state is in use".to_owned();
+    let mut because = vec![not_fresh(cluster, extension).unwrap_or_else(fresh)];
     if !cluster.complete {
-        because.push("not everything that it tells has arrived: what is missing here may exist there".to_owned());
+        because.push("its state is incomplete: a service that is missing here may exist there".to_owned());
     }
     if cluster.region.is_none() {
-        because.push("our topology does not have it: it gets no traffic from here".to_owned());
+        because.push("it is not in the local topology, so it gets no traffic from here".to_owned());
     }
     if let Some(theirs) = cluster.topology.as_ref().filter(|theirs| *theirs != own_topology) {
-        because.push(format!("it runs another topology: {theirs}, ours is {own_topology}"));
+        because.push(format!("its topology {theirs} differs from the local topology {own_topology}"));
     }
     because
 }

@@ -18,8 +18,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::forward::{Forwarded, InCluster};
 
-/// Longer than a write waits for a leader and its own node.
-const LIMIT: Duration = Duration::from_secs(30);
+/// The timeout of a read.
+const READ_LIMIT: Duration = Duration::from_secs(30);
+/// The timeout of a write: enough to replicate the largest one over a slow link.
+const WRITE_LIMIT: Duration = Duration::from_secs(180);
 
 /// Where the admin port is when nothing says otherwise.
 const ADDRESS: &str = "127.0.0.1:7480";
@@ -137,8 +139,16 @@ impl At {
     }
 
     async fn answered(&self, request: Request<Full<Bytes>>) -> anyhow::Result<Value> {
-        let answer = tokio::time::timeout(LIMIT, self.send(request)).await;
-        answer.map_err(|_| anyhow!("{self}: no answer within {} s", LIMIT.as_secs()))?
+        let limit = if request.method() == Method::GET { READ_LIMIT } else { WRITE_LIMIT };
+        let dry_run = request.uri().query().is_some_and(|query| query.split('&').any(|it| it == "dryRun=true"));
+        let writes = request.method() != Method::GET && !dry_run;
+        let answer = tokio::time::timeout(limit, self.send(request)).await;
+        match answer.unwrap_or_else(|_| Err(NoResponse::Timeout { at: self.to_string(), limit }.into())) {
+            Err(error) if writes && error.is::<NoResponse>() => {
+                bail!("{error:#}; the outcome is unknown; check with `portolan policy history`")
+            }
+            answer => answer,
+        }
     }
 
     async fn send(&self, request: Request<Full<Bytes>>) -> anyhow::Result<Value> {
@@ -182,25 +192,28 @@ pub(super) async fn over_forward(
 ) -> anyhow::Result<Value> {
     let Forwarded { stream, trouble } = forwarded;
     match over(stream, request, at).await {
-        Err(error) if error.is::<Broken>() => match tokio::time::timeout(LAST_WORDS, trouble).await {
-            Ok(Some(why)) => bail!("{at}: the port-forward broke: {}", why.trim()),
+        Err(error) if error.is::<NoResponse>() => match tokio::time::timeout(LAST_WORDS, trouble).await {
+            Ok(Some(why)) => Err(NoResponse::Forward { at: at.to_owned(), why: why.trim().to_owned() }.into()),
             _ => Err(error),
         },
         answer => answer,
     }
 }
 
-/// The connection ended before the answer was there.
+/// The request may have reached the control plane, but no response arrived.
 #[derive(Debug, thiserror::Error)]
-#[error("{at}: the connection broke")]
-struct Broken {
-    at: String,
-    source: hyper::Error,
+enum NoResponse {
+    #[error("{at}: the connection broke")]
+    Broken { at: String, source: hyper::Error },
+    #[error("{at}: the port-forward broke: {why}")]
+    Forward { at: String, why: String },
+    #[error("{at}: no response within {} s", limit.as_secs())]
+    Timeout { at: String, limit: Duration },
 }
 
 /// Asks over a connection to an admin port.
 async fn over(stream: BoxStream, request: Request<Full<Bytes>>, at: &str) -> anyhow::Result<Value> {
-    let broken = |source| Broken { at: at.to_owned(), source };
+    let broken = |source| NoResponse::Broken { at: at.to_owned(), source };
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
     let driver = AbortOnDropHandle::new(tokio::spawn(connection));
     let response = sender.send_request(request).await.map_err(broken)?;
@@ -236,6 +249,30 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn only_a_write_without_a_response_has_an_unknown_outcome() {
+        let mut listener = TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let matches = At::augment_args(Command::new("test")).get_matches_from(["test", "--address", &address]);
+        let at = At::from_arg_matches(&matches).unwrap();
+        let _hangs_up = AbortOnDropHandle::new(tokio::spawn(async move { while listener.accept().await.is_ok() {} }));
+        for (method, dry_run, unknown) in [
+            (Method::POST, false, true),
+            (Method::DELETE, false, true),
+            (Method::POST, true, false),
+            (Method::GET, false, false),
+        ] {
+            let request = request(method, "/", Parameters::default().flag("dryRun", dry_run), Bytes::new()).unwrap();
+            let error = format!("{:#}", at.answered(request).await.unwrap_err());
+            assert!(error.contains("the connection broke"), "{error}");
+            assert_eq!(
+                error.ends_with("the outcome is unknown; check with `portolan policy history`"),
+                unknown,
+                "{error}"
+            );
+        }
+    }
 
     #[test]
     fn what_would_mean_something_in_a_request_is_escaped() {

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use super::admin_client::{At, Parameters};
 use super::format::{self, Format, Output};
 use super::{Failure, output, render};
-use crate::admin::model::{Clients, ClusterExplained, Endpoints, Explained, Loads, Services, Status};
+use crate::admin::model::{Clients, ClusterExplained, Endpoints, Explained, Extended, Loads, Services, Status};
 use crate::resources::name::ResourceName;
 
 #[derive(Debug, Args)]
@@ -43,7 +43,7 @@ impl Read {
     }
 
     pub(super) fn status(&self) -> Result<(), Failure> {
-        self.show::<Status>("/api/v1/status", Parameters::default(), render::status)
+        self.show::<Extended<Status>>("/api/v1/status", Parameters::default(), render::status)
     }
 
     pub(super) fn clients(&self) -> Result<(), Failure> {
@@ -126,7 +126,11 @@ impl Explain {
             Subject::Service(service) => service,
             Subject::Cluster(name) => {
                 let path = format!("/api/v1/explain/cluster/{name}");
-                return self.read.show::<ClusterExplained>(&path, Parameters::default(), render::explain_cluster);
+                return self.read.show::<Extended<ClusterExplained>>(
+                    &path,
+                    Parameters::default(),
+                    render::explain_cluster,
+                );
             }
         };
         if self.from.is_none() {

@@ -2,6 +2,8 @@
 
 mod loads;
 
+use std::collections::BTreeSet;
+
 use portolan_federation::model::NodeShown;
 use portolan_topology::plan::{Carries, Plan, PlannedLocality, Reason, Tier};
 use portolan_topology::service::Health;
@@ -9,9 +11,9 @@ use portolan_topology::view::Liveness;
 
 use super::format::table;
 use crate::admin::model::{
-    Clients, ClusterExplained, ClusterShown, Endpoints, Explained, ReadyOfTotal, Services, Status,
+    Clients, ClusterExplained, ClusterShown, Endpoints, Explained, Extended, Extension, ReadyOfTotal, Services, Status,
 };
-use crate::admin::words::{age, state};
+use crate::admin::words::{age, not_fresh, state};
 use crate::gateway::conditions::{Condition, Trouble};
 
 pub(super) use loads::loads;
@@ -25,12 +27,15 @@ const RESTARTS: u64 = 10;
 /// What a cell shows that has nothing to show.
 const NONE: &str = "–";
 
-pub(super) fn status(status: &Status, wide: bool) -> String {
-    let mut header = vec!["CLUSTER", "REGION", "STATE", "HEARD", "READY", "UTIL", "POLICY", "TOPOLOGY"];
+const CLUSTER_COLUMNS: [&str; 9] =
+    ["CLUSTER", "REGION", "STATE", "HEARD", "READY", "UTIL", "POLICY", "TOPOLOGY", "VERSION"];
+
+pub(super) fn status(Extended { base: status, extension }: &Extended<Status>, wide: bool) -> String {
+    let mut header = CLUSTER_COLUMNS.to_vec();
     if wide {
-        header.extend(["SERVICES", "COMPLETE", "NACKED"]);
+        header.extend(["SERVICES", "COMPLETE", "NACKED", "FEATURES"]);
     }
-    let rows: Vec<_> = status.clusters.iter().map(|cluster| cluster_row(cluster, wide)).collect();
+    let rows: Vec<_> = status.clusters.iter().map(|cluster| cluster_row(cluster, extension, wide)).collect();
     let mut text = table(&header, &rows);
     if status.nodes.len() > 1 {
         text.push('\n');
@@ -39,7 +44,7 @@ pub(super) fn status(status: &Status, wide: bool) -> String {
             &status.nodes.iter().map(node_row).collect::<Vec<_>>(),
         ));
     }
-    for note in notes(status) {
+    for note in notes(status, extension) {
         text.push_str(&format!("! {note}\n"));
     }
     if wide {
@@ -48,27 +53,35 @@ pub(super) fn status(status: &Status, wide: bool) -> String {
     text
 }
 
-fn cluster_row(cluster: &ClusterShown, wide: bool) -> Vec<String> {
-    let policy = cluster.policy.as_ref().map_or(NONE.to_owned(), |policy| match policy.role.as_str() {
+fn cluster_row(cluster: &ClusterShown, extension: &Extension, wide: bool) -> Vec<String> {
+    let plane = extension.fleet.get(&cluster.name).cloned().unwrap_or_default();
+    let list =
+        |items: BTreeSet<String>| if items.is_empty() { NONE.to_owned() } else { Vec::from_iter(items).join(",") };
+    let mut policy = cluster.policy.as_ref().map_or(NONE.to_owned(), |policy| match policy.role.as_str() {
         "leader" => format!("r{} leader", policy.revision),
         role if wide => format!("r{} {role}", policy.revision),
         _ => format!("r{}", policy.revision),
     });
+    if plane.policy_lag > 0 {
+        policy.push_str(&format!(" (lag {})", plane.policy_lag));
+    }
     let mut row = vec![
         if cluster.own { format!("{} *", cluster.name) } else { cluster.name.to_string() },
         cluster.region.as_ref().map_or(NONE.to_owned(), ToString::to_string),
-        state(cluster.state).to_owned(),
-        cluster.heard_ms.map_or(NONE.to_owned(), age),
+        state(cluster, extension).to_owned(),
+        cluster.heard_ms.filter(|_| plane.lagging_ms.is_none()).map_or(NONE.to_owned(), age),
         format!("{}/{}", cluster.ready, cluster.total),
         cluster.utilization_percent.map_or(NONE.to_owned(), |percent| format!("{percent}%")),
         policy,
         cluster.topology.clone().unwrap_or_else(|| NONE.to_owned()),
+        list(plane.versions),
     ];
     if wide {
         row.extend([
             cluster.services.to_string(),
             if cluster.complete { "yes" } else { "no" }.to_owned(),
             cluster.nacked.map_or(NONE.to_owned(), |clients| clients.to_string()),
+            list(plane.features),
         ]);
     }
     row
@@ -121,20 +134,10 @@ fn node_notes(nodes: &[NodeShown]) -> Vec<String> {
 }
 
 /// What needs somebody's attention.
-fn notes(status: &Status) -> Vec<String> {
+fn notes(status: &Status, extension: &Extension) -> Vec<String> {
     let mut notes = Vec::new();
     for cluster in status.clusters.iter().filter(|cluster| !cluster.own) {
-        let silent = match cluster.heard_ms {
-            Some(ago) => format!("nothing heard for {}", age(ago)),
-            None => "not heard since this control plane started".to_owned(),
-        };
-        let used = match cluster.state {
-            Liveness::Fresh => None,
-            Liveness::Suspect | Liveness::Stale => Some(format!("{silent}; its endpoints are still used")),
-            Liveness::Failed => Some(format!("{silent}, and its endpoints do not answer; it gets no traffic")),
-            Liveness::Isolated => Some(format!("{silent}; it is probably we who are cut off")),
-        };
-        if let Some(used) = used {
+        if let Some(used) = not_fresh(cluster, extension) {
             notes.push(format!("{}: {used}. Next: portolan explain cluster={}", cluster.name, cluster.name));
         }
         // Of a silent one that is no news.
@@ -216,7 +219,12 @@ fn notes(status: &Status) -> Vec<String> {
     }
     let policy = &status.policy;
     notes.extend(policy.trouble.clone());
-    if policy.voters > 0 && policy.leader.is_none() {
+    if extension.no_quorum {
+        notes.push(format!(
+            "policy: no quorum, read-only; {} of {} voters are reachable",
+            policy.answering, policy.voters
+        ));
+    } else if policy.voters > 0 && policy.leader.is_none() {
         notes.push(format!(
             "policy is read-only: no leader is known, {} of {} voters answer",
             policy.answering, policy.voters
@@ -478,11 +486,11 @@ fn full_before(planned: &PlannedLocality, plan: &Plan) -> Option<&'static str> {
     full.last().map(|other| tier_word(&other.tier))
 }
 
-pub(super) fn explain_cluster(explained: &ClusterExplained, wide: bool) -> String {
-    let mut text = table(
-        &["CLUSTER", "REGION", "STATE", "HEARD", "READY", "UTIL", "POLICY", "TOPOLOGY"],
-        &[cluster_row(&explained.cluster, wide)[..8].to_vec()],
-    );
+pub(super) fn explain_cluster(
+    Extended { base: explained, extension }: &Extended<ClusterExplained>,
+    wide: bool,
+) -> String {
+    let mut text = table(&CLUSTER_COLUMNS, &[cluster_row(&explained.cluster, extension, wide)]);
     for because in &explained.because {
         text.push_str(&format!("{because}\n"));
     }

@@ -27,6 +27,11 @@ fn cluster(name: &str, region: &str, own: bool) -> ClusterShown {
     }
 }
 
+/// The table for a response without extension fields, which is what the first release sends.
+fn status(base: &Status, wide: bool) -> String {
+    super::status(&serde_json::from_value(json!(base)).unwrap(), wide)
+}
+
 fn a_status() -> Status {
     let silent = ClusterShown {
         state: Liveness::Stale,
@@ -55,14 +60,14 @@ fn a_status() -> Status {
 }
 
 #[test]
-fn status_as_the_manual_shows_it() {
+fn status_of_a_server_without_extension_fields() {
     assert_eq!(
         status(&a_status(), false),
         "\
-CLUSTER   REGION   STATE  HEARD  READY    UTIL  POLICY      TOPOLOGY
-use1-a *  us-east  fresh  –      120/120  61%   r42 leader  9f3c
-usw2-a    us-west  stale  74s    80/80    –     r41         9f3c
-! usw2-a: nothing heard for 74s; its endpoints are still used. Next: portolan explain cluster=usw2-a
+CLUSTER   REGION   STATE  HEARD  READY    UTIL  POLICY      TOPOLOGY  VERSION
+use1-a *  us-east  fresh  –      120/120  61%   r42 leader  9f3c      –
+usw2-a    us-west  stale  74s    80/80    –     r41         9f3c      –
+! usw2-a: no heartbeat for 74s; its endpoints are still used, but its share does not grow. Next: portolan explain cluster=usw2-a
 "
     );
 }
@@ -133,7 +138,7 @@ fn status_names_everything_that_needs_attention() {
     assert_eq!(
         notes,
         [
-            "! usw2-a: nothing heard for 74s, and its endpoints do not answer; it gets no traffic. Next: portolan explain cluster=usw2-a",
+            "! usw2-a: no heartbeat for 74s, and its endpoints are unreachable; it gets no traffic until heartbeats resume. Next: portolan explain cluster=usw2-a",
             "! usw2-a: it runs another topology than we do",
             "! usw2-a: 2 of its clients refuse what they were sent. Next: portolan clients --context NAME",
             "! not ready: source: the first complete listing",
@@ -160,14 +165,40 @@ fn clients_of_another_node_that_refuse_are_found_there() {
 }
 
 #[test]
+fn status_shows_versions_lag_and_a_lost_quorum() {
+    let mut base = a_status();
+    (base.policy.leader, base.policy.answering) = (None, 1);
+    base.clusters[0].policy = Some(serde_json::from_value(json!({"revision": 42, "role": "voter"})).unwrap());
+    (base.clusters[1].state, base.clusters[1].heard_ms) = (Liveness::Suspect, Some(12_000));
+    let extension = serde_json::from_value(json!({"noQuorum": true, "fleet": {
+        "use1-a": {"versions": ["0.2.0"], "features": ["a", "b"]},
+        "usw2-a": {"versions": ["0.1.0", "0.2.0"], "laggingMs": 12_000, "policyLag": 3}}}));
+    let extended = Extended { base, extension: extension.unwrap() };
+    assert_eq!(
+        super::status(&extended, false),
+        "\
+CLUSTER   REGION   STATE    HEARD  READY    UTIL  POLICY       TOPOLOGY  VERSION
+use1-a *  us-east  fresh    –      120/120  61%   r42          9f3c      0.2.0
+usw2-a    us-west  lagging  –      80/80    –     r41 (lag 3)  9f3c      0.1.0,0.2.0
+! usw2-a: heartbeats arrive, but its state has been out of date for 12s; the last known state is used. Next: portolan explain cluster=usw2-a
+! policy: no quorum, read-only; 1 of 3 voters are reachable
+"
+    );
+    assert!(super::status(&extended, true).contains("0       a,b\n"));
+    let json = json!(extended);
+    assert_eq!(serde_json::from_value::<Status>(json.clone()).unwrap(), extended.base, "as an older CLI reads it");
+    assert_eq!(serde_json::from_value::<Extended<Status>>(json).unwrap(), extended);
+}
+
+#[test]
 fn status_wide() {
     assert_eq!(
         status(&a_status(), true),
         "\
-CLUSTER   REGION   STATE  HEARD  READY    UTIL  POLICY      TOPOLOGY  SERVICES  COMPLETE  NACKED
-use1-a *  us-east  fresh  –      120/120  61%   r42 leader  9f3c      12        yes       0
-usw2-a    us-west  stale  74s    80/80    –     r41 voter   9f3c      12        yes       –
-! usw2-a: nothing heard for 74s; its endpoints are still used. Next: portolan explain cluster=usw2-a
+CLUSTER   REGION   STATE  HEARD  READY    UTIL  POLICY      TOPOLOGY  VERSION  SERVICES  COMPLETE  NACKED  FEATURES
+use1-a *  us-east  fresh  –      120/120  61%   r42 leader  9f3c      –        12        yes       0       –
+usw2-a    us-west  stale  74s    80/80    –     r41 voter   9f3c      –        12        yes       –       –
+! usw2-a: no heartbeat for 74s; its endpoints are still used, but its share does not grow. Next: portolan explain cluster=usw2-a
 
 control plane  use1-a/portolan-0 0.1.0, up 2h
 source         files:manifests
@@ -311,20 +342,20 @@ fn a_silent_cluster_is_explained() {
     silent.complete = false;
     silent.topology = Some("0bad".into());
     let explained = ClusterExplained {
-        because: crate::admin::words::cluster(&silent, "9f3c"),
+        because: crate::admin::words::cluster(&silent, &Extension::default(), "9f3c"),
         cluster: silent,
         from: "use1-a".parse().unwrap(),
         services: [("checkout.shop".parse().unwrap(), ReadyOfTotal { ready: 40, total: 40 })].into(),
         lists: 1,
     };
     assert_eq!(
-        explain_cluster(&explained, false),
+        explain_cluster(&Extended { base: explained, extension: Extension::default() }, false),
         "\
-CLUSTER  REGION   STATE  HEARD  READY  UTIL  POLICY  TOPOLOGY
-usw2-a   us-west  stale  74s    80/80  –     r41     0bad
-nothing heard for 74s; its endpoints are still used, but get no more share than they had
-not everything that it tells has arrived: what is missing here may exist there
-it runs another topology: 0bad, ours is 9f3c
+CLUSTER  REGION   STATE  HEARD  READY  UTIL  POLICY  TOPOLOGY  VERSION
+usw2-a   us-west  stale  74s    80/80  –     r41     0bad      –
+no heartbeat for 74s; its endpoints are still used, but its share does not grow
+its state is incomplete: a service that is missing here may exist there
+its topology 0bad differs from the local topology 9f3c
 
 SERVICE        READY
 checkout.shop  40/40
