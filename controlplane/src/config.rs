@@ -1,5 +1,4 @@
-//! What a control plane must be told before it can start. Parsed by whoever reads flags; checked as a whole in
-//! [`crate::start`].
+//! The configuration of a control plane. The caller parses it; [`crate::start`] validates it as a whole.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};

@@ -1,6 +1,7 @@
-//! Portolan's control plane: sources, catalog, planning, the xDS server, the admin interface and the command line.
+//! Portolan's control plane: service discovery, the catalog, the xDS server, the admin API and the command line.
 //!
-//! [`start`] is the whole of it, with sockets, disk and randomness handed in; [`cli::main`] is the `portolan` program.
+//! [`start`] runs a control plane on the network, disk and random source that it is given. [`cli::main`] is the `portolan`
+//! program.
 
 pub mod admin;
 pub mod catalog;

@@ -1,4 +1,4 @@
-//! Opening ports, and who may come in at those without TLS.
+//! Opens listening ports, and restricts the plaintext xDS port to the allowed networks.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
-//! Which node publishes for its cluster: the one that holds a Lease. The only one of its cluster does not wait for it,
-//! but holds it as well, so that those that come later know who publishes.
+//! Elects the publisher, the replica that gossips for its cluster, through a Lease. A single replica publishes without
+//! waiting for the Lease, but still acquires it, so that replicas added later know the publisher.
 
 use std::sync::Arc;
 

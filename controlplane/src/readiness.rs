@@ -1,4 +1,4 @@
-//! Readiness as named tasks: "not ready" says which are left. Liveness asks nothing: a process that answers lives.
+//! Readiness as a set of named startup tasks, so that `/readyz` can list the unfinished ones.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

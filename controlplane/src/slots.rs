@@ -1,4 +1,4 @@
-//! Waiting for what the stage before hands over.
+//! Waits for the next snapshot from the previous pipeline stage.
 
 use std::future::pending;
 

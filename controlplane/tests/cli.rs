@@ -67,23 +67,23 @@ fn wrong_usage_is_status_2_with_the_mend() {
         (&["--source", "m"][..], "--source m: expected kube or files:DIR"),
         (
             &["--source", "files:m", "--watch-pods"],
-            "--kubeconfig, --kube-context, --watch-pods, --watch-gateways and --write-imports are for --source kube; the first two for",
+            "--kubeconfig, --kube-context, --watch-pods, --watch-gateways and --write-imports require --source kube; the first two also",
         ),
         (
             &["--xds-addr", "0.0.0.0:0"],
-            "--xds-addr 0.0.0.0:0: --dev takes loopback addresses alone, such as 127.0.0.1:0",
+            "--xds-addr 0.0.0.0:0: --dev allows only loopback addresses, such as 127.0.0.1:0",
         ),
-        (&["--tls-cert", "c.pem"], "--dev makes its own certificates"),
-        (&["--xds-plaintext-addr", "127.0.0.1:0"], "--dev serves xDS in plain text at --xds-addr"),
+        (&["--tls-cert", "c.pem"], "--dev generates its own certificates"),
+        (&["--xds-plaintext-addr", "127.0.0.1:0"], "--dev serves plaintext xDS at --xds-addr"),
         (&["--nodes", "portolan-0"], "`portolan-0`: expected NAME=HOST:PORT"),
-        (&["--nodes", "portolan-7=a:1"], "--node portolan-0: it is not among --nodes"),
-        (&["--nodes", "portolan-0=a:1,portolan-1=b:1"], "--nodes names several: add --publisher-lease"),
-        (&["--cluster", "East"], "`East` is not a cluster name"),
+        (&["--nodes", "portolan-7=a:1"], "--node portolan-0: not listed in --nodes"),
+        (&["--nodes", "portolan-0=a:1,portolan-1=b:1"], "--nodes lists several replicas: add --publisher-lease"),
+        (&["--cluster", "East"], "`East` is not a valid cluster name"),
     ] {
         fails(at, &serve(more), 2, message);
     }
     let without_dev: Vec<_> = serve(&[]).into_iter().filter(|flag| *flag != "--dev").collect();
-    fails(at, &without_dev, 2, "--tls-cert, --tls-key and --tls-ca are needed");
+    fails(at, &without_dev, 2, "--tls-cert, --tls-key and --tls-ca are required");
     let with_files = [&without_dev[..], &["--tls-cert", "a", "--tls-key", "b", "--tls-ca", "c"]].concat();
     let half = [&with_files[..], &["--xds-plaintext-addr", "127.0.0.1:0"]].concat();
     fails(at, &half, 2, "--xds-plaintext-addr needs --xds-plaintext-from");
@@ -131,7 +131,7 @@ fn what_cannot_start_is_status_1_with_the_place() {
         at,
         &serve(&["--cluster", "east-b"]),
         1,
-        "it has no cluster `east-b`, which this control plane serves; expected `east-a`; did you mean `east-a`?",
+        "cluster `east-b`, which this control plane serves, is not in the topology; expected `east-a`; did you mean `east-a`?",
     );
     fails(at, &serve(&["--source", "files:nowhere"]), 1, "--source files:nowhere: cannot read the folder");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -176,7 +176,7 @@ fn a_control_plane_as_a_process() {
     };
     assert!(ask(&["status"]).contains("\neast-a *  east    fresh"), "{}", ask(&["status"]));
     assert_eq!(ask(&["services"]), "SERVICE  PORTS  READY  CLUSTERS  DEMAND  WATCHED\n");
-    fails(at, &["loads", "checkout.shop", "--address", admin], 1, "no service `checkout.shop` is known");
+    fails(at, &["loads", "checkout.shop", "--address", admin], 1, "unknown service `checkout.shop`");
     let status: serde_json::Value = serde_json::from_str(&ask(&["status", "-o", "json"])).unwrap();
     assert_eq!(status["cluster"], "east-a");
     assert!(
@@ -205,6 +205,22 @@ fn the_table_of_open_files_has_room_for_a_storm_before_the_first_client() {
     let room: u64 = status.lines().find_map(|line| line.strip_prefix("FDSize:")).unwrap().trim().parse().unwrap();
     let allowed = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum.unwrap();
     assert!(room >= allowed.min(50_000), "room for {room} of {allowed}");
+}
+
+/// `/dev/full` fails every write with ENOSPC, and a directory in its way makes the addresses file unwritable.
+#[cfg(target_os = "linux")]
+#[test]
+fn an_unwritable_log_and_addresses_file_do_not_stop_the_control_plane() {
+    let folder = folder();
+    std::fs::create_dir_all(folder.path().join("data/addresses.json~")).unwrap();
+    let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
+    let mut process = Process(command(folder.path(), &serve(&[])).stdout(Stdio::piped()).stderr(full).spawn().unwrap());
+    let mut line = String::new();
+    BufReader::new(process.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
+    let admin = line.split_whitespace().skip_while(|word| *word != "admin").nth(1).expect("it did not start");
+    assert!(portolan(folder.path(), &["status", "--address", admin]).status.success());
+    assert!(Command::new("kill").args(["-TERM", &process.0.id().to_string()]).status().unwrap().success());
+    assert_eq!(process.0.wait().unwrap().code(), Some(0));
 }
 
 /// Ends with the test, however that ends.

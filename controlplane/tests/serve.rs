@@ -155,7 +155,7 @@ async fn ready_means_that_the_own_source_was_read_whole() {
     let east = start(config, Arc::new(MemoryDisk::default())).await.unwrap();
     let metrics = east.addresses().metrics;
     assert_eq!(get(metrics, "/livez").await, (200, "ok\n".to_owned()));
-    assert_eq!(get(metrics, "/readyz").await, (503, "not ready: source: the first complete listing\n".to_owned()));
+    assert_eq!(get(metrics, "/readyz").await, (503, "not ready: source: waiting for the initial sync\n".to_owned()));
     site.write("east-a", &[]);
     tokio::time::timeout(LIMIT, east.readiness().wait()).await.unwrap();
     assert_eq!(get(metrics, "/readyz").await, (200, "ok\n".to_owned()));
@@ -185,9 +185,9 @@ async fn questions_that_mean_nothing_are_answered_with_a_mend() {
         (
             "/api/v1/explain/payments.billing?from=e1",
             404,
-            "no service `payments.billing` is known; `portolan services` shows those that there are",
+            "unknown service `payments.billing`; `portolan services` lists the known services",
         ),
-        ("/api/v1/explain/a.shopp?from=e1", 404, "no service `a.shopp` is known; did you mean `a.shop`?"),
+        ("/api/v1/explain/a.shopp?from=e1", 404, "unknown service `a.shopp`; did you mean `a.shop`?"),
         (
             "/api/v1/explain/a.shop:81?from=e1",
             404,
@@ -195,9 +195,9 @@ async fn questions_that_mean_nothing_are_answered_with_a_mend() {
         ),
         ("/api/v1/explain/a.shop?from=e9", 404, "the topology has no zone `e9`"),
         ("/api/v1/explain/a.shop?from=w1&cluster=east-a", 400, "cluster `east-a` does not span the zone `w1`"),
-        ("/api/v1/explain/a.shop", 400, "from which zone? add `from`, such as ?from=us-east-1a"),
+        ("/api/v1/explain/a.shop", 400, "the client's zone is required: add `from`, such as ?from=us-east-1a"),
         ("/api/v1/explain/a?from=e1", 400, "`a` is not a service: expected SERVICE.NAMESPACE, such as `checkout.shop`"),
-        ("/api/v1/explain/cluster/east-b", 404, "no cluster `east-b` is known; did you mean `east-a`?"),
+        ("/api/v1/explain/cluster/east-b", 404, "unknown cluster `east-b`; did you mean `east-a`?"),
     ] {
         let (found, body) = get(admin, path).await;
         let body: serde_json::Value = serde_json::from_str(&body).unwrap();

@@ -79,7 +79,7 @@ async fn explain(
     Parameters(from): Parameters<From>,
 ) -> Result<Json<Explained>, Refusal> {
     if from.from.is_none() {
-        return Err(Refusal::invalid("from which zone? add `from`, such as ?from=us-east-1a"));
+        return Err(Refusal::invalid("the client's zone is required: add `from`, such as ?from=us-east-1a"));
     }
     let query = admin.query(&service, &from)?;
     let explained = admin.catalog.explain(&query).ok_or_else(|| admin.unknown_service(&service))?;
@@ -105,7 +105,7 @@ async fn explain_cluster(
     known.map(Json).ok_or_else(|| {
         let topology = admin.topology.borrow();
         let names = topology.clusters().map(|cluster| cluster.name.as_str());
-        Refusal::not_found(format!("no cluster `{name}` is known{}", meant(&name, names)))
+        Refusal::not_found(format!("unknown cluster `{name}`{}", meant(&name, names)))
     })
 }
 
@@ -122,7 +122,7 @@ impl Admin {
             None => None,
             Some(name) => {
                 let names = topology.clusters().map(|cluster| cluster.name.as_str());
-                let unknown = || Refusal::not_found(format!("no cluster `{name}` is known{}", meant(name, names)));
+                let unknown = || Refusal::not_found(format!("unknown cluster `{name}`{}", meant(name, names)));
                 let known = topology.clusters().find(|cluster| cluster.name.as_str() == name).ok_or_else(unknown)?;
                 Some(known.name.clone())
             }
@@ -146,7 +146,7 @@ impl Admin {
     }
 
     fn left_the_topology(&self) -> Refusal {
-        Refusal::not_found(format!("the topology has no cluster `{}` any more", self.cluster))
+        Refusal::not_found(format!("cluster `{}` is no longer in the topology", self.cluster))
     }
 
     fn unknown_service(&self, name: &str) -> Refusal {
@@ -160,10 +160,10 @@ impl Admin {
             ));
         }
         let mend = match meant(host, known.iter().map(String::as_str)) {
-            none if none.is_empty() => "; `portolan services` shows those that there are".to_owned(),
+            none if none.is_empty() => "; `portolan services` lists the known services".to_owned(),
             meant => meant,
         };
-        Refusal::not_found(format!("no service `{host}` is known{mend}"))
+        Refusal::not_found(format!("unknown service `{host}`{mend}"))
     }
 }
 

@@ -77,7 +77,7 @@ impl Admin {
         metrics.extend(of_xds(self.xds.counts(), self.xds.encodes()));
         metrics.push(Metric {
             name: "portolan_load_reports",
-            help: "Load reports of a service and locality that were taken or dropped",
+            help: "Load reports for one service and locality, by whether they were accepted or dropped",
             values: Values::Counter(vec![
                 (vec![("result", "taken".to_owned())], self.loads.reports()),
                 (vec![("result", "dropped".to_owned())], self.loads.dropped()),
@@ -90,7 +90,7 @@ impl Admin {
         });
         metrics.push(Metric {
             name: "portolan_refused_connections",
-            help: "Connections and messages that were refused",
+            help: "Rejected connections and peer messages",
             values: Values::Counter(refusals.collect()),
         });
         text(metrics)
@@ -132,68 +132,76 @@ fn of_status(status: &Status, extension: &Extension) -> Vec<Metric> {
     vec![
         Metric {
             name: "portolan_build",
-            help: "The control plane that answers; always 1",
+            help: "The identity, version and topology hash of this replica; always 1",
             values: Values::Gauge(vec![(info, 1.0)]),
         },
-        gauge("portolan_ready", "Whether clients may be sent here", flag(status.not_ready.is_empty())),
-        gauge("portolan_source_synced", "Whether the source has been read whole", flag(status.source.synced)),
+        gauge("portolan_ready", "Whether this replica is ready", flag(status.not_ready.is_empty())),
+        gauge(
+            "portolan_source_synced",
+            "Whether the source has completed its initial sync",
+            flag(status.source.synced),
+        ),
         gauge(
             "portolan_source_errors",
-            "Files, folders or kinds of the source that are refused or cannot be read now",
+            "Files, directories or Kubernetes kinds of the source that are invalid or unreadable",
             status.source.errors.len() as f64,
         ),
         gauge(
             "portolan_source_silent_seconds",
-            "Seconds since some of what the source reads could be seen last; 0 while all of it can",
+            "Seconds for which all or part of the source has been unreachable; 0 while it is reachable",
             status.source_silent_seconds.unwrap_or(0) as f64,
         ),
         gauge(
             "portolan_topology_refused",
-            "Whether the topology file as it is now was refused",
+            "Whether the current topology file was rejected, so that an earlier version is in effect",
             flag(status.topology.file.error.is_some()),
         ),
         gauge(
             "portolan_certificate_expires_in_seconds",
-            "Seconds until the control plane's own certificate expires; negative once it has",
+            "Seconds until this control plane's certificate expires; negative after that",
             status.certificate.expires_in_seconds as f64,
         ),
         gauge(
             "portolan_certificate_refused",
-            "Whether the certificate files as they are now were refused",
+            "Whether the current certificate files were rejected, so that an earlier certificate is in use",
             flag(status.certificate.error.is_some()),
         ),
-        gauge("portolan_policy_revision", "The last policy change applied here", status.policy.revision as f64),
-        gauge("portolan_policy_leader_known", "Whether a policy leader is known", flag(status.policy.leader.is_some())),
+        gauge(
+            "portolan_policy_revision",
+            "The latest policy revision that this replica has applied",
+            status.policy.revision as f64,
+        ),
+        gauge("portolan_policy_leader_known", "Whether the Raft leader is known", flag(status.policy.leader.is_some())),
         gauge(
             "portolan_policy_no_quorum",
             "Whether the Raft group has lost its quorum, so that policy is read-only",
             flag(extension.no_quorum),
         ),
-        gauge("portolan_policy_voters_answering", "Voters that answer us", status.policy.answering as f64),
-        gauge("portolan_clients", "Open streams of xDS clients", status.clients as f64),
+        gauge("portolan_policy_voters_answering", "Raft voters that are reachable", status.policy.answering as f64),
+        gauge("portolan_clients", "Open xDS streams", status.clients as f64),
         gauge(
             "portolan_clients_refusing",
-            "Open streams whose client refuses what it was sent",
+            "Open xDS streams whose client NACKed the current configuration",
             status.clients_refusing as f64,
         ),
         gauge(
             "portolan_duplicate_addresses",
-            "Addresses that two localities list",
+            "Endpoint addresses that are listed in two localities",
             status.duplicates.values().map(|duplicates| duplicates.len()).sum::<usize>() as f64,
         ),
         Metric {
             name: "portolan_cluster_state",
-            help: "How much each cluster's state is trusted; 1 for the state it is in",
+            help: "1 for the state that each cluster is in",
             values: Values::Gauge(states.collect()),
         },
         Metric {
             name: "portolan_cluster_endpoints",
-            help: "Endpoints of each cluster, every service's first port",
+            help: "Endpoints in each cluster, counting each service's first port",
             values: Values::Gauge(endpoints.collect()),
         },
         Metric {
             name: "portolan_cluster_silent_seconds",
-            help: "Seconds since another cluster was last heard, of those that are not fresh",
+            help: "Seconds since the last heartbeat of each cluster whose heartbeats are missing",
             values: Values::Gauge(heard.collect()),
         },
     ]
@@ -233,12 +241,12 @@ fn of_xds(counts: Counts, encodes: u64) -> Vec<Metric> {
     vec![
         Metric {
             name: "portolan_xds_events",
-            help: "What happened on the streams of xDS clients",
+            help: "Events on xDS streams",
             values: Values::Counter(events.collect()),
         },
         Metric {
             name: "portolan_xds_encodes",
-            help: "Resources encoded; each is encoded once for all who get it",
+            help: "xDS resources encoded; each version is encoded once for all its subscribers",
             values: Values::Counter(vec![(Labels::new(), encodes)]),
         },
     ]
@@ -259,7 +267,7 @@ mod tests {
     #[test]
     fn metrics_read_as_prometheus_wants_them() {
         let metrics = vec![
-            gauge("portolan_ready", "Whether clients may be sent here", 1.0),
+            gauge("portolan_ready", "Whether this replica is ready", 1.0),
             Metric {
                 name: "portolan_xds_events",
                 help: "What happened",
@@ -268,7 +276,7 @@ mod tests {
         ];
         assert_eq!(
             text(metrics),
-            "# HELP portolan_ready Whether clients may be sent here\n# TYPE portolan_ready gauge\nportolan_ready 1.0\n\
+            "# HELP portolan_ready Whether this replica is ready\n# TYPE portolan_ready gauge\nportolan_ready 1.0\n\
              # HELP portolan_xds_events What happened\n# TYPE portolan_xds_events counter\n\
              portolan_xds_events_total{event=\"bad_frames\"} 3\n# EOF\n"
         );

@@ -1,7 +1,7 @@
-//! The admin interface: what people ask a control plane, as JSON over HTTP, and what a kubelet and Prometheus ask.
+//! The admin API (JSON over HTTP), and the health and metrics endpoints.
 //!
-//! Two ports: the admin port answers everything and takes writes; the other serves health and metrics alone. Nothing
-//! here plans: it shows what the catalog, the federation and the xDS server have.
+//! The admin port serves every route, including writes. The metrics port serves only health and metrics. Handlers report
+//! the state of the catalog, the federation and the xDS server, and pass writes to the policy service.
 
 mod api;
 mod drain;

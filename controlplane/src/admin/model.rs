@@ -1,4 +1,4 @@
-//! The shapes of the admin interface's answers: what the server writes, the command line reads back.
+//! The admin API's response types, which the server writes and the command line reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

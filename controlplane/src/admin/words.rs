@@ -1,4 +1,4 @@
-//! Sentences for people: what a cluster's state means, and what comes next. Pure.
+//! Descriptions of cluster states, shared by the admin API and the command line.
 
 use std::time::Duration;
 

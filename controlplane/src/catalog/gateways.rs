@@ -62,7 +62,7 @@ async fn lookup(net: &dyn Net, name: &str) -> Option<Vec<SocketAddr>> {
     match net.resolve(name).await {
         Ok(addresses) => Some(addresses),
         Err(error) => {
-            tracing::warn!(gateway = name, %error, "cannot resolve the gateway; its last addresses stand");
+            tracing::warn!(gateway = name, %error, "cannot resolve the gateway; using its last known addresses");
             None
         }
     }

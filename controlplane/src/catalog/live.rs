@@ -198,7 +198,7 @@ impl LiveCatalog {
         }
         drop(ended);
         if let Err(error) = keeper.await {
-            tracing::error!(%error, "plans were not written at the end");
+            tracing::error!(%error, "cannot save the plans at shutdown");
         }
     }
 

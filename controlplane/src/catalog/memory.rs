@@ -26,9 +26,9 @@ pub(super) struct Record {
     lost: &'static str,
 }
 
-const PLANS: Record = Record { name: "plans", lost: "after a restart plans start afresh" };
+const PLANS: Record = Record { name: "plans", lost: "after a restart, traffic shifts in progress are not resumed" };
 const SERVICES: Record =
-    Record { name: "services", lost: "after a restart our own endpoints are served once the source has been read" };
+    Record { name: "services", lost: "after a restart, local endpoints are not served until the source has synced" };
 
 /// Why a record cannot be used. The catalog goes on without it.
 #[derive(Debug, thiserror::Error)]
@@ -37,9 +37,9 @@ pub(super) enum MemoryError {
     Read(Record, #[source] io::Error),
     #[error("cannot write the record `{}` of the data directory; {}", .0.name, .0.lost)]
     Write(Record, #[source] io::Error),
-    #[error("the record `{}` of the data directory cannot be understood; {}", .0.name, .0.lost)]
+    #[error("cannot parse the record `{}` of the data directory; {}", .0.name, .0.lost)]
     Malformed(Record, #[source] serde_json::Error),
-    #[error("the record `{}` of the data directory has format {found}, this version knows {FORMAT}; {}", .record.name, .record.lost)]
+    #[error("the record `{}` of the data directory has format {found}, but this version supports {FORMAT}; {}", .record.name, .record.lost)]
     Format { record: Record, found: u32 },
 }
 

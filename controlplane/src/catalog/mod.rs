@@ -1,7 +1,7 @@
-//! The catalog: joins the cluster's own services, the other clusters' facts and lists, and policy, and hands each kind
-//! of client its paced plan. The xDS server asks it, `explain` asks it, and nothing else plans.
+//! The catalog joins local services, remote cluster state, remote endpoints and policy into a rate-limited traffic plan for
+//! each client locality. It is the only caller of the planner, and serves both the xDS server and `explain`.
 //!
-//! [`core`] is pure and synchronous; [`live`] feeds it and wakes it. Nothing here opens a socket.
+//! [`core`] is pure and synchronous; [`live`] supplies its inputs and timers.
 
 mod arrivals;
 mod assemble;

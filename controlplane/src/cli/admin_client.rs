@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, bail};
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use http_body_util::{BodyExt as _, Full};
@@ -31,7 +31,7 @@ const LAST_WORDS: Duration = Duration::from_secs(2);
 // The flags and variables that name a control plane. No doc comment: it would become the help of every command.
 #[derive(Debug, Args)]
 struct Named {
-    /// The control plane's admin port [default: 127.0.0.1:7480]
+    /// The address of the control plane's admin port [default: 127.0.0.1:7480]
     #[arg(long, env = "PORTOLAN_ADDRESS", value_name = "ADDR")]
     address: Option<String>,
     #[command(flatten)]
@@ -158,8 +158,8 @@ impl At {
         let at = self.direct();
         let stream = TokioNet.dial(at).await.with_context(|| {
             format!(
-                "no control plane answers at {at}; --address or PORTOLAN_ADDRESS names its admin port, and -n the \
-                 namespace of one in Kubernetes"
+                "no control plane answers at {at}; set its admin port with --address or PORTOLAN_ADDRESS, or its \
+                 Kubernetes namespace with -n"
             )
         })?;
         over(stream, request, at).await
@@ -226,7 +226,9 @@ async fn over(stream: BoxStream, request: Request<Full<Bytes>>, at: &str) -> any
         Ok(Value::Object(refusal)) if refusal.get("error").is_some_and(Value::is_string) => {
             bail!("{}", refusal["error"].as_str().unwrap_or_default())
         }
-        _ => bail!("{at}: it answered {status}, which no control plane's admin port does; is the address right?"),
+        _ => bail!(
+            "{at}: unexpected response {status}; check that this is a control plane's admin port, and that its version supports this command"
+        ),
     }
 }
 

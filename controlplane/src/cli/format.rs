@@ -18,7 +18,7 @@ pub(super) enum Format {
 
 #[derive(Debug, Args)]
 pub(super) struct Output {
-    /// How the answer is shown
+    /// The output format
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_enum, default_value_t)]
     pub(super) format: Format,
 }

@@ -23,17 +23,17 @@ const ADMIN: (&str, u16) = ("admin", 7480);
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct InCluster {
-    /// Goes by a port-forward to a control plane of this kubeconfig context
+    /// Connect through a port-forward, using this kubeconfig context
     #[arg(long, env = "PORTOLAN_CONTEXT", value_name = "NAME")]
     context: Option<String>,
-    /// Goes by a port-forward to a control plane in this namespace [default: portolan]
+    /// Connect through a port-forward to a control plane in this namespace [default: portolan]
     #[arg(short, long, env = "PORTOLAN_NAMESPACE", value_name = "NAME")]
     namespace: Option<String>,
-    /// The kubeconfig, if it is not the one that kubectl uses; as a variable it only says which file, and leads to no
-    /// cluster by itself
+    /// Connect through a port-forward, using this kubeconfig instead of kubectl's. The environment variable only selects
+    /// the file
     #[arg(long, env = "PORTOLAN_KUBECONFIG", value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
-    /// The control plane's pod, such as portolan-1 [default: the first that is ready]
+    /// Connect through a port-forward to this pod, such as portolan-1 [default: the first ready pod]
     #[arg(long, value_name = "POD")]
     pod: Option<String>,
 }
@@ -45,15 +45,13 @@ pub(super) enum ForwardError {
     Client(#[from] ClientError),
     #[error("cannot list the pods of the namespace `{namespace}`: {source}")]
     List { namespace: String, source: Box<kube::Error> },
-    #[error(
-        "the namespace `{namespace}` has no pod with the label {SELECTOR}; -n NAME says where portolan is installed"
-    )]
+    #[error("the namespace `{namespace}` has no pod with the label {SELECTOR}; set Portolan's namespace with -n NAME")]
     None { namespace: String },
     #[error("the namespace `{namespace}` has no control plane `{pod}`; expected {known}")]
     Unknown { namespace: String, pod: String, known: String },
     #[error("no control plane runs in the namespace `{namespace}`: {why}")]
     NotRunning { namespace: String, why: String },
-    #[error("cannot forward to {pod}, port {port}: {source}; it takes the rights to get and create pods/portforward")]
+    #[error("cannot forward to {pod}, port {port}: {source}; this needs permission to get and create pods/portforward")]
     Forward { pod: String, port: u16, source: Box<kube::Error> },
 }
 
@@ -154,7 +152,7 @@ pub(super) fn is_ready(pod: &Pod) -> bool {
 /// How a pod is, and why it is no further.
 pub(super) fn state(pod: &Pod) -> String {
     if pod.metadata.deletion_timestamp.is_some() {
-        return "ending".to_owned();
+        return "Terminating".to_owned();
     }
     let statuses = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
     let waiting = statuses.filter_map(|status| status.state.as_ref()?.waiting.as_ref()?.reason.clone()).next();
@@ -224,8 +222,8 @@ mod tests {
         );
         assert_eq!(
             chosen(&[], None),
-            "the namespace `portolan` has no pod with the label app.kubernetes.io/name=portolan; -n NAME says where \
-             portolan is installed"
+            "the namespace `portolan` has no pod with the label app.kubernetes.io/name=portolan; set Portolan's \
+             namespace with -n NAME"
         );
     }
 

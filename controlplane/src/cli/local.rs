@@ -16,11 +16,11 @@ use crate::topology_file;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TopologyCommand {
-    /// Checks a topology file and prints where each zone's traffic goes, nearest first
+    /// Validate a topology file and print each zone's failover order
     Check {
-        /// The file
+        /// The topology file
         file: PathBuf,
-        /// Warnings fail, too
+        /// Treat warnings as errors
         #[arg(long)]
         strict: bool,
     },
@@ -35,7 +35,7 @@ impl TopologyCommand {
             output::error(&warning.to_string());
         }
         if *strict && !warnings.is_empty() {
-            return Err(anyhow::anyhow!("{} warnings, and --strict lets none pass", warnings.len()).into());
+            return Err(anyhow::anyhow!("--strict treats warnings as errors; found {}", warnings.len()).into());
         }
         Ok(())
     }
@@ -43,16 +43,16 @@ impl TopologyCommand {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Certs {
-    /// Makes a throw-away CA, a certificate for each cluster of a topology, and one for clients
+    /// Generate a development CA, a certificate for each cluster of a topology, and a client certificate
     ///
-    /// Run again, for one more cluster say, it keeps the folder's CA: what is in use stays trusted.
+    /// An existing CA in the directory is reused, so you can add a cluster without replacing the certificates in use.
     Dev {
-        /// The folder to write to
+        /// The output directory
         dir: PathBuf,
         /// The topology file
         #[arg(long, env = "PORTOLAN_TOPOLOGY", value_name = "FILE")]
         topology: PathBuf,
-        /// One more DNS name or IP address for the clusters' certificates
+        /// An additional DNS name or IP address for the clusters' certificates; repeatable
         #[arg(long = "name", value_name = "NAME")]
         names: Vec<String>,
     },
@@ -71,7 +71,7 @@ impl Certs {
 
 #[derive(Debug, Args)]
 pub(super) struct Crds {
-    /// The folder to write one file a definition to; standard output without it
+    /// Write one file per CRD to this directory instead of printing them
     dir: Option<PathBuf>,
 }
 
@@ -83,10 +83,10 @@ impl Crds {
             output::print(&texts.join("---\n"));
             return Ok(());
         };
-        std::fs::create_dir_all(dir).with_context(|| format!("{}: cannot be made", dir.display()))?;
+        std::fs::create_dir_all(dir).with_context(|| format!("{}: cannot create the directory", dir.display()))?;
         for (name, text) in files {
             let path = dir.join(name);
-            std::fs::write(&path, text).with_context(|| format!("{}: cannot be written", path.display()))?;
+            std::fs::write(&path, text).with_context(|| format!("{}: cannot write the file", path.display()))?;
             output::print(&path.display().to_string());
         }
         Ok(())
@@ -95,7 +95,7 @@ impl Crds {
 
 #[derive(Debug, Args)]
 pub(super) struct Version {
-    /// This program's alone
+    /// Show only this program's version
     #[arg(long)]
     client: bool,
     #[command(flatten)]
@@ -106,7 +106,10 @@ impl Version {
     pub(super) fn run(&self) -> Result<(), Failure> {
         output::print(&format!("portolan       {}", env!("CARGO_PKG_VERSION")));
         if !self.client {
-            let status = self.at.get("/api/v1/status", Parameters::default()).context("the control plane's version")?;
+            let status = self
+                .at
+                .get("/api/v1/status", Parameters::default())
+                .context("cannot get the control plane's version")?;
             let status: Status = serde_json::from_value(status)?;
             output::print(&format!("control plane  {} ({}/{})", status.version, status.cluster, status.node));
         }

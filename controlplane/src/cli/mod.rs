@@ -1,4 +1,4 @@
-//! The `portolan` command line. Exit status: 0 done, 1 failed, 2 wrong usage.
+//! The `portolan` command line. Exit status: 0 on success, 1 on failure, 2 on a usage error.
 
 mod admin_client;
 mod bootstrap;
@@ -32,44 +32,44 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Runs a control plane
+    /// Run a control plane
     Serve(Box<serve::Serve>),
-    /// Shows every cluster, and what needs attention
+    /// Show the state of every cluster, and problems that need attention
     Status(read::Read),
-    /// Shows the xDS clients that are connected, and whether they took what they were sent
+    /// List the connected xDS clients, and whether they ACKed or NACKed their configuration
     Clients(read::Read),
-    /// Shows the services of all clusters
+    /// List the services of all clusters
     Services(read::Read),
-    /// Shows the endpoints of a service that are here
+    /// List a service's endpoints, as far as this control plane has fetched them
     Endpoints(read::EndpointsOf),
-    /// Shows the requests to a service that clients of this control plane reported within the last 10 seconds
+    /// Show the load on a service that this control plane's clients reported in the last 10 seconds
     Loads(read::LoadsOf),
-    /// Says where clients' traffic goes, and why; or what is known of a cluster
+    /// Explain where a service's traffic goes and why, or explain a cluster's state
     Explain(read::Explain),
-    /// Writes and reads policy
+    /// Read and write policy
     Policy(policy::Policy),
-    /// Takes a region, cluster or zone out of service
+    /// Move traffic away from a region, cluster or zone
     Drain(drain::Drain),
-    /// Gives it back
+    /// End the drains of a region, cluster or zone
     Undrain(drain::Undrain),
-    /// Checks whether everything is there that portolan needs, with the mend for what is not
+    /// Check an installation and its prerequisites, and suggest a fix for each problem
     Check(Box<check::Check>),
-    /// Prints what an xDS client must be told before it starts
+    /// Print the bootstrap configuration for an xDS client
     #[command(subcommand)]
     Bootstrap(bootstrap::Bootstrap),
-    /// Works on topology files
+    /// Work with topology files
     #[command(subcommand)]
     Topology(local::TopologyCommand),
-    /// Makes certificates
+    /// Generate certificates
     #[command(subcommand)]
     Certs(local::Certs),
-    /// Prints the custom resource definitions of TrafficPolicy and Drain, or writes them to a folder
+    /// Print the TrafficPolicy and Drain CRDs, or write them to a directory
     Crds(local::Crds),
-    /// Shows this program's version and the control plane's
+    /// Show the versions of this program and of the control plane
     Version(local::Version),
-    /// Prints a completion script
+    /// Print a shell completion script
     Completion {
-        /// For which shell
+        /// The shell
         shell: Shell,
     },
 }
@@ -166,6 +166,40 @@ mod tests {
     #[test]
     fn the_command_line_is_sound() {
         Cli::command().debug_assert();
+    }
+
+    /// `UPDATE_DOCS=1 cargo test -p portolan-controlplane --lib cli_reference` rewrites the page.
+    #[test]
+    fn cli_reference_is_current() {
+        /// The generator leaves out environment variables, which `--help` shows.
+        fn with_variables(command: clap::Command) -> clap::Command {
+            let command = command.mut_args(|argument| match (argument.get_env(), argument.get_help()) {
+                (Some(variable), Some(help)) => {
+                    let help = format!("{help} [env: `{}`]", variable.display());
+                    argument.help(help)
+                }
+                _ => argument,
+            });
+            command.mut_subcommands(with_variables)
+        }
+        let options = clap_markdown::MarkdownOptions::new().title("CLI reference".to_owned()).show_footer(false);
+        let page = clap_markdown::help_markdown_command_custom(&with_variables(Cli::command()), &options);
+        let introduction = "Exit status: 0 on success, 1 on failure, 2 on a usage error. A flag overrides its environment variable.\n\n\
+            This page is generated from `--help`: `UPDATE_DOCS=1 cargo test -p portolan-controlplane --lib cli_reference`.";
+        let page = page.replacen(
+            "This document contains the help content for the `portolan` command-line program.",
+            introduction,
+            1,
+        );
+        let page = format!("{}\n", page.trim_end());
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
+        if std::env::var_os("UPDATE_DOCS").is_some() {
+            std::fs::write(file, &page).unwrap();
+        }
+        assert!(
+            std::fs::read_to_string(file).unwrap() == page,
+            "{file} is out of date; run this test with UPDATE_DOCS=1"
+        );
     }
 
     /// They stand in zsh's completion script as they are, where a colon ends them.

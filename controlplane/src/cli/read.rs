@@ -30,7 +30,7 @@ impl Read {
     ) -> Result<(), Failure> {
         let answer = self.at.get(path, parameters)?;
         let read = |answer| {
-            let unexpected = || format!("{}: this version of portolan does not understand the answer", self.at);
+            let unexpected = || format!("{}: this version of portolan cannot parse the response", self.at);
             serde_json::from_value(answer).with_context(unexpected)
         };
         output::print(&match self.output.format {
@@ -59,7 +59,7 @@ impl Read {
 pub(super) struct EndpointsOf {
     /// The service, such as checkout.shop, or checkout.shop:grpc for one of its ports
     service: ResourceName,
-    /// As clients in this zone see them
+    /// Show the endpoints as clients in this zone see them
     #[arg(long, value_name = "ZONE")]
     from: Option<String>,
     #[command(flatten)]
@@ -92,10 +92,10 @@ pub(super) struct Explain {
     /// A service, such as checkout.shop, or cluster=NAME
     #[arg(value_parser = subject)]
     what: Subject,
-    /// For clients in this zone
+    /// The client's zone; required for a service
     #[arg(long, value_name = "ZONE")]
     from: Option<String>,
-    /// For clients in this cluster, where several span the zone
+    /// The client's cluster, if several clusters span the zone
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
     #[command(flatten)]
@@ -134,7 +134,9 @@ impl Explain {
             }
         };
         if self.from.is_none() {
-            return Err(Failure::Usage("from which zone? add --from ZONE, such as --from us-east-1a".into()));
+            return Err(Failure::Usage(
+                "the client's zone is required: add --from ZONE, such as --from us-east-1a".into(),
+            ));
         }
         let parameters = Parameters::default().with("from", self.from.as_ref()).with("cluster", self.cluster.as_ref());
         self.read.show::<Explained>(&format!("/api/v1/explain/{service}"), parameters, render::explain)

@@ -40,7 +40,7 @@ pub(super) fn status(Extended { base: status, extension }: &Extended<Status>, wi
     if status.nodes.len() > 1 {
         text.push('\n');
         text.push_str(&table(
-            &["NODE", "ROLE", "ANSWERS", "ADDRESS"],
+            &["REPLICA", "ROLE", "REACHABLE", "ADDRESS"],
             &status.nodes.iter().map(node_row).collect::<Vec<_>>(),
         ));
     }
@@ -90,7 +90,8 @@ fn cluster_row(cluster: &ClusterShown, extension: &Extension, wide: bool) -> Vec
 /// What is to be done about the control plane's own certificate.
 fn certificate(status: &Status) -> Vec<String> {
     let own = &status.certificate;
-    let in_force = own.error.iter().map(|error| format!("{}; the certificate in force stays", first_line(error)));
+    let in_force =
+        own.error.iter().map(|error| format!("{}; the previous certificate remains in use", first_line(error)));
     let away = age(own.expires_in_seconds.unsigned_abs().saturating_mul(1_000));
     let when = match own.expires_in_seconds {
         ..0 => Some(format!("the certificate of {} expired {away} ago", status.cluster)),
@@ -102,9 +103,9 @@ fn certificate(status: &Status) -> Vec<String> {
 
 fn node_row(node: &NodeShown) -> Vec<String> {
     let role = match (node.publisher, node.seat) {
-        (true, true) => "publisher, seat",
+        (true, true) => "publisher, Raft member",
         (true, false) => "publisher",
-        (false, true) => "seat",
+        (false, true) => "Raft member",
         (false, false) => "follower",
     };
     vec![
@@ -119,16 +120,16 @@ fn node_row(node: &NodeShown) -> Vec<String> {
 fn node_notes(nodes: &[NodeShown]) -> Vec<String> {
     let mut notes = Vec::new();
     for node in nodes.iter().filter(|node| !node.reachable) {
-        let seat = if node.seat { "; policy is read-only here until it is back" } else { "" };
-        notes.push(format!("node {} does not answer{seat}", node.name));
+        let seat = if node.seat { "; this cluster rejects policy writes until it returns" } else { "" };
+        notes.push(format!("replica {} is unreachable{seat}", node.name));
     }
     match nodes.iter().filter(|node| node.publisher).count() {
         0 if !nodes.is_empty() => {
-            notes.push("no node of this cluster publishes: the other clusters hear nothing new of it".to_owned())
+            notes.push("this cluster has no publisher, so other clusters get no updates from it".to_owned())
         }
         0 | 1 => {}
         // For a moment at a handover, or cut off from each other: the others believe the newest.
-        _ => notes.push("several nodes of this cluster publish; the newest is believed".to_owned()),
+        _ => notes.push("this cluster has several publishers; other clusters use the newest".to_owned()),
     }
     notes
 }
@@ -145,15 +146,15 @@ fn notes(status: &Status, extension: &Extension) -> Vec<String> {
         if let Some(it) = unreachable.filter(|_| cluster.state == Liveness::Fresh) {
             let since = age(it.seconds.saturating_mul(1_000));
             notes.push(format!(
-                "{}: it is heard, but has not answered at {} for {since}, and its endpoint lists stay as they were: \
-                 {}. Check its controlPlane.address in the topology, and that firewalls let this cluster through",
+                "{}: heartbeats arrive, but {} has been unreachable for {since}, so its endpoint lists are not updated: \
+                 {}. Check its controlPlane.address in the topology, and that firewalls allow connections from this cluster",
                 cluster.name,
                 it.address,
                 first_line(&it.why)
             ));
         }
         if cluster.topology.as_ref().is_some_and(|theirs| *theirs != status.topology.hash) {
-            notes.push(format!("{}: it runs another topology than we do", cluster.name));
+            notes.push(format!("{}: its topology differs from the local one", cluster.name));
         }
     }
     for cluster in &status.clusters {
@@ -163,7 +164,7 @@ fn notes(status: &Status, extension: &Extension) -> Vec<String> {
             // Each node knows its own clients alone.
             let whose = if cluster.own { "--pod" } else { "--context" };
             notes.push(format!(
-                "{}: {refusing} of its clients refuse what they were sent. Next: portolan clients {whose} NAME",
+                "{}: {refusing} of its clients NACKed their configuration. Next: portolan clients {whose} NAME",
                 cluster.name
             ));
         }
@@ -173,36 +174,37 @@ fn notes(status: &Status, extension: &Extension) -> Vec<String> {
         notes.push(format!("not ready: {task}"));
     }
     let topology = &status.topology.file;
-    notes.extend(
-        topology
-            .error
-            .iter()
-            .map(|error| format!("the topology file is refused, an older one is in force: {}", first_line(error))),
-    );
+    notes.extend(topology.error.iter().map(|error| {
+        format!("the topology file was rejected, and the previous version remains in effect: {}", first_line(error))
+    }));
     notes.extend(topology.warnings.iter().map(|warning| first_line(warning).to_owned()));
     notes.extend(status.source_silent_seconds.map(|seconds| {
         let away = age(seconds.saturating_mul(1_000));
-        format!("{}: not everything can be seen for {away}; what was seen last stands", status.source.source)
+        format!("{}: fully or partly unreachable for {away}; serving the last known state", status.source.source)
     }));
     notes.extend(status.source_remembered_seconds.map(|seconds| {
         let saved = age(seconds.saturating_mul(1_000));
         let source = &status.source.source;
-        format!("{source}: not read since the restart; its services are served as they were then, saved {saved} ago")
+        format!("{source}: not synced since the restart; serving the state saved {saved} ago")
     }));
     notes.extend(
-        status.source.errors.values().map(|error| format!("{}; its last good content stands", first_line(error))),
+        status
+            .source
+            .errors
+            .values()
+            .map(|error| format!("{}; its last valid content remains in effect", first_line(error))),
     );
     notes.extend(status.source.warnings.iter().map(|(file, warning)| format!("{file}: {}", first_line(warning))));
     notes.extend(certificate(status));
     if !status.plaintext_from.is_empty() {
         let (at, from) = (status.addresses.xds_plaintext, status.plaintext_from.join(", "));
         let at = at.map_or(String::new(), |at| format!(" at {at}"));
-        notes.push(format!("xDS is served in plain text{at} to {from}"));
+        notes.push(format!("plaintext xDS is served{at} to {from}"));
     }
     for (service, duplicates) in &status.duplicates {
         for duplicate in duplicates {
             notes.push(format!(
-                "{service}: {} stands in {} and {}; {} keeps it",
+                "{service}: duplicate address {} in {} and {}; served in {}",
                 duplicate.address, duplicate.kept, duplicate.dropped, duplicate.kept
             ));
         }
@@ -213,7 +215,7 @@ fn notes(status: &Status, extension: &Extension) -> Vec<String> {
     }
     if status.clients_refusing > 0 {
         notes.push(format!(
-            "{} of {} clients refuse what they were sent. Next: portolan clients",
+            "{} of {} clients NACKed their configuration. Next: portolan clients",
             status.clients_refusing, status.clients
         ));
     }
@@ -226,7 +228,7 @@ fn notes(status: &Status, extension: &Extension) -> Vec<String> {
         ));
     } else if policy.voters > 0 && policy.leader.is_none() {
         notes.push(format!(
-            "policy is read-only: no leader is known, {} of {} voters answer",
+            "policy is read-only: no leader is known, {} of {} voters are reachable",
             policy.answering, policy.voters
         ));
     }
@@ -243,7 +245,7 @@ fn details(status: &Status) -> String {
     let leader = status.policy.leader.as_deref().unwrap_or(NONE);
     let addresses = &status.addresses;
     format!(
-        "\ncontrol plane  {}/{} {}, up {}\nsource         {}\ntopology       {} {}\npolicy         r{}, leader {leader}, group {group}, {} of {} voters answer\nlistens        xds {}, peers {}, admin {}, metrics {}\nclients        {}\n",
+        "\ncontrol plane  {}/{} {}, up {}\nsource         {}\ntopology       {} {}\npolicy         r{}, leader {leader}, group {group}, {} of {} voters are reachable\nlistens        xds {}, peers {}, admin {}, metrics {}\nclients        {}\n",
         status.cluster,
         status.node,
         status.version,
@@ -293,14 +295,14 @@ pub(super) fn clients(clients: &Clients, wide: bool) -> String {
         for (kind, subscription) in &client.subscriptions {
             if let Some(nack) = &subscription.nack {
                 let ago = subscription.nack_ms.map_or(String::new(), |ago| format!(" {} ago", age(ago)));
-                nacks.push_str(&format!("! {name} refused {kind}{ago}: {nack}\n"));
+                nacks.push_str(&format!("! {name} NACKed {kind}{ago}: {nack}\n"));
             }
         }
     }
     if !clients.other_nodes.is_empty() {
         let others: Vec<_> = clients.other_nodes.iter().map(ToString::to_string).collect();
         let others = others.join(", ");
-        nacks.push_str(&format!("! those of {others} are not among these. Next: portolan clients --pod NAME\n"));
+        nacks.push_str(&format!("! clients of {others} are not listed. Next: portolan clients --pod NAME\n"));
     }
     table(&header, &rows) + &nacks
 }
@@ -360,7 +362,7 @@ pub(super) fn endpoints(endpoints: &Endpoints, _wide: bool) -> String {
     let mut text = table(&["LOCALITY", "ADDRESS", "HEALTH", "WEIGHT"], &rows);
     for locality in &endpoints.waiting {
         text.push_str(&format!(
-            "! {locality}: it has endpoints, but their list is not here: no client here asks for it\n"
+            "! {locality}: its endpoints have not been fetched, because no client here subscribes to the service\n"
         ));
     }
     text
@@ -394,11 +396,11 @@ pub(super) fn explain(explained: &Explained, wide: bool) -> String {
         text.push_str(&format!("! {}: {}\n", omitted.cluster, omitted.because));
     }
     for locality in &explained.waiting {
-        text.push_str(&format!("! {locality}: it has endpoints, but their list has not arrived yet\n"));
+        text.push_str(&format!("! {locality}: its endpoint list has not arrived yet\n"));
     }
     for duplicate in &explained.duplicates {
         text.push_str(&format!(
-            "! {} stands in {} and {}; {} keeps it\n",
+            "! duplicate address {} in {} and {}; served in {}\n",
             duplicate.address, duplicate.kept, duplicate.dropped, duplicate.kept
         ));
     }
@@ -409,11 +411,13 @@ pub(super) fn explain(explained: &Explained, wide: bool) -> String {
             more => format!("{more} routes (HTTPRoute, GRPCRoute) decide"),
         };
         text.push_str(&format!(
-            "! {routes} where calls to {service} go: this is what becomes of those that come here\n"
+            "! {routes} where calls to {service} go; this table covers the calls routed to the service itself\n"
         ));
     }
     if !explained.watched {
-        text.push_str("! no client there asks this control plane for it: this is what one would get\n");
+        text.push_str(
+            "! no client in that locality subscribes to the service here; this is the plan that one would get\n",
+        );
     }
     text
 }
@@ -435,8 +439,8 @@ fn tier_word(tier: &Tier) -> &'static str {
         Tier::Zone | Tier::ZoneElsewhere => "zone",
         Tier::Region => "region",
         Tier::Failover { .. } => "failover",
-        Tier::Distant => "rest",
-        Tier::Weighted { .. } => "others",
+        Tier::Distant => "distant",
+        Tier::Weighted { .. } => "weighted",
     }
 }
 
@@ -456,25 +460,25 @@ fn percent(fraction: f64) -> String {
 
 fn because(planned: &PlannedLocality, plan: &Plan) -> String {
     match &planned.because {
-        Reason::Nearest => "nearest, and everything fits".to_owned(),
+        Reason::Nearest => "nearest, with enough capacity".to_owned(),
         Reason::Full { demand: Some(demand), target_utilization_percent: Some(target) } => {
             format!("full: demand {demand:.0} rps, target {target}%")
         }
         Reason::Full { .. } => format!("full: {} of {} ready", planned.ready, planned.total),
         Reason::TakesExcess => match full_before(planned, plan) {
-            Some(tier) => format!("takes what the {tier} cannot"),
-            None => "takes what nearer tiers cannot".to_owned(),
+            Some(tier) => format!("overflow from the {tier} tier"),
+            None => "overflow from nearer tiers".to_owned(),
         },
-        Reason::NearerHasRoom { tier } => format!("{tier} has room"),
+        Reason::NearerHasRoom { tier } => format!("{tier} has spare capacity"),
         Reason::ByWeight => "by weight".to_owned(),
-        Reason::Overload => "no tier has room: load is spread by ready capacity".to_owned(),
-        Reason::NothingReady => "nothing ready".to_owned(),
+        Reason::Overload => "all tiers are overloaded: load is spread by ready capacity".to_owned(),
+        Reason::NothingReady => "no ready endpoints".to_owned(),
         Reason::Drained { drain } => format!("drained by {drain}"),
-        Reason::DrainedButLast { drain } => format!("drained by {drain}, but nothing else is left"),
-        Reason::ClusterFailed => "its cluster is failed".to_owned(),
-        Reason::ClusterStale => "its cluster is silent: no more than it had".to_owned(),
-        Reason::Ramping { from, to } => format!("on its way from {} to {}", percent(*from), percent(*to)),
-        Reason::HeldDown => "back, and held down until it is steady".to_owned(),
+        Reason::DrainedButLast { drain } => format!("drained by {drain}, but no other endpoints are ready"),
+        Reason::ClusterFailed => "its cluster has failed".to_owned(),
+        Reason::ClusterStale => "its cluster is stale, so its share does not grow".to_owned(),
+        Reason::Ramping { from, to } => format!("ramping from {} to {}", percent(*from), percent(*to)),
+        Reason::HeldDown => "recovered, in hold-down until it is stable".to_owned(),
     }
 }
 

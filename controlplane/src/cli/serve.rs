@@ -42,44 +42,42 @@ const DEV_CERTIFICATES: &str = "dev-certificates";
 
 #[derive(Debug, Args)]
 pub(super) struct Serve {
-    /// The topology file, the same in every cluster
+    /// The topology file, which must be the same in every cluster
     #[arg(long, env = "PORTOLAN_TOPOLOGY", value_name = "FILE")]
     topology: PathBuf,
-    /// The cluster of the topology that this control plane is in
+    /// This control plane's cluster, as named in the topology
     #[arg(long, env = "PORTOLAN_CLUSTER", value_name = "NAME")]
     cluster: ClusterName,
-    /// Which of the cluster's control planes it is
+    /// The name of this replica
     #[arg(long, env = "PORTOLAN_NODE", value_name = "NAME", default_value = "portolan-0")]
     node: NodeName,
-    /// All nodes of this cluster, the same list for each: NAME=HOST:PORT of its peer port. The first holds the cluster's
-    /// seat in the policy group with its data directory, so it stays the first. Leave it out where one node is all that
-    /// there will be
+    /// All replicas of this cluster and their peer ports, as NAME=HOST:PORT; give every replica the same list. The first is
+    /// the cluster's Raft member and stores the Raft log, so it must stay first. Omit it for a single replica
     #[arg(long, env = "PORTOLAN_NODES", value_name = "NAME=ADDR,…", value_delimiter = ',')]
     nodes: Vec<NodeAddress>,
-    /// The Lease that says which node publishes for the cluster, [NAMESPACE/]NAME; the only one holds it, too, without
-    /// waiting for it
+    /// The Lease, as [NAMESPACE/]NAME, that elects the replica that publishes the cluster's state. A single replica also
+    /// acquires it, but does not wait for it
     #[arg(long, env = "PORTOLAN_PUBLISHER_LEASE", value_name = "LEASE")]
     publisher_lease: Option<LeaseName>,
-    /// Where it keeps what must outlive it; its own, never shared
+    /// The directory for persistent state; each replica needs its own
     #[arg(long, env = "PORTOLAN_DATA_DIR", value_name = "DIR")]
     data_dir: PathBuf,
-    /// Where its cluster's services come from: kube watches the cluster's API server, files:DIR a folder of Kubernetes
-    /// manifests
+    /// The source of services: kube watches the Kubernetes API server, files:DIR watches a directory of manifests
     #[arg(long, env = "PORTOLAN_SOURCE", value_name = "SOURCE")]
     source: String,
     /// The kubeconfig for --source kube and --publisher-lease [default: KUBECONFIG, ~/.kube/config, or the pod's service account]
     #[arg(long, env = "PORTOLAN_KUBECONFIG", value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
-    /// The context of the kubeconfig [default: its current one]
+    /// The kubeconfig context [default: the current context]
     #[arg(long, env = "PORTOLAN_KUBE_CONTEXT", value_name = "NAME")]
     kube_context: Option<String>,
-    /// Let --source kube watch Pods, too, for their portolan.dev/weight, capacity, warmup and shard-label
+    /// With --source kube, also watch Pods for portolan.dev/weight, capacity, warmup and shard-label
     #[arg(long, env = "PORTOLAN_WATCH_PODS")]
     watch_pods: bool,
-    /// Let --source kube watch Gateways, too, with their routes and the Secrets of the type kubernetes.io/tls
+    /// With --source kube, also watch Gateways, their routes, and Secrets of type kubernetes.io/tls
     #[arg(long, env = "PORTOLAN_WATCH_GATEWAYS")]
     watch_gateways: bool,
-    /// The port for other control planes (mTLS)
+    /// The listening address for other control planes (mTLS); on 127.0.0.1 with --dev
     #[arg(
         long,
         env = "PORTOLAN_PEER_ADDR",
@@ -88,7 +86,7 @@ pub(super) struct Serve {
         default_value_if("dev", "true", "127.0.0.1:7443")
     )]
     peer_addr: SocketAddr,
-    /// The port for xDS clients (TLS)
+    /// The listening address for xDS clients (TLS); plaintext on 127.0.0.1 with --dev
     #[arg(
         long,
         env = "PORTOLAN_XDS_ADDR",
@@ -97,10 +95,10 @@ pub(super) struct Serve {
         default_value_if("dev", "true", "127.0.0.1:7444")
     )]
     xds_addr: SocketAddr,
-    /// The admin interface
+    /// The listening address for the admin API, which has no authentication
     #[arg(long, env = "PORTOLAN_ADMIN_ADDR", value_name = "ADDR", default_value = "127.0.0.1:7480")]
     admin_addr: SocketAddr,
-    /// Health and metrics
+    /// The listening address for health checks and metrics; on 127.0.0.1 with --dev
     #[arg(
         long,
         env = "PORTOLAN_METRICS_ADDR",
@@ -109,37 +107,37 @@ pub(super) struct Serve {
         default_value_if("dev", "true", "127.0.0.1:7481")
     )]
     metrics_addr: SocketAddr,
-    /// This cluster's certificate, PEM
+    /// This cluster's certificate (PEM)
     #[arg(long, env = "PORTOLAN_TLS_CERT", value_name = "FILE")]
     tls_cert: Option<PathBuf>,
-    /// Its private key, PEM
+    /// The certificate's private key (PEM)
     #[arg(long, env = "PORTOLAN_TLS_KEY", value_name = "FILE")]
     tls_key: Option<PathBuf>,
-    /// The CA that signs control planes and clients, PEM
+    /// The CA that signs the certificates of control planes and clients (PEM)
     #[arg(long, env = "PORTOLAN_TLS_CA", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// Whether xDS clients must show a certificate
+    /// Whether xDS clients must present a certificate
     #[arg(long, env = "PORTOLAN_XDS_CLIENT_CERTS", value_enum, default_value_t = ClientCerts::Required)]
     xds_client_certs: ClientCerts,
-    /// A second port for xDS clients, in plain text
+    /// An additional, plaintext listening address for xDS clients
     #[arg(long, env = "PORTOLAN_XDS_PLAINTEXT_ADDR", value_name = "ADDR")]
     xds_plaintext_addr: Option<SocketAddr>,
-    /// The networks that may use the plain-text port
+    /// The networks that may use the plaintext port
     #[arg(long, env = "PORTOLAN_XDS_PLAINTEXT_FROM", value_name = "CIDR", value_delimiter = ',')]
     xds_plaintext_from: Vec<Network>,
-    /// Which services the other clusters are told of
+    /// Which services are exported to other clusters
     #[arg(long, env = "PORTOLAN_EXPORT", value_enum, default_value_t = Export::All)]
     export: Export,
-    /// Let --source kube write ServiceImports, with Services and EndpointSlices, for what clusters export
+    /// With --source kube, create ServiceImports, Services and EndpointSlices for exported services
     #[arg(long, env = "PORTOLAN_WRITE_IMPORTS")]
     write_imports: bool,
-    /// The Lease that says which of several nodes writes to the API server of --source kube
+    /// With --source kube, the Lease that elects the replica that writes to the API server
     #[arg(long, env = "PORTOLAN_WRITER_LEASE", value_name = "NAME", default_value = LEASE)]
     writer_lease: String,
-    /// How the log on standard error is written; RUST_LOG filters it
+    /// The format of the log on standard error; RUST_LOG sets the filter
     #[arg(long, env = "PORTOLAN_LOG", value_enum, default_value_t = Log::Text)]
     log: Log,
-    /// A trial on one machine: throw-away certificates, xDS in plain text, loopback addresses alone
+    /// Development mode: generated certificates, plaintext xDS, and only loopback addresses
     #[arg(long, env = "PORTOLAN_DEV")]
     dev: bool,
 }
@@ -202,9 +200,9 @@ enum ClientCerts {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Export {
-    /// All of them
+    /// All services
     All,
-    /// Those with a ServiceExport, and those in a namespace labelled portolan.dev/export=true
+    /// Services with a ServiceExport, and services in a namespace labelled portolan.dev/export=true
     Declared,
 }
 
@@ -219,7 +217,7 @@ fn open_many_files() {
     let before = getrlimit(Resource::Nofile);
     let wanted = Rlimit { current: before.maximum, ..before };
     if let Err(error) = setrlimit(Resource::Nofile, wanted) {
-        tracing::warn!(%error, limit = before.current, "the limit of open files stays, and with it that of clients");
+        tracing::warn!(%error, limit = before.current, "cannot raise the limit of open files, which also limits the number of clients");
     }
 }
 
@@ -231,7 +229,7 @@ fn grow_file_table() {
     let limit = getrlimit(Resource::Nofile).current.and_then(|limit| i32::try_from(limit).ok());
     // The table does not shrink when this one is closed.
     if let Err(error) = fcntl_dupfd_cloexec(std::io::stderr(), limit.unwrap_or(ROOM).min(ROOM) - 1) {
-        tracing::debug!(%error, "the table of open files grows as clients come");
+        tracing::debug!(%error, "cannot preallocate the file descriptor table");
     }
 }
 
@@ -260,26 +258,28 @@ impl Serve {
         let watched = self.watch_pods || self.watch_gateways || self.write_imports;
         if of_files && (watched || (of_api_server && self.publisher_lease.is_none())) {
             return Err(
-                "--kubeconfig, --kube-context, --watch-pods, --watch-gateways and --write-imports are for --source \
-                        kube; the first two for --publisher-lease as well"
+                "--kubeconfig, --kube-context, --watch-pods, --watch-gateways and --write-imports require --source \
+                        kube; the first two also work with --publisher-lease"
                     .into(),
             );
         }
         self.check_nodes()?;
         if of_files && self.export == Export::Declared {
-            return Err("--export declared is for --source kube: the API server says what is exported".into());
+            return Err("--export declared requires --source kube, because exports are read from the API server".into());
         }
         let given = [&self.tls_cert, &self.tls_key, &self.tls_ca].iter().filter(|file| file.is_some()).count();
         if self.dev {
             return self.check_dev(given);
         }
         if given < 3 {
-            return Err("--tls-cert, --tls-key and --tls-ca are needed (for a trial, --dev makes its own, and \
-                        `portolan certs dev` makes them for a whole topology)"
+            return Err("--tls-cert, --tls-key and --tls-ca are required; for development, use --dev, or \
+                        generate certificates for a topology with `portolan certs dev`"
                 .into());
         }
         match (self.xds_plaintext_addr, self.xds_plaintext_from.is_empty()) {
-            (Some(_), true) => Err("--xds-plaintext-addr needs --xds-plaintext-from: who may use it".into()),
+            (Some(_), true) => {
+                Err("--xds-plaintext-addr needs --xds-plaintext-from, the networks that may use it".into())
+            }
             (None, false) => Err("--xds-plaintext-from needs --xds-plaintext-addr".into()),
             _ => Ok(()),
         }
@@ -288,25 +288,27 @@ impl Serve {
     fn check_nodes(&self) -> Result<(), String> {
         let names: Vec<&str> = self.nodes.iter().map(|node| node.name.as_str()).collect();
         if !names.is_empty() && !names.contains(&self.node.as_str()) {
-            return Err(format!("--node {}: it is not among --nodes, {}", self.node, one_of(names)));
+            return Err(format!("--node {}: not listed in --nodes, {}", self.node, one_of(names)));
         }
         if names.len() > 1 && self.publisher_lease.is_none() {
-            return Err("--nodes names several: add --publisher-lease, which says which of them publishes".into());
+            return Err("--nodes lists several replicas: add --publisher-lease to elect the publisher".into());
         }
         if names.len() > 1 && self.dev {
-            return Err("--dev makes certificates for itself, so that other nodes cannot come in: make them with \
-                        `portolan certs dev`, or leave out --nodes"
-                .into());
+            return Err(
+                "--dev generates its own CA, which other replicas do not trust: generate shared certificates with \
+                        `portolan certs dev`, or omit --nodes"
+                    .into(),
+            );
         }
         Ok(())
     }
 
     fn check_dev(&self, certificates: usize) -> Result<(), String> {
         if certificates > 0 {
-            return Err("--dev makes its own certificates: leave out --tls-cert, --tls-key and --tls-ca".into());
+            return Err("--dev generates its own certificates: omit --tls-cert, --tls-key and --tls-ca".into());
         }
         if self.xds_plaintext_addr.is_some() || !self.xds_plaintext_from.is_empty() {
-            return Err("--dev serves xDS in plain text at --xds-addr: leave out --xds-plaintext-addr and \
+            return Err("--dev serves plaintext xDS at --xds-addr: omit --xds-plaintext-addr and \
                         --xds-plaintext-from"
                 .into());
         }
@@ -318,7 +320,7 @@ impl Serve {
         ];
         match addresses.iter().find(|(_, address)| !address.ip().is_loopback()) {
             Some((flag, address)) => Err(format!(
-                "{flag} {address}: --dev takes loopback addresses alone, such as 127.0.0.1:{}",
+                "{flag} {address}: --dev allows only loopback addresses, such as 127.0.0.1:{}",
                 address.port()
             )),
             None => Ok(()),
@@ -334,7 +336,7 @@ impl Serve {
         let _ = std::fs::remove_file(&addresses_file);
         let credentials = Credentials::from_files(&self.credentials(&topology)?)?;
         if !self.admin_addr.ip().is_loopback() {
-            tracing::warn!(address = %self.admin_addr, "the admin interface is open to the network: it has no login");
+            tracing::warn!(address = %self.admin_addr, "the admin API is reachable from the network and has no authentication");
         }
         let seed: [u8; 32] = rand::random();
         let (source, publisher) = (self.source_from().await?, self.publisher().await?);

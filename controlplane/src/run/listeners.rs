@@ -33,11 +33,11 @@ impl Listeners {
             xds: open(net, xds.address, "xDS clients", "--xds-addr").await?,
             xds_tls: xds.tls,
             plaintext: match &plaintext {
-                Some(port) => Some(open(net, port.address, "xDS clients in plain text", "--xds-plaintext-addr").await?),
+                Some(port) => Some(open(net, port.address, "plaintext xDS clients", "--xds-plaintext-addr").await?),
                 None => None,
             },
             plaintext_from: plaintext.map(|port| port.from).unwrap_or_default(),
-            admin: open(net, admin, "administration", "--admin-addr").await?,
+            admin: open(net, admin, "the admin API", "--admin-addr").await?,
             metrics: open(net, metrics, "health and metrics", "--metrics-addr").await?,
         })
     }

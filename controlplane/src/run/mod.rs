@@ -1,4 +1,4 @@
-//! The whole control plane: opens its ports, starts each stage, and hands the one's output to the next.
+//! Starts and stops a control plane: opens the listeners, starts the pipeline, then serves.
 
 mod listeners;
 mod pipeline;
@@ -54,14 +54,14 @@ pub enum StartError {
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The description of the gRPC services is damaged.
-    #[error("gRPC reflection cannot start: {0}")]
+    #[error("cannot start gRPC reflection: {0}")]
     Reflection(#[from] tonic_reflection::server::Error),
     /// The federation's part cannot start.
     #[error(transparent)]
     Federation(#[from] portolan_federation::StartError),
 }
 
-/// A running control plane. Dropping it ends it at once; [`Running::stop`] ends it in order.
+/// A running control plane. Dropping it aborts it; [`Running::stop`] stops it gracefully.
 pub struct Running {
     addresses: Addresses,
     pipeline: Pipeline,
@@ -118,7 +118,7 @@ impl Running {
         Err(failure)
     }
 
-    /// Ends it: ports are closed, plans are on disk, policy's log is as it is.
+    /// Stops gracefully: saves the plans, closes the ports and releases the Leases.
     pub async fn stop(self) {
         self.shutdown.cancel();
         let _ = self.pipeline.catalog_task.await;

@@ -218,7 +218,7 @@ impl Pipeline {
 
 /// Ready means that our own cluster is synced; it never waits for a remote.
 fn synced(mut services: watch::Receiver<Arc<LocalServices>>, readiness: &Readiness) {
-    let task = readiness.task("source: the first complete listing");
+    let task = readiness.task("source: waiting for the initial sync");
     tokio::spawn(async move {
         if services.wait_for(|services| services.synced).await.is_err() {
             // The source is gone before it was synced: we will never be ready.

@@ -75,10 +75,10 @@ fn a_record_that_cannot_be_understood_is_said_to_be_so() {
         let disk = MemoryDisk::default();
         disk.write("plans", record).unwrap();
         let error = memory::load_plans(&disk).unwrap_err().to_string();
-        assert!(error.contains("plans start afresh"), "{error}");
+        assert!(error.contains("traffic shifts in progress are not resumed"), "{error}");
         disk.write("services", record).unwrap();
         let error = memory::load_services(&disk).unwrap_err().to_string();
-        assert!(error.contains("`services`") && error.contains("once the source has been read"), "{error}");
+        assert!(error.contains("`services`") && error.contains("until the source has synced"), "{error}");
     }
 }
 

@@ -35,12 +35,12 @@ pub(crate) fn loads(loads: &Loads, wide: bool) -> String {
             rows.extend(load.endpoints.iter().map(|(endpoint, load)| row(&from, &to, &endpoint.to_string(), load)));
         }
         if load.total.hangs {
-            hanging.push_str(&format!("! {to}: requests from {from} are open there, and none ends\n"));
+            hanging.push_str(&format!("! {to}: requests from {from} are in flight, and none completes\n"));
         }
     }
     let mut text = table(&header, &rows) + &hanging;
     if loads.loads.is_empty() {
-        text.push_str(&format!("! no client reports a request to {}\n", loads.service));
+        text.push_str(&format!("! no client has reported requests to {}\n", loads.service));
     }
     text
 }
@@ -83,11 +83,11 @@ mod tests {
 FROM               TO                 REQUESTS  OK    FAILED  OPEN
 us-east-1a/use1-a  us-east-1a/use1-a  204 rps   2041  4       3
 us-east-1a/use1-a  us-west-2a/usw2-a  0 rps     0     0       4
-! us-west-2a/usw2-a: requests from us-east-1a/use1-a are open there, and none ends
+! us-west-2a/usw2-a: requests from us-east-1a/use1-a are in flight, and none completes
 "
         );
         let nothing = Loads { loads: Vec::new(), ..reported() };
-        assert!(loads(&nothing, false).ends_with("OPEN\n! no client reports a request to checkout.shop\n"));
+        assert!(loads(&nothing, false).ends_with("OPEN\n! no client has reported requests to checkout.shop\n"));
     }
 
     #[test]

@@ -82,7 +82,7 @@ fn status_names_a_cluster_that_is_heard_and_does_not_answer() {
         let text = status(&amiss, false);
         let notes: Vec<_> = text.lines().filter(|line| line.starts_with('!')).collect();
         assert_eq!(notes.len(), told, "{text}");
-        let begins = "! usw2-a: it is heard, but has not answered at w.test:7443 for 3m, ";
+        let begins = "! usw2-a: heartbeats arrive, but w.test:7443 has been unreachable for 3m, ";
         assert!(notes.iter().all(|note| note.starts_with(begins) && note.contains("refused")), "{text}");
     }
 }
@@ -116,7 +116,7 @@ fn status_names_everything_that_needs_attention() {
     bad.clusters[1].topology = Some("0bad".into());
     bad.clusters[0].nacked = Some(1);
     bad.clusters[1].nacked = Some(2);
-    bad.not_ready = ["source: the first complete listing".to_owned()].into();
+    bad.not_ready = ["source: waiting for the initial sync".to_owned()].into();
     bad.topology.file.error = Some("topology.yaml:3:1: unknown field `x`\n  3 | x: 1\n    | ^".into());
     bad.source.errors =
         [("m/a.yaml".to_owned(), "m/a.yaml:1:7: unclosed bracket '['\n  1 | kind: [".to_owned())].into();
@@ -139,18 +139,18 @@ fn status_names_everything_that_needs_attention() {
         notes,
         [
             "! usw2-a: no heartbeat for 74s, and its endpoints are unreachable; it gets no traffic until heartbeats resume. Next: portolan explain cluster=usw2-a",
-            "! usw2-a: it runs another topology than we do",
-            "! usw2-a: 2 of its clients refuse what they were sent. Next: portolan clients --context NAME",
-            "! not ready: source: the first complete listing",
-            "! the topology file is refused, an older one is in force: topology.yaml:3:1: unknown field `x`",
-            "! files:manifests: not everything can be seen for 74s; what was seen last stands",
-            "! files:manifests: not read since the restart; its services are served as they were then, saved 2h ago",
-            "! m/a.yaml:1:7: unclosed bracket '['; its last good content stands",
+            "! usw2-a: its topology differs from the local one",
+            "! usw2-a: 2 of its clients NACKed their configuration. Next: portolan clients --context NAME",
+            "! not ready: source: waiting for the initial sync",
+            "! the topology file was rejected, and the previous version remains in effect: topology.yaml:3:1: unknown field `x`",
+            "! files:manifests: fully or partly unreachable for 74s; serving the last known state",
+            "! files:manifests: not synced since the restart; serving the state saved 2h ago",
+            "! m/a.yaml:1:7: unclosed bracket '['; its last valid content remains in effect",
             "! m/b.yaml: Service shop/a stands in a.yaml too, which counts",
-            "! xDS is served in plain text at 10.0.0.1:7445 to 10.0.0.0/8",
-            "! a.shop: 10.0.0.1:80 stands in z/use1-a and us-west/usw2-a; z/use1-a keeps it",
-            "! 1 of 2 clients refuse what they were sent. Next: portolan clients",
-            "! policy is read-only: no leader is known, 1 of 3 voters answer",
+            "! plaintext xDS is served at 10.0.0.1:7445 to 10.0.0.0/8",
+            "! a.shop: duplicate address 10.0.0.1:80 in z/use1-a and us-west/usw2-a; served in z/use1-a",
+            "! 1 of 2 clients NACKed their configuration. Next: portolan clients",
+            "! policy is read-only: no leader is known, 1 of 3 voters are reachable",
         ]
     );
 }
@@ -160,7 +160,7 @@ fn clients_of_another_node_that_refuse_are_found_there() {
     let mut bad = a_status();
     bad.clusters.truncate(1);
     bad.clusters[0].nacked = Some(3);
-    let told = "! use1-a: 3 of its clients refuse what they were sent. Next: portolan clients --pod NAME";
+    let told = "! use1-a: 3 of its clients NACKed their configuration. Next: portolan clients --pod NAME";
     assert_eq!(status(&bad, false).lines().last(), Some(told));
 }
 
@@ -203,7 +203,7 @@ usw2-a    us-west  stale  74s    80/80    –     r41 voter   9f3c      –     
 control plane  use1-a/portolan-0 0.1.0, up 2h
 source         files:manifests
 topology       production 9f3c
-policy         r42, leader use1-a, group d3fa, 3 of 3 voters answer
+policy         r42, leader use1-a, group d3fa, 3 of 3 voters are reachable
 listens        xds 127.0.0.1:7444, peers 127.0.0.1:7443, admin 127.0.0.1:7480, metrics 127.0.0.1:7481
 clients        2
 "
@@ -267,7 +267,7 @@ fn explain_tells_that_a_service_has_routes() {
     let mut routed = explained();
     let before = explain(&routed, false);
     routed.routes = 3;
-    let note = "! 3 routes (HTTPRoute, GRPCRoute) decide where calls to checkout.shop go: this is what becomes of those that come here\n";
+    let note = "! 3 routes (HTTPRoute, GRPCRoute) decide where calls to checkout.shop go; this table covers the calls routed to the service itself\n";
     assert_eq!(explain(&routed, false), format!("{before}{note}"));
     routed.routes = 1;
     assert!(explain(&routed, false).contains("! 1 route (HTTPRoute, GRPCRoute) decides where calls"));
@@ -281,8 +281,8 @@ fn explain_as_the_manual_shows_it() {
         "\
 TIER          LOCALITY           READY  CARRIES  SHARE  BECAUSE
 zone          us-east-1a/use1-a  10/10  800 rps  80%    full: demand 1000 rps, target 80%
-region        us-east-1b/use1-a  5/10   400 rps  20%    takes what the zone cannot
-failover 70%  us-west-2a/usw2-a  40/40  –        0%     region has room
+region        us-east-1b/use1-a  5/10   400 rps  20%    overflow from the zone tier
+failover 70%  us-west-2a/usw2-a  40/40  –        0%     region has spare capacity
 "
     );
 }
@@ -298,11 +298,11 @@ fn explain_tells_of_what_is_not_served() {
         "\
 TIER          LOCALITY           READY  CARRIES  SHARE  PRIORITY  WEIGHT  BECAUSE
 zone          us-east-1a/use1-a  10/10  800 rps  80%    0         8000    full: demand 1000 rps, target 80%
-region        us-east-1b/use1-a  5/10   400 rps  20%    0         2000    takes what the zone cannot
-failover 70%  us-west-2a/usw2-a  40/40  –        0%     1         1       region has room
+region        us-east-1b/use1-a  5/10   400 rps  20%    0         2000    overflow from the zone tier
+failover 70%  us-west-2a/usw2-a  40/40  –        0%     1         1       region has spare capacity
 ! euw1-a: no route: it is on another network and has no gateway
-! us-west-2b/usw2-a: it has endpoints, but their list has not arrived yet
-! no client there asks this control plane for it: this is what one would get
+! us-west-2b/usw2-a: its endpoint list has not arrived yet
+! no client in that locality subscribes to the service here; this is the plan that one would get
 "
     );
 }
@@ -318,19 +318,19 @@ fn every_reason_reads_as_a_clause() {
     };
     let drain = || "region-us-east".to_owned();
     for (because, clause) in [
-        (Reason::Nearest, "nearest, and everything fits"),
+        (Reason::Nearest, "nearest, with enough capacity"),
         (Reason::Full { demand: None, target_utilization_percent: None }, "full: 4 of 10 ready"),
-        (Reason::TakesExcess, "takes what the region cannot"),
-        (Reason::NearerHasRoom { tier: "zone".into() }, "zone has room"),
+        (Reason::TakesExcess, "overflow from the region tier"),
+        (Reason::NearerHasRoom { tier: "zone".into() }, "zone has spare capacity"),
         (Reason::ByWeight, "by weight"),
-        (Reason::Overload, "no tier has room: load is spread by ready capacity"),
-        (Reason::NothingReady, "nothing ready"),
+        (Reason::Overload, "all tiers are overloaded: load is spread by ready capacity"),
+        (Reason::NothingReady, "no ready endpoints"),
         (Reason::Drained { drain: drain() }, "drained by region-us-east"),
-        (Reason::DrainedButLast { drain: drain() }, "drained by region-us-east, but nothing else is left"),
-        (Reason::ClusterFailed, "its cluster is failed"),
-        (Reason::ClusterStale, "its cluster is silent: no more than it had"),
-        (Reason::Ramping { from: 0.1, to: 0.7 }, "on its way from 10% to 70%"),
-        (Reason::HeldDown, "back, and held down until it is steady"),
+        (Reason::DrainedButLast { drain: drain() }, "drained by region-us-east, but no other endpoints are ready"),
+        (Reason::ClusterFailed, "its cluster has failed"),
+        (Reason::ClusterStale, "its cluster is stale, so its share does not grow"),
+        (Reason::Ramping { from: 0.1, to: 0.7 }, "ramping from 10% to 70%"),
+        (Reason::HeldDown, "recovered, in hold-down until it is stable"),
     ] {
         assert_eq!(said(because), (clause.to_owned(), "56%".to_owned(), "12.5%".to_owned()));
     }
@@ -381,7 +381,7 @@ fn clients_and_their_refusals() {
 CLIENT    AGENT           LOCALITY           CONNECTED  LDS         RDS  CDS        EDS
 cart-1    gRPC Go 1.85.0  us-east-1a/use1-a  61s        SYNCED 60s  –    NACKED 4s  –
 stream 2                  us-east/use1-a     0s         –           –    –          –
-! cart-1 refused CDS 4s ago: no such policy
+! cart-1 NACKed CDS 4s ago: no such policy
 "
     );
     assert!(clients(&shown, true).contains("10.0.0.7:4000  –         checkout.shop,checkout.shop:8080\n"));
@@ -395,7 +395,7 @@ fn clients_of_other_nodes_are_asked_for_there() {
         clients(&shown, false),
         "\
 CLIENT  AGENT  LOCALITY  CONNECTED  LDS  RDS  CDS  EDS
-! those of portolan-1, portolan-2 are not among these. Next: portolan clients --pod NAME
+! clients of portolan-1, portolan-2 are not listed. Next: portolan clients --pod NAME
 "
     );
 }
@@ -420,7 +420,7 @@ fn a_gateway_shows_how_its_secrets_stand_too() {
 CLIENT  AGENT         LOCALITY           CONNECTED  LDS         RDS  CDS  EDS         SDS
 edge-1  envoy 1.40.0  us-east-1a/use1-a  61s        SYNCED 60s  –    –    –           NACKED 4s
 cart-1  envoy 1.40.0  us-east-1a/use1-a  61s        –           –    –    SYNCED 60s  –
-! edge-1 refused SDS 4s ago: Failed to load certificate chain
+! edge-1 NACKed SDS 4s ago: Failed to load certificate chain
 "
     );
 }
@@ -458,7 +458,7 @@ LOCALITY           ADDRESS         HEALTH     WEIGHT
 us-east-1a/use1-a  10.0.0.1:9090   ready      1
 us-east-1a/use1-a  [fd00::1]:9090  not ready  2
 us-east-1a/use1-a  10.0.0.3:9090   draining   1
-! us-west-2a/usw2-a: it has endpoints, but their list is not here: no client here asks for it
+! us-west-2a/usw2-a: its endpoints have not been fetched, because no client here subscribes to the service
 "
     );
 }
@@ -486,6 +486,6 @@ fn a_certificate_that_nobody_renews_is_told() {
     assert_eq!(told(-7_300, None), ["! the certificate of use1-a expired 2h ago"]);
     assert_eq!(
         told(EXPIRES_SOON, Some("key.pem: expected a private key in PEM: no items found")),
-        ["! key.pem: expected a private key in PEM: no items found; the certificate in force stays"]
+        ["! key.pem: expected a private key in PEM: no items found; the previous certificate remains in use"]
     );
 }
