@@ -1,0 +1,185 @@
+//! The recorded fixtures, and control planes that start from them.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Bytes;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use portolan_controlplane::Running;
+use portolan_controlplane::config::{Config, PlaintextPort, SourceFrom, TopologyFrom, XdsPort};
+use portolan_controlplane::publishing::PublisherFrom;
+use portolan_federation::disk::DirDisk;
+use portolan_federation::net::{BoxStream, Listener, Net, TokioNet};
+use portolan_federation::tls::Credentials;
+use portolan_federation::{PeerPort, certs};
+use portolan_topology::topology::Topology;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::sync::watch;
+
+use crate::common::{AdsClient, LIMIT, get, get_json};
+
+/// The interface of the first release.
+#[derive(Deserialize)]
+pub(crate) struct Interface {
+    pub(crate) commands: Vec<Command>,
+    pub(crate) routes: Vec<Route>,
+    pub(crate) metrics: Vec<String>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Command {
+    pub(crate) path: Vec<String>,
+    pub(crate) usage: String,
+    /// Each flag with its variable, default and values, as `--help` writes them.
+    pub(crate) flags: std::collections::BTreeMap<String, Vec<String>>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Route {
+    pub(crate) method: String,
+    pub(crate) path: String,
+    pub(crate) body: String,
+    pub(crate) status: u16,
+    pub(crate) keys: BTreeSet<String>,
+}
+
+pub(crate) fn interface() -> Interface {
+    serde_json::from_str(include_str!("../released/interface.json")).unwrap()
+}
+
+pub(crate) fn repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
+}
+
+/// The unpacked `data.tar.gz`.
+pub(crate) struct Fixture {
+    folder: tempfile::TempDir,
+    pub(crate) topology: Arc<Topology>,
+}
+
+impl Fixture {
+    pub(crate) fn unpack() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = flate2::read::GzDecoder::new(&include_bytes!("../released/data.tar.gz")[..]);
+        tar::Archive::new(archive).unpack(&folder).unwrap();
+        let text = std::fs::read_to_string(folder.path().join("topology.yaml")).unwrap();
+        let topology = Arc::new(Topology::parse("topology.yaml", &text).unwrap().0);
+        certs::dev(&folder.path().join("certs"), &topology, &[], jiff::Timestamp::now()).unwrap();
+        Self { folder, topology }
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    pub(crate) fn json(&self, name: &str) -> Value {
+        serde_json::from_slice(&std::fs::read(self.path(name)).unwrap()).unwrap()
+    }
+
+    /// Starts from the data directory `voter`, `learner` or `replica`. No peer is reachable, so all state comes from the disk.
+    pub(crate) async fn start(&self, data: &str) -> Running {
+        let owner = std::fs::read_to_string(self.path(data).join("owner")).unwrap();
+        let (cluster, node) = owner.split_once('/').unwrap();
+        let files = certs::files_of(&self.path("certs"), &cluster.parse().unwrap());
+        let any = ([127, 0, 0, 1], 0).into();
+        let mut config = Config {
+            cluster: cluster.parse().unwrap(),
+            node: node.parse().unwrap(),
+            topology: TopologyFrom::File(self.path("topology.yaml")),
+            source: SourceFrom::Files(self.path(cluster)),
+            credentials: Arc::new(Credentials::from_files(&files).unwrap()),
+            peers: PeerPort::At(any),
+            xds: XdsPort { address: any, tls: None },
+            plaintext: Some(PlaintextPort { address: any, from: vec!["127.0.0.0/8".parse().unwrap()] }),
+            nodes: Vec::new(),
+            publisher: PublisherFrom::Always,
+            admin: any,
+            metrics: any,
+        };
+        if data == "replica" {
+            config.nodes = ["portolan-0", node].map(|name| (name.parse().unwrap(), format!("{name}:7443"))).to_vec();
+            let standing = watch::channel(Default::default()).1;
+            config.publisher = PublisherFrom::Given { standing, identity: node.to_owned() };
+        }
+        let backend = &self.json("endpoints.json")["localities"][0]["endpoints"][0]["address"];
+        let net = Isolated { backend_port: backend.as_str().unwrap().parse::<SocketAddr>().unwrap().port() };
+        let disk = Arc::new(DirDisk::open(self.path(data), &owner).unwrap());
+        portolan_controlplane::start(config, Arc::new(net), disk, StdRng::seed_from_u64(7)).await.unwrap()
+    }
+
+    /// The voter in the state in which the responses were recorded: leader, with one client, and without `west-a`.
+    pub(crate) async fn as_recorded(&self) -> (Running, AdsClient) {
+        let running = self.start("voter").await;
+        let mut client = AdsClient::connect(&running, "e1", "a.shop:8080").await;
+        client.next().await;
+        until(async || get(running.addresses().admin, "/api/v1/policies?consistent=true").await.0 == 200).await;
+        until(async || get_json(&running, "/api/v1/status").await["unreachable"].is_object()).await;
+        (running, client)
+    }
+}
+
+/// Connects to nothing: the recorded ports are not the test's. Probes of the recorded backends succeed.
+struct Isolated {
+    backend_port: u16,
+}
+
+#[async_trait]
+impl Net for Isolated {
+    async fn dial(&self, address: &str) -> io::Result<BoxStream> {
+        if address.ends_with(&format!(":{}", self.backend_port)) {
+            return Ok(Box::new(tokio::io::duplex(64).0));
+        }
+        Err(io::ErrorKind::ConnectionRefused.into())
+    }
+
+    async fn listen(&self, address: SocketAddr) -> io::Result<Box<dyn Listener>> {
+        TokioNet.listen(address).await
+    }
+
+    async fn resolve(&self, _: &str) -> io::Result<Vec<SocketAddr>> {
+        Err(io::ErrorKind::NotFound.into())
+    }
+}
+
+pub(crate) async fn until(mut condition: impl AsyncFnMut() -> bool) {
+    let met = async {
+        while !condition().await {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(LIMIT, met).await.unwrap();
+}
+
+/// One request to the admin port.
+pub(crate) async fn call(running: &Running, method: &str, path: &str, body: &str) -> Response<String> {
+    let stream = TokioNet.dial(&running.addresses().admin.to_string()).await.unwrap();
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
+    tokio::spawn(connection);
+    let request = Request::builder().method(method).uri(path).header("host", "test");
+    let request = request.body(Full::new(Bytes::from(body.to_owned()))).unwrap();
+    let (head, body) = sender.send_request(request).await.unwrap().into_parts();
+    Response::from_parts(head, String::from_utf8(body.collect().await.unwrap().to_bytes().to_vec()).unwrap())
+}
+
+/// The path of every key in `value`, as `record.py` writes them.
+pub(crate) fn keys(value: &Value, path: &str) -> BTreeSet<String> {
+    let of_field = |(name, value): (&String, &Value)| {
+        let path = format!("{path}/{name}");
+        keys(value, &path).into_iter().chain([path])
+    };
+    match value {
+        Value::Array(items) => items.iter().flat_map(|item| keys(item, &format!("{path}[]"))).collect(),
+        Value::Object(fields) => fields.iter().flat_map(of_field).collect(),
+        _ => BTreeSet::new(),
+    }
+}

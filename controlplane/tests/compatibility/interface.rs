@@ -1,0 +1,84 @@
+//! Every command, flag, route, JSON key, metric and chart value of the first release still exists.
+
+use std::process::Command;
+
+use portolan_controlplane::admin::model::{Extended, Extension, Status};
+use regex::Regex;
+use serde_json::Value;
+
+use crate::fixture::{Fixture, call, interface, keys, repository};
+
+#[test]
+fn commands_keep_their_flags_variables_defaults_and_values() {
+    let next_flag = Regex::new(r"\n {2,6}(--?[a-zA-Z])").unwrap();
+    for command in interface().commands {
+        let mut portolan = Command::new(env!("CARGO_BIN_EXE_portolan"));
+        let output = portolan.args(&command.path).arg("--help").env_clear().output().unwrap();
+        assert!(output.status.success(), "{:?} is gone", command.path);
+        let help = String::from_utf8(output.stdout).unwrap();
+        let usage = help.lines().find_map(|line| line.strip_prefix("Usage: ")).unwrap();
+        assert_eq!(usage.replace(" [OPTIONS]", ""), command.usage.replace(" [OPTIONS]", ""), "required arguments");
+        let marked = next_flag.replace_all(&help, "\0$1");
+        let blocks: Vec<_> =
+            marked.split('\0').map(|block| Vec::from_iter(block.split_whitespace()).join(" ") + " ").collect();
+        for (flag, facts) in command.flags {
+            let block = blocks.iter().find(|block| block.starts_with(&format!("{flag} ")));
+            let block = block.unwrap_or_else(|| panic!("{:?} lost {flag}", command.path));
+            let values = block.split_once("ossible values:").map_or("", |(_, values)| values);
+            for fact in facts {
+                let kept = if fact.starts_with('[') { block.contains(&fact) } else { values.contains(&fact) };
+                assert!(kept, "{:?} {flag} lost {fact}: {block}", command.path);
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn routes_keep_their_status_codes_and_keys() {
+    let fixture = Fixture::unpack();
+    let (running, _client) = fixture.as_recorded().await;
+    for route in interface().routes {
+        let response = call(&running, &route.method, &route.path, &route.body).await;
+        assert_eq!(response.status(), route.status, "{} {}: {}", route.method, route.path, response.body());
+        let found = keys(&serde_json::from_str(response.body()).unwrap_or_default(), "");
+        let lost: Vec<_> = route.keys.difference(&found).collect();
+        assert!(lost.is_empty(), "{} {} lost {lost:?}", route.method, route.path);
+    }
+    running.stop().await;
+}
+
+#[test]
+fn the_status_of_a_released_server_is_readable() {
+    let status: Extended<Status> = serde_json::from_value(Fixture::unpack().json("status.json")).unwrap();
+    assert_eq!((status.base.policy.revision, status.extension), (1_024, Extension::default()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn metrics_keep_their_names_types_and_labels() {
+    let fixture = Fixture::unpack();
+    let (running, _client) = fixture.as_recorded().await;
+    let metrics = call(&running, "GET", "/metrics", "").await.into_body();
+    // A label without a value stands for any value.
+    let any_value = Regex::new(r"=(,|\\\})").unwrap();
+    for series in interface().metrics {
+        let pattern = format!("(?m)^{}( |$)", any_value.replace_all(&regex::escape(&series), r#"="[^"]*"$1"#));
+        assert!(Regex::new(&pattern).unwrap().is_match(&metrics), "{series} is gone:\n{metrics}");
+    }
+    running.stop().await;
+}
+
+#[test]
+fn chart_values_keep_their_defaults_and_are_in_the_schema() {
+    fn check(released: &Value, values: &Value, schema: &Value, path: &str) {
+        let Some(fields) = released.as_object() else { return assert_eq!(values, released, "{path}") };
+        for (name, released) in fields {
+            let (path, property) = (format!("{path}.{name}"), &schema["properties"][name]);
+            assert!(!property.is_null() || schema["additionalProperties"] != false, "the schema rejects {path}");
+            check(released, values.get(name).unwrap_or_else(|| panic!("{path} is gone")), property, &path);
+        }
+    }
+    let read = |file: &str| std::fs::read_to_string(repository("deploy/helm/portolan").join(file)).unwrap();
+    let released = serde_saphyr::from_str(include_str!("../released/chart-values.yaml")).unwrap();
+    let schema = serde_json::from_str(&read("values.schema.json")).unwrap();
+    check(&released, &serde_saphyr::from_str(&read("values.yaml")).unwrap(), &schema, "");
+}
