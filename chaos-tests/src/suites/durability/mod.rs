@@ -50,7 +50,7 @@ pub(crate) struct Arguments {
     /// Test this build of the control plane instead of the one in this program.
     #[arg(long, value_name = "PATH")]
     portolan: Option<PathBuf>,
-    /// The number of power cuts under writes. There is one cut during a first start for every five of them.
+    /// The number of power cuts under writes, and of those during a first start.
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     cuts: u32,
     /// The seed that chooses the moments of the cuts [default: random]

@@ -29,7 +29,7 @@ pub(super) fn checks(cuts: u32) -> Vec<Check<Lab>> {
     vec![
         Check::lasting("power: no acknowledged write is lost in a cut", within, move |lab| under_writes(lab, cuts)),
         Check::lasting("power: a federation forms after a cut during its first start", within, move |lab| {
-            during_first_start(lab, cuts.div_ceil(5))
+            during_first_start(lab, cuts)
         }),
     ]
 }
