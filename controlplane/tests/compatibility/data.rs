@@ -96,10 +96,9 @@ async fn plans_are_read_and_written_back() {
     let shutdown = CancellationToken::new();
     shutdown.cancel();
     catalog.run(streams, Arc::new(TokioNet), shutdown).await;
-    // A restart sets the time of the last step to now, so that the downtime does not count toward a ramp.
-    let without_last_step = |mut plans: Value| {
-        plans["plans"][0]["paced"]["moved"].take();
-        plans
-    };
-    assert_eq!(without_last_step(fixture.json("voter/records/plans")), without_last_step(recorded));
+    // A restart marks each plan, and sets the time of its last step to now.
+    let (written, mut expected) = (fixture.json("voter/records/plans"), recorded);
+    expected["plans"][0]["paced"]["restarted"] = json!(true);
+    expected["plans"][0]["paced"]["moved"] = written["plans"][0]["paced"]["moved"].clone();
+    assert_eq!(written, expected);
 }
