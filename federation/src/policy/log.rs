@@ -2,12 +2,14 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
+use std::sync::Arc;
 
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{
     Entry, ErrorSubject, ErrorVerb, LogId, OptionalSend, RaftLogReader, StorageError, StorageIOError, Vote,
 };
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::record;
@@ -36,13 +38,16 @@ pub(super) struct LogStore {
     snapshot: watch::Receiver<SnapshotIndex>,
     /// Bytes appended since [`Self::grown_by`] last returned. It starts at the size of the log.
     growth: watch::Sender<usize>,
+    /// The entries of the last append to a follower. openraft reads them for each follower, and again every heartbeat
+    /// while a slow transfer lasts.
+    last_sent: Arc<Mutex<Vec<Entry<PolicyRaft>>>>,
 }
 
 impl LogStore {
     /// Opens the log in `storage`. It is never purged beyond `snapshot`.
     pub(super) fn open(storage: Storage, snapshot: watch::Receiver<SnapshotIndex>) -> io::Result<Self> {
         let size = storage.store.sizes(ENTRIES, ENTRIES_END)?.iter().map(|(_, size)| size).sum();
-        Ok(Self { storage, snapshot, growth: watch::Sender::new(size) })
+        Ok(Self { storage, snapshot, growth: watch::Sender::new(size), last_sent: Arc::default() })
     }
 
     /// A log that can be purged at will.
@@ -86,6 +91,15 @@ impl LogStore {
         self.storage.store.range(&from, &to)?.iter().map(|(_, bytes)| Ok(record::decode(bytes)?)).collect()
     }
 
+    /// Like [`Self::entries`], without decoding the same range twice in a row.
+    fn entries_to_send(&self, range: Range<u64>) -> io::Result<Vec<Entry<PolicyRaft>>> {
+        let mut last_sent = self.last_sent.lock();
+        if !last_sent.iter().map(|entry| entry.log_id.index).eq(range.clone()) {
+            *last_sent = self.entries(range)?;
+        }
+        Ok(last_sent.clone())
+    }
+
     /// The last purged and the last entry.
     pub(super) fn state(&self) -> io::Result<LogState<PolicyRaft>> {
         let purged: Option<LogId<u64>> = self.storage.get(PURGED)?;
@@ -102,7 +116,9 @@ impl LogStore {
         stored.map_err(io::Error::other)?;
         let mut writes = self.storage.removals(ENTRIES, &entry_key(last.index.saturating_add(1)))?;
         writes.push(put(PURGED, &last)?);
-        self.storage.commit(writes).await
+        self.storage.commit(writes).await?;
+        self.last_sent.lock().clear();
+        Ok(())
     }
 }
 
@@ -127,7 +143,7 @@ impl RaftLogReader<PolicyRaft> for LogStore {
                 total += size;
                 total <= LARGEST_APPEND
             });
-            self.entries(start..end.min(start + fitting.count().max(1) as u64))
+            self.entries_to_send(start..end.min(start + fitting.count().max(1) as u64))
         };
         read().map_err(|error| failed(ErrorSubject::Logs, ErrorVerb::Read, &error))
     }
@@ -184,7 +200,9 @@ impl RaftLogStorage<PolicyRaft> for LogStore {
     async fn truncate(&mut self, log_id: LogId<u64>) -> Result<(), StorageError<u64>> {
         let failed = |error| failed(ErrorSubject::Logs, ErrorVerb::Delete, &error);
         let writes = self.storage.removals(&entry_key(log_id.index), ENTRIES_END).map_err(failed)?;
-        self.storage.commit(writes).await.map_err(failed)
+        self.storage.commit(writes).await.map_err(failed)?;
+        self.last_sent.lock().clear();
+        Ok(())
     }
 
     async fn purge(&mut self, log_id: LogId<u64>) -> Result<(), StorageError<u64>> {
@@ -194,8 +212,6 @@ impl RaftLogStorage<PolicyRaft> for LogStore {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use jiff::Timestamp;
     use openraft::{CommittedLeaderId, EntryPayload};
     use portolan_topology::policy::Owner;
@@ -222,5 +238,7 @@ mod tests {
             let indices: Vec<u64> = entries.iter().map(|entry| entry.log_id.index).collect();
             assert_eq!(indices, sent, "from {start}");
         }
+        log.truncate(LogId::new(CommittedLeaderId::new(1, 1), 5)).await.unwrap();
+        assert!(log.limited_get_log_entries(5, 6).await.unwrap().is_empty(), "a truncated entry is not sent again");
     }
 }
