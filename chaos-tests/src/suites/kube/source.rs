@@ -272,14 +272,14 @@ async fn restarted(lab: Lab) -> anyhow::Result<()> {
     plane.shows("a.shop", &stands, SOON).await?;
     subscribed(&plane).await?;
     let status = plane.status_text().await?;
-    ensure!(status.contains("its services are served as they were"), "status does not report the outage:\n{status}");
+    ensure!(status.contains("serving the state saved"), "status does not report the outage:\n{status}");
     server.start_again().await?;
     let shop = Writer::new(server.client().await?, "shop").await?;
     shop.slice("a-1", "a", json!([{"port": 8080}]), &[endpoint("10.1.0.2", "here-b")]).await?;
     plane.shows("a.shop", &["10.1.0.2:8080 ready 1 here-b"], Duration::from_secs(30)).await?;
     let status = plane.status_text().await?;
     ensure!(
-        !status.contains("served as they were"),
+        !status.contains("serving the state saved"),
         "the API server is reachable again, but status still reports the outage:\n{status}"
     );
     Ok(())
