@@ -86,10 +86,12 @@ impl Admin {
 
     /// Our own cluster first, then the topology's others in its order, then those that only their facts name.
     fn clusters(&self, inputs: &Inputs, extension: &Extension) -> Vec<ClusterShown> {
+        let leader = self.federation.policy().standing().borrow().leader.clone();
         let known: Vec<&ClusterName> = inputs.topology.clusters().map(|cluster| &cluster.name).collect();
         let others = known.iter().copied().filter(|name| **name != self.cluster);
         let strays = inputs.remote.clusters.keys().filter(|name| !known.contains(name) && **name != self.cluster);
-        let others = others.chain(strays).map(|name| other_cluster(inputs, name, extension.lagging_ms(name)));
+        let others =
+            others.chain(strays).map(|name| other_cluster(inputs, name, extension.lagging_ms(name), leader.as_deref()));
         std::iter::once(self.own_cluster(inputs)).chain(others).collect()
     }
 
@@ -187,7 +189,7 @@ fn extension(fleet: &Fleet, raft: &Progress, inputs: &Inputs) -> Extension {
     Extension { no_quorum: raft.no_quorum, fleet: fleet.collect() }
 }
 
-fn other_cluster(inputs: &Inputs, name: &ClusterName, lagging_ms: Option<u64>) -> ClusterShown {
+fn other_cluster(inputs: &Inputs, name: &ClusterName, lagging_ms: Option<u64>, leader: Option<&str>) -> ClusterShown {
     let remote = inputs.remote.clusters.get(name);
     let told = remote.into_iter().flat_map(|remote| remote.services.keys().map(|id| remote_counts(remote, id)));
     let sum = told.fold(ReadyOfTotal::default(), add);
@@ -210,7 +212,9 @@ fn other_cluster(inputs: &Inputs, name: &ClusterName, lagging_ms: Option<u64>) -
         ready: sum.ready,
         total: sum.total,
         utilization_percent: remote.and_then(|remote| utilization(told_capacities(remote), &remote.demand)),
-        policy: remote.and_then(|remote| remote.policy).map(standing_shown),
+        policy: remote
+            .and_then(|remote| remote.policy)
+            .map(|standing| standing_shown(standing, leader == Some(name.as_str()))),
         topology: hash.map(short),
         nacked: remote.and_then(|remote| remote.nacked),
     }
@@ -270,8 +274,10 @@ fn unreachable(Unreachable { address, since, why }: Unreachable) -> UnreachableS
     UnreachableShown { address, seconds: since.elapsed().as_secs(), why }
 }
 
-fn standing_shown(standing: PolicyStanding) -> PolicyOfCluster {
-    PolicyOfCluster { revision: standing.revision, role: role_name(standing.role).to_owned() }
+/// A cluster's gossiped role outlives it, so it counts as the leader only while Raft here says that it `leads`.
+fn standing_shown(standing: PolicyStanding, leads: bool) -> PolicyOfCluster {
+    let role = if standing.role == Role::Leader && !leads { Role::Voter } else { standing.role };
+    PolicyOfCluster { revision: standing.revision, role: role_name(role).to_owned() }
 }
 
 fn role_name(role: Role) -> &'static str {
@@ -346,10 +352,20 @@ mod tests {
         let extension = extension(&fleet, &raft, &inputs);
         assert!(extension.no_quorum);
         assert_eq!((extension.fleet[&lagging].policy_lag, extension.fleet[&failed].policy_lag), (3, 0));
-        let shown = |name| other_cluster(&inputs, name, extension.lagging_ms(name));
+        let shown = |name| other_cluster(&inputs, name, extension.lagging_ms(name), None);
         assert_eq!((shown(&lagging).state, shown(&lagging).heard_ms), (Liveness::Suspect, Some(12_000)));
         assert_eq!((shown(&failed).state, extension.lagging_ms(&failed)), (Liveness::Failed, None));
-        assert_eq!(other_cluster(&inputs, &lagging, None).state, Liveness::Fresh);
+        assert_eq!(other_cluster(&inputs, &lagging, None, None).state, Liveness::Fresh);
+    }
+
+    #[test]
+    fn a_cluster_that_last_gossiped_as_leader_is_shown_so_only_while_it_leads() {
+        let mut inputs = inputs(&["usw1-a/d"], &["usw1-a"]);
+        let name: ClusterName = "usw1-a".parse().unwrap();
+        let remote = Arc::make_mut(&mut inputs.remote).clusters.get_mut(&name).unwrap();
+        Arc::make_mut(remote).policy = Some(PolicyStanding { revision: 2, role: Role::Leader });
+        let role = |leader| other_cluster(&inputs, &name, None, leader).policy.unwrap().role;
+        assert_eq!([Some("usw1-a"), Some("use1-a"), None].map(role), ["leader", "voter", "voter"]);
     }
 
     /// `checkout.shop` has an endpoint in each cluster, which serves 200 a second; of `cart.shop` nobody says.
