@@ -177,6 +177,7 @@ impl Process {
     }
 
     /// Its id, while it lives.
+    #[cfg(feature = "suites")]
     pub(crate) fn id(&self) -> Option<u32> {
         self.child.id()
     }
@@ -210,6 +211,7 @@ impl Process {
 
     /// Lets it end in good order by SIGTERM, as a kubelet does, and kills it if it has not `within` that time. Returns
     /// whether it ended by itself.
+    #[cfg(feature = "suites")]
     pub(crate) async fn terminate(mut self, within: Duration) -> io::Result<bool> {
         if let Some(id) = self.id() {
             Command::new("kill").arg(id.to_string()).status().await?;
