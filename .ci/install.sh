@@ -37,6 +37,7 @@ fail() {
 start() {
   local log=$1 text=$2 deadline=$((SECONDS + 60))
   shift 2
+  : >"$log"
   "$@" >"$log" 2>&1 &
   servers+=($!)
   until grep -q "$text" "$log"; do
