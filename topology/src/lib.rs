@@ -8,6 +8,8 @@ pub mod changes;
 pub mod diagnostic;
 pub mod document;
 pub mod duration;
+pub mod estimate;
+pub mod feedback;
 pub mod flat_map;
 pub mod ladder;
 pub mod names;

@@ -1,0 +1,109 @@
+//! The planner's input from real calls: which paths to avoid, and what endpoints can carry.
+//!
+//! The [estimator](crate::estimate) produces it from load reports. With [`Feedback::default`], plans depend on readiness
+//! and configuration alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::names::{ClusterName, Locality};
+
+/// What calls have shown about one service port.
+#[derive(Debug, Clone, PartialEq, Default)]
+#[non_exhaustive]
+pub struct Feedback {
+    /// The paths that are avoided, by source and then by destination. A destination is named as in the source's plan, where
+    /// a cluster behind gateways is one locality.
+    pub limits: BTreeMap<Locality, BTreeMap<Locality, Limit>>,
+    /// Estimated capacity by locality. A configured capacity overrides it.
+    pub estimates: BTreeMap<Locality, Estimate>,
+    /// Clusters whose plans do not follow estimates, because they are too old or do not enforce them.
+    pub fixed: BTreeSet<ClusterName>,
+}
+
+/// How much of a source's traffic a path may get.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", tag = "state")]
+#[non_exhaustive]
+pub enum Limit {
+    /// None, unless nothing else is left.
+    Unreachable,
+    /// At most `share`, as far as the rest can go to the source's region or its named failover targets without exceeding
+    /// their configured capacity.
+    Degraded {
+        /// A fraction from 0 to 1.
+        share: f64,
+    },
+}
+
+impl Limit {
+    /// The largest share allowed, from 0 to 1.
+    #[must_use]
+    pub fn share(self) -> f64 {
+        match self {
+            Self::Unreachable => 0.0,
+            Self::Degraded { share } => share,
+        }
+    }
+}
+
+/// The estimated capacity of a locality's endpoints.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Estimate {
+    /// Requests per second that saturate one ready endpoint of weight 1.
+    pub per_endpoint: f64,
+    /// Where the figure comes from.
+    pub source: CapacitySource,
+}
+
+impl Estimate {
+    /// `per_endpoint` requests per second, according to `source`.
+    #[must_use]
+    pub fn new(per_endpoint: f64, source: CapacitySource) -> Self {
+        Self { per_endpoint, source }
+    }
+}
+
+/// Where a capacity figure comes from, most trusted first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum CapacitySource {
+    /// An annotation or a policy.
+    Configured,
+    /// The success rate that the endpoints sustained while overloaded.
+    Learned,
+    /// The request rate divided by the utilization that the endpoints report (ORCA).
+    Reported,
+    /// The service's other localities.
+    Inferred,
+}
+
+/// Whether a mechanism acts on what it measures.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Mode {
+    /// Shift traffic.
+    #[default]
+    Enforce,
+    /// Report, and shift nothing.
+    Observe,
+    /// Do not measure.
+    Off,
+}
+
+/// The modes in effect for one service port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Modes {
+    /// For paths that cannot be reached.
+    pub unreachable: Mode,
+    /// For paths with errors or high latency.
+    pub degraded: Mode,
+    /// For capacity estimates.
+    pub capacity: Mode,
+}
