@@ -16,8 +16,14 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub const POLICY_CHUNKED_APPEND: &str = "policy-chunked-append";
 /// The Raft member can apply a restore of policy from a backup.
 pub const POLICY_RESTORE: &str = "policy-restore";
+/// A policy that sets `pathHealth` or `capacityEstimate` can be read.
+pub const POLICY_FEEDBACK_FIELDS: &str = "policy-feedback-fields";
+/// Replicas exchange messages and state by topic, and read the records that other clusters gossip.
+pub const EXCHANGE: &str = "exchange";
+/// Plans follow path health and capacity estimates, where these are enforced.
+pub const FEEDBACK: &str = "feedback";
 /// The features that this control plane advertises.
-pub const FEATURES: &[&str] = &[POLICY_CHUNKED_APPEND, POLICY_RESTORE];
+pub const FEATURES: &[&str] = &[POLICY_CHUNKED_APPEND, POLICY_RESTORE, POLICY_FEEDBACK_FIELDS, EXCHANGE, FEEDBACK];
 
 /// The only release that does not advertise its version.
 const FIRST_RELEASE: &str = "0.1.0";
