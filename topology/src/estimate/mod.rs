@@ -1,20 +1,41 @@
 //! The estimator: turns load reports and probes into path health and capacity estimates for one service port.
+//!
+//! A path is avoided at once when neither calls nor probes reach it (`reach`). Otherwise it must first depart from its
+//! baseline (`history`) and then lose a comparison with other paths (`trial`). It gets its share back in steps
+//! (`recovery`). A path that does well at one share and badly at a higher one reveals its destination's `capacity`.
 
+mod callers;
+mod capacity;
+mod endpoints;
+mod history;
 mod model;
+mod pairs;
+mod path;
+mod reach;
+mod recovery;
+mod source;
+mod tally;
+mod trial;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use capacity::Capacity;
 pub use model::{
     ClientKind, Destination, Destinations, Evidence, Outcome, PathState, PathStatus, Probe, Sample, Source,
 };
+use source::{Findings, Paths, Scope};
+use tally::Tally;
 
-use crate::feedback::{Estimate, Limit, Modes};
+use crate::feedback::{Estimate, Limit, Mode, Modes};
 use crate::names::Locality;
 use crate::policy::EffectivePolicy;
 use crate::topology::Topology;
+
+/// For how long the paths of a source without subscribers are remembered.
+const REMEMBERED: Duration = Duration::from_secs(600);
 
 /// How often [`Estimator::step`] should be called.
 pub const STEP: Duration = Duration::from_millis(250);
@@ -51,39 +72,130 @@ impl<'a> Context<'a> {
 /// Path health and capacity estimates of one service port, for the clients of one cluster. Its serialized form holds what
 /// must survive a restart.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Estimator {}
+#[serde(rename_all = "camelCase", default)]
+pub struct Estimator {
+    #[serde(with = "pairs")]
+    sources: BTreeMap<Locality, Paths>,
+    #[serde(with = "pairs")]
+    capacities: BTreeMap<Locality, Capacity>,
+    modes: Modes,
+}
 
 impl Estimator {
-    /// Adds a load report. It takes effect at the next step.
-    pub fn record(&mut self, _source: &Locality, _destination: &Locality, _sample: Sample) {}
+    /// Adds a load report. It takes effect at the next step. Reports of paths that no step has seen in a plan are ignored.
+    pub fn record(&mut self, source: &Locality, destination: &Locality, sample: Sample) {
+        let Some(path) = self.sources.get_mut(source).and_then(|source| source.paths.get_mut(destination)) else {
+            return;
+        };
+        path.pending.push(sample);
+        if let Some(capacity) = self.capacities.get_mut(destination) {
+            capacity.record(&sample);
+        }
+    }
 
     /// Evaluates the reports and probes so far.
-    pub fn step(&mut self, _context: &Context<'_>, _now: Duration) -> Outcome {
-        Outcome::default()
+    pub fn step(&mut self, context: &Context<'_>, now: Duration) -> Outcome {
+        let before = (self.limits(), self.estimates());
+        self.modes = context.modes;
+        let service: Tally = self.all_paths().map(|(.., path)| path.history.baseline()).sum();
+        let mut findings = Findings::default();
+        for source in context.sources {
+            let paths = self.sources.entry(source.plan.client.clone()).or_default();
+            paths.step(&Scope { context, source, service: &service, now }, &mut findings);
+        }
+        self.sources.retain(|_, source| now < source.seen + REMEMBERED);
+        self.sources.values_mut().filter(|source| source.seen != now).for_each(Paths::pause);
+        self.estimate_capacity(context, &findings, now);
+        let changed = before != (self.limits(), self.estimates());
+        Outcome { changed, probe: findings.probe, transitions: self.transitions(now) }
+    }
+
+    fn all_paths(&self) -> impl Iterator<Item = (&Locality, &Locality, &path::Path)> {
+        self.sources.iter().flat_map(|(from, source)| source.paths.iter().map(move |(to, path)| (from, to, path)))
+    }
+
+    fn estimate_capacity(&mut self, context: &Context<'_>, findings: &Findings, now: Duration) {
+        if context.modes.capacity == Mode::Off {
+            return self.capacities.clear();
+        }
+        // Just after a restart, the endpoints of other clusters may not be known yet.
+        self.capacities.retain(|to, capacity| context.destinations.contains_key(to) || capacity.is_recent(now));
+        for (to, destination) in context.destinations {
+            let mut paths = self.sources.values().filter_map(|source| source.paths.get(to));
+            let troubled = paths.any(|path| path.suspect.is_some() || path.avoided.is_some());
+            let capacity = self.capacities.entry(to.clone()).or_default();
+            capacity.step(destination, troubled, findings.relieved.contains(to), now);
+        }
+    }
+
+    /// The paths whose state is not the one that was last returned.
+    fn transitions(&mut self, now: Duration) -> Vec<PathStatus> {
+        let mut transitions = Vec::new();
+        for (from, to, path) in self.all_paths() {
+            let status = self.sources[from].status(from, to, self.modes, now);
+            match (status, &path.logged) {
+                (Some(status), Some(logged)) if status.state == logged.0.state => {}
+                (Some(status), _) => transitions.push(status),
+                (None, Some((logged, at))) => transitions.push(PathStatus {
+                    state: PathState::Healthy,
+                    for_ms: logged.for_ms + now.saturating_sub(*at).as_millis() as u64,
+                    share: path.share,
+                    ..logged.clone()
+                }),
+                (None, None) => {}
+            }
+        }
+        for status in &transitions {
+            let source = self.sources.get_mut(&status.source);
+            if let Some(path) = source.and_then(|source| source.paths.get_mut(&status.destination)) {
+                path.logged = (status.state != PathState::Healthy).then(|| (status.clone(), now));
+            }
+        }
+        transitions
     }
 
     /// The limits to enforce, by source and destination.
     #[must_use]
     pub fn limits(&self) -> BTreeMap<Locality, BTreeMap<Locality, Limit>> {
-        BTreeMap::new()
+        let limits = self.sources.iter().filter_map(|(from, source)| {
+            let limits: BTreeMap<_, _> = source.limits(self.modes).map(|(to, limit)| (to.clone(), limit)).collect();
+            (!limits.is_empty()).then(|| (from.clone(), limits))
+        });
+        limits.collect()
     }
 
     /// The capacity estimates. The caller passes them to the planner only if they are enforced.
     #[must_use]
     pub fn estimates(&self) -> BTreeMap<Locality, Estimate> {
-        BTreeMap::new()
+        self.capacities.iter().filter_map(|(to, capacity)| Some((to.clone(), capacity.estimate?))).collect()
     }
 
     /// The paths that are not healthy.
     #[must_use]
-    pub fn paths(&self, _now: Duration) -> Vec<PathStatus> {
-        Vec::new()
+    pub fn paths(&self, now: Duration) -> Vec<PathStatus> {
+        self.all_paths().filter_map(|(from, to, _)| self.sources[from].status(from, to, self.modes, now)).collect()
+    }
+
+    /// Takes over the paths that `other` avoids and this estimator does not. Both must be on this process's clock.
+    pub fn absorb(&mut self, other: Self) {
+        for (from, source) in other.sources {
+            let Some(own) = self.sources.get_mut(&from) else {
+                self.sources.insert(from, source);
+                continue;
+            };
+            for (to, path) in source.paths.into_iter().filter(|(_, path)| path.avoided.is_some()) {
+                if own.paths.get(&to).is_none_or(|own| own.avoided.is_none()) {
+                    own.paths.insert(to, path);
+                }
+            }
+        }
     }
 
     /// The state that was read from disk or from another replica, on this process's clock.
     #[must_use]
-    pub fn resumed(self, _now: Duration) -> Self {
+    pub fn resumed(mut self, now: Duration) -> Self {
+        self.sources.values_mut().for_each(|source| source.resume(now));
+        self.capacities.values_mut().for_each(|capacity| capacity.resume(now));
         self
     }
 }

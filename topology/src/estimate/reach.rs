@@ -1,0 +1,92 @@
+//! Whether a path can be reached: probes corroborate, calls decide.
+
+use std::time::Duration;
+
+use super::model::Probe;
+use super::tally::Counts;
+
+/// After this long every client has reported once more.
+pub(super) const REPORTED: Duration = Duration::from_millis(1250);
+/// An older probe says nothing about the present.
+const FRESH: Duration = Duration::from_secs(5);
+/// While symptoms last and probes are answered, the time between them doubles from the first of these to the second.
+const PROBE_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// So many calls without a success, or two reports, are more than one slow call.
+const UNANSWERED: f64 = 3.0;
+/// A path that carried this many calls a second is expected to have some in every report.
+const BUSY: f64 = 5.0;
+
+/// What calls and probes say about reaching one destination.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub(super) struct Reach {
+    last_success: Option<Duration>,
+    /// Whether the path was busy at that time.
+    busy: bool,
+    /// Since when reports have shown calls and no success, and how many calls.
+    failing: Option<(Duration, f64)>,
+    /// Whether calls succeeded after a probe failed: something blocks the control plane alone.
+    probes_blocked: bool,
+    /// When a probe was last requested, and how many were requested since symptoms began.
+    requested: Option<(Duration, u32)>,
+}
+
+impl Reach {
+    /// Takes the calls of new reports. `rate` is the path's calls per second.
+    pub(super) fn observe(&mut self, calls: Counts, rate: f64, now: Duration) {
+        if calls.finished > calls.failed {
+            (self.last_success, self.busy, self.failing) = (Some(now), rate >= BUSY, None);
+        } else if calls.issued > 0.0 || calls.failed > 0.0 {
+            self.failing.get_or_insert((now, 0.0)).1 += calls.issued.max(calls.failed);
+        }
+    }
+
+    pub(super) fn observe_probe(&mut self, probe: &Probe) {
+        if probe.answered {
+            self.probes_blocked = false;
+        } else if self.last_success.is_some_and(|at| at > probe.started + REPORTED && at < probe.started + FRESH) {
+            self.probes_blocked = true;
+        }
+    }
+
+    /// For how long calls have been started without any success.
+    pub(super) fn failing_for(&self, now: Duration) -> Option<Duration> {
+        self.failing.map(|(since, _)| now.saturating_sub(since))
+    }
+
+    /// Whether calls fail or hang, or stopped being reported: gRPC does not count a call that waits for a connection.
+    pub(super) fn is_unanswered(&self, now: Duration) -> bool {
+        let quiet_for = self.last_success.map(|at| now.saturating_sub(at));
+        let failing = self.failing.is_some_and(|(since, calls)| calls >= UNANSWERED || now > since + REPORTED);
+        let stopped = self.busy && quiet_for.is_some_and(|quiet| quiet > 2 * REPORTED && quiet < 2 * FRESH);
+        // With many clients, those that report between two successes may happen to have none.
+        (failing && quiet_for.is_none_or(|quiet| quiet >= REPORTED / 2)) || stopped
+    }
+
+    /// Whether `probe` failed, can be believed, and no success since contradicts it.
+    pub(super) fn is_refuted_by(&self, probe: &Probe, now: Duration) -> bool {
+        let overruled = self.last_success.is_some_and(|at| at > probe.started + REPORTED);
+        !probe.answered && probe.answered_before && !self.probes_blocked && !overruled && now < probe.started + FRESH
+    }
+
+    /// Whether no call has succeeded lately.
+    pub(super) fn is_idle(&self, now: Duration) -> bool {
+        self.last_success.is_none_or(|at| now > at + 2 * REPORTED)
+    }
+
+    /// Whether to probe now, given that there are symptoms.
+    pub(super) fn wants_probe(&mut self, now: Duration) -> bool {
+        let (first, longest) = PROBE_EVERY;
+        let earlier = self.requested.filter(|(at, _)| now < *at + 2 * longest);
+        let wait = |count: u32| first.saturating_mul(1 << count.saturating_sub(1).min(8)).min(longest);
+        if earlier.is_some_and(|(at, count)| now < at + wait(count)) {
+            return false;
+        }
+        self.requested = Some((now, earlier.map_or(1, |(_, count)| count + 1)));
+        true
+    }
+
+    /// New symptoms are probed at once.
+    pub(super) fn reset_backoff(&mut self) {
+        self.requested = None;
+    }
+}
