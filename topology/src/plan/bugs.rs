@@ -7,9 +7,11 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use super::Plan;
+use super::balance::Levels;
 use super::history::Sight;
 use super::pace::{Decision, Step};
 use super::sites::Site;
+use super::speed::PART_OF_GAP;
 
 /// What is wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +24,8 @@ pub(super) enum Bug {
     IgnoresDrains,
     /// What is warming up bears its whole share.
     OverlooksTheCold,
+    /// Sites may be a tenth hotter than they need to be.
+    SettlesForLess,
     /// The last locality with a share is dropped, and its share with it.
     ForgetsAShare,
     /// The first priority has no locality.
@@ -97,6 +101,14 @@ impl Spoil for Vec<Site<'_>> {
     }
 }
 
+impl Spoil for Levels {
+    fn apply(&mut self, bug: Bug) {
+        if bug == Bug::SettlesForLess {
+            self.0.iter_mut().for_each(|level| *level *= 1.1);
+        }
+    }
+}
+
 impl Spoil for Plan {
     fn apply(&mut self, bug: Bug) {
         match bug {
@@ -143,7 +155,7 @@ impl Spoil for Sight<'_> {
 impl Spoil for Decision {
     fn apply(&mut self, bug: Bug) {
         match bug {
-            Bug::Dawdles if matches!(self.step, Step::All) => self.step = Step::PartOfTheWay,
+            Bug::Dawdles if matches!(self.step, Step::All) => self.step = Step::Part(PART_OF_GAP),
             Bug::GoesAllTheWay => self.step = Step::All,
             _ => {}
         }

@@ -4,24 +4,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
-use super::target::weight;
+use super::target::NO_SHARE;
 use super::{Plan, PlannedLocality, Reason, Tier, spoilt};
 use crate::names::Locality;
 
 /// Weights of a lower priority that would change by less than this fraction of it stay.
 const DEAD_BAND: f64 = 0.02;
 
-/// Below this a place has no share.
-const NO_SHARE: f64 = 1e-6;
-
 /// `target` with `shares` in its first priority; without `shares`, with those that `previous` has.
 pub(super) fn compose(
     previous: Option<&Plan>,
     target: &Plan,
     shares: Option<&BTreeMap<&Locality, f64>>,
+    weight: fn(f64) -> NonZeroU32,
     because: impl Fn(&PlannedLocality, f64) -> Reason,
 ) -> Plan {
-    let weights = first_weights(previous, shares);
+    let weights = first_weights(previous, shares, weight);
     let sum: f64 = weights.values().map(|weight| f64::from(weight.get())).sum();
     let placed = |place: &PlannedLocality| {
         let weight = weights.get(&place.locality);
@@ -47,7 +45,11 @@ pub(super) fn compose(
     spoilt(Plan { priorities, ..target.clone() })
 }
 
-fn first_weights(previous: Option<&Plan>, shares: Option<&BTreeMap<&Locality, f64>>) -> BTreeMap<Locality, NonZeroU32> {
+fn first_weights(
+    previous: Option<&Plan>,
+    shares: Option<&BTreeMap<&Locality, f64>>,
+    weight: fn(f64) -> NonZeroU32,
+) -> BTreeMap<Locality, NonZeroU32> {
     match shares {
         Some(shares) => {
             let taken = shares.iter().filter(|(_, share)| **share > NO_SHARE);
@@ -82,7 +84,7 @@ fn damp(priority: &mut [PlannedLocality], previous: &Plan) {
 }
 
 /// The order of tiers in a table: nearest first, a heavier failover region before a lighter one.
-fn nearness(tier: &Tier) -> (u32, u32) {
+pub(super) fn nearness(tier: &Tier) -> (u32, u32) {
     match tier {
         Tier::Zone => (0, 0),
         Tier::ZoneElsewhere => (1, 0),

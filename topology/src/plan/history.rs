@@ -103,6 +103,8 @@ pub(super) struct Sight<'a> {
     pub(super) better: bool,
     /// For how long it has been back, if its own cluster says that it is recovering.
     pub(super) recovering: Option<Duration>,
+    /// Whether the limit on the path to it was raised or lifted. That ends a hold-down or a recovery ramp.
+    pub(super) released: bool,
     /// The drains that reach it.
     pub(super) drains: &'a [&'a ActiveDrain],
     /// Of these the one in force in each of its drained zones.
@@ -170,9 +172,12 @@ impl History {
                 self.recovery = Some(Recovery::Ramping(Ramp { since, over: failback.ramp, from: sight.served }));
             }
         }
-        if let Some(Recovery::Ramping(ramp)) = self.recovery
-            && ramp.is_done(now)
-        {
+        let done = match self.recovery {
+            Some(Recovery::Ramping(ramp)) => sight.released || ramp.is_done(now),
+            Some(Recovery::Held { .. }) => sight.released,
+            _ => false,
+        };
+        if done {
             self.recovery = Some(Recovery::Done { since: now });
         }
     }

@@ -1,16 +1,25 @@
 //! The traffic planner: computes each locality's share of a client's traffic, with a reason.
 //!
-//! [`target`] computes the desired shares from the current state. [`pace`] limits how fast traffic shifts toward them.
+//! A [`Solution`] computes the desired shares from the current state. [`pace_with`] limits how fast traffic shifts toward
+//! them. [`target`] and [`pace`] do the same without [feedback](crate::feedback).
 
-mod allocate;
+mod balance;
 mod blend;
 #[cfg(test)]
 mod bugs;
+mod capacity;
 mod compose;
+mod flow;
 mod history;
+mod limits;
+mod loads;
 mod pace;
 mod ramp;
+mod readiness;
 mod sites;
+mod solution;
+mod source;
+mod speed;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -25,8 +34,9 @@ use crate::names::{ClusterName, Locality, RegionName, ServiceId};
 
 #[cfg(test)]
 use bugs::spoilt;
-pub use pace::{Paced, pace};
-pub use target::target;
+pub use loads::{Constraint, Inflow, Load};
+pub use pace::{Paced, pace, pace_with};
+pub use solution::{Solution, target};
 
 /// A stage's result on its way out. In tests a seeded bug may spoil it here, so that the properties can be seen to
 /// catch it.
@@ -129,7 +139,7 @@ pub enum Carries {
 pub enum Reason {
     /// Nearest, and everything fits.
     Nearest,
-    /// Nearest, and full.
+    /// It is full, or the client's path to it is degraded.
     Full {
         /// Demand in requests per second, if known.
         demand: Option<f64>,
@@ -147,7 +157,7 @@ pub enum Reason {
     ByWeight,
     /// No tier has room, so load spreads by ready capacity.
     Overload,
-    /// Nothing ready there.
+    /// Nothing is ready there, or the client cannot reach it.
     NothingReady,
     /// Drained by policy.
     Drained {

@@ -1,4 +1,4 @@
-//! How fast to get to a target: failover at once; failback, drains and recoveries as ramps; noise not at all.
+//! How fast to get to a target: failover and path limits at once; failback, drains and recoveries as ramps; noise not at all.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,24 +8,16 @@ use serde::{Deserialize, Serialize};
 use super::blend::{Part, blend};
 use super::compose::compose;
 use super::history::{History, Sight};
+use super::limits::limits_of;
 use super::sites::drain_at;
-use super::{Carries, Plan, PlannedLocality, Reason, Route, spoilt};
+use super::speed::{BETWEEN_MOVES, Change, DEAD_BAND, PART_OF_GAP, Return, SAME, is_return, relieves_overload};
+use super::target::{exact_weight, weight};
+use super::{Carries, Plan, PlannedLocality, Reason, Route, Tier, spoilt};
+use crate::feedback::{Feedback, Limit};
 use crate::names::Locality;
 use crate::policy::{ActiveDrain, EffectivePolicy, LocalityPolicy};
 use crate::service::EndpointCounts;
 use crate::view::{Liveness, ServiceView};
-
-/// Shares that change by less than this stay where they are, unless the change lasts for a hold-down.
-const DEAD_BAND: f64 = 0.02;
-
-/// What weights cannot tell apart.
-const SAME: f64 = 0.002;
-
-/// Where demand is known, shares move towards it by this part of the gap…
-const PART_OF_GAP: f64 = 0.25;
-
-/// …and no sooner than this after the last move: three gossip delays, so that its effect is seen first.
-const BETWEEN_MOVES: Duration = Duration::from_millis(1500);
 
 /// A plan on its way to its target: what is served now, and what [`pace`] must remember to go on. Persisted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -43,15 +35,27 @@ pub struct Paced {
     drifting: Option<Duration>,
     /// Whether this was read back after a restart and has not been paced since.
     restarted: bool,
+    /// The limits that the plan obeys, by destination. Earlier versions wrote none, and ignore them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    limits: Vec<(Locality, Limit)>,
+    /// Set while spilled load is waiting to return. Earlier versions ignore it too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    returning: Option<Return>,
 }
 
 impl Paced {
     /// What was read back from disk, on the new process's clock: drains that were on their way count as complete, and
-    /// recovery ramps start at their floor.
+    /// recovery ramps start at their floor. Spilled load stays where it is until the demand has been measured again.
     #[must_use]
     pub fn after_restart(mut self, now: Duration) -> Self {
         self.histories.iter_mut().for_each(|history| history.after_restart(now));
-        Self { moved: now, drifting: None, restarted: true, ..self }
+        let returning = self.returning.map(|_| Return::new(now));
+        Self { moved: now, drifting: None, restarted: true, returning, ..self }
+    }
+
+    /// Whether demand may have had a part in the shares.
+    fn may_spill(&self) -> bool {
+        self.returning.is_some() || self.plan.priorities.first().into_iter().flatten().any(in_requests)
     }
 }
 
@@ -69,7 +73,20 @@ pub fn pace(
     policy: &EffectivePolicy,
     now: Duration,
 ) -> (Paced, Option<Duration>) {
-    Pacer::new(previous, target, view, policy, now).step()
+    pace_with(previous, target, view, policy, &Feedback::default(), now)
+}
+
+/// Like [`pace`], for a `target` that was made with `feedback`. A change of a limit takes effect at once.
+#[must_use]
+pub fn pace_with(
+    previous: Option<&Paced>,
+    target: &Plan,
+    view: &ServiceView,
+    policy: &EffectivePolicy,
+    feedback: &Feedback,
+    now: Duration,
+) -> (Paced, Option<Duration>) {
+    Pacer::new(previous, target, view, policy, feedback, now).step()
 }
 
 /// One locality as it is served and as it should be.
@@ -88,6 +105,9 @@ struct Spot<'a> {
     /// Of these the one in force in each of its drained zones: several only behind gateways.
     in_force: Vec<ActiveDrain>,
     stale: bool,
+    /// The limit on the path to it now, and when the served plan was made.
+    limit: Option<Limit>,
+    limit_before: Option<Limit>,
 }
 
 impl Spot<'_> {
@@ -111,7 +131,22 @@ impl Spot<'_> {
 
     /// Whether loads are measured in requests per second.
     fn in_requests(&self) -> bool {
-        self.after.is_some_and(|(_, place)| matches!(place.carries, Carries::RequestsPerSecond(_)))
+        self.after.is_some_and(|(_, place)| in_requests(place))
+    }
+
+    /// The largest share that it may have: its limit, unless the target had to exceed that.
+    fn cap(&self) -> f64 {
+        self.limit.map_or(1.0, Limit::share).max(self.target_share())
+    }
+
+    /// Whether its limit is what decides its share.
+    fn is_capped(&self) -> bool {
+        self.limit.is_some_and(|limit| self.target_share() > limit.share() - SAME)
+    }
+
+    /// Whether its limit was raised or lifted. Calls have then shown that it works, so it need not wait.
+    fn is_released(&self) -> bool {
+        self.limit_before.is_some_and(|before| before.share() < self.limit.map_or(1.0, Limit::share))
     }
 
     /// What it could go on serving: its share, less what it cannot carry any more.
@@ -138,8 +173,11 @@ impl Spot<'_> {
 struct Pacer<'a> {
     previous: Option<&'a Paced>,
     target: &'a Plan,
+    view: &'a ServiceView,
     policy: &'a EffectivePolicy,
     now: Duration,
+    /// Whether the target moves load off a degraded path.
+    displaces: bool,
     /// Every locality of either plan.
     spots: BTreeMap<&'a Locality, Spot<'a>>,
 }
@@ -150,8 +188,11 @@ impl<'a> Pacer<'a> {
         target: &'a Plan,
         view: &'a ServiceView,
         policy: &'a EffectivePolicy,
+        feedback: &Feedback,
         now: Duration,
     ) -> Self {
+        let limits: BTreeMap<_, _> = limits_of(feedback, policy, &target.client).collect();
+        let limits_before = previous.map_or(&[][..], |previous| &previous.limits);
         let before = previous.into_iter().flat_map(|previous| previous.plan.priorities.iter().flatten());
         let mut plans: BTreeMap<_, (Option<_>, Option<_>)> =
             before.map(|place| (&place.locality, (Some(place), None))).collect();
@@ -184,10 +225,14 @@ impl<'a> Pacer<'a> {
                 drains: policy.drains.iter().filter(reaches).collect(),
                 in_force: within.iter().filter_map(|(place, _)| drain_at(policy, place)).cloned().collect(),
                 stale: view.liveness_of(&locality.cluster) == Liveness::Stale,
+                limit: limits.get(locality).copied(),
+                limit_before: limits_before.iter().find(|(limited, _)| limited == locality).map(|(_, limit)| *limit),
             }
         };
-        let spots = plans.into_iter().map(|(locality, plans)| (locality, spot(locality, plans))).collect();
-        Self { previous, target, policy, now, spots }
+        let spots: BTreeMap<_, _> =
+            plans.into_iter().map(|(locality, plans)| (locality, spot(locality, plans))).collect();
+        let displaces = spots.values().any(|spot| spot.is_capped() && spot.limit != Some(Limit::Unreachable));
+        Self { previous, target, view, policy, now, displaces, spots }
     }
 
     fn step(&self) -> (Paced, Option<Duration>) {
@@ -197,18 +242,22 @@ impl<'a> Pacer<'a> {
         let parts: Vec<Part> = parts.collect();
         let desired = blend(&parts);
         let served: Vec<f64> = wanted().map(|(_, spot, _)| spot.share()).collect();
-        let decision = spoilt(self.decide(&histories, &served, &desired));
+        let changes = wanted().zip(&desired).map(|((_, spot, (_, place)), desired)| (place, desired - spot.share()));
+        let decision = spoilt(self.decide(&histories, &changes.collect::<Vec<_>>()));
         let gone = match decision.step {
             Step::Stay => None,
             Step::All => Some(1.0),
-            Step::PartOfTheWay => Some(PART_OF_GAP),
+            Step::Part(part) => Some(part),
         };
         let shares: Option<BTreeMap<&Locality, f64>> = gone.map(|gone| {
             let shares = served.iter().zip(&desired).map(|(served, desired)| served + (desired - served) * gone);
             wanted().map(|(locality, ..)| locality).zip(shares).collect()
         });
         let because = |place: &PlannedLocality, share: f64| self.because(place, share, histories.get(&place.locality));
-        let plan = compose(self.previous.map(|previous| &previous.plan), self.target, shares.as_ref(), because);
+        let weight = if self.displaces { exact_weight } else { weight };
+        let plan = compose(self.previous.map(|previous| &previous.plan), self.target, shares.as_ref(), weight, because);
+        let limits =
+            self.spots.iter().filter_map(|(locality, spot)| spot.limit.map(|limit| ((*locality).clone(), limit)));
         // A place without a share, now or later, may recover unwatched.
         let watched = self.spots.iter().filter(|(_, spot)| spot.share() > 0.0 || spot.target_share() > 0.0);
         let watched = watched.filter_map(|(locality, _)| histories.get(*locality));
@@ -225,6 +274,8 @@ impl<'a> Pacer<'a> {
             moved,
             drifting: decision.drifting,
             restarted: false,
+            limits: limits.collect(),
+            returning: decision.returning,
         };
         // A wake of nothing at all would spin.
         (paced, next.map(|next| next.max(Duration::from_millis(1))))
@@ -271,12 +322,14 @@ impl<'a> Pacer<'a> {
             served,
             ready: !spot.lost_all(),
             worse: has_more_to_lose
+                && !spot.is_capped()
                 && spot.lost_some()
                 && spot.after.is_some_and(|(_, place)| place.share < served - DEAD_BAND),
             bears,
             load,
             better: spot.before.is_none_or(|before| health(before) < now),
             recovering: spot.recovering,
+            released: spot.is_released(),
             drains: &spot.drains,
             in_force: &spot.in_force,
             drained_already: self.starting(),
@@ -288,43 +341,58 @@ impl<'a> Pacer<'a> {
         let served = self.counts_as_served(spot);
         let recovery = history.and_then(|history| history.ceiling(served, place.share, self.now));
         // A first plan has no share that a stale place could have had.
-        let stale = (self.previous.is_some() && spot.stale && place.share > served).then_some(served);
-        let room = health(place) > 0.0 && has_room(place) && !spot.stale;
+        let stale = self.previous.is_some() && spot.stale && !spot.is_released();
+        let stale = (stale && place.share > served).then_some(served);
+        // Only the solver may decide that load from a degraded path leaves the region, or fits within a capacity.
+        let barred = self.displaces && (place.tier == Tier::Distant || spot.in_requests());
+        let room = health(place) > 0.0 && has_room(place) && !spot.stale && spot.limit.is_none() && !barred;
+        let floor = history.and_then(|history| history.floor(place.share, self.now)).filter(|_| !spot.lost_all());
         Part {
             to: place.share,
-            keeps: spot.keeps().min(served),
+            keeps: spot.keeps().min(served).min(spot.cap()),
             ceiling: recovery.into_iter().chain(stale).reduce(f64::min),
-            floor: history.and_then(|history| history.floor(place.share, self.now)).filter(|_| !spot.lost_all()),
+            floor: floor.map(|floor| floor.min(spot.cap())),
             steps_in: room.then(|| (priority, f64::from(place.weight.get()))),
             others: stale.is_some() || self.starting(),
         }
     }
 
-    fn decide(&self, histories: &BTreeMap<Locality, History>, served: &[f64], desired: &[f64]) -> Decision {
-        let go = |step| Decision { step, next: None, drifting: None };
+    fn decide(&self, histories: &BTreeMap<Locality, History>, changes: &[Change<'_>]) -> Decision {
+        let go = |step| Decision { step, next: None, drifting: None, returning: None };
         let Some(previous) = self.previous.filter(|previous| !self.must_move(previous)) else { return go(Step::All) };
-        let gaps = served.iter().zip(desired).map(|(served, desired)| (served - desired).abs());
-        let gap = gaps.fold(0.0, f64::max);
+        let gap = changes.iter().map(|(_, change)| change.abs()).fold(0.0, f64::max);
         if gap < SAME {
             return go(Step::Stay);
+        }
+        if relieves_overload(changes, &self.target.client, self.view, self.policy) {
+            return go(Step::All);
         }
         let ramping = self.is_ramping(histories);
         if gap < DEAD_BAND && !ramping {
             let since = previous.drifting.unwrap_or(self.now);
             return match left(since.saturating_add(self.policy.locality.failback.hold_down), self.now) {
                 None => go(Step::All),
-                next => Decision { step: Step::Stay, next, drifting: Some(since) },
+                next => Decision { next, drifting: Some(since), ..go(Step::Stay) },
             };
         }
         // A ramp has its own speed, and its end would wait for ever behind parts of the gap.
         let failing = self.spots.values().any(|spot| spot.share() > 0.0 && spot.lost_some());
-        if ramping || failing || !self.spots.values().any(Spot::in_requests) {
+        let returns = is_return(changes);
+        // Load also returns slowly when the demand or the estimate that made it spill is no longer known.
+        let measured = self.spots.values().any(Spot::in_requests) || (returns && previous.may_spill());
+        if ramping || failing || !measured {
             return go(Step::All);
         }
-        match left(previous.moved.saturating_add(BETWEEN_MOVES), self.now) {
-            None => Decision { step: Step::PartOfTheWay, next: Some(BETWEEN_MOVES), drifting: None },
-            next => Decision { step: Step::Stay, next, drifting: None },
+        let returning = returns.then(|| previous.returning.unwrap_or(Return::new(self.now)).with_room_for(gap));
+        let due = previous.moved.saturating_add(BETWEEN_MOVES).max(returning.map_or(Duration::ZERO, Return::due));
+        if let next @ Some(_) = left(due, self.now) {
+            return Decision { next, returning, ..go(Step::Stay) };
         }
+        let (step, returning) = match returning.map(|returning| returning.step(gap, self.now)) {
+            None => (Step::Part(PART_OF_GAP), None),
+            Some((share, returning)) => (share.map_or(Step::Stay, |share| Step::Part(share / gap)), Some(returning)),
+        };
+        Decision { next: Some(BETWEEN_MOVES), returning, ..go(step) }
     }
 
     /// Whether a place with a share is on a ramp, or was when the last plan was made: then the ramp's end is due.
@@ -336,14 +404,18 @@ impl<'a> Pacer<'a> {
         })
     }
 
-    /// Whether the shares that are served cannot stay for a moment: a place is gone, or another policy holds.
+    /// Whether the shares that are served cannot stay for a moment: a place is gone, or another policy or limit holds.
     fn must_move(&self, previous: &Paced) -> bool {
-        let serves = |spot: &&Spot<'_>| spot.share() > 0.0;
-        let mut serving = self.spots.values().filter(serves).peekable();
-        previous.restarted
+        let serving = || self.spots.values().filter(|spot| spot.share() > 0.0);
+        let drained = |spot: &Spot<'_>| !spot.drains.is_empty() && spot.target_share() < spot.share() - SAME;
+        // A restart completes drains and restarts recoveries, but must not undo a spill.
+        let resets = || !previous.may_spill() || serving().any(|spot| drained(spot) || spot.recovering.is_some());
+        let used = |spot: &Spot<'_>| spot.share() > 0.0 || spot.target_share() > 0.0;
+        (previous.restarted && resets())
             || previous.policy != self.policy.locality
-            || serving.peek().is_none()
-            || serving.any(Spot::lost_all)
+            || serving().next().is_none()
+            || serving().any(|spot| spot.lost_all() || (spot.cap() == 0.0 && spot.limit == Some(Limit::Unreachable)))
+            || self.spots.values().any(|spot| spot.limit != spot.limit_before && used(spot))
     }
 
     fn because(&self, place: &PlannedLocality, share: f64, history: Option<&History>) -> Reason {
@@ -370,6 +442,10 @@ fn health(place: &PlannedLocality) -> f64 {
     if place.unhealthy || place.total == 0 { 0.0 } else { f64::from(place.ready) / f64::from(place.total) }
 }
 
+fn in_requests(place: &PlannedLocality) -> bool {
+    matches!(place.carries, Carries::RequestsPerSecond(_))
+}
+
 /// Whether a place could take more than its target gives it.
 fn has_room(place: &PlannedLocality) -> bool {
     !matches!(
@@ -383,10 +459,12 @@ pub(super) struct Decision {
     pub(super) step: Step,
     next: Option<Duration>,
     drifting: Option<Duration>,
+    returning: Option<Return>,
 }
 
 pub(super) enum Step {
     Stay,
-    PartOfTheWay,
+    /// This fraction of the way.
+    Part(f64),
     All,
 }

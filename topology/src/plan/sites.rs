@@ -11,6 +11,9 @@ use crate::view::{Liveness, ServiceView};
 /// Requests per second above this are a mistake of whoever counted; as much, they still add up.
 pub(super) const MOST: f64 = 1e12;
 
+/// The least capacity, in requests per second.
+pub(super) const LEAST: f64 = 1e-3;
+
 /// The least part of its weight that a place has while it takes traffic, as the least `warmup.minPercent`.
 const COLDEST: f64 = 0.01;
 
@@ -25,7 +28,7 @@ pub(super) struct Site<'a> {
     pub(super) staying: u32,
     /// The ready endpoints' weights as far as they are warm, drains aside; 0 where nothing takes traffic.
     pub(super) weight: f64,
-    /// Requests per second up to the target utilisation, drains aside.
+    /// The configured requests per second that saturate it, drains aside.
     pub(super) capacity: Option<f64>,
     /// The drain in force here.
     pub(super) drain: Option<&'a ActiveDrain>,
@@ -47,12 +50,14 @@ pub(super) struct World<'a> {
     pub(super) policy: &'a EffectivePolicy,
     /// The places that list an endpoint, by locality.
     pub(super) sites: Vec<Site<'a>>,
+    /// The target utilization, above 0.
+    pub(super) target: f64,
 }
 
 impl<'a> World<'a> {
     pub(super) fn new(view: &'a ServiceView, topology: &'a Topology, policy: &'a EffectivePolicy) -> Self {
         // A target of nothing would leave no room anywhere, and so no split.
-        let utilization = f64::from(policy.locality.target_utilization_percent.max(1)) / 100.0;
+        let target = f64::from(policy.locality.target_utilization_percent.max(1)) / 100.0;
         let per_weight = match policy.capacity {
             Some(Capacity::RequestsPerSecond(rps)) => Some(rps),
             // Requests at once say nothing of requests per second without a latency.
@@ -74,49 +79,13 @@ impl<'a> World<'a> {
                 total: counts.total,
                 staying: counts.staying(),
                 weight,
-                capacity: capacity.map(|capacity| capacity.min(MOST) * utilization),
+                capacity: capacity.map(|capacity| capacity.clamp(LEAST, MOST)),
                 drain: drain_at(policy, locality),
                 failed,
             }
         });
-        Self { view, topology, policy, sites: spoilt(sites.collect()) }
+        Self { view, topology, policy, sites: spoilt(sites.collect()), target }
     }
-
-    /// Whether every place that takes traffic has a known capacity.
-    pub(super) fn capacity_is_known(&self) -> bool {
-        self.sites.iter().all(|site| site.weight == 0.0 || site.capacity.is_some())
-    }
-
-    /// What is there to hand out, with the places in `dead` taken away. Without `drains`, drained places count in full.
-    pub(super) fn supply(&self, dead: &[bool], drains: bool) -> Supply {
-        let each = |value: &dyn Fn(&Site<'_>) -> f64| -> Vec<f64> {
-            let left = |site: &Site<'_>| if drains { site.undrained() } else { 1.0 };
-            let alive = |site: &Site<'_>| site.weight > 0.0;
-            self.sites
-                .iter()
-                .zip(dead)
-                .map(|(site, dead)| if *dead || !alive(site) { 0.0 } else { value(site) * left(site) })
-                .collect()
-        };
-        Supply {
-            ready: each(&|site| f64::from(site.ready)),
-            weight: each(&|site| site.weight),
-            room: each(&|site| site.capacity.unwrap_or(0.0)),
-            staying: self.sites.iter().map(|site| f64::from(site.staying)).collect(),
-        }
-    }
-}
-
-/// What one allocation may hand out, by site.
-pub(super) struct Supply {
-    /// Ready endpoints, less what drains take.
-    pub(super) ready: Vec<f64>,
-    /// Endpoints listed that are not on their way out.
-    pub(super) staying: Vec<f64>,
-    /// The ready endpoints' weights, less what drains take: how load splits within a group.
-    pub(super) weight: Vec<f64>,
-    /// Requests per second up to the target utilisation; meaningless unless every capacity is known.
-    pub(super) room: Vec<f64>,
 }
 
 /// Of the drains that reach `place` the one in force: the strongest and, of those that are as strong, the quickest.

@@ -1,16 +1,15 @@
-//! Where traffic belongs: runs the allocation until every place has a priority, and says why each has its share.
+//! Turns one source's shares into a plan: gives every other locality a standby priority, and says why each has its share.
 
-use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
-use super::allocate::{Allocation, Method};
-use super::sites::{Site, Supply, World, fraction};
-use super::tiers::{self, Rank, Seen};
-use super::{Carries, Omitted, Plan, PlannedLocality, Reason, spoilt};
-use crate::names::Locality;
-use crate::policy::EffectivePolicy;
-use crate::topology::Topology;
-use crate::view::ServiceView;
+use super::capacity::Supply;
+use super::readiness::{Allocation, allocate, by_readiness};
+use super::sites::fraction;
+use super::solution::{Pressure, Solution, Solved};
+use super::source::{Rule, Source};
+use super::tiers::{self, Group, Rank, Rung, Seen, only};
+use super::{Carries, Omitted, Plan, PlannedLocality, Reason, Tier, spoilt};
+use crate::feedback::Limit;
 
 /// Weights of a priority sum to about this much; a share below a ten-thousandth rounds up to one.
 const WEIGHT_SCALE: f64 = 10_000.0;
@@ -19,204 +18,254 @@ const WEIGHT_SCALE: f64 = 10_000.0;
 const WEIGHT_STEP: u32 = 10;
 
 /// Below this a share is rounding.
-const NO_SHARE: f64 = 1e-9;
+pub(super) const NO_SHARE: f64 = 1e-6;
 
-/// Where `client`'s traffic for the viewed service belongs. The same input gives the same plan, on every control plane.
-#[must_use]
-pub fn target(view: &ServiceView, client: &Locality, topology: &Topology, policy: &EffectivePolicy) -> Plan {
-    let world = World::new(view, topology, policy);
-    let method = Method::new(&world, client);
-    let mut plan = Planner { world: &world, method: &method, placed: vec![false; world.sites.len()], farthest: None };
-    let mut priorities = Vec::new();
-    // Drained places serve when nothing else is left to: in the lowest healthy priority, or in the first if drains
-    // leave the service nothing.
-    for drains in [true, false] {
-        while let Some(priority) = plan.next_priority(drains) {
-            priorities.push(priority);
-        }
-    }
-    priorities.extend(plan.unhealthy());
-    let omitted = &method.ladder().omitted;
-    let omitted =
-        omitted.iter().map(|(cluster, because)| Omitted { cluster: cluster.clone(), because: because.clone() });
-    spoilt(Plan { service: view.service.clone(), client: client.clone(), priorities, omitted: omitted.collect() })
-}
-
-struct Planner<'a> {
-    world: &'a World<'a>,
-    method: &'a Method<'a>,
-    /// The sites that stand in a priority already: dead, as far as the next one is concerned.
+/// Makes one source's plan.
+pub(super) struct Planner<'a> {
+    solution: &'a Solution<'a>,
+    /// `None` if no capacity is known.
+    solved: Option<&'a Solved>,
+    source: &'a Source,
+    allocation: &'a Allocation,
+    rule: Rule,
+    /// By site: whether it is in a priority.
     placed: Vec<bool>,
-    /// The highest rung with a share, once the first priority is made.
-    farthest: Option<Rank>,
 }
 
-/// The sites that a client sees as one locality.
-struct Unit<'a> {
-    seen: &'a Seen,
-    sites: Vec<usize>,
-}
+/// A unit and its share of a priority.
+type Taken<'a> = (&'a Seen, f64);
 
 impl<'a> Planner<'a> {
-    /// The localities that have no priority yet, nearest first.
-    fn units(&self) -> Vec<Unit<'a>> {
-        let mut units: BTreeMap<(Rank, &Locality), Unit<'a>> = BTreeMap::new();
-        for (site, seen) in self.method.ladder().seen.iter().enumerate() {
-            if let Some(seen) = seen.as_ref().filter(|_| !self.placed[site]) {
-                let unit = units.entry((seen.rank, &seen.locality)).or_insert(Unit { seen, sites: Vec::new() });
-                unit.sites.push(site);
-            }
-        }
-        units.into_values().collect()
+    pub(super) fn new(
+        solution: &'a Solution<'a>,
+        solved: Option<&'a Solved>,
+        source: &'a Source,
+        allocation: &'a Allocation,
+    ) -> Self {
+        let rule = source.rule(&solution.world, &solution.capacities);
+        Self { solution, solved, source, allocation, rule, placed: vec![false; solution.world.sites.len()] }
     }
 
-    /// What the allocation gives with everything placed so far dead; `None` when nothing is left that takes traffic.
-    fn next_priority(&mut self, drains: bool) -> Option<Vec<PlannedLocality>> {
-        let supply = self.world.supply(&self.placed, drains);
-        let allocation = self.method.allocate(&supply);
-        let share = |unit: &Unit<'_>| -> f64 { unit.sites.iter().map(|site| allocation.shares[*site]).sum() };
-        let units: Vec<_> = self.units().into_iter().map(|unit| (share(&unit), unit)).collect();
-        let taken: Vec<_> = units.into_iter().filter(|(share, _)| *share > NO_SHARE).collect();
-        let sum: u64 = taken.iter().map(|(share, _)| u64::from(weight(*share).get())).sum();
-        let reasons = Reasons { planner: self, allocation: &allocation, supply: &supply, taken: &taken, drains };
-        let planned = taken.iter().map(|(share, unit)| {
-            let weight = weight(*share);
-            match self.farthest {
-                None => self.planned(unit, weight, f64::from(weight.get()) / sum as f64, reasons.of(unit)),
-                Some(farthest) => self.planned(unit, weight, 0.0, self.spare(unit, farthest)),
+    pub(super) fn plan(mut self) -> Plan {
+        let source = self.source;
+        let first = self.take(&self.allocation.shares);
+        let farthest = first.last().map_or(0, |(seen, _)| seen.rank);
+        let mut priorities = vec![self.first_priority(&first)];
+        // Standbys, best first: healthy, degraded, drained, unreachable.
+        let healthy: fn(Option<Limit>) -> bool = |limit| limit.is_none();
+        let reachable: fn(Option<Limit>) -> bool = |limit| limit != Some(Limit::Unreachable);
+        let any: fn(Option<Limit>) -> bool = |_| true;
+        if source.has_limits() {
+            for (admits, drains) in [(healthy, true), (reachable, true), (reachable, false), (any, true), (any, false)]
+            {
+                let rungs = only(&source.ladder.rungs, |site| admits(source.limit(site)));
+                self.standbys(&rungs, drains, farthest, &mut priorities);
             }
-        });
-        let priority: Vec<_> = planned.collect();
-        self.farthest = self.farthest.or_else(|| taken.iter().map(|(_, unit)| unit.seen.rank).max());
-        for site in taken.iter().flat_map(|(_, unit)| &unit.sites) {
-            self.placed[*site] = true;
+        } else {
+            for drains in [true, false] {
+                self.standbys(&source.ladder.rungs, drains, farthest, &mut priorities);
+            }
         }
-        (!priority.is_empty()).then_some(priority)
+        priorities.push(self.unhealthy());
+        priorities.retain(|priority| !priority.is_empty());
+        let omitted = source.ladder.omitted.iter();
+        let omitted = omitted.map(|(cluster, because)| Omitted { cluster: cluster.clone(), because: because.clone() });
+        let service = self.solution.world.view.service.clone();
+        spoilt(Plan { service, client: source.locality.clone(), priorities, omitted: omitted.collect() })
+    }
+
+    fn sites(&self, seen: &Seen) -> &'a [usize] {
+        &self.solution.layout.units[seen.unit].sites
+    }
+
+    /// The units that have some of `shares`, nearest first. They count as placed from now on.
+    fn take(&mut self, shares: &[f64]) -> Vec<Taken<'a>> {
+        let sites = shares.iter().zip(&self.source.ladder.seen).filter(|(share, _)| **share > NO_SHARE);
+        let mut taken: Vec<Taken<'a>> = sites.filter_map(|(share, seen)| Some((seen.as_ref()?, *share))).collect();
+        taken.sort_by_key(|(seen, _)| (seen.rank, seen.unit));
+        taken.dedup_by(|(seen, share), (first, total)| {
+            *total += if seen.unit == first.unit { *share } else { 0.0 };
+            seen.unit == first.unit
+        });
+        for (seen, _) in &taken {
+            self.sites(seen).iter().for_each(|site| self.placed[*site] = true);
+        }
+        taken
+    }
+
+    fn first_priority(&self, taken: &[Taken<'_>]) -> Vec<PlannedLocality> {
+        let weight = if self.source.has_caps() { exact_weight } else { weight };
+        let sum: f64 = taken.iter().map(|(_, share)| f64::from(weight(*share).get())).sum();
+        let planned = taken.iter().map(|(seen, share)| {
+            let weight = weight(*share);
+            self.planned(seen, weight, f64::from(weight.get()) / sum, self.reason(seen, *share, taken))
+        });
+        planned.collect()
+    }
+
+    /// Adds priorities for the ready sites of `rungs`, each with the weights that it would have if all above it were dead.
+    fn standbys(
+        &mut self,
+        mut rungs: &[Rung],
+        drains: bool,
+        farthest: Rank,
+        priorities: &mut Vec<Vec<PlannedLocality>>,
+    ) {
+        let mut supply = self.solution.capacities.supply(drains).clone();
+        let remove = |supply: &mut Supply, site: usize| {
+            (supply.ready[site], supply.weight[site], supply.capacity[site]) = (0.0, 0.0, 0.0);
+        };
+        (0..self.placed.len()).filter(|site| self.placed[*site]).for_each(|site| remove(&mut supply, site));
+        while let Some(nearest) = rungs.iter().position(|rung| rung.sites().any(|site| supply.weight[site] > 0.0)) {
+            rungs = &rungs[nearest..];
+            let taken = self.take(&self.standby_shares(rungs, &supply));
+            if taken.is_empty() {
+                break;
+            }
+            taken.iter().flat_map(|(seen, _)| self.sites(seen)).for_each(|site| remove(&mut supply, *site));
+            let planned = |(seen, share): Taken<'_>| self.planned(seen, weight(share), 0.0, self.spare(seen, farthest));
+            priorities.push(taken.into_iter().map(planned).collect());
+        }
+    }
+
+    /// Other sources are taken to stay where they are: a real failure is followed by a new solve.
+    fn standby_shares(&self, rungs: &[Rung], supply: &Supply) -> Vec<f64> {
+        let world = &self.solution.world;
+        let Some(solved) = self.solved.filter(|_| self.rule == Rule::Configuration) else {
+            return by_readiness(world, rungs, supply).shares;
+        };
+        let spare = |site: &usize| (supply.capacity[*site] * world.target - solved.load[*site]).max(0.0);
+        let carries = |group: &Group, offered: f64| {
+            (group.sites.iter().map(spare).sum::<f64>() / (offered * self.source.rate())).min(1.0)
+        };
+        allocate(rungs, &supply.capacity, carries).shares
     }
 
     /// The last priority: what must not be used.
-    fn unhealthy(&self) -> Option<Vec<PlannedLocality>> {
-        let planned = self.units().into_iter().map(|unit| {
-            let failed = unit.sites.iter().all(|site| self.world.sites[*site].failed);
+    fn unhealthy(&mut self) -> Vec<PlannedLocality> {
+        let rest: Vec<_> = self.placed.iter().map(|placed| f64::from(u8::from(!placed))).collect();
+        let planned = self.take(&rest).into_iter().map(|(seen, _)| {
+            let failed = self.sites(seen).iter().all(|site| self.solution.world.sites[*site].failed);
             let because = if failed { Reason::ClusterFailed } else { Reason::NothingReady };
-            PlannedLocality { unhealthy: true, ..self.planned(&unit, NonZeroU32::MIN, 0.0, because) }
+            PlannedLocality { unhealthy: true, ..self.planned(seen, NonZeroU32::MIN, 0.0, because) }
         });
-        let priority: Vec<_> = planned.collect();
-        (!priority.is_empty()).then_some(priority)
+        planned.collect()
     }
 
-    fn planned(&self, unit: &Unit<'_>, weight: NonZeroU32, share: f64, because: Reason) -> PlannedLocality {
-        let sites = || unit.sites.iter().map(|site| &self.world.sites[*site]);
+    fn planned(&self, seen: &Seen, weight: NonZeroU32, share: f64, because: Reason) -> PlannedLocality {
+        let Solution { world, layout, capacities, .. } = self.solution;
+        let unit = &layout.units[seen.unit];
+        let sites = || unit.sites.iter().map(|site| &world.sites[*site]);
+        let sum = |by_site: &[f64]| unit.sites.iter().fold(0.0, |sum, site| sum + by_site[*site]);
+        let supply = capacities.supply(true);
+        let carries = match self.rule {
+            Rule::Readiness => {
+                let staying = sites().map(|site| f64::from(site.staying)).sum();
+                Carries::FractionOfLoad(fraction(world.policy, sum(&supply.ready), staying))
+            }
+            Rule::Estimates | Rule::Configuration => Carries::RequestsPerSecond(sum(&supply.capacity) * world.target),
+        };
         PlannedLocality {
-            locality: unit.seen.locality.clone(),
-            route: unit.seen.route,
+            locality: unit.locality.clone(),
+            route: unit.route,
             weight,
             share,
-            tier: unit.seen.tier.clone(),
+            tier: seen.tier.clone(),
             ready: sites().filter(|site| !site.failed).fold(0, |sum, site| sum.saturating_add(site.ready)),
             total: sites().fold(0, |sum, site| sum.saturating_add(site.total)),
-            carries: self.carries(sites()),
+            carries,
             because,
             unhealthy: false,
         }
     }
 
-    fn carries<'s>(&self, sites: impl Iterator<Item = &'s Site<'s>> + Clone) -> Carries {
-        let live = sites.clone().filter(|site| site.weight > 0.0);
-        match self.method.demand() {
-            Some(_) => Carries::RequestsPerSecond(
-                live.filter_map(|site| Some(site.capacity? * site.undrained())).fold(0.0, |sum, rps| sum + rps),
-            ),
-            None => {
-                let ready = live.map(|site| f64::from(site.ready) * site.undrained()).sum();
-                let staying = sites.map(|site| f64::from(site.staying)).sum();
-                Carries::FractionOfLoad(fraction(self.world.policy, ready, staying))
-            }
-        }
+    /// The pressure on the unit's coolest ready site, if capacity matters to this source.
+    fn pressure(&self, seen: &Seen) -> Pressure {
+        let Some(solved) = self.solved.filter(|_| self.rule != Rule::Readiness) else { return Pressure::Spare };
+        let weights = &self.solution.capacities.supply(self.source.drains).weight;
+        let ready = self.sites(seen).iter().filter(|site| weights[**site] > 0.0);
+        ready.map(|site| solved.pressure[*site]).min().unwrap_or(Pressure::Spare)
     }
 
-    /// Why a locality that takes traffic has no share.
-    fn spare(&self, unit: &Unit<'_>, farthest: Rank) -> Reason {
-        match self.drained(unit) {
-            Some(drained) => drained,
-            None if farthest < unit.seen.rank => Reason::NearerHasRoom { tier: tiers::name(farthest).to_owned() },
-            None => self.full(),
-        }
+    fn limit(&self, seen: &Seen) -> Option<Limit> {
+        self.source.limit(self.sites(seen)[0])
     }
 
     /// Behind gateways, a cluster of which one zone is drained takes traffic in the others.
-    fn drained(&self, unit: &Unit<'_>) -> Option<Reason> {
-        let live = unit.sites.iter().map(|site| &self.world.sites[*site]).filter(|site| site.weight > 0.0);
-        let drains: Option<Vec<_>> = live.map(|site| site.drain).collect();
-        Some(Reason::Drained { drain: drains?.first()?.name.clone() })
+    fn drain(&self, seen: &Seen) -> Option<String> {
+        let sites = self.sites(seen).iter().map(|site| &self.solution.world.sites[*site]);
+        let mut drains = sites.filter(|site| site.weight > 0.0).map(|site| site.drain);
+        let first = drains.next()??;
+        drains.all(|drain| drain.is_some()).then(|| first.name.clone())
     }
 
-    fn full(&self) -> Reason {
-        let demand = self.method.demand();
-        let target = self.world.policy.locality.target_utilization_percent;
+    /// It names the demand only if capacity is what limits the unit.
+    fn full(&self, seen: &Seen) -> Reason {
+        let demand = self.source.demand.filter(|_| self.pressure(seen) > Pressure::Spare);
+        let target = self.solution.world.policy.locality.target_utilization_percent;
         Reason::Full { demand, target_utilization_percent: demand.map(|_| target) }
     }
-}
 
-/// Why the localities of the first priority have their shares.
-struct Reasons<'a> {
-    planner: &'a Planner<'a>,
-    allocation: &'a Allocation,
-    supply: &'a Supply,
-    taken: &'a [(f64, Unit<'a>)],
-    /// Whether drains were heeded; if not, nothing else was left.
-    drains: bool,
-}
+    /// Why a unit with ready endpoints has no share.
+    fn spare(&self, seen: &Seen, farthest: Rank) -> Reason {
+        let has_room = farthest < seen.rank && self.pressure(seen) == Pressure::Spare;
+        match (self.drain(seen), self.limit(seen)) {
+            (Some(drain), _) => Reason::Drained { drain },
+            (None, Some(Limit::Unreachable)) => Reason::NothingReady,
+            (None, _) if has_room => Reason::NearerHasRoom { tier: tiers::name(farthest).to_owned() },
+            (None, _) => self.full(seen),
+        }
+    }
 
-impl Reasons<'_> {
-    fn of(&self, unit: &Unit<'_>) -> Reason {
-        let drained = self.planner.drained(unit);
-        match drained {
-            Some(Reason::Drained { drain }) if !self.drains => return Reason::DrainedButLast { drain },
-            Some(reason) => return reason,
-            None if self.allocation.overload => return Reason::Overload,
+    /// Why a unit of the first priority has its share.
+    fn reason(&self, seen: &Seen, share: f64, taken: &[Taken<'_>]) -> Reason {
+        let pressure = self.pressure(seen);
+        let capped = matches!(self.limit(seen), Some(Limit::Degraded { share: cap }) if share > cap - NO_SHARE);
+        match self.drain(seen) {
+            Some(drain) if self.source.drains => return Reason::Drained { drain },
+            Some(drain) => return Reason::DrainedButLast { drain },
+            None if self.allocation.overload || pressure == Pressure::Overload => return Reason::Overload,
+            None if capped || (pressure == Pressure::Full && taken.len() > 1) => return self.full(seen),
             None => {}
         }
-        let rank = unit.seen.rank;
-        let ranks = || self.taken.iter().map(|(_, unit)| unit.seen.rank);
-        let nearest = ranks().min() == Some(rank);
-        let farthest = ranks().max() == Some(rank);
-        if let Some(by_weight) = self.by_weight(unit, farthest) {
-            return by_weight;
-        }
-        match (nearest, farthest) {
+        let is_at = |end: Option<&Taken<'_>>| end.is_some_and(|(other, _)| other.rank == seen.rank);
+        let (nearest, farthest) = (is_at(taken.first()), is_at(taken.last()));
+        self.by_weight(seen, farthest).unwrap_or_else(|| match (nearest, farthest) {
             (true, true) => Reason::Nearest,
-            (_, false) => self.planner.full(),
+            (_, false) => self.full(seen),
             (false, true) => Reason::TakesExcess,
-        }
+        })
     }
 
     /// On a rung whose groups have weights: whether this group has its part, less, or more.
-    fn by_weight(&self, unit: &Unit<'_>, farthest: bool) -> Option<Reason> {
-        let ladder = self.planner.method.ladder();
-        let rung = ladder.rungs.iter().find(|rung| rung.rank == unit.seen.rank)?;
-        let live = |group: &&tiers::Group| group.sites.iter().any(|site| self.supply.weight[*site] > 0.0);
-        let group = rung.groups.iter().find(|group| group.sites.contains(&unit.sites[0]))?;
-        if !matches!(unit.seen.tier, super::Tier::Failover { .. } | super::Tier::Weighted { .. }) {
+    fn by_weight(&self, seen: &Seen, farthest: bool) -> Option<Reason> {
+        if !matches!(seen.tier, Tier::Failover { .. } | Tier::Weighted { .. }) {
             return None;
         }
-        let shares =
-            |group: &tiers::Group| -> f64 { group.sites.iter().map(|site| self.allocation.shares[*site]).sum() };
-        let rung_share: f64 = rung.groups.iter().map(shares).sum();
-        let weights: f64 = rung.groups.iter().filter(live).map(|group| group.weight).sum();
-        let part = rung_share * group.weight / weights;
-        Some(match shares(group) {
-            given if given < part - NO_SHARE => self.planner.full(),
+        let rung = self.source.rungs().iter().find(|rung| rung.rank == seen.rank)?;
+        let group = rung.groups.iter().find(|group| group.sites.contains(&self.sites(seen)[0]))?;
+        let weights = &self.solution.capacities.supply(self.source.drains).weight;
+        let live = rung.groups.iter().filter(|group| group.sites.iter().any(|site| weights[*site] > 0.0));
+        let shares = &self.allocation.shares;
+        let rung_share: f64 = rung.groups.iter().map(|group| group.sum(shares)).sum();
+        let part = rung_share * group.weight / live.map(|group| group.weight).sum::<f64>();
+        Some(match group.sum(shares) {
+            given if given < part - NO_SHARE => self.full(seen),
             given if given > part + NO_SHARE => Reason::TakesExcess,
             _ if farthest => Reason::ByWeight,
-            _ => self.planner.full(),
+            _ => self.full(seen),
         })
     }
 }
 
 /// A share as a weight: quantised, at least 1.
 pub(super) fn weight(share: f64) -> NonZeroU32 {
-    let fine = (share.clamp(0.0, 1.0) * WEIGHT_SCALE).round() as u32;
+    let fine = exact_weight(share).get();
     let coarse = if fine < 10 * WEIGHT_STEP { fine } else { (fine + WEIGHT_STEP / 2) / WEIGHT_STEP * WEIGHT_STEP };
     NonZeroU32::new(coarse).unwrap_or(NonZeroU32::MIN)
+}
+
+/// A share as a weight, at least 1, as precisely as the cap on a degraded path needs it.
+pub(super) fn exact_weight(share: f64) -> NonZeroU32 {
+    NonZeroU32::new((share.clamp(0.0, 1.0) * WEIGHT_SCALE + 0.5) as u32).unwrap_or(NonZeroU32::MIN)
 }

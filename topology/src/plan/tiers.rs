@@ -1,27 +1,29 @@
-//! The ladder: which places a client may use, how it reaches each, and in which order they fill.
+//! The ladder: which sites a client may use, how it reaches each, and in which order they fill.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
-use super::sites::{Site, World};
+use super::sites::World;
 use super::{OmittedBecause, Route, Tier};
 use crate::names::{ClusterName, Locality, RegionName};
 use crate::policy::Preference;
-use crate::topology::{Cluster, WeightedRegion};
+use crate::topology::Distance;
 
 /// A rung's height. The same kind of tier has the same rank on every client's ladder, so that sources which compete
 /// for room are served zone by zone first, then region by region.
-pub(super) type Rank = usize;
+pub(super) type Rank = u32;
 
 const ZONE: Rank = 0;
 const ZONE_ELSEWHERE: Rank = 1;
 const REGION: Rank = 2;
-const FAILOVER: Rank = 3;
+/// The farthest rank that errors and estimates may send traffic to.
+pub(super) const FAILOVER: Rank = 3;
 /// The nearest distance; each further one is one more.
 const DISTANT: Rank = 4;
 
 /// One client's ladder.
 pub(super) struct Ladder {
-    /// Nearest first; no rung is empty, and a site stands on one at most.
+    /// Nearest first; no rung is empty, and a site is on one at most.
     pub(super) rungs: Vec<Rung>,
     /// How the client sees each site; `None` for one it may not use.
     pub(super) seen: Vec<Option<Seen>>,
@@ -29,153 +31,239 @@ pub(super) struct Ladder {
     pub(super) omitted: BTreeMap<ClusterName, OmittedBecause>,
 }
 
-/// Places that fill together.
+/// Sites that fill together.
+#[derive(Clone, PartialEq)]
 pub(super) struct Rung {
     pub(super) rank: Rank,
     /// What splits the rung's load by weight; within a group it splits by ready capacity.
     pub(super) groups: Vec<Group>,
 }
 
+impl Rung {
+    /// A rung of one group.
+    pub(super) fn flat(sites: Vec<usize>) -> Self {
+        Self { rank: ZONE, groups: vec![Group { weight: 1.0, sites }] }
+    }
+
+    pub(super) fn sites(&self) -> impl Iterator<Item = usize> + Clone {
+        self.groups.iter().flat_map(|group| &group.sites).copied()
+    }
+}
+
+/// `rungs` with only the sites to `keep`.
+pub(super) fn only(rungs: &[Rung], keep: impl Fn(usize) -> bool) -> Vec<Rung> {
+    let group = |group: &Group| {
+        let sites: Vec<_> = group.sites.iter().copied().filter(|site| keep(*site)).collect();
+        (!sites.is_empty()).then_some(Group { weight: group.weight, sites })
+    };
+    let rungs =
+        rungs.iter().map(|rung| Rung { rank: rung.rank, groups: rung.groups.iter().filter_map(group).collect() });
+    rungs.filter(|rung| !rung.groups.is_empty()).collect()
+}
+
 /// A part of a rung: a failover region, a weighted cluster, or all there is.
+#[derive(Clone, PartialEq)]
 pub(super) struct Group {
     pub(super) weight: f64,
     /// Indexes into the world's sites.
     pub(super) sites: Vec<usize>,
 }
 
+impl Group {
+    pub(super) fn sum(&self, by_site: &[f64]) -> f64 {
+        self.sites.iter().map(|site| by_site[*site]).sum()
+    }
+}
+
 /// A site as one client sees it.
+#[derive(Clone)]
 pub(super) struct Seen {
-    /// Its locality in the client's plan: a cluster behind gateways is one, whatever its zones.
-    pub(super) locality: Locality,
+    /// An index into the layout's units.
+    pub(super) unit: usize,
     pub(super) tier: Tier,
     pub(super) rank: Rank,
+}
+
+/// One locality of a plan: a site, or all the sites of a cluster behind gateways.
+pub(super) struct Unit {
+    pub(super) locality: Locality,
     pub(super) route: Route,
+    pub(super) sites: Vec<usize>,
 }
 
-impl Ladder {
-    pub(super) fn new(world: &World<'_>, client: &Locality) -> Self {
-        let chart = Chart::new(world, client);
-        let mut omitted = BTreeMap::new();
-        let mut rungs: BTreeMap<Rank, BTreeMap<&str, Group>> = BTreeMap::new();
-        let mut seen = Vec::with_capacity(world.sites.len());
-        for (index, site) in world.sites.iter().enumerate() {
-            let place = chart.place(site);
-            if let Err(because) = &place {
-                omitted.insert(site.locality.cluster.clone(), because.clone());
-            }
-            seen.push(place.ok().map(|place| {
-                let groups = rungs.entry(place.rank).or_default();
-                let group = groups.entry(place.group).or_insert(Group { weight: place.weight, sites: Vec::new() });
-                group.sites.push(index);
-                place.seen
-            }));
-        }
-        let rungs = rungs.into_iter().map(|(rank, groups)| Rung { rank, groups: groups.into_values().collect() });
-        Self { rungs: rungs.collect(), seen, omitted }
-    }
+/// What the ladders of all clients have in common.
+pub(super) struct Layout<'a> {
+    /// Sorted by locality.
+    pub(super) units: Vec<Unit>,
+    /// By site.
+    access: Vec<Access>,
+    /// The regions that have sites.
+    regions: Vec<&'a RegionName>,
+    /// By the client's region, computed on first use.
+    charts: BTreeMap<&'a RegionName, OnceLock<Vec<Position>>>,
 }
 
-/// Where a site stands on a client's ladder.
-struct Place<'a> {
+/// How clients get to one site.
+struct Access {
+    /// An index into the layout's regions.
+    region: usize,
+    /// The units that it belongs to.
+    direct: usize,
+    gateway: Option<usize>,
+    /// Why the policy excludes it, or else its position under `clusterWeights`.
+    policy: Result<Option<Position>, OmittedBecause>,
+}
+
+/// A position on a ladder.
+#[derive(Clone)]
+struct Position {
     rank: Rank,
-    group: &'a str,
+    /// Distinguishes the groups of a rung.
+    group: usize,
     weight: f64,
-    seen: Seen,
+    tier: Tier,
 }
 
-/// What one client's ladder is drawn from.
-struct Chart<'a> {
-    world: &'a World<'a>,
-    client: &'a Locality,
-    home: Option<&'a Cluster>,
-    /// The failover targets that hold for the client's region.
-    failover: Vec<&'a WeightedRegion>,
-    /// The rank of every other region that is no failover target.
-    distant: BTreeMap<&'a RegionName, Rank>,
+impl Position {
+    fn plain(rank: Rank, tier: Tier) -> Self {
+        Self { rank, group: 0, weight: 1.0, tier }
+    }
 }
 
-impl<'a> Chart<'a> {
-    fn new(world: &'a World<'a>, client: &'a Locality) -> Self {
-        let locality = &world.policy.locality;
-        let failover = locality.failover.as_ref().or_else(|| world.topology.failover.get(&client.region));
-        let failover = failover.into_iter().flatten().filter(|to| to.region != client.region && to.weight > 0);
-        let mut distant = BTreeMap::new();
-        let mut last = None;
-        let mut rank = DISTANT;
-        for region in world.topology.regions_by_distance(&client.region) {
-            let distance = world.topology.distance(&client.region, region);
-            if last.as_ref().is_some_and(|last| *last != distance) {
-                rank += 1;
+impl<'a> Layout<'a> {
+    pub(super) fn new(world: &World<'a>) -> Self {
+        let mut units = Vec::new();
+        let mut behind_gateways: BTreeMap<Locality, Vec<usize>> = BTreeMap::new();
+        let mut regions = Vec::new();
+        let mut access = Vec::new();
+        for (index, site) in world.sites.iter().enumerate() {
+            units.push(Unit { locality: site.locality.clone(), route: Route::Direct, sites: vec![index] });
+            if site.cluster.is_some_and(|cluster| !cluster.gateways.is_empty()) {
+                behind_gateways.entry(Locality { zone: None, ..site.locality.clone() }).or_default().push(index);
             }
-            distant.insert(region, rank);
-            last = Some(distance);
+            if regions.last() != Some(&&site.locality.region) {
+                regions.push(&site.locality.region);
+            }
+            let policy = by_policy(world, site.locality);
+            access.push(Access { region: regions.len() - 1, direct: 0, gateway: None, policy });
         }
-        Self { world, client, home: world.topology.cluster(&client.cluster), failover: failover.collect(), distant }
+        units.extend(behind_gateways.into_iter().map(|(locality, sites)| Unit {
+            locality,
+            route: Route::Gateway,
+            sites,
+        }));
+        units.sort_by(|a, b| a.locality.cmp(&b.locality));
+        for (index, unit) in units.iter().enumerate() {
+            for site in &unit.sites {
+                match unit.route {
+                    Route::Direct => access[*site].direct = index,
+                    Route::Gateway => access[*site].gateway = Some(index),
+                }
+            }
+        }
+        let charts = world.topology.regions.iter().map(|region| (&region.name, OnceLock::new())).collect();
+        Self { units, access, regions, charts }
     }
 
-    fn place(&self, site: &'a Site<'a>) -> Result<Place<'a>, OmittedBecause> {
-        let policy = &self.world.policy.locality;
-        let region = &site.locality.region;
-        if policy.allowed_regions.as_ref().is_some_and(|allowed| !allowed.contains(region)) {
-            return Err(OmittedBecause::RegionNotAllowed { region: region.clone() });
-        }
-        let weights = policy.cluster_weights.as_deref();
-        let weighted = weights.map(|all| {
-            let cluster = all.iter().find(|one| one.cluster == site.locality.cluster && one.weight > 0);
-            cluster.map(|one| (f64::from(one.weight), all.iter().map(|one| f64::from(one.weight)).sum()))
-        });
-        if weighted == Some(None) {
-            return Err(OmittedBecause::NotWeighted);
-        }
-        let route = self.route(site).ok_or(OmittedBecause::NoRoute)?;
-        let locality = match route {
-            Route::Direct => site.locality.clone(),
-            Route::Gateway => Locality { zone: None, ..site.locality.clone() },
-        };
-        let (rank, group, weight, tier) = match weighted.flatten() {
-            Some((weight, sum)) => {
-                (ZONE, site.locality.cluster.as_str(), weight, Tier::Weighted { percent: percent(weight, sum) })
+    pub(super) fn ladder(&self, world: &World<'_>, client: &Locality) -> Ladder {
+        let uncached = OnceLock::new();
+        let chart = self.charts.get(&client.region).unwrap_or(&uncached);
+        let chart = chart.get_or_init(|| self.chart(world, &client.region));
+        let network = world.topology.cluster(&client.cluster).map(|home| &home.network);
+        let mut omitted = BTreeMap::new();
+        let mut groups: Vec<((Rank, usize), Group)> = Vec::new();
+        let mut seen = Vec::with_capacity(world.sites.len());
+        for (index, (site, access)) in world.sites.iter().zip(&self.access).enumerate() {
+            let direct = site.cluster.is_some_and(|there| Some(&there.network) == network)
+                || site.locality.cluster == client.cluster;
+            let (unit, weighted) = match (if direct { Some(access.direct) } else { access.gateway }, &access.policy) {
+                (Some(unit), Ok(weighted)) => (unit, weighted),
+                (_, policy) => {
+                    let because = policy.as_ref().err().cloned().unwrap_or(OmittedBecause::NoRoute);
+                    omitted.insert(site.locality.cluster.clone(), because);
+                    seen.push(None);
+                    continue;
+                }
+            };
+            let Position { rank, group, weight, tier } = match weighted {
+                Some(position) => position.clone(),
+                None => by_tier(world, client, &self.units[unit].locality, &chart[access.region]),
+            };
+            match groups.iter_mut().rfind(|(key, _)| *key == (rank, group)) {
+                Some((_, group)) => group.sites.push(index),
+                None => groups.push(((rank, group), Group { weight, sites: vec![index] })),
             }
-            None => self.tier(&locality, region),
-        };
-        Ok(Place { rank, group, weight, seen: Seen { locality, tier, rank, route } })
+            seen.push(Some(Seen { unit, tier, rank }));
+        }
+        groups.sort_by_key(|(key, _)| *key);
+        let mut rungs: Vec<Rung> = Vec::new();
+        for ((rank, _), group) in groups {
+            match rungs.last_mut().filter(|rung| rung.rank == rank) {
+                Some(rung) => rung.groups.push(group),
+                None => rungs.push(Rung { rank, groups: vec![group] }),
+            }
+        }
+        Ladder { rungs, seen, omitted }
     }
 
-    /// Rank, group, the group's weight, and the tier's name.
-    fn tier(&self, seen_as: &Locality, region: &'a RegionName) -> (Rank, &'a str, f64, Tier) {
-        let client = self.client;
-        let (rank, group, weight, tier) = if *region == client.region {
-            let same_zone = client.zone.is_some() && seen_as.zone == client.zone;
-            match (same_zone, seen_as.cluster == client.cluster) {
-                (true, true) => (ZONE, "", 1.0, Tier::Zone),
-                (true, false) => (ZONE_ELSEWHERE, "", 1.0, Tier::ZoneElsewhere),
-                (false, _) => (REGION, "", 1.0, Tier::Region),
+    /// The position of each region for the clients in `home`.
+    fn chart(&self, world: &World<'_>, home: &RegionName) -> Vec<Position> {
+        let failover = world.policy.locality.failover.as_ref().or_else(|| world.topology.failover.get(home));
+        let failover = failover.into_iter().flatten().filter(|to| to.region != *home && to.weight > 0);
+        let total = failover.clone().map(|to| f64::from(to.weight)).sum();
+        let others = world.topology.regions.iter().filter(|region| region.name != *home);
+        let mut distances: BTreeMap<_, _> = others.map(|region| (&region.name, Distance::Unknown)).collect();
+        // One pass over the links: `Topology::distance` would take one for each region. The first link counts.
+        for link in world.topology.links.iter().rev() {
+            let [a, b] = &link.between;
+            let other = if a == home { Some(b) } else { (link.symmetric && b == home).then_some(a) };
+            if let Some(distance) = other.and_then(|other| distances.get_mut(other)) {
+                *distance = Distance::Linked { cost: link.cost, rtt: link.rtt };
             }
-        } else if let Some(target) = self.failover.iter().find(|to| to.region == *region) {
-            let sum = self.failover.iter().map(|to| f64::from(to.weight)).sum();
-            let weight = f64::from(target.weight);
-            (FAILOVER, region.as_str(), weight, Tier::Failover { percent: percent(weight, sum) })
-        } else {
-            // A region that the topology does not know is behind all that it does.
-            let rank = self.distant.get(region).copied().unwrap_or(Rank::MAX);
-            (rank, "", 1.0, Tier::Distant)
+        }
+        let mut steps: Vec<_> = distances.values().collect();
+        steps.sort();
+        steps.dedup();
+        let position = |(group, region): (usize, &&RegionName)| {
+            if *region == home {
+                Position::plain(REGION, Tier::Region)
+            } else if let Some(target) = failover.clone().find(|to| to.region == **region) {
+                let weight = f64::from(target.weight);
+                Position { rank: FAILOVER, group, weight, tier: Tier::Failover { percent: percent(weight, total) } }
+            } else {
+                // A region that the topology does not know is behind all that it does.
+                let nearer = distances.get(region).map(|distance| steps.partition_point(|step| *step < distance));
+                Position::plain(nearer.map_or(Rank::MAX, |nearer| DISTANT + nearer as Rank), Tier::Distant)
+            }
         };
-        match self.world.policy.locality.preference {
-            Preference::Zone => (rank, group, weight, tier),
-            Preference::Region => (rank.max(REGION), group, weight, tier),
-            Preference::None => (REGION, "", 1.0, tier),
-        }
+        self.regions.iter().enumerate().map(position).collect()
     }
+}
 
-    fn route(&self, site: &Site<'_>) -> Option<Route> {
-        if site.locality.cluster == self.client.cluster {
-            return Some(Route::Direct);
-        }
-        let there = site.cluster?;
-        match self.home {
-            Some(home) if home.network == there.network => Some(Route::Direct),
-            _ => (!there.gateways.is_empty()).then_some(Route::Gateway),
-        }
+fn by_policy(world: &World<'_>, site: &Locality) -> Result<Option<Position>, OmittedBecause> {
+    let policy = &world.policy.locality;
+    if policy.allowed_regions.as_ref().is_some_and(|allowed| !allowed.contains(&site.region)) {
+        return Err(OmittedBecause::RegionNotAllowed { region: site.region.clone() });
+    }
+    let Some(all) = &policy.cluster_weights else { return Ok(None) };
+    let group = all.iter().position(|one| one.cluster == site.cluster && one.weight > 0);
+    let group = group.ok_or(OmittedBecause::NotWeighted)?;
+    let weight = f64::from(all[group].weight);
+    let percent = percent(weight, all.iter().map(|one| f64::from(one.weight)).sum());
+    Ok(Some(Position { rank: ZONE, group, weight, tier: Tier::Weighted { percent } }))
+}
+
+/// The position of `unit`, whose region is at `region`.
+fn by_tier(world: &World<'_>, client: &Locality, unit: &Locality, region: &Position) -> Position {
+    let position = match region.rank == REGION && client.zone.is_some() && unit.zone == client.zone {
+        true if unit.cluster == client.cluster => Position::plain(ZONE, Tier::Zone),
+        true => Position::plain(ZONE_ELSEWHERE, Tier::ZoneElsewhere),
+        false => region.clone(),
+    };
+    match world.policy.locality.preference {
+        Preference::Zone => position,
+        Preference::Region => Position { rank: position.rank.max(REGION), ..position },
+        Preference::None => Position::plain(REGION, position.tier),
     }
 }
 

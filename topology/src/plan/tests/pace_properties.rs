@@ -237,7 +237,7 @@ fn each_flap_doubles_the_hold_down() {
 }
 
 #[test]
-fn known_demand_never_moves_by_more_than_a_quarter_of_the_gap() {
+fn short_of_overload_known_demand_moves_by_at_most_a_quarter_of_the_gap() {
     let demands = vec((1..4_000_u64, 100..6_000_u32), 1..30);
     holds_and_catches(Bug::GoesAllTheWay, &demands, |demands| {
         let mut world = World::new();
@@ -252,6 +252,9 @@ fn known_demand_never_moves_by_more_than_a_quarter_of_the_gap() {
             run.world.demand(ZONE, f64::from(demand));
             let (before, target) = (run.plan().clone(), run.world.plan());
             run.pace();
+            if all(&before).any(|place| place.share * f64::from(demand) > 995.0) {
+                continue;
+            }
             for place in all(&target) {
                 let was = share(&before, &place.locality);
                 let step = (share(run.plan(), &place.locality) - was).abs();

@@ -478,20 +478,21 @@ fn known_demand_moves_by_a_quarter_of_the_gap() {
     let mut run = Run::new(world);
     run.check(&[(ZONE, 1.0)]);
     run.wait(10.0);
-    run.world.demand(ZONE, 1600.0);
+    // Above the target, but not saturated.
+    run.world.demand(ZONE, 1000.0);
     run.pace();
-    run.check(&[(ZONE, 0.875), (NEXT, 0.125)]);
+    run.check(&[(ZONE, 0.95), (NEXT, 0.05)]);
     run.now += Duration::from_secs(1);
     run.pace();
-    run.check(&[(ZONE, 0.875)]);
+    run.check(&[(ZONE, 0.95)]);
     run.wait(0.5);
-    run.check(&[(ZONE, 0.875 - 0.375 / 4.0)]);
+    run.check(&[(ZONE, 0.95 - 0.15 / 4.0)]);
     run.wait(60.0);
-    run.check(&[(ZONE, 0.5), (NEXT, 0.5)]);
+    run.check(&[(ZONE, 0.8), (NEXT, 0.2)]);
     // A failure does not wait.
     run.world.endpoints(NEXT, 0, 10);
     run.pace();
-    run.check(&[(NEXT, 0.0), (ZONE, 0.5)]);
+    run.check(&[(NEXT, 0.0), (ZONE, 0.8)]);
 }
 
 #[test]

@@ -1,0 +1,160 @@
+//! Enforces the caps on degraded paths: moves the load above a cap to other destinations, as far as it may go there.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use super::capacity::Capacities;
+use super::flow::{Flow, Stream};
+use super::readiness::by_readiness;
+use super::sites::World;
+use super::source::{Rule, Source, reach, spilling};
+use super::tiers::{Rank, Rung, only};
+use crate::feedback::{Feedback, Limit};
+use crate::names::Locality;
+use crate::policy::EffectivePolicy;
+
+/// A share that is rounding error.
+const NOTHING: f64 = 1e-9;
+
+/// The limits that apply to `source`. A cap of 1 or more, or one that is not a number, is none.
+pub(super) fn limits_of<'a>(
+    feedback: &'a Feedback,
+    policy: &EffectivePolicy,
+    source: &Locality,
+) -> impl Iterator<Item = (&'a Locality, Limit)> + use<'a> {
+    let weighted = policy.locality.cluster_weights.is_some();
+    feedback.limits.get(source).into_iter().flatten().filter_map(move |(destination, limit)| match *limit {
+        Limit::Unreachable => Some((destination, Limit::Unreachable)),
+        Limit::Degraded { share } if share < 1.0 && !weighted => {
+            Some((destination, Limit::Degraded { share: share.max(0.0) }))
+        }
+        Limit::Degraded { .. } => None,
+    })
+}
+
+/// A source with caps, while its load is being moved.
+struct Capped<'a> {
+    source: &'a Source,
+    shares: &'a mut [f64],
+    /// By site: what was above its cap at the start. Load that can go nowhere returns there.
+    excess: Vec<f64>,
+    /// The nearest rank with such an excess.
+    from: Rank,
+    /// By site: whether it is at its cap.
+    closed: Vec<bool>,
+    /// The share that has no destination.
+    displaced: f64,
+}
+
+impl<'a> Capped<'a> {
+    fn new(source: &'a Source, shares: &'a mut [f64]) -> Self {
+        let before = shares.to_vec();
+        let closed = vec![false; shares.len()];
+        let mut capped = Self { source, shares, excess: Vec::new(), from: 0, closed, displaced: 0.0 };
+        capped.cut();
+        capped.excess = before.iter().zip(&*capped.shares).map(|(before, after)| before - after).collect();
+        let cut = source.rungs().iter().find(|rung| rung.sites().any(|site| capped.excess[site] > 0.0));
+        Self { from: cut.map_or(0, |rung| rung.rank), ..capped }
+    }
+
+    /// Takes off what is above the caps. Returns whether there was any.
+    fn cut(&mut self) -> bool {
+        let mut units: BTreeMap<usize, (f64, Vec<usize>)> = BTreeMap::new();
+        for (site, seen) in self.source.ladder.seen.iter().enumerate() {
+            if let (Some(seen), Some(Limit::Degraded { share })) = (seen, self.source.limit(site)) {
+                units.entry(seen.unit).or_insert((share, Vec::new())).1.push(site);
+            }
+        }
+        let before = self.displaced;
+        for (cap, sites) in units.into_values() {
+            let share: f64 = sites.iter().map(|site| self.shares[*site]).sum();
+            sites.iter().for_each(|site| self.closed[*site] |= share >= cap - NOTHING);
+            if share > cap + NOTHING {
+                sites.iter().for_each(|site| self.shares[*site] *= cap / share);
+                self.displaced += share - cap;
+            }
+        }
+        self.displaced > before
+    }
+
+    /// The sites that may take the displaced load.
+    fn receivers(&self, world: &World<'_>) -> Vec<Rung> {
+        let rungs = self.source.rungs();
+        let within = rungs.partition_point(|rung| rung.rank <= reach(self.from));
+        only(&rungs[..within], |site| {
+            !self.closed[site]
+                && world.sites[site].drain.is_none()
+                && self.source.limit(site) != Some(Limit::Unreachable)
+        })
+    }
+
+    fn displaced_rate(&self) -> f64 {
+        self.displaced * self.source.rate()
+    }
+}
+
+/// Applies the caps of `sources` to their shares. `load` is what all sources send to each site with those shares.
+pub(super) fn enforce<'a>(
+    world: &World<'_>,
+    capacities: &Capacities,
+    sources: impl Iterator<Item = (&'a Source, &'a mut [f64])>,
+    // Load that leaves a site stays in here, because it may have to return.
+    mut load: Vec<f64>,
+) {
+    let mut sources: Vec<_> = sources.map(|(source, shares)| Capped::new(source, shares)).collect();
+    sources.retain(|capped| capped.displaced > 0.0);
+    let supply = capacities.supply(true);
+    let by_capacity = if capacities.known { &supply.capacity } else { &supply.weight };
+    let room = |utilization: f64, binds: &dyn Fn(usize) -> bool| -> Vec<f64> {
+        let room = |site: usize| if binds(site) { capacities.usable[site] * utilization } else { f64::INFINITY };
+        (0..world.sites.len()).map(room).collect()
+    };
+    // A receiver that ends up above its own cap is closed, so each round but the last closes one.
+    let mut moving = !sources.is_empty();
+    while moving {
+        let receivers: Vec<_> = sources.iter().map(|capped| capped.receivers(world)).collect();
+        // First tier by tier, up to the target utilization.
+        let streams = sources.iter().zip(&receivers).map(|(capped, rungs)| {
+            let rungs = &rungs[rungs.partition_point(|rung| rung.rank < capped.from)..];
+            let demand = capped.displaced_rate();
+            match capped.source.rule(world, capacities) {
+                Rule::Configuration => {
+                    vec![Stream { demand, rungs: rungs.iter().map(Cow::Borrowed).collect(), weights: by_capacity }]
+                }
+                _ => spilling(rungs, &by_readiness(world, rungs, supply).shares, demand, &supply.weight),
+            }
+        });
+        let streams = streams.collect();
+        place(&mut sources, streams, &room(world.target, &|_| capacities.known), &mut load);
+        // Then evenly up to saturation, and beyond it where the capacity is only an estimate.
+        for room in [room(1.0, &|_| capacities.known), room(1.0, &|site| capacities.is_configured(site))] {
+            let streams = sources.iter().zip(&receivers).map(|(capped, rungs)| {
+                let rungs = vec![Cow::Owned(Rung::flat(rungs.iter().flat_map(Rung::sites).collect()))];
+                vec![Stream { demand: capped.displaced_rate(), rungs, weights: by_capacity }]
+            });
+            let streams = streams.collect();
+            place(&mut sources, streams, &room, &mut load);
+        }
+        moving = sources.iter_mut().fold(false, |moving, capped| capped.cut() | moving);
+    }
+    for Capped { shares, excess, displaced, .. } in sources {
+        let returned = displaced / excess.iter().sum::<f64>();
+        shares.iter_mut().zip(excess).for_each(|(share, excess)| *share += excess * returned);
+    }
+}
+
+/// Places each source's `streams` as far as `room` allows.
+fn place(sources: &mut [Capped<'_>], streams: Vec<Vec<Stream<'_>>>, room: &[f64], load: &mut Vec<f64>) {
+    let owned = streams.into_iter().enumerate().filter(|(owner, _)| sources[*owner].displaced > NOTHING);
+    let owned = owned.flat_map(|(owner, streams)| streams.into_iter().map(move |stream| (owner, stream)));
+    let (owners, streams): (Vec<_>, Vec<_>) = owned.unzip();
+    let mut flow = Flow::new(&streams, std::mem::take(load));
+    flow.fill(room);
+    flow.reroute(room);
+    for (owner, sent) in owners.into_iter().zip(&flow.sent) {
+        let Capped { source, shares, displaced, .. } = &mut sources[owner];
+        shares.iter_mut().zip(sent).for_each(|(share, sent)| *share += sent / source.rate());
+        *displaced = (*displaced - sent.iter().sum::<f64>() / source.rate()).max(0.0);
+    }
+    *load = flow.load;
+}

@@ -1,0 +1,59 @@
+//! Splits one source's load over its tiers without regard to other sources. Load is shared, never dropped.
+
+use super::capacity::Supply;
+use super::sites::{World, fraction};
+use super::tiers::{Group, Rung};
+
+/// What is left of a load by rounding alone.
+const NOTHING: f64 = 1e-9;
+
+/// One source's load, by site.
+pub(super) struct Allocation {
+    /// Fractions (0 to 1) that sum to one, or all zero if no site takes traffic.
+    pub(super) shares: Vec<f64>,
+    /// Whether some load fit nowhere and was spread over all tiers.
+    pub(super) overload: bool,
+}
+
+/// The readiness rule: a group carries `min(1, overprovisioning × ready/staying)` of what reaches it.
+pub(super) fn by_readiness(world: &World<'_>, rungs: &[Rung], supply: &Supply) -> Allocation {
+    allocate(rungs, &supply.weight, |group, _| {
+        let staying = group.sites.iter().map(|site| f64::from(world.sites[*site].staying)).sum();
+        fraction(world.policy, group.sum(&supply.ready), staying)
+    })
+}
+
+/// Offers the load to each rung in turn. `carries` says what fraction a group keeps of the share that it is offered. The
+/// excess goes to the rung's groups that keep everything, or else to the next rung. Sites split a share by `weights`.
+pub(super) fn allocate(rungs: &[Rung], weights: &[f64], carries: impl Fn(&Group, f64) -> f64) -> Allocation {
+    let mut shares = vec![0.0; weights.len()];
+    let mut load = 1.0;
+    for rung in rungs {
+        let live = || rung.groups.iter().filter(|group| group.sites.iter().any(|site| weights[*site] > 0.0));
+        let total: f64 = live().map(|group| group.weight).sum();
+        let offered = |group: &Group| load * group.weight / total;
+        let kept: Vec<_> = live().map(|group| (group, carries(group, offered(group)))).collect();
+        let whole: f64 = kept.iter().filter(|(_, kept)| *kept >= 1.0).map(|(group, _)| group.weight).sum();
+        let excess: f64 = kept.iter().map(|(group, kept)| offered(group) * (1.0 - kept)).sum();
+        for (group, kept) in &kept {
+            let more = if *kept >= 1.0 { excess * group.weight / whole } else { 0.0 };
+            spread(&mut shares, group.sites.iter().copied(), weights, offered(group) * kept + more);
+        }
+        if !kept.is_empty() {
+            load = if whole > 0.0 { 0.0 } else { excess };
+        }
+        if load <= NOTHING {
+            return Allocation { shares, overload: false };
+        }
+    }
+    spread(&mut shares, rungs.iter().flat_map(Rung::sites), weights, load);
+    Allocation { shares, overload: true }
+}
+
+/// Adds `load` to the shares of `sites` in proportion to `weights`.
+pub(super) fn spread(shares: &mut [f64], sites: impl Iterator<Item = usize> + Clone, weights: &[f64], load: f64) {
+    let total: f64 = sites.clone().map(|site| weights[site]).sum();
+    if total > 0.0 {
+        sites.for_each(|site| shares[site] += load * weights[site] / total);
+    }
+}

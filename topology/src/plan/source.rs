@@ -1,0 +1,152 @@
+//! One source of traffic: the destinations that it may use, and the load that it gives the solver.
+
+use std::borrow::Cow;
+
+use super::capacity::Capacities;
+use super::flow::Stream;
+use super::limits::limits_of;
+use super::readiness::{Allocation, by_readiness};
+use super::sites::{MOST, World};
+use super::tiers::{FAILOVER, Group, Ladder, Layout, Rank, Rung, only};
+use crate::feedback::{Feedback, Limit};
+use crate::names::Locality;
+
+/// A source that sends nothing still needs a split: that of this many requests per second.
+const TRICKLE: f64 = 1e-6;
+
+/// The clients of one locality.
+pub(super) struct Source {
+    pub(super) locality: Locality,
+    /// Requests per second, if known.
+    pub(super) demand: Option<f64>,
+    /// Whether these are calls to the cluster-local name, which the solver does not move.
+    pub(super) cluster_local: bool,
+    pub(super) ladder: Ladder,
+    /// By site; empty if there are none.
+    limits: Vec<Option<Limit>>,
+    /// The ladder's rungs without the unreachable sites, if there are such sites and something else is ready.
+    reachable: Option<Vec<Rung>>,
+    /// Whether it obeys drains. It does not if they would leave it nothing.
+    pub(super) drains: bool,
+}
+
+/// What makes a source's traffic leave a tier.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rule {
+    /// The readiness rule alone.
+    Readiness,
+    /// The readiness rule, and then estimated capacity.
+    Estimates,
+    /// Configured capacity.
+    Configuration,
+}
+
+impl Source {
+    pub(super) fn new(
+        world: &World<'_>,
+        layout: &Layout<'_>,
+        feedback: &Feedback,
+        locality: &Locality,
+        demand: Option<f64>,
+        cluster_local: bool,
+    ) -> Self {
+        let mut ladder = layout.ladder(world, locality);
+        if cluster_local {
+            ladder.rungs = only(&ladder.rungs, |site| world.sites[site].locality.cluster == locality.cluster);
+        }
+        let mut limits = Vec::new();
+        for (destination, limit) in limits_of(feedback, world.policy, locality) {
+            limits.resize(world.sites.len(), None);
+            let named = layout.units.partition_point(|unit| unit.locality < *destination)..layout.units.len();
+            for unit in named.take_while(|unit| layout.units[*unit].locality == *destination) {
+                let used = |site: &&usize| ladder.seen[**site].as_ref().is_some_and(|seen| seen.unit == unit);
+                layout.units[unit].sites.iter().filter(used).for_each(|site| limits[*site] = Some(limit));
+            }
+        }
+        let is_ready = |site: usize| world.sites[site].weight > 0.0;
+        let reachable = limits
+            .contains(&Some(Limit::Unreachable))
+            .then(|| only(&ladder.rungs, |site| limits[site] != Some(Limit::Unreachable)))
+            .filter(|rungs| rungs.iter().flat_map(Rung::sites).any(is_ready));
+        let sites = || reachable.as_ref().unwrap_or(&ladder.rungs).iter().flat_map(Rung::sites);
+        let drains = sites().any(|site| is_ready(site) && world.sites[site].undrained() > 0.0);
+        let demand = demand.filter(|demand| *demand >= 0.0).map(|demand| demand.min(MOST));
+        Self { locality: locality.clone(), demand, cluster_local, ladder, limits, reachable, drains }
+    }
+
+    /// The rungs that may get a share.
+    pub(super) fn rungs(&self) -> &[Rung] {
+        self.reachable.as_ref().unwrap_or(&self.ladder.rungs)
+    }
+
+    pub(super) fn limit(&self, site: usize) -> Option<Limit> {
+        *self.limits.get(site)?
+    }
+
+    pub(super) fn has_limits(&self) -> bool {
+        !self.limits.is_empty()
+    }
+
+    pub(super) fn has_caps(&self) -> bool {
+        self.limits.iter().any(|limit| matches!(limit, Some(Limit::Degraded { .. })))
+    }
+
+    /// The requests per second to plan for, above 0.
+    pub(super) fn rate(&self) -> f64 {
+        self.demand.unwrap_or_default().max(TRICKLE)
+    }
+
+    pub(super) fn rule(&self, world: &World<'_>, capacities: &Capacities) -> Rule {
+        let weights = &capacities.supply(self.drains).weight;
+        let ready = |site: &usize| weights[*site] > 0.0;
+        let nearest = self.rungs().iter().find(|rung| rung.sites().any(|site| ready(&site)));
+        let Some(nearest) = nearest.filter(|_| capacities.known && self.demand.is_some() && !self.cluster_local) else {
+            return Rule::Readiness;
+        };
+        if nearest.sites().filter(ready).all(|site| capacities.is_configured(site)) {
+            Rule::Configuration
+        } else if world.policy.locality.cluster_weights.is_some() {
+            Rule::Readiness
+        } else {
+            Rule::Estimates
+        }
+    }
+
+    pub(super) fn by_readiness(&self, world: &World<'_>, capacities: &Capacities) -> Allocation {
+        by_readiness(world, self.rungs(), capacities.supply(self.drains))
+    }
+
+    /// Its load under [`Rule::Configuration`]. It may go anywhere, unless an estimate could be what sends it far away.
+    pub(super) fn stream<'a>(&'a self, capacities: &'a Capacities) -> Stream<'a> {
+        let weights = &capacities.supply(self.drains).capacity;
+        let nearest = self.rungs().iter().find(|rung| rung.sites().any(|site| weights[site] > 0.0));
+        let near = self.rungs().iter().take_while(|rung| rung.rank <= nearest.map_or(0, |rung| reach(rung.rank)));
+        let rungs = match near.clone().flat_map(Rung::sites).any(|site| capacities.is_estimated(site)) {
+            true => near.map(Cow::Borrowed).collect(),
+            false => self.rungs().iter().map(Cow::Borrowed).collect(),
+        };
+        Stream { demand: self.rate(), rungs, weights }
+    }
+}
+
+/// The farthest rank to which errors or estimates may move load that is at `rank`.
+pub(super) fn reach(rank: Rank) -> Rank {
+    rank.max(FAILOVER)
+}
+
+/// One stream for each rung that has some of `shares`. It starts with those shares, and can only spill outward.
+pub(super) fn spilling<'a>(rungs: &'a [Rung], shares: &[f64], demand: f64, weights: &'a [f64]) -> Vec<Stream<'a>> {
+    let stream = |(at, rung): (usize, &Rung)| {
+        let used = rung.groups.iter().map(|group| (group, group.sum(shares))).filter(|(_, share)| *share > 0.0);
+        let mut groups: Vec<_> = used.map(|(group, weight)| Group { weight, sites: group.sites.clone() }).collect();
+        let share: f64 = groups.iter().map(|group| group.weight).sum();
+        (share > 0.0).then(|| {
+            groups.iter_mut().for_each(|group| group.weight /= share);
+            let farther = rungs[at + 1..].iter().take_while(|farther| farther.rank <= reach(rung.rank));
+            let first = Cow::Owned(Rung { rank: rung.rank, groups });
+            let rungs = std::iter::once(first).chain(farther.map(Cow::Borrowed)).collect();
+            Stream { demand: demand * share, rungs, weights }
+        })
+    };
+    rungs.iter().enumerate().filter_map(stream).collect()
+}
