@@ -279,7 +279,7 @@ impl<T: PartialEq + Debug> Probe<'_, T> {
             }
         }
         if let Some(values) = schema.get("enum").as_array().filter(|values| values.len() > 1) {
-            let expected = values.iter().map(|value| text(value).to_owned()).collect();
+            let expected = values.iter().filter_map(Value::as_str).map(str::to_owned).collect();
             assert_eq!(alternatives(with(json!(UNKNOWN))), expected, "the values of `{name}`");
         }
         let mut object = sample.pointer(pointer).and_then(Value::as_object).cloned().unwrap_or_default();

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use portolan_federation::PeerPort;
 use portolan_federation::tls::{ClientCertificates, Credentials};
 use portolan_topology::names::{ClusterName, NodeName};
+use portolan_topology::policy::ModeDefaults;
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
 
@@ -43,6 +44,14 @@ pub struct Config {
     pub admin: SocketAddr,
     /// Where health and metrics are served.
     pub metrics: SocketAddr,
+}
+
+/// The settings that have defaults. It extends [`Config`].
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// The modes of path health and capacity estimation for the services whose policies set none.
+    pub modes: ModeDefaults,
 }
 
 /// Where the topology comes from.

@@ -28,4 +28,4 @@ pub mod xds;
 mod xds_common;
 
 pub use ports::{Addresses, PortError};
-pub use run::{Running, StartError, run, start};
+pub use run::{Running, StartError, run, start, start_with};

@@ -5,7 +5,7 @@ mod support;
 
 use portolan_topology::diagnostic::Diagnostics;
 use portolan_topology::document::{self, Fields};
-use portolan_topology::policy::{self, PolicyObject};
+use portolan_topology::policy::{self, Extended, PolicyObject};
 use portolan_topology::topology::Topology;
 use serde_json::{Value, json};
 
@@ -43,6 +43,8 @@ locality:
   failback: {ramp: 5s, holdDown: 6s}
 capacity: {requestsPerSecond: 250}
 timeout: 2s
+pathHealth: Observe
+capacityEstimate: Off
 retry: {attempts: 3, 'on': [INTERNAL], perTryTimeout: 1s, budgetPercent: 10, backoff: {base: 30ms, max: 1s}}
 connection: {connectTimeout: 3s, maxRequests: 10, maxPendingRequests: 20}
 loadBalancer:
@@ -102,8 +104,8 @@ fn objects(kind: &str, namespace: Option<&str>, specs: &str) -> Vec<Value> {
     documents(specs).into_iter().map(object).collect()
 }
 
-fn parse_policy(text: &str) -> Result<Vec<PolicyObject>, Diagnostics> {
-    policy::document::parse("sample", text, None)
+fn parse_policy(text: &str) -> Result<Extended<Vec<PolicyObject>>, Diagnostics> {
+    policy::document::parse_extended("sample", text, None)
 }
 
 #[test]
@@ -131,7 +133,7 @@ fn the_policy_schema_accepts_written_objects_and_lists() {
     let mut list = json!({"apiVersion": "v1", "kind": "List", "items": items.concat()});
     assert!(schema.accepts(&list));
     let parsed = parse_policy(&list["items"][0].to_string()).unwrap();
-    assert!(schema.accepts(&parsed[0].to_json()));
+    assert!(schema.accepts(&parsed.extend(&parsed[0]).to_json()));
     list["items"][0]["spec"]["timout"] = json!("1s");
     assert!(!schema.accepts(&list));
 }

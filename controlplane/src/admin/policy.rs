@@ -9,7 +9,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use portolan_federation::policy::{Change, PolicyChange};
 use portolan_topology::document::MAX_BYTES;
-use portolan_topology::policy::Owner;
+use portolan_topology::policy::{Extended, Owner};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -82,13 +82,14 @@ async fn delete(
 }
 
 async fn history(State(admin): State<Arc<Admin>>, Query(options): Query<HistoryOptions>) -> Json<Value> {
-    let shown = |change: Change| {
-        let Change { revision, key, by, at, object } = change;
-        let object = object.map(|object| object.to_json());
+    let shown = |change: &Extended<Change>| {
+        let Change { revision, key, by, at, object } = &change.base;
+        let object = object.as_ref().map(|object| change.extend(object).to_json());
         json!({"revision": revision, "key": key, "by": by, "at": at, "object": object})
     };
-    let changes = admin.policy.raft().history(options.key.as_deref());
-    Json(json!({"changes": changes.into_iter().map(shown).collect::<Vec<_>>()}))
+    let machine = admin.policy.raft().machine();
+    let changes = machine.extended_history().filter(|change| options.key.as_ref().is_none_or(|key| change.key == *key));
+    Json(json!({"changes": changes.map(shown).collect::<Vec<_>>()}))
 }
 
 impl Writer {

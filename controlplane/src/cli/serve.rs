@@ -17,7 +17,9 @@ use portolan_federation::disk::DirDisk;
 use portolan_federation::net::TokioNet;
 use portolan_federation::tls::{ClientCertificates, CredentialFiles, Credentials};
 use portolan_topology::diagnostic::one_of;
+use portolan_topology::feedback::Mode;
 use portolan_topology::names::{ClusterName, NodeName};
+use portolan_topology::policy::ModeDefaults;
 use portolan_topology::topology::Topology;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -26,7 +28,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing_subscriber::EnvFilter;
 
 use super::{Failure, output};
-use crate::config::{Config, Exporting, Network, PlaintextPort, SourceFrom, TopologyFrom, XdsPort};
+use crate::config::{Config, Exporting, Network, Options, PlaintextPort, SourceFrom, TopologyFrom, XdsPort};
 use crate::kube::client::{self as kube_client, Access};
 use crate::kube::lease::{Claim, Timing};
 use crate::liveness::Liveness;
@@ -134,6 +136,19 @@ pub(super) struct Serve {
     /// With --source kube, the Lease that elects the replica that writes to the API server
     #[arg(long, env = "PORTOLAN_WRITER_LEASE", value_name = "NAME", default_value = LEASE)]
     writer_lease: String,
+    /// Whether this cluster's clients avoid unreachable, failing and slow localities, unless a policy sets pathHealth
+    #[arg(long, env = "PORTOLAN_PATH_HEALTH", value_name = "MODE", value_enum, ignore_case = true, default_value_t)]
+    path_health: ModeFlag,
+    /// Whether this cluster's clients spill by estimated capacity, unless a policy sets capacityEstimate
+    #[arg(
+        long,
+        env = "PORTOLAN_CAPACITY_ESTIMATE",
+        value_name = "MODE",
+        value_enum,
+        ignore_case = true,
+        default_value_t
+    )]
+    capacity_estimate: ModeFlag,
     /// The format of the log on standard error; RUST_LOG sets the filter
     #[arg(long, env = "PORTOLAN_LOG", value_enum, default_value_t = Log::Text)]
     log: Log,
@@ -204,6 +219,28 @@ enum Export {
     All,
     /// Services with a ServiceExport, and services in a namespace labelled portolan.dev/export=true
     Declared,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
+#[value(rename_all = "PascalCase")]
+enum ModeFlag {
+    /// Shift traffic
+    #[default]
+    Enforce,
+    /// Report, and shift nothing
+    Observe,
+    /// Do not measure
+    Off,
+}
+
+impl From<ModeFlag> for Mode {
+    fn from(flag: ModeFlag) -> Self {
+        match flag {
+            ModeFlag::Enforce => Self::Enforce,
+            ModeFlag::Observe => Self::Observe,
+            ModeFlag::Off => Self::Off,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -340,8 +377,11 @@ impl Serve {
         }
         let seed: [u8; 32] = rand::random();
         let (source, publisher) = (self.source_from().await?, self.publisher().await?);
+        let options = self.options();
         let config = self.config(source, publisher, Arc::new(credentials));
-        let running = crate::run::start(config, Arc::new(TokioNet), Arc::new(disk), StdRng::from_seed(seed)).await?;
+        let running =
+            crate::run::start_with(config, options, Arc::new(TokioNet), Arc::new(disk), StdRng::from_seed(seed))
+                .await?;
         let addresses = running.addresses();
         if let Err(error) = write_addresses(&addresses_file, &addresses) {
             // A full disk must not keep the control plane from serving.
@@ -407,6 +447,10 @@ impl Serve {
         let identity = publishing::identity(&self.node, rand::random());
         let claim = Claim { namespace, name, identity, timing: Timing::default() };
         Ok(PublisherFrom::Lease(client, Box::new(claim)))
+    }
+
+    fn options(&self) -> Options {
+        Options { modes: ModeDefaults::new(self.path_health.into(), self.capacity_estimate.into()) }
     }
 
     fn config(self, source: SourceFrom, publisher: PublisherFrom, credentials: Arc<Credentials>) -> Config {
@@ -495,6 +539,21 @@ mod tests {
     use super::*;
     use crate::cli::{Cli, Command};
     use crate::resources::fixtures::topology;
+
+    #[test]
+    fn flags_set_the_default_modes() {
+        let modes = |flags: &[&str]| {
+            let required = ["portolan", "serve", "--cluster=a", "--topology=t", "--source=kube", "--data-dir=d"];
+            let Command::Serve(serve) = Cli::try_parse_from([&required, flags].concat()).ok()?.command else {
+                panic!("{flags:?}")
+            };
+            Some(serve.options().modes)
+        };
+        assert_eq!(modes(&[]), Some(ModeDefaults::new(Mode::Enforce, Mode::Enforce)));
+        let given = modes(&["--path-health=Observe", "--capacity-estimate=off"]);
+        assert_eq!(given, Some(ModeDefaults::new(Mode::Observe, Mode::Off)));
+        assert_eq!(modes(&["--path-health=on"]), None);
+    }
 
     #[test]
     fn a_trial_goes_on_over_the_data_of_an_earlier_version() {

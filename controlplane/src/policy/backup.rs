@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use portolan_federation::policy::{Change, Machine, Recovery};
-use portolan_topology::policy::PolicySet;
 use portolan_topology::policy::document::parse;
+use portolan_topology::policy::{Extended, PolicySet};
 use portolan_topology::topology::API_VERSION;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -36,10 +36,10 @@ pub(crate) struct Backup {
 fn complete<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<Machine>, D::Error> {
     #[derive(Deserialize)]
     struct Parts {
-        set: PolicySet,
-        history: Vec<Change>,
+        set: Extended<PolicySet>,
+        history: Vec<Extended<Change>>,
     }
-    Parts::deserialize(deserializer).map(|Parts { set, history }| Arc::new(Machine::from_parts(set, history)))
+    Parts::deserialize(deserializer).map(|Parts { set, history }| Arc::new(Machine::from_extended_parts(set, history)))
 }
 
 impl PolicyService {
@@ -99,6 +99,9 @@ fn read(bytes: &[u8]) -> Result<Arc<Machine>, String> {
         let parsed = parse(key, &stored.object.to_json().to_string(), None);
         parsed.map_err(|errors| format!("{key:?} is invalid: {}", without_places(&errors)))?;
     }
+    if let Some(key) = backup.policy.extended_set().extensions.keys().find(|key| !set.objects.contains_key(*key)) {
+        return Err(format!("it has fields of {key:?}, but not that object; use an unmodified backup"));
+    }
     Ok(backup.policy)
 }
 
@@ -133,6 +136,29 @@ mod tests {
         for bytes in [marked.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
             assert_eq!(read(&bytes).as_ref(), Ok(&plain));
         }
+    }
+
+    #[test]
+    fn a_backup_keeps_extensions() {
+        let object = r#"{"kind": "TrafficPolicy", "namespace": "n", "name": "p", "spec": {"targetRefs": [{"kind": "Namespace", "name": "n"}]}}"#;
+        let extensions = r#""extensions": {"TrafficPolicy/n/p": {"pathHealth": "Off"}}"#;
+        let written = format!(r#""revision": 7, "by": "ada", "at": "2026-01-01T00:00:00Z", "object": {object}"#);
+        let text = BACKUP
+            .replace(
+                r#""history": ["#,
+                &format!(r#""history": [{{"key": "TrafficPolicy/n/p", {written}, {extensions}}}"#),
+            )
+            .replace(
+                r#""objects": {"#,
+                &format!(r#"{extensions}, "objects": {{"TrafficPolicy/n/p": {{"created": 7, {written}}},"#),
+            );
+        let machine = read(text.as_bytes()).unwrap();
+        assert_eq!(machine.extended_set().extension("TrafficPolicy/n/p").fields(), ["pathHealth"]);
+        assert_eq!(machine.extended_history().next().unwrap().extensions, machine.extended_set().extensions);
+        let backup: Backup = serde_json::from_str(&text).unwrap();
+        assert_eq!(read(&serde_json::to_vec(&backup).unwrap()), Ok(machine));
+        let orphan = BACKUP.replace(r#""objects""#, &format!(r#"{extensions}, "objects""#));
+        assert!(read(orphan.as_bytes()).unwrap_err().contains("but not that object"));
     }
 
     #[test]

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use portolan_federation::policy::PolicyChange;
-use portolan_topology::policy::document::parse;
-use portolan_topology::policy::{Owner, PolicyObject};
+use portolan_topology::policy::document::parse_extended;
+use portolan_topology::policy::{Extended, Owner, PolicyObject};
 use serde_json::Value;
 
 use super::refusal::without_places;
@@ -13,17 +13,18 @@ use super::{PolicyService, Refusal, WriteOptions, Writer};
 
 impl PolicyService {
     /// Reads an object as Kubernetes has it, and checks it against the topology in force.
-    pub(crate) fn read_object(&self, key: &str, object: &Value) -> Result<PolicyObject, Refusal> {
+    pub(crate) fn read_object(&self, key: &str, object: &Value) -> Result<Extended<PolicyObject>, Refusal> {
         let topology = self.topology.borrow().clone();
-        let objects = parse(key, &object.to_string(), Some(&topology)).map_err(|mistakes| without_places(&mistakes))?;
-        match <[PolicyObject; 1]>::try_from(objects) {
-            Ok([object]) => Ok(object),
-            Err(objects) => Err(Refusal::invalid(format!("{} objects where one was expected", objects.len()))),
+        let objects =
+            parse_extended(key, &object.to_string(), Some(&topology)).map_err(|mistakes| without_places(&mistakes))?;
+        match objects.as_slice() {
+            [object] => Ok(objects.extend(object)),
+            _ => Err(Refusal::invalid(format!("{} objects where one was expected", objects.len()))),
         }
     }
 
     /// Writes or removes in the name of our cluster's Kubernetes.
-    pub(crate) async fn write_for_kubernetes(&self, change: PolicyChange) -> Result<(), Refusal> {
+    pub(crate) async fn write_for_kubernetes(&self, change: Extended<PolicyChange>) -> Result<(), Refusal> {
         let owner = Owner::Kubernetes(self.cluster.clone());
         let by = owner.to_string();
         let writer = || Writer { owner: owner.clone(), by: by.clone() };

@@ -46,7 +46,7 @@ impl PolicyService {
         if consistent {
             policy.read_barrier().await?;
         }
-        let set = policy.set().borrow().clone();
+        let set = policy.extended_set().borrow().clone();
         let inputs = self.catalog.inputs();
         let exported = self.exports.borrow().of(&inputs.local);
         let history = |key: &str| policy.history(Some(key));

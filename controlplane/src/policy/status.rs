@@ -8,7 +8,7 @@ use portolan_federation::policy::Change;
 use portolan_topology::names::ClusterName;
 use portolan_topology::policy::document::check_against;
 use portolan_topology::policy::{
-    Conflict, DrainSpec, Owner, PolicyObject, PolicySet, StoredPolicy, TargetRef, conflicts,
+    Conflict, DrainSpec, Extended, Owner, PolicyObject, PolicySet, StoredPolicy, TargetRef, conflicts,
 };
 use portolan_topology::service::LocalServices;
 use portolan_topology::view::Liveness;
@@ -21,7 +21,7 @@ use crate::catalog::Inputs;
 /// What an object's status is made from.
 pub(crate) struct Known<'a> {
     /// What our own cluster has applied.
-    pub(crate) set: &'a PolicySet,
+    pub(crate) set: &'a Extended<PolicySet>,
     /// The changes of an object, by its key, oldest first.
     pub(super) history: &'a dyn Fn(&str) -> Vec<Change>,
     pub(super) inputs: &'a Inputs,
@@ -117,7 +117,7 @@ impl Known<'_> {
             conditions,
             clusters,
         };
-        let mut object = stored.object.to_json();
+        let mut object = self.set.extend(&stored.object).to_json();
         object["status"] = serde_json::to_value(status).unwrap_or_default();
         object
     }
@@ -300,8 +300,14 @@ spec:
             gateways: Arc::default(),
         };
         let now = Timestamp::UNIX_EPOCH + Duration::from_secs(1_000);
-        let known =
-            Known { set: &set, history: &|_| Vec::new(), inputs: &inputs, exported: &inputs.local, nacked: 1, now };
+        let known = Known {
+            set: &set.into(),
+            history: &|_| Vec::new(),
+            inputs: &inputs,
+            exported: &inputs.local,
+            nacked: 1,
+            now,
+        };
         known.all().into_iter().map(|object| object["status"].clone()).collect()
     }
 

@@ -1,10 +1,11 @@
 //! Validates policy changes against the current state and writes them through Raft.
 
 use jiff::Timestamp;
+use portolan_federation::fleet::{Fleet, POLICY_FEEDBACK_FIELDS};
 use portolan_federation::policy::{Command, Outcome, PolicyChange};
 use portolan_topology::names::ClusterName;
-use portolan_topology::policy::document::parse;
-use portolan_topology::policy::{Drain, Owner, PolicyObject, PolicySet, StoredPolicy, conflicts};
+use portolan_topology::policy::document::parse_extended;
+use portolan_topology::policy::{Drain, Extended, Extension, Owner, PolicyObject, PolicySet, StoredPolicy, conflicts};
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 
@@ -61,26 +62,26 @@ impl PolicyService {
         let text =
             std::str::from_utf8(body).map_err(|error| Refusal::invalid(format!("{file}: not UTF-8: {error}")))?;
         let topology = self.topology.borrow().clone();
-        let objects = parse(file, text, Some(&topology))?;
+        let objects = parse_extended(file, text, Some(&topology))?;
         if objects.is_empty() {
             return Err(Refusal::invalid(format!("{file}: no objects found; expected a TrafficPolicy or a Drain")));
         }
-        self.write(PolicyChange::Apply(objects), options, writer).await
+        self.write(objects.map(PolicyChange::Apply), options, writer).await
     }
 
     /// Checks a change against how things are, and writes it.
     pub(crate) async fn write(
         &self,
-        change: PolicyChange,
+        change: impl Into<Extended<PolicyChange>>,
         options: &WriteOptions,
         writer: Writer,
     ) -> Result<Written, Refusal> {
         let (Writer { owner, by }, at) = (writer, Timestamp::now());
         let policy = self.raft();
-        let before = policy.set().borrow().clone();
+        let (change, before) = (change.into(), policy.extended_set().borrow().clone());
         let after = preview(&before, &change);
         let mut warnings = Vec::new();
-        if let PolicyChange::Apply(objects) = &change {
+        if let PolicyChange::Apply(objects) = &change.base {
             warnings = self.check_reach(&after, objects, at)?;
             let conflicts = conflicts(&after);
             for (key, conflict) in objects.iter().filter_map(|object| conflicts.get_key_value(&object.key())) {
@@ -88,10 +89,19 @@ impl PolicyService {
                 warnings.extend(said.map(|said| format!("{key} is Conflicted: {said}")));
             }
         }
+        let unchanged = |key: &str| {
+            let (old, new) = (before.objects.get(key), after.objects.get(key));
+            old.zip(new).is_some_and(|(old, new)| old.object == new.object)
+                && before.extension(key) == change.extension(key)
+        };
+        let fleet = self.federation.fleet().borrow().clone();
+        for (key, extension) in change.extensions.iter().filter(|(key, _)| !unchanged(key)) {
+            check_readable(key, *extension, &fleet)?;
+        }
         let objects = change.keys().into_iter().map(|key| {
             let change = match (before.objects.get(&key), after.objects.get(&key)) {
                 (None, Some(_)) => "created",
-                (Some(before), Some(after)) if before.object == after.object => "unchanged",
+                _ if unchanged(&key) => "unchanged",
                 (_, Some(_)) => "changed",
                 (_, None) => "deleted",
             };
@@ -100,15 +110,16 @@ impl PolicyService {
         let objects = objects.collect();
         let dry_run = options.dry_run;
         let take_over = self.are_abandoned(&before, &change, &owner);
-        let command = Command { change, expected_revision: options.expect_revision, owner, take_over, by, at };
+        let expected_revision = options.expect_revision;
+        let command = change.map(|change| Command { change, expected_revision, owner, take_over, by, at });
         check_size(&command)?;
         let outcome = if dry_run {
             policy
                 .machine()
-                .outcome_without_change(&command)
+                .extended_outcome_without_change(&command)
                 .unwrap_or(Outcome::Unchanged { revision: before.revision })
         } else {
-            policy.write(command).await?
+            policy.write_extended(command).await?
         };
         match outcome {
             Outcome::Applied { revision } | Outcome::Unchanged { revision } => {
@@ -214,7 +225,27 @@ fn preview(before: &PolicySet, change: &PolicyChange) -> PolicySet {
     after
 }
 
-fn check_size(command: &Command) -> Result<(), Refusal> {
+/// Refuses an extension unless every cluster is known to read it. An older one would store the object without it.
+fn check_readable(key: &str, extension: Extension, fleet: &Fleet) -> Result<(), Refusal> {
+    let lacking = fleet.lacking(POLICY_FEEDBACK_FIELDS);
+    if lacking.is_empty() {
+        return Ok(());
+    }
+    let describe = |cluster: &ClusterName| match fleet.clusters.get(cluster).and_then(|status| status.build.as_ref()) {
+        Some(build) => format!("{cluster} (version {})", Vec::from_iter(build.versions.iter().cloned()).join(" and ")),
+        None => format!("{cluster} (not heard from)"),
+    };
+    let error = format!(
+        "{key} sets `{}`, which these clusters are not known to support: {}. Nothing was written. Upgrade all of their \
+         replicas, or set the default of each cluster with `serve --path-health` and `--capacity-estimate`",
+        extension.fields().join("` and `"),
+        lacking.iter().map(describe).collect::<Vec<_>>().join(", ")
+    );
+    let clusters: Vec<String> = lacking.iter().map(ToString::to_string).collect();
+    Err(Refusal::conflict("UnsupportedField", error).with("key", key).with("clusters", clusters))
+}
+
+fn check_size(command: &Extended<Command>) -> Result<(), Refusal> {
     if serde_json::to_vec(command).map_err(Refusal::invalid)?.len() <= LARGEST_CHANGE {
         return Ok(());
     }
@@ -245,6 +276,9 @@ fn conflict(key: &str, found: u64, expected: Option<u64>) -> Refusal {
 mod tests {
     use std::sync::Arc;
 
+    use portolan_federation::fleet::{Build, ClusterStatus, FEATURES};
+    use portolan_topology::feedback::Mode;
+
     use super::super::drain::fixtures::inputs;
     use super::*;
 
@@ -265,12 +299,38 @@ mod tests {
     }
 
     #[test]
+    fn a_field_is_refused_until_every_cluster_is_known_to_read_it() {
+        let status = |build: Option<(&str, &[&str])>| {
+            let mut status = ClusterStatus::default();
+            status.build = build.map(|(version, features)| {
+                let mut build = Build::default();
+                build.versions.insert(version.to_owned());
+                build.features.extend(features.iter().map(ToString::to_string));
+                build
+            });
+            status
+        };
+        let mut extension = Extension::default();
+        extension.path_health = Some(Mode::Off);
+        let mut fleet = Fleet::default();
+        fleet.clusters.insert("new".parse().unwrap(), status(Some(("0.2.0", FEATURES))));
+        check_readable("TrafficPolicy/shop/p", extension, &fleet).unwrap();
+        fleet.clusters.insert("old".parse().unwrap(), status(Some(("0.1.0", &[]))));
+        fleet.clusters.insert("silent".parse().unwrap(), status(None));
+        let refusal = check_readable("TrafficPolicy/shop/p", extension, &fleet).unwrap_err();
+        let wanted = "TrafficPolicy/shop/p sets `pathHealth`, which these clusters are not known to support: \
+                      old (version 0.1.0), silent (not heard from).";
+        assert!(refusal.to_string().starts_with(wanted), "{refusal}");
+        assert_eq!(refusal.details[1], ("clusters", ["old", "silent"].as_slice().into()));
+    }
+
+    #[test]
     fn a_change_that_does_not_fit_into_one_message_is_refused() {
         let check = |length| {
             let change = PolicyChange::Delete(vec!["x".repeat(length)]);
             let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);
             let command = Command { change, expected_revision: None, owner: Owner::Admin, take_over: false, by, at };
-            check_size(&command).map_err(|refused| refused.to_string())
+            check_size(&command.into()).map_err(|refused| refused.to_string())
         };
         assert_eq!(check(LARGEST_CHANGE - 1_000), Ok(()));
         assert_eq!(check(LARGEST_CHANGE), Err("the change is larger than 2 MiB: split the file".to_owned()));

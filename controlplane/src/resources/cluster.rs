@@ -64,7 +64,7 @@ pub(super) fn present(
         lb_policy: lb_policy.into(),
         load_balancing_policy,
         common_lb_config: class.may_be_envoy().then(|| common_lb_config(class)),
-        outlier_detection: outlier_detection(policy.outlier_detection, class),
+        outlier_detection: outlier_detection(policy.explicit_outlier_detection(), class),
         circuit_breakers: Some(CircuitBreakers {
             thresholds: vec![Thresholds {
                 // Said outright, because gRPC enforces 1024 where nothing is said.
@@ -188,7 +188,7 @@ impl ClusterMetadata {
             ("failbackRampMs".to_owned(), milliseconds(failback.ramp)),
             ("failbackHoldDownMs".to_owned(), milliseconds(failback.hold_down)),
         ]);
-        if let Some(detection) = policy.outlier_detection {
+        if let Some(detection) = policy.explicit_outlier_detection() {
             let whole = Value { kind: Some(ValueKind::BoolValue(detection.eject_whole_locality)) };
             fields.insert("ejectWholeLocality".to_owned(), whole);
         }

@@ -22,7 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 use self::listeners::Listeners;
 use self::pipeline::{Inputs, Pipeline};
 use crate::catalog::LiveCatalog;
-use crate::config::Config;
+use crate::config::{Config, Options};
 use crate::kube::controllers::Controllers;
 use crate::liveness::Liveness;
 use crate::ports::{Addresses, PortError};
@@ -160,6 +160,17 @@ pub async fn run(
 /// Starts a control plane. When this returns, its ports are open and every stage is running. Call [`Running::run_until`]
 /// next, or a failed task goes unnoticed.
 pub async fn start(config: Config, net: Arc<dyn Net>, disk: Arc<dyn Disk>, rng: StdRng) -> Result<Running, StartError> {
+    start_with(config, Options::default(), net, disk, rng).await
+}
+
+/// Like [`start`], with `options`.
+pub async fn start_with(
+    config: Config,
+    _options: Options,
+    net: Arc<dyn Net>,
+    disk: Arc<dyn Disk>,
+    rng: StdRng,
+) -> Result<Running, StartError> {
     Tasks::default().scope(Box::pin(start_stages(config, net, disk, rng))).await
 }
 

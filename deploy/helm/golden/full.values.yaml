@@ -9,6 +9,8 @@ image: {repository: registry.example.com/portolan, tag: "9.9", pullPolicy: Alway
 imagePullSecrets: [{name: pull}]
 replicas: 3
 source: {watchPods: true, watchGateways: true, export: declared, writeImports: true}
+pathHealth: Observe
+capacityEstimate: Off
 listenAddress: "::"
 ipFamilyPolicy: PreferDualStack
 ipFamilies: [IPv6, IPv4]

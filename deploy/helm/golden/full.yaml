@@ -1205,6 +1205,8 @@ spec:
             - --watch-gateways
             - --export=declared
             - --write-imports
+            - --capacity-estimate=Off
+            - --path-health=Observe
             - --writer-lease=portolan
             - --topology=/etc/portolan/topology/topology.yaml
             - --data-dir=/var/lib/portolan

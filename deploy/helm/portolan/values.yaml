@@ -77,6 +77,13 @@ source:
   # gets an import and a ClusterIP, so if you enable this anywhere, set `export: declared` in every cluster.
   writeImports: false
 
+# The defaults for this cluster's clients, where no TrafficPolicy sets the field of the same name: Enforce, Observe
+# (report, and shift no traffic) or Off.
+# Whether traffic moves away from localities that are unreachable, failing or slow.
+pathHealth: Enforce
+# Whether traffic spills by estimated capacity where none is configured.
+capacityEstimate: Enforce
+
 # The listen address. Use `::` in an IPv6-only or dual-stack cluster. Defaults to all IPv4 addresses.
 listenAddress: ""
 # The Services' IP family policy (SingleStack, PreferDualStack or RequireDualStack) and families, such as [IPv4, IPv6],

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use portolan_topology::names::NodeName;
-use portolan_topology::policy::PolicySet;
+use portolan_topology::policy::{Extended, PolicySet};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -39,6 +39,12 @@ impl Policy {
         self.outputs().set.subscribe()
     }
 
+    /// Like [`Self::set`], with the extensions of the objects.
+    #[must_use]
+    pub fn extended_set(&self) -> watch::Receiver<Arc<Extended<PolicySet>>> {
+        self.outputs().extended_set.subscribe()
+    }
+
     /// Watches the cluster's Raft status.
     #[must_use]
     pub fn standing(&self) -> watch::Receiver<Standing> {
@@ -65,9 +71,15 @@ impl Policy {
 
     /// Writes through the leader, and returns once this replica has applied the write.
     pub async fn write(&self, command: Command) -> Result<Outcome, WriteError> {
+        self.write_extended(command.into()).await
+    }
+
+    /// Like [`Self::write`], for objects with extensions. Version 0.1.0 ignores those, so the caller must first check that
+    /// every cluster supports them.
+    pub async fn write_extended(&self, command: Extended<Command>) -> Result<Outcome, WriteError> {
         match self {
-            Self::Seat(seat) => seat.write(command).await,
-            Self::Copy(copy) => copy.write(command).await,
+            Self::Seat(seat) => seat.write_extended(command).await,
+            Self::Copy(copy) => copy.write_extended(command).await,
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use portolan_topology::names::NodeName;
-use portolan_topology::policy::PolicySet;
+use portolan_topology::policy::{Extended, PolicySet};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -43,7 +43,7 @@ pub(crate) trait ToSeat: Send + Sync + 'static {
 /// A replica's request to the Raft member.
 #[derive(Debug, Serialize, Deserialize)]
 enum Question {
-    Write(Command),
+    Write(Extended<Command>),
     Barrier,
     Voters { topology_hash: u64 },
     Recover { backup: Option<Arc<Machine>>, dry_run: bool },
@@ -122,7 +122,7 @@ impl Seat {
         };
         record::encode(&match record::decode(body)? {
             Question::Write(command) => {
-                done(self.write(command).await.map(|outcome| (outcome, VotersChanged::default())))
+                done(self.write_extended(command).await.map(|outcome| (outcome, VotersChanged::default())))
             }
             Question::Barrier => done(self.read_barrier().await.map(|()| Default::default())),
             Question::Voters { topology_hash } => {
@@ -190,7 +190,10 @@ impl Copy {
         let takes = match &update {
             Update::Since { changes, .. } => !changes.is_empty(),
             // A member that has just started may not know yet how much of its log is committed.
-            Update::Whole(whole) if standing.group == ours => whole.set().revision > machine.set().revision,
+            // A copy that version 0.1.0 has saved lacks the extensions of its revision.
+            Update::Whole(whole) if standing.group == ours => {
+                whole.set().revision >= machine.set().revision && *whole != *machine
+            }
             Update::Whole(_) => standing.group.is_some(),
         };
         if takes {
@@ -211,6 +214,10 @@ impl Copy {
 
     /// Writes through the Raft member, and returns once this replica has the write.
     pub async fn write(&self, command: Command) -> Result<Outcome, WriteError> {
+        self.write_extended(command.into()).await
+    }
+
+    pub(super) async fn write_extended(&self, command: Extended<Command>) -> Result<Outcome, WriteError> {
         self.ask_and_wait(Question::Write(command)).await.map(|(outcome, _)| outcome)
     }
 

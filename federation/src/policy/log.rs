@@ -229,7 +229,7 @@ mod tests {
             let command = Command { change, expected_revision: None, owner: Owner::Admin, take_over: false, by, at };
             let entry = Entry::<PolicyRaft> {
                 log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
-                payload: EntryPayload::Normal(command),
+                payload: EntryPayload::Normal(command.into()),
             };
             log.storage.commit(vec![put(&entry_key(index), &entry).unwrap()]).await.unwrap();
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use jiff::Timestamp;
-use portolan_topology::policy::{PolicyObject, PolicySet, StoredPolicy};
+use portolan_topology::policy::{Extended, PolicyObject, PolicySet, StoredPolicy};
 use serde::{Deserialize, Serialize};
 
 use super::types::{Command, Outcome, PolicyChange};
@@ -16,8 +16,8 @@ const HISTORY_BYTES: usize = 16 << 20;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Machine {
-    set: PolicySet,
-    history: VecDeque<Change>,
+    set: Extended<PolicySet>,
+    history: VecDeque<Extended<Change>>,
     /// The size of `history`, once it has been measured.
     #[serde(skip)]
     history_bytes: Option<usize>,
@@ -40,7 +40,7 @@ pub enum Update {
         /// The last change.
         revision: u64,
         /// The changes, oldest first.
-        changes: Vec<Change>,
+        changes: Vec<Extended<Change>>,
         /// The objects that they are about, as they are now; `None`: removed.
         objects: BTreeMap<String, Option<StoredPolicy>>,
     },
@@ -66,6 +66,12 @@ impl Machine {
     /// A machine with these objects and this history, oldest change first.
     #[must_use]
     pub fn from_parts(set: PolicySet, history: Vec<Change>) -> Self {
+        Self::from_extended_parts(set.into(), history.into_iter().map(Into::into).collect())
+    }
+
+    /// Like [`Self::from_parts`], with the extensions of the objects.
+    #[must_use]
+    pub fn from_extended_parts(set: Extended<PolicySet>, history: Vec<Extended<Change>>) -> Self {
         Self { set, history: history.into(), history_bytes: None }
     }
 
@@ -75,32 +81,53 @@ impl Machine {
         &self.set
     }
 
+    /// All objects, with their extensions.
+    #[must_use]
+    pub fn extended_set(&self) -> &Extended<PolicySet> {
+        &self.set
+    }
+
     /// The changes kept, oldest first.
     pub fn history(&self) -> impl DoubleEndedIterator<Item = &Change> {
+        self.history.iter().map(|change| &change.base)
+    }
+
+    /// Like [`Self::history`], with the extension that each change wrote.
+    pub fn extended_history(&self) -> impl DoubleEndedIterator<Item = &Extended<Change>> {
         self.history.iter()
     }
 
     /// Applies a committed command, whole or not at all. `revision` is its log index.
     pub fn apply(&mut self, revision: u64, command: &Command) -> Outcome {
-        if let Some(outcome) = self.outcome_without_change(command) {
+        self.apply_extended(revision, &command.clone().into())
+    }
+
+    pub(super) fn apply_extended(&mut self, revision: u64, command: &Extended<Command>) -> Outcome {
+        if let Some(outcome) = self.extended_outcome_without_change(command) {
             return outcome;
         }
         match &command.change {
             PolicyChange::Apply(objects) => objects.iter().for_each(|object| self.put(revision, object, command)),
             PolicyChange::Delete(keys) => {
                 for key in keys {
-                    self.set.objects.remove(key);
+                    self.set.base.objects.remove(key);
                     self.remember(revision, key.clone(), None, command);
                 }
             }
         }
-        self.set.revision = revision;
+        self.set.base.revision = revision;
         Outcome::Applied { revision }
     }
 
     /// The outcome of `command` if it would be rejected or change nothing. `None`: it would change something.
     #[must_use]
     pub fn outcome_without_change(&self, command: &Command) -> Option<Outcome> {
+        self.extended_outcome_without_change(&command.clone().into())
+    }
+
+    /// Like [`Self::outcome_without_change`], for objects with extensions.
+    #[must_use]
+    pub fn extended_outcome_without_change(&self, command: &Extended<Command>) -> Option<Outcome> {
         for key in command.change.keys() {
             let stored = self.set.objects.get(&key);
             let found = stored.map_or(0, |stored| stored.revision);
@@ -131,7 +158,7 @@ impl Machine {
             return Update::Whole(self.clone());
         }
         let changes: Vec<_> = self.history.iter().filter(|change| change.revision > revision).cloned().collect();
-        let now = |change: &Change| (change.key.clone(), self.set.objects.get(&change.key).cloned());
+        let now = |change: &Extended<Change>| (change.key.clone(), self.set.objects.get(&change.key).cloned());
         Update::Since { revision: self.set.revision, objects: changes.iter().map(now).collect(), changes }
     }
 
@@ -151,21 +178,20 @@ impl Machine {
         changes.into_iter().filter(|change| change.revision > known).for_each(|change| self.keep(change));
         for (key, stored) in objects {
             match stored {
-                Some(stored) => drop(self.set.objects.insert(key, stored)),
-                None => drop(self.set.objects.remove(&key)),
+                Some(stored) => drop(self.set.base.objects.insert(key, stored)),
+                None => drop(self.set.base.objects.remove(&key)),
             }
         }
-        self.set.revision = revision;
+        self.set.base.revision = revision;
     }
 
-    fn holds(&self, object: &PolicyObject, command: &Command) -> bool {
-        self.set
-            .objects
-            .get(&object.key())
-            .is_some_and(|stored| stored.object == *object && stored.owner == command.owner)
+    fn holds(&self, object: &PolicyObject, command: &Extended<Command>) -> bool {
+        let key = object.key();
+        self.set.objects.get(&key).is_some_and(|stored| stored.object == *object && stored.owner == command.owner)
+            && self.set.extension(&key) == command.extension(&key)
     }
 
-    fn put(&mut self, revision: u64, object: &PolicyObject, command: &Command) {
+    fn put(&mut self, revision: u64, object: &PolicyObject, command: &Extended<Command>) {
         if self.holds(object, command) {
             return;
         }
@@ -173,16 +199,22 @@ impl Machine {
         let created = self.set.objects.get(&key).map_or(revision, |stored| stored.created);
         let (owner, by) = (command.owner.clone(), command.by.clone());
         let stored = StoredPolicy { object: object.clone(), owner, created, revision, by, at: command.at };
-        self.set.objects.insert(key.clone(), stored);
+        self.set.base.objects.insert(key.clone(), stored);
         self.remember(revision, key, Some(object.clone()), command);
     }
 
-    fn remember(&mut self, revision: u64, key: String, object: Option<PolicyObject>, command: &Command) {
-        self.keep(Change { revision, key, by: command.by.clone(), at: command.at, object });
+    fn remember(&mut self, revision: u64, key: String, object: Option<PolicyObject>, command: &Extended<Command>) {
+        let extension = object.as_ref().map(|_| command.extension(&key)).unwrap_or_default();
+        let (by, at) = (command.by.clone(), command.at);
+        let mut change = Extended::from(Change { revision, key: key.clone(), by, at, object });
+        change.set_extension(&key, extension);
+        self.keep(change);
     }
 
-    fn keep(&mut self, change: Change) {
-        let size = |change: &Change| serde_json::to_vec(change).map_or(0, |json| json.len());
+    /// Appends a change to the history, and makes its extension the object's.
+    fn keep(&mut self, change: Extended<Change>) {
+        self.set.set_extension(&change.key, change.extension(&change.key));
+        let size = |change: &Extended<Change>| serde_json::to_vec(change).map_or(0, |json| json.len());
         let mut bytes = self.history_bytes.unwrap_or_else(|| self.history.iter().map(size).sum()) + size(&change);
         self.history.push_back(change);
         while self.history.len() > HISTORY_LIMIT || bytes > HISTORY_BYTES {

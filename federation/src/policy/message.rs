@@ -11,6 +11,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
     VoteResponse,
 };
+use portolan_topology::policy::Extended;
 use serde::{Deserialize, Serialize};
 
 use super::group::Lineage;
@@ -61,7 +62,7 @@ pub(super) enum Request {
         request: InstallSnapshotRequest<PolicyRaft>,
     },
     /// For the leader: append this command.
-    Write(Command),
+    Write(Extended<Command>),
     /// For the leader: make the voters those of the topology with this hash.
     Voters {
         topology_hash: u64,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use openraft::error::RaftError;
 use portolan_topology::names::ClusterName;
+use portolan_topology::policy::Extended;
 use tokio::time::timeout;
 
 use super::elections;
@@ -91,7 +92,7 @@ pub(super) async fn handle(instance: &Instance, request: Request) -> Reply {
 }
 
 /// Appends a command and waits for its commit. Once it is appended, a later leader may commit it whatever happens here.
-async fn write(instance: &Instance, command: Command) -> Reply {
+async fn write(instance: &Instance, command: Extended<Command>) -> Reply {
     let mut quorum = instance.quorum.subscribe();
     if !instance.metrics().state.is_leader() || quorum.borrow().in_minority {
         return Reply::Refused(Refusal::NotLeader);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use openraft::ServerState;
 use openraft::error::Fatal;
-use portolan_topology::policy::PolicySet;
+use portolan_topology::policy::{Extended, PolicySet};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -63,6 +63,7 @@ pub(super) struct Published {
 pub(super) struct Outputs {
     pub(super) published: watch::Sender<Published>,
     pub(super) set: watch::Sender<Arc<PolicySet>>,
+    pub(super) extended_set: watch::Sender<Arc<Extended<PolicySet>>>,
     pub(super) standing: watch::Sender<Standing>,
 }
 
@@ -77,7 +78,8 @@ impl Outputs {
     pub(super) fn publish(&self, next: Published) {
         let last = self.published.borrow().clone();
         let same_policy = Arc::ptr_eq(&last.machine, &next.machine);
-        if !same_policy && last.machine.set() != next.machine.set() {
+        if !same_policy && last.machine.extended_set() != next.machine.extended_set() {
+            self.extended_set.send_replace(Arc::new(next.machine.extended_set().clone()));
             self.set.send_replace(Arc::new(next.machine.set().clone()));
         }
         if last.standing != next.standing {

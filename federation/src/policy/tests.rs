@@ -5,6 +5,7 @@
 mod compaction;
 mod crashes;
 mod damaged;
+mod extensions;
 mod quorum;
 mod recovery;
 mod slow_link;

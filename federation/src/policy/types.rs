@@ -3,13 +3,13 @@
 use std::io::Cursor;
 
 use jiff::Timestamp;
-use portolan_topology::policy::{Owner, PolicyObject};
+use portolan_topology::policy::{Extended, Owner, PolicyObject};
 use serde::{Deserialize, Serialize};
 
 openraft::declare_raft_types!(
     /// Portolan's instance of Raft: commands on policy objects, members named by their cluster.
     pub PolicyRaft:
-        D = Command,
+        D = Extended<Command>,
         R = Outcome,
         NodeId = u64,
         Node = Member,

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use portolan_topology::policy::Extended;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::access::WriteError;
@@ -27,9 +28,13 @@ impl Seat {
     /// Writes through the leader, and returns once this member has applied the write. A write that changes nothing is
     /// not appended to the log.
     pub async fn write(&self, command: Command) -> Result<Outcome, WriteError> {
+        self.write_extended(command.into()).await
+    }
+
+    pub(super) async fn write_extended(&self, command: Extended<Command>) -> Result<Outcome, WriteError> {
         // The leader confirms its quorum first. Without one, the write is certain not to be applied later.
         let index = self.read_index().await?;
-        let without_change = || self.outputs.published.borrow().machine.outcome_without_change(&command);
+        let without_change = || self.outputs.published.borrow().machine.extended_outcome_without_change(&command);
         if without_change().is_some()
             && self.wait_applied(index, PATIENCE).await.is_ok()
             && let Some(outcome) = without_change()

@@ -30,7 +30,7 @@ pub struct EffectivePolicy {
     pub custom_name: Option<String>,
     /// How a new endpoint comes to its share; `None`: as each client does it by itself.
     pub warmup: Option<Warmup>,
-    /// When an endpoint is taken for broken; `None`: as each client does it by itself.
+    /// When clients eject an endpoint. After [`Self::apply_modes`], read it with [`Self::explicit_outlier_detection`].
     pub outlier_detection: Option<OutlierDetection>,
     /// The drains in force, by name.
     pub drains: Vec<ActiveDrain>,

@@ -86,17 +86,8 @@ impl PolicySet {
     #[must_use]
     pub fn effective(&self, service: &ServiceId, port: Option<&str>, now: Timestamp) -> EffectivePolicy {
         let mut effective = EffectivePolicy::default();
-        let by_namespace = self
-            .oldest(service, |target| matches!(target, TargetRef::Namespace { name } if name == service.namespace()));
-        let by_name = |wanted: Option<&str>| {
-            self.oldest(service, |target| {
-                let TargetRef::Service { name, section_name } = target else { return false };
-                name == service.name() && section_name.as_deref() == wanted
-            })
-        };
-        let by_port = port.and_then(|port| by_name(Some(port)));
         // What is applied last wins.
-        for policy in by_namespace.into_iter().chain(by_name(None)).chain(by_port) {
+        for policy in self.applying(service, port) {
             let spec = &policy.spec;
             if let Some(locality) = &spec.locality {
                 effective.locality = locality.clone();
@@ -122,6 +113,20 @@ impl PolicySet {
             }
         }
         effective
+    }
+
+    /// The policies that apply to a port: the Namespace's, the Service's, then the port's own.
+    pub(super) fn applying(&self, service: &ServiceId, port: Option<&str>) -> impl Iterator<Item = &TrafficPolicy> {
+        let by_namespace = self
+            .oldest(service, |target| matches!(target, TargetRef::Namespace { name } if name == service.namespace()));
+        let by_name = |wanted: Option<&str>| {
+            self.oldest(service, |target| {
+                let TargetRef::Service { name, section_name } = target else { return false };
+                name == service.name() && section_name.as_deref() == wanted
+            })
+        };
+        let by_port = port.and_then(|port| by_name(Some(port)));
+        [by_namespace, by_name(None), by_port].into_iter().flatten()
     }
 
     /// The policy that holds for `service` through one of its targets: the oldest.
@@ -171,7 +176,7 @@ pub fn conflicts(set: &PolicySet) -> BTreeMap<String, Vec<Conflict>> {
     conflicts
 }
 
-fn traffic_key(policy: &TrafficPolicy) -> String {
+pub(super) fn traffic_key(policy: &TrafficPolicy) -> String {
     format!("TrafficPolicy/{}/{}", policy.namespace, policy.name)
 }
 

@@ -7,6 +7,7 @@
 //! field that the schema does not know would be dropped in silence.
 
 mod drain;
+mod extension;
 mod format;
 mod status;
 #[cfg(test)]
@@ -28,7 +29,7 @@ const LABEL: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$";
 /// All definitions, by name.
 #[must_use]
 pub fn all() -> Vec<CustomResourceDefinition> {
-    let mut all = vec![Drain::crd(), TrafficPolicy::crd()];
+    let mut all = vec![Drain::crd(), extension::add_fields(TrafficPolicy::crd())];
     for schema in all.iter_mut().flat_map(|crd| &mut crd.spec.versions).filter_map(|version| version.schema.as_mut()) {
         schema.open_api_v3_schema.iter_mut().for_each(format::known);
     }

@@ -1,6 +1,6 @@
 //! The definitions against what the policy's reader takes: one shape, said twice, must not drift apart.
 
-use portolan_topology::policy::document::parse;
+use portolan_topology::policy::document::parse_extended;
 use serde_json::{Map, Value, json};
 
 use super::*;
@@ -45,7 +45,7 @@ fn object(crd: &CustomResourceDefinition, spec: &Value) -> String {
 fn the_reader_knows_every_field_of_the_schema() {
     for crd in all() {
         let spec = fullest(&schema(&crd));
-        let mistakes = parse("object", &object(&crd, &spec), None).err().map(|said| said.to_string());
+        let mistakes = parse_extended("object", &object(&crd, &spec), None).err().map(|said| said.to_string());
         let mistakes = mistakes.unwrap_or_default();
         assert!(!mistakes.contains("unknown field"), "{}: {mistakes}", crd.spec.names.kind);
     }
@@ -63,7 +63,7 @@ fn the_schema_knows_every_field_that_the_reader_keeps() {
         },
         "capacity": {"requestsPerSecond": 200.5},
         "connection": {"maxRequests": 100},
-        "timeout": "2s",
+        "timeout": "2s", "pathHealth": "Observe", "capacityEstimate": "Off",
         "retry": {"attempts": 2, "on": ["UNAVAILABLE"], "backoff": {"base": "25ms", "max": "250ms"}},
     });
     let weights = json!({
@@ -77,8 +77,8 @@ fn the_schema_knows_every_field_that_the_reader_keeps() {
     });
     let [drains, policies] = &all()[..] else { panic!() };
     for (crd, spec) in [(policies, traffic), (policies, weights), (drains, drain)] {
-        let objects = parse("object", &object(crd, &spec), None).unwrap();
-        covers(&schema(crd), &objects[0].to_json()["spec"], &crd.spec.names.kind);
+        let objects = parse_extended("object", &object(crd, &spec), None).unwrap();
+        covers(&schema(crd), &objects.extend(&objects[0]).to_json()["spec"], &crd.spec.names.kind);
     }
 }
 

@@ -66,6 +66,12 @@ spec:
             {{- if .Values.source.writeImports }}
             - --write-imports
             {{- end }}
+            {{- /* Helm reads an unquoted Off as false. With --reuse-values from an older chart, the keys are missing. */}}
+            {{- range $flag, $mode := dict "path-health" .Values.pathHealth "capacity-estimate" .Values.capacityEstimate }}
+            {{- if has $mode (list "Observe" "Off" false) }}
+            - --{{ $flag }}={{ $mode | default "Off" }}
+            {{- end }}
+            {{- end }}
             - --writer-lease={{ $name }}
             - --topology=/etc/portolan/topology/topology.yaml
             - --data-dir=/var/lib/portolan

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::PolicyObject;
+use super::{Extended, Extension, PolicyObject};
 use crate::diagnostic::{Diagnostics, Report, Span, one_of};
 use crate::document::{self, Document, Fields, Spanned};
 use crate::names::{check_label, check_subdomain};
@@ -20,21 +20,42 @@ use crate::topology::{API_VERSION, Topology};
 
 /// Reads and checks all policy objects of a text; `file` is its name in messages. With a topology, the regions, zones
 /// and clusters that they name must exist in it.
+pub fn parse_extended(
+    file: &str,
+    text: &str,
+    topology: Option<&Topology>,
+) -> Result<Extended<Vec<PolicyObject>>, Diagnostics> {
+    read(file, text, topology, true)
+}
+
+/// Like [`parse_extended`], but rejects the fields of an [`Extension`], which its result cannot hold.
 pub fn parse(file: &str, text: &str, topology: Option<&Topology>) -> Result<Vec<PolicyObject>, Diagnostics> {
+    read(file, text, topology, false).map(|objects| objects.base)
+}
+
+fn read(
+    file: &str,
+    text: &str,
+    topology: Option<&Topology>,
+    extended: bool,
+) -> Result<Extended<Vec<PolicyObject>>, Diagnostics> {
     let documents: Vec<_> = document::parse(file, text)?.into_iter().flat_map(Document::items).collect();
-    let mut objects = Vec::new();
+    let mut objects = Extended::from(Vec::new());
     let mut refused: Option<Diagnostics> = None;
     let mut keys = BTreeSet::new();
     for document in &documents {
         let mut report = document.report();
-        let object = Checks { report: &mut report, topology }.object(document);
-        if let Some(object) = &object
+        let object = Checks { report: &mut report, topology, extended }.object(document);
+        if let Some((object, _)) = &object
             && !keys.insert(object.key())
         {
             report.error(document.span(), format!("duplicate object {}", object.key()));
         }
         match (report.finish(), object) {
-            (Ok(_), Some(object)) => objects.push(object),
+            (Ok(_), Some((object, extension))) => {
+                objects.set_extension(&object.key(), extension);
+                objects.base.push(object);
+            }
             (Ok(_), None) => return Err(document.refuse("the object could not be read")),
             (Err(mistakes), _) => match &mut refused {
                 Some(refused) => refused.append(mistakes),
@@ -93,10 +114,12 @@ struct Object<S> {
 struct Checks<'a> {
     report: &'a mut Report,
     topology: Option<&'a Topology>,
+    /// Whether the fields of an [`Extension`] are accepted.
+    extended: bool,
 }
 
 impl Checks<'_> {
-    fn object(&mut self, document: &Document) -> Option<PolicyObject> {
+    fn object(&mut self, document: &Document) -> Option<(PolicyObject, Extension)> {
         match document.text_at(&["apiVersion"]) {
             None => {
                 self.report
@@ -120,12 +143,16 @@ impl Checks<'_> {
             Some(Spanned { value: "TrafficPolicy", .. }) => {
                 let object: Object<traffic::Spec> = document.read_into(Fields::Known, self.report)?;
                 let (name, namespace) = self.namespaced(&object.metadata);
-                Some(PolicyObject::TrafficPolicy(Box::new(self.traffic_policy(name, namespace, object.spec))))
+                let extension = self.extension(&object.spec);
+                Some((
+                    PolicyObject::TrafficPolicy(Box::new(self.traffic_policy(name, namespace, object.spec))),
+                    extension,
+                ))
             }
             Some(Spanned { value: "Drain", .. }) => {
                 let object: Object<drain::Spec> = document.read_into(Fields::Known, self.report)?;
                 let name = self.cluster_scoped(&object.metadata);
-                self.drain(name, object.spec).map(PolicyObject::Drain)
+                self.drain(name, object.spec).map(|drain| (PolicyObject::Drain(drain), Extension::default()))
             }
             Some(other) => {
                 self.report

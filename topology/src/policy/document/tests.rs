@@ -237,7 +237,7 @@ fn wrong_policies() {
     check(
         &policy("  timout: 2s"),
         &["6:3: unknown field `timout`; expected `targetRefs`, `locality`, `capacity`, `loadBalancer`, `connection`, \
-         `outlierDetection`, `timeout`, `retry` or `rollout`; did you mean `timeout`?"],
+         `outlierDetection`, `timeout`, `retry`, `pathHealth`, `capacityEstimate` or `rollout`; did you mean `timeout`?"],
     );
     check(
         &policy("  timeout: 0s"),
@@ -638,4 +638,40 @@ fn region_names_are_checked() {
         &drain("scope: {region: us_east}, reason: r"),
         &["4:24: `region`: `us_east` is not a valid region name: only lower-case letters, digits and `-` are allowed"],
     );
+}
+
+#[test]
+fn modes_are_read_and_written_back() {
+    use crate::feedback::Mode;
+    for (text, mode) in [
+        ("Enforce", Mode::Enforce),
+        ("Observe", Mode::Observe),
+        ("Off", Mode::Off),
+        ("'Off'", Mode::Off),
+        ("false", Mode::Off),
+    ] {
+        let objects = parse_extended("p", &policy(&format!("  pathHealth: {text}")), None).unwrap();
+        let object = objects.extend(&objects[0]);
+        assert_eq!(object.extension(&object.key()), Extension { path_health: Some(mode), capacity_estimate: None });
+        assert_eq!(parse_extended("p", &object.to_yaml(), None).unwrap(), objects);
+        assert_eq!(parse_extended("p", &object.to_json().to_string(), None).unwrap(), objects);
+    }
+    assert!(parse_extended("p", &policy("  timeout: 1s"), None).unwrap().extensions.is_empty());
+}
+
+#[test]
+fn an_invalid_mode_is_reported_with_its_position_and_the_choices() {
+    for (value, problem) in [("Enforced", "did you mean `Enforce`"), ("true", "`true`"), ("{mode: Off}", "found")] {
+        let text = policy(&format!("  capacityEstimate: {value}"));
+        let error = parse_extended("p", &text, None).unwrap_err().to_string();
+        for wanted in ["p:6:21", "`capacityEstimate`", "`Observe`", problem] {
+            assert!(error.contains(wanted), "{wanted}: {error}");
+        }
+    }
+}
+
+#[test]
+fn parse_does_not_drop_an_extension_silently() {
+    let error = parse("p", &policy("  pathHealth: Off"), None).unwrap_err().to_string();
+    assert!(error.contains("`spec.pathHealth`") && error.contains("parse_extended"), "{error}");
 }

@@ -1,18 +1,20 @@
 //! A TrafficPolicy as it is written.
 
+use std::fmt;
 use std::time::Duration;
 
-use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde::de::{self, IgnoredAny, IntoDeserializer, Unexpected, Visitor};
+use serde::{Deserialize, Deserializer};
 
 use super::Checks;
 use crate::diagnostic::one_of;
 use crate::document::{List, Spanned};
 use crate::duration::DurationText;
+use crate::feedback::Mode;
 use crate::names::{ClusterName, RegionName, check_label};
 use crate::policy::{
-    Backoff, Capacity, Connection, Failback, LoadBalancer, LocalityPolicy, OutlierDetection, Preference, Retry,
-    RetryOn, Strategy, TargetRef, TrafficPolicy, TrafficPolicySpec, Warmup, WeightedCluster,
+    Backoff, Capacity, Connection, Extension, Failback, LoadBalancer, LocalityPolicy, OutlierDetection, Preference,
+    Retry, RetryOn, Strategy, TargetRef, TrafficPolicy, TrafficPolicySpec, Warmup, WeightedCluster,
 };
 use crate::topology::WeightedRegion;
 
@@ -27,7 +29,34 @@ pub(super) struct Spec {
     outlier_detection: Option<OutlierDetectionEntry>,
     timeout: Option<Spanned<DurationText>>,
     retry: Option<RetryEntry>,
+    path_health: Option<Spanned<ModeEntry>>,
+    capacity_estimate: Option<Spanned<ModeEntry>>,
     rollout: Option<Spanned<IgnoredAny>>,
+}
+
+/// A mode, or `false`: kubectl and other YAML 1.1 tools turn an unquoted `Off` into that.
+struct ModeEntry(Mode);
+
+impl<'de> Deserialize<'de> for ModeEntry {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct ModeVisitor;
+        impl Visitor<'_> for ModeVisitor {
+            type Value = Mode;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(&one_of(["Enforce", "Observe", "Off"]))
+            }
+
+            fn visit_bool<E: de::Error>(self, value: bool) -> Result<Mode, E> {
+                if value { Err(E::invalid_type(Unexpected::Bool(value), &self)) } else { Ok(Mode::Off) }
+            }
+
+            fn visit_str<E: de::Error>(self, value: &str) -> Result<Mode, E> {
+                Mode::deserialize(value.into_deserializer())
+            }
+        }
+        deserializer.deserialize_any(ModeVisitor).map(Self)
+    }
 }
 
 #[derive(Deserialize)]
@@ -189,6 +218,21 @@ impl Checks<'_> {
             outlier_detection: spec.outlier_detection.map(|entry| self.outlier_detection(&entry)),
         };
         TrafficPolicy { namespace, name, spec }
+    }
+
+    pub(super) fn extension(&mut self, spec: &Spec) -> Extension {
+        let mut mode = |field: &str, given: &Option<Spanned<ModeEntry>>| {
+            let given = given.as_ref()?;
+            if !self.extended {
+                let message = format!("this program cannot read `spec.{field}`; it must use `parse_extended`");
+                self.report.error(given.span, message);
+            }
+            Some(given.value.0)
+        };
+        Extension {
+            path_health: mode("pathHealth", &spec.path_health),
+            capacity_estimate: mode("capacityEstimate", &spec.capacity_estimate),
+        }
     }
 
     fn target_refs(&mut self, namespace: &str, entries: Spanned<List<TargetRefEntry>>) -> Vec<TargetRef> {

@@ -6,8 +6,8 @@ use serde::Serialize;
 use crate::duration::DurationText;
 use crate::names::{RegionName, ServiceId};
 use crate::policy::{
-    self, Capacity, Drain, LocalityPolicy, PolicyObject, Preference, Retry, RetryOn, Scope, TargetRef, TrafficPolicy,
-    WeightedCluster,
+    self, Capacity, Drain, Extended, Extension, LocalityPolicy, PolicyObject, Preference, Retry, RetryOn, Scope,
+    TargetRef, TrafficPolicy, WeightedCluster,
 };
 use crate::topology::{API_VERSION, WeightedRegion};
 
@@ -52,6 +52,8 @@ struct TrafficSpec<'a> {
     timeout: Option<DurationText>,
     #[serde(skip_serializing_if = "Option::is_none")]
     retry: Option<RetrySpec<'a>>,
+    #[serde(flatten)]
+    extension: Extension,
 }
 
 #[derive(Serialize)]
@@ -261,7 +263,7 @@ impl OutlierDetection {
 }
 
 impl<'a> TrafficSpec<'a> {
-    fn of(policy: &'a TrafficPolicy) -> Self {
+    fn of(policy: &'a TrafficPolicy, extension: Extension) -> Self {
         let spec = &policy.spec;
         Self {
             target_refs: spec.target_refs.iter().map(Target::of).collect(),
@@ -272,6 +274,7 @@ impl<'a> TrafficSpec<'a> {
             outlier_detection: spec.outlier_detection.map(OutlierDetection::of),
             timeout: spec.timeout.map(DurationText),
             retry: spec.retry.as_ref().map(RetrySpec::of),
+            extension,
         }
     }
 }
@@ -294,14 +297,14 @@ impl<'a> DrainSpec<'a> {
 }
 
 impl<'a> Written<'a> {
-    fn of(object: &'a PolicyObject) -> Self {
+    fn of(object: &'a PolicyObject, extension: Extension) -> Self {
         let api_version = API_VERSION;
         match object {
             PolicyObject::TrafficPolicy(policy) => Self::TrafficPolicy(Box::new(Object {
                 api_version,
                 kind: "TrafficPolicy",
                 metadata: Metadata { name: &policy.name, namespace: Some(&policy.namespace) },
-                spec: TrafficSpec::of(policy),
+                spec: TrafficSpec::of(policy, extension),
             })),
             PolicyObject::Drain(drain) => Self::Drain(Object {
                 api_version,
@@ -311,19 +314,41 @@ impl<'a> Written<'a> {
             }),
         }
     }
+
+    fn yaml(&self) -> String {
+        // Writing plain structs to a string has no way to fail; an empty text is no object.
+        serde_saphyr::to_string(self).unwrap_or_default()
+    }
+
+    fn json(&self) -> serde_json::Value {
+        serde_json::to_value(self).unwrap_or_default()
+    }
+}
+
+impl Extended<PolicyObject> {
+    /// The object as YAML; [`super::parse_extended`] reads an equal object from it.
+    #[must_use]
+    pub fn to_yaml(&self) -> String {
+        Written::of(self, self.extension(&self.key())).yaml()
+    }
+
+    /// The object as JSON, in the same shape.
+    #[must_use]
+    pub fn to_json(&self) -> serde_json::Value {
+        Written::of(self, self.extension(&self.key())).json()
+    }
 }
 
 impl PolicyObject {
     /// The object as YAML; [`super::parse`] reads an equal object from it.
     #[must_use]
     pub fn to_yaml(&self) -> String {
-        // Writing plain structs to a string has no way to fail; an empty text is no object.
-        serde_saphyr::to_string(&Written::of(self)).unwrap_or_default()
+        Written::of(self, Extension::default()).yaml()
     }
 
     /// The object as JSON, in the same shape.
     #[must_use]
     pub fn to_json(&self) -> serde_json::Value {
-        serde_json::to_value(Written::of(self)).unwrap_or_default()
+        Written::of(self, Extension::default()).json()
     }
 }

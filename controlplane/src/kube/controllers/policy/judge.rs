@@ -1,11 +1,11 @@
 //! What becomes of a policy object of Kubernetes. Pure.
 
 use portolan_topology::names::ClusterName;
-use portolan_topology::policy::{Owner, PolicyObject, PolicySet};
+use portolan_topology::policy::{Extended, Owner, PolicyObject, PolicySet};
 use portolan_topology::topology::Topology;
 
 /// The object as the policy's reader took it, or why it did not.
-pub(super) type Read = Result<PolicyObject, Verdict>;
+pub(super) type Read = Result<Extended<PolicyObject>, Verdict>;
 
 /// Why a Drain is refused that would leave a service no endpoint.
 pub(super) const LEAVES_NOTHING: &str = "LeavesNothing";
@@ -47,13 +47,19 @@ pub(super) enum Judged {
     /// Policy says so already, in our name.
     Holds,
     /// It must be written.
-    ToWrite(Box<PolicyObject>),
+    ToWrite(Box<Extended<PolicyObject>>),
     /// It is not taken.
     Not(Verdict),
 }
 
 /// Judges the object `key` of the Kubernetes of `cluster` against what policy holds.
-pub(super) fn judge(key: &str, read: Read, set: &PolicySet, topology: &Topology, cluster: &ClusterName) -> Judged {
+pub(super) fn judge(
+    key: &str,
+    read: Read,
+    set: &Extended<PolicySet>,
+    topology: &Topology,
+    cluster: &ClusterName,
+) -> Judged {
     if !topology.is_config(cluster) {
         return Judged::Not(not_config(topology, cluster));
     }
@@ -62,7 +68,9 @@ pub(super) fn judge(key: &str, read: Read, set: &PolicySet, topology: &Topology,
         Err(verdict) => return Judged::Not(verdict),
     };
     match set.objects.get(key) {
-        Some(stored) if stored.owner == Owner::Kubernetes(cluster.clone()) && stored.object == object => Judged::Holds,
+        Some(stored) if stored.owner == Owner::Kubernetes(cluster.clone()) && set.extend(&stored.object) == object => {
+            Judged::Holds
+        }
         _ => Judged::ToWrite(Box::new(object)),
     }
 }

@@ -17,6 +17,7 @@ use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
 use kube::runtime::watcher;
 use kube::{Api, Client, Resource};
 use portolan_federation::policy::PolicyChange;
+use portolan_topology::policy::Extended;
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -126,7 +127,7 @@ impl Writer {
             .map(|object| (object.key.as_str(), &**object))
             .collect();
         let topology = self.context.topology.borrow().clone();
-        let set = self.context.policy.raft().set().borrow().clone();
+        let set = self.context.policy.raft().extended_set().borrow().clone();
         let cluster = &self.context.cluster;
         let mut verdicts = BTreeMap::new();
         let mut writes = Writes::default();
@@ -142,13 +143,15 @@ impl Writer {
                 Judged::ToWrite(_) if let Some(refusal) = status::final_refusal(&object.status, object.generation) => {
                     refusal
                 }
-                Judged::ToWrite(object) => writes.next(self.write(PolicyChange::Apply(vec![*object]))).await,
+                Judged::ToWrite(object) => {
+                    writes.next(self.write(object.map(|object| PolicyChange::Apply(vec![object])))).await
+                }
             };
             verdicts.insert(*key, verdict);
         }
         let synced = |key: &str| if key.starts_with("Drain/") { drains.synced } else { policies.synced };
         for key in gone(&set, &topology, cluster, |key| synced(key) && !objects.contains_key(key)) {
-            let verdict = writes.next(self.write(PolicyChange::Delete(vec![key.clone()]))).await;
+            let verdict = writes.next(self.write(PolicyChange::Delete(vec![key.clone()]).into())).await;
             if let Verdict::Refused { message, .. } = &verdict {
                 tracing::warn!(%key, %message, "cannot delete the policy of a deleted Kubernetes object yet");
             }
@@ -163,7 +166,7 @@ impl Writer {
         }
     }
 
-    async fn write(&self, change: PolicyChange) -> Verdict {
+    async fn write(&self, change: Extended<PolicyChange>) -> Verdict {
         match self.context.policy.write_for_kubernetes(change).await {
             Ok(()) => Verdict::Accepted,
             Err(refusal) => Verdict::refused(refusal.reason(), refusal.to_string()),
