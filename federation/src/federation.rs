@@ -18,6 +18,7 @@ use tonic::transport::Server;
 use crate::coordinator::{Command, Coordinator, Inputs, Memory};
 use crate::disk::Disk;
 use crate::error::StartError;
+use crate::exchange::Exchange;
 use crate::fleet::Fleet;
 use crate::gossip::node::Ground;
 use crate::lists::serve::ListService;
@@ -137,6 +138,12 @@ impl Federation {
     #[must_use]
     pub fn fleet(&self) -> watch::Receiver<Arc<Fleet>> {
         self.shared.fleet.subscribe()
+    }
+
+    /// Messages and shared state between this cluster's replicas, and the records that clusters gossip.
+    #[must_use]
+    pub fn exchange(&self) -> &Exchange {
+        &self.shared.nodes.exchange
     }
 
     /// Resolves when a core task panics or exits. State is then no longer updated, so the process should exit.

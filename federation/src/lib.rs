@@ -8,6 +8,7 @@ pub mod certs;
 mod coordinator;
 pub mod disk;
 mod error;
+pub mod exchange;
 mod federation;
 #[cfg(test)]
 mod fixtures;

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use crate::error::StartError;
+use crate::exchange::{Exchange, Role};
 use crate::model::{MAX_NODES, NodeShown};
 use crate::proto;
 
@@ -26,6 +27,7 @@ pub(crate) struct Replicas {
     up: watch::Sender<BTreeMap<NodeName, Up>>,
     /// Told when those streams are to begin anew.
     pub(crate) anew: watch::Sender<()>,
+    pub(crate) exchange: Exchange,
 }
 
 /// Another node that answers us.
@@ -55,7 +57,7 @@ impl Replicas {
             return Err(StartError::TooManyNodes { nodes: all.len() });
         }
         let (newcomers, standing, up, anew) = Default::default();
-        Ok(Self { own, all, newcomers, standing, up, anew })
+        Ok(Self { exchange: Exchange::new(own.clone()), own, all, newcomers, standing, up, anew })
     }
 
     /// This replica's position in the list, which determines its epochs.
@@ -87,6 +89,21 @@ impl Replicas {
     pub(crate) fn stand(&self, newest: proto::Publisher, publishing: bool) {
         let now = proto::Standing { newest: Some(newest), publishing };
         self.standing.send_if_modified(|standing| std::mem::replace(standing, now) != now);
+        self.update_role();
+    }
+
+    /// Applies an update of the state that `node` shares.
+    pub(crate) fn merge_shared(&self, node: &NodeName, update: proto::SharedState) {
+        self.exchange.merge(node, update);
+        self.update_role();
+    }
+
+    fn update_role(&self) {
+        self.exchange.update_role(|shared| match self.publisher() {
+            _ if self.publishing() => Role::Publisher,
+            Some((publisher, _)) if shared.contains(&publisher) => Role::Follower(publisher),
+            _ => Role::Unconnected,
+        });
     }
 
     /// Returns once this node does not publish any more.
@@ -151,12 +168,17 @@ impl Replicas {
     }
 
     pub(crate) fn set_up(&self, node: &NodeName, up: Option<Up>) {
+        let down = up.is_none();
         self.up.send_modify(|all| {
             match up {
                 Some(up) => all.insert(node.clone(), up),
                 None => all.remove(node),
             };
         });
+        self.update_role();
+        if down {
+            self.exchange.forget(node);
+        }
     }
 
     /// Every node, for people.

@@ -10,7 +10,7 @@ use prost::Message;
 
 use crate::disk::Disk;
 use crate::error::StartError;
-use crate::gossip::facts::{Facts, Incoming};
+use crate::gossip::facts::{Facts, Incoming, split};
 use crate::gossip::value;
 use crate::proto;
 use crate::proto::value::Body;
@@ -68,8 +68,8 @@ impl Records {
 
     /// The record of what is known of `cluster`.
     pub(crate) fn facts_record(cluster: &ClusterName, facts: &Facts) -> Record {
-        let entry = |(key, raw): (_, &bytes::Bytes)| proto::StoredFact { key: format!("{key}"), value: raw.clone() };
-        let stored = proto::StoredFacts { format: FORMAT, facts: facts.raw().map(entry).collect() };
+        let (facts, records) = split(facts.raw());
+        let stored = proto::StoredFacts { format: FORMAT, facts, records };
         (format!("{FACTS}{cluster}"), Some(stored.encode_to_vec()))
     }
 
@@ -109,7 +109,7 @@ fn read_facts(bytes: &[u8]) -> Result<Facts, String> {
         return Err(format!("it has format {}; this version reads {FORMAT}", stored.format));
     }
     let mut facts = Facts::default();
-    for fact in stored.facts {
+    for fact in stored.facts.into_iter().chain(stored.records) {
         let key = fact.key.parse().map_err(|error| format!("{error}"))?;
         let mut value = value::decode(&fact.value).map_err(|error| error.to_string())?;
         // A place that was back for a minute then has been for longer now, and nobody knows how much.

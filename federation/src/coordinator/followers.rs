@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use portolan_topology::names::{ClusterName, NodeName, ServicePort};
 
 use crate::gossip::facts::{Facts, Incoming};
+use crate::gossip::key::Key;
 use crate::lists::subscribe::ListEvent;
 use crate::nodes::frames::{self, Needs};
 use crate::nodes::{OfClients, Outbox};
-use crate::proto;
 use crate::proto::follow_response::Frame;
 
 /// All of them.
@@ -16,7 +17,7 @@ use crate::proto::follow_response::Frame;
 pub(super) struct Followers {
     all: BTreeMap<NodeName, Follower>,
     /// New values of clusters, that have not been told yet.
-    news: BTreeMap<ClusterName, Vec<proto::StoredFact>>,
+    news: BTreeMap<ClusterName, Vec<(Key, Bytes)>>,
     /// Clusters of which everything is to be told.
     whole: BTreeSet<ClusterName>,
 }
@@ -104,8 +105,7 @@ impl Followers {
     /// A value is new; it is told with the next batch.
     pub(super) fn news(&mut self, cluster: &ClusterName, incoming: &Incoming) {
         if !self.all.is_empty() {
-            let stored = frames::stored(&incoming.key, &incoming.raw);
-            self.news.entry(cluster.clone()).or_default().push(stored);
+            self.news.entry(cluster.clone()).or_default().push((incoming.key.clone(), incoming.raw.clone()));
         }
     }
 
@@ -122,7 +122,7 @@ impl Followers {
         let mut news = std::mem::take(&mut self.news);
         news.retain(|cluster, _| !whole.contains(cluster));
         let whole = whole.iter().filter_map(|cluster| Some(frames::all_facts(cluster, facts.get(cluster)?)));
-        whole.chain(news.into_iter().map(|(cluster, news)| frames::new_facts(&cluster, news))).collect()
+        whole.chain(news.into_iter().map(|(cluster, news)| frames::new_facts(&cluster, &news))).collect()
     }
 
     /// Forgets what was to be told: another node publishes.

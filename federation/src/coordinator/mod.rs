@@ -25,6 +25,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use crate::error::StartError;
+use crate::exchange::Snapshot;
 use crate::fleet::Build;
 use crate::gossip::facts::Facts;
 use crate::gossip::lag::Lag;
@@ -102,6 +103,8 @@ pub(crate) struct Coordinator {
     /// Heartbeats as gossip showed them last.
     heartbeats: BTreeMap<ClusterName, (proto::Publisher, u64)>,
     clusters: BTreeMap<ClusterName, Arc<RemoteCluster>>,
+    /// The records of the other clusters.
+    remote_records: Snapshot<ClusterName>,
     /// Clusters whose snapshot is out of date.
     changed: BTreeSet<ClusterName>,
     /// Clusters whose facts are newer than their record.
@@ -169,6 +172,7 @@ impl Coordinator {
             states: BTreeMap::new(),
             heartbeats: BTreeMap::new(),
             clusters: BTreeMap::new(),
+            remote_records: Snapshot::default(),
             changed: BTreeSet::new(),
             unsaved: BTreeSet::new(),
             remote,
@@ -207,6 +211,7 @@ impl Coordinator {
         let mut topology = self.shared.topology.clone();
         let mut local: Option<watch::Receiver<Arc<Local>>> = None;
         let mut wanted: Option<watch::Receiver<BTreeSet<ServicePort>>> = None;
+        let mut own_records = self.shared.nodes.exchange.own_records();
         let mut look = interval(LOOK);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut save = interval(SAVE_EVERY);
@@ -263,6 +268,7 @@ impl Coordinator {
                     self.own_wanted = wanted.borrow_and_update().clone();
                     self.want();
                 },
+                Ok(()) = own_records.changed() => self.republish = true,
                 Some(event) = self.list_events.recv() => {
                     self.tell_list(&event);
                     let facts = self.facts.get(&event.cluster);
@@ -345,6 +351,7 @@ impl Coordinator {
         let local = Local { demand, nacked, ..Local::clone(&self.local) };
         let now = Instant::now();
         publisher.advertise(self.build.to_proto());
+        publisher.set_records(self.shared.nodes.exchange.own_records().borrow().clone());
         node.set(|set| publisher.tell(&local, now, set)).await;
         self.published.send_replace(Arc::new(publisher.published(&local)));
     }
@@ -416,7 +423,7 @@ impl Coordinator {
         for cluster in self.states.keys().cloned().collect::<Vec<_>>() {
             let facts = self.facts.entry(cluster.clone()).or_default();
             let Some(publisher) = self.heartbeats.get(&cluster).map(|(publisher, _)| *publisher) else { continue };
-            if facts.agrees() && facts.publisher() == Some(publisher) {
+            if facts.agrees() && facts.records_agree() && facts.publisher() == Some(publisher) {
                 self.disagree.remove(&cluster);
                 continue;
             }
@@ -477,6 +484,7 @@ impl Coordinator {
             self.lists.facts_changed(cluster, facts, Instant::now());
             self.lists.subscribe(cluster, facts);
         }
+        self.hand_out_records(&changed);
         for cluster in changed {
             let Some(state) = self.states.get(&cluster) else { continue };
             let facts = self.facts.get(&cluster).unwrap_or(&nothing);
@@ -488,6 +496,22 @@ impl Coordinator {
         self.tell_news();
         let lists = self.lists.hand_out();
         self.remote.send_replace(Arc::new(Remote { clusters: self.clusters.clone(), lists }));
+    }
+
+    /// Hands out the records of the other clusters, if those of the `changed` ones differ or a cluster has left.
+    fn hand_out_records(&mut self, changed: &BTreeSet<ClusterName>) {
+        let owners = &mut self.remote_records.owners;
+        let before = owners.len();
+        owners.retain(|cluster, _| self.facts.contains_key(cluster));
+        let mut differs = owners.len() < before;
+        for cluster in changed {
+            let Some(facts) = self.facts.get(cluster).filter(|facts| facts.publisher().is_some()) else { continue };
+            differs |= !owners.contains_key(cluster);
+            differs |= owners.entry(cluster.clone()).or_default().replace(facts.records());
+        }
+        if differs {
+            self.shared.nodes.exchange.set_records(&self.remote_records);
+        }
     }
 
     /// What the clients of the whole cluster ask for.

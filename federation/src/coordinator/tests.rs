@@ -1,6 +1,7 @@
 //! Real coordinators and real gossip in simulated time. Messages pass through memory, because an hour of TLS and HTTP/2
 //! would take too long in a debug build.
 
+mod records;
 mod restarts;
 mod status;
 

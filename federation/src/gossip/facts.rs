@@ -34,6 +34,8 @@ pub(crate) struct Facts {
     inventory: Option<(Held, Sum)>,
     /// What an inventory agreed with last. Up to here everything is known: whatever is not held does not exist.
     floor: Version,
+    /// The same for records. They may be missing while the rest is complete, if that came through release 0.1.0.
+    record_floor: Version,
 }
 
 /// A value to take in.
@@ -47,7 +49,8 @@ pub(crate) struct Incoming {
 impl Facts {
     /// Takes a value in, and says whether it changed anything.
     pub(crate) fn apply(&mut self, incoming: Incoming) -> bool {
-        if version(&incoming.value) <= self.floor {
+        let floor = if incoming.key.is_record() { self.record_floor } else { self.floor };
+        if version(&incoming.value) <= floor {
             return false;
         }
         let changed = self.take(incoming);
@@ -77,6 +80,10 @@ impl Facts {
                 .map(|(key, _)| key.clone())
                 .collect();
             for key in gone {
+                // The sender may have lacked it, so it must be accepted again.
+                if key.is_record() {
+                    self.record_floor = Version::default();
+                }
                 self.forget(&key);
             }
         }
@@ -92,11 +99,27 @@ impl Facts {
         (self.publisher != proto::Publisher::default()).then_some(self.publisher)
     }
 
-    /// Whether what is held is what the newest inventory lists.
+    /// Whether what is held, records aside, is what the newest inventory lists.
     pub(crate) fn agrees(&self) -> bool {
-        self.inventory
-            .as_ref()
-            .is_some_and(|(held, sum)| held.version.epoch == self.publisher.epoch && *sum == self.sum)
+        self.listed().is_some_and(|sum| sum.facts == self.sum.facts)
+    }
+
+    /// Whether the records that are held are those that the newest inventory lists.
+    pub(crate) fn records_agree(&self) -> bool {
+        self.listed().is_some_and(|sum| sum.records == self.sum.records)
+    }
+
+    /// What the newest publisher's inventory lists, if it has arrived.
+    fn listed(&self) -> Option<&Sum> {
+        self.inventory.as_ref().filter(|(held, _)| held.version.epoch == self.publisher.epoch).map(|(_, sum)| sum)
+    }
+
+    /// The records, as (topic, key, payload).
+    pub(crate) fn records(&self) -> impl Iterator<Item = (&str, &str, &Bytes)> {
+        self.held.range(Key::Record(String::new(), String::new())..).filter_map(|(key, held)| match (key, &held.body) {
+            (Key::Record(topic, key), Some(Body::Record(payload))) => Some((topic.as_str(), key.as_str(), payload)),
+            _ => None,
+        })
     }
 
     /// Whether values are missing although the inventory that lists them has arrived. A value newer than the inventory proves
@@ -205,9 +228,27 @@ impl Facts {
         }
         let Some((inventory, _)) = &self.inventory else { return };
         self.floor = inventory.version;
-        let floor = self.floor;
-        self.held.retain(|_, held| held.version.epoch == floor.epoch && (held.body.is_some() || held.version > floor));
+        if self.records_agree() {
+            self.record_floor = self.floor;
+        }
+        let (epoch, floor, record_floor) = (self.floor.epoch, self.floor, self.record_floor);
+        self.held.retain(|key, held| {
+            let floor = if key.is_record() { record_floor } else { floor };
+            held.version.epoch == epoch && (held.body.is_some() || held.version > floor)
+        });
     }
+}
+
+/// Splits values into those that every release reads, and records. Messages and files keep the two apart.
+pub(crate) fn split<'a>(
+    values: impl Iterator<Item = (&'a Key, &'a Bytes)>,
+) -> (Vec<proto::StoredFact>, Vec<proto::StoredFact>) {
+    let (mut facts, mut records) = (Vec::new(), Vec::new());
+    for (key, raw) in values {
+        let part = if key.is_record() { &mut records } else { &mut facts };
+        part.push(proto::StoredFact { key: key.to_string(), value: raw.clone() });
+    }
+    (facts, records)
 }
 
 /// Whether a body is of the kind that its key names.
@@ -219,6 +260,7 @@ fn fits(key: &Key, body: Option<&Body>) -> bool {
             | (Key::Ports(_), Some(Body::Ports(_)))
             | (Key::Demand(..), Some(Body::Demand(_)))
             | (Key::About, Some(Body::About(_)))
+            | (Key::Record(..), Some(Body::Record(_)))
     )
 }
 

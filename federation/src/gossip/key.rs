@@ -18,6 +18,14 @@ pub(crate) enum Key {
     About,
     /// How many of the above there are, and a hash over them.
     Inventory,
+    /// An opaque record, by topic and key. Release 0.1.0 ignores these.
+    Record(String, String),
+}
+
+impl Key {
+    pub(crate) fn is_record(&self) -> bool {
+        matches!(self, Self::Record(..))
+    }
 }
 
 /// The text is no key that we know. A newer peer may have more kinds: such keys are left alone.
@@ -37,6 +45,7 @@ impl fmt::Display for Key {
             Self::Ports(service) => write!(f, "ports/{service}"),
             Self::About => f.write_str("about"),
             Self::Inventory => f.write_str("inventory"),
+            Self::Record(topic, key) => write!(f, "record/{topic}/{key}"),
         }
     }
 }
@@ -46,6 +55,9 @@ impl FromStr for Key {
 
     fn from_str(text: &str) -> Result<Self, UnknownKey> {
         let unknown = || UnknownKey(text.to_owned());
+        if let Some((topic, key)) = text.strip_prefix("record/").and_then(|rest| rest.split_once('/')) {
+            return Ok(Self::Record(topic.to_owned(), key.to_owned()));
+        }
         let mut parts = text.split('/');
         let kind = parts.next().unwrap_or_default();
         let service = parts.next().map(|part| part.parse::<ServiceId>().map_err(|_| unknown())).transpose()?;
@@ -78,6 +90,7 @@ mod tests {
             "ports/a.b",
             "about",
             "inventory",
+            "record/topic/any key/at:all",
         ] {
             assert_eq!(text.parse::<Key>().unwrap().to_string(), text);
         }

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::key::Key;
 use super::value::{FORMAT, MAX_BODY_LEN, ServiceStamp, Sum, Version, service_of_fact};
+use crate::exchange::{MAX_RECORD, MAX_RECORD_KEY, Topics};
 use crate::model::{Local, PolicyStanding, Role};
 use crate::proto;
 use crate::proto::value::Body;
@@ -59,6 +60,10 @@ pub(crate) struct Publisher {
     build: Option<proto::Build>,
     /// The last published description of the cluster itself.
     about: Option<Body>,
+    /// The records to publish.
+    records: Topics,
+    /// The records that were published last.
+    last_records: Topics,
     /// By which sequence each of its values was said.
     said: BTreeMap<Key, u64>,
     newest: Newest,
@@ -76,6 +81,8 @@ impl Publisher {
             last: Local::default(),
             build: None,
             about: None,
+            records: Topics::default(),
+            last_records: Topics::default(),
             said: BTreeMap::new(),
             newest: Newest::default(),
             sum: Sum::default(),
@@ -91,6 +98,11 @@ impl Publisher {
     /// Sets the build that the next [`Publisher::tell`] publishes.
     pub(crate) fn advertise(&mut self, build: proto::Build) {
         self.build = Some(build);
+    }
+
+    /// Sets the records that the next [`Publisher::tell`] publishes.
+    pub(crate) fn set_records(&mut self, records: Topics) {
+        self.records = records;
     }
 
     /// Whether there is something to say though nothing changed: a place has recovered.
@@ -155,12 +167,26 @@ impl Publisher {
             let demand = now.map(|rate| Body::Demand(proto::Demand { requests_per_second: *rate }));
             set(self.say(Key::Demand(service.clone(), zone.clone()), demand));
         }
+        self.publish_records(set);
         // One that says nothing else once it is synced is told apart by this from one that has read nothing yet.
         if local.services.synced && (self.sequence > first || !before.services.synced) {
             let value = self.value(self.sum.to_inventory());
             set(Outgoing { key: Key::Inventory, value });
         }
         self.last = now;
+    }
+
+    fn publish_records(&mut self, set: &mut dyn FnMut(Outgoing)) {
+        let before = std::mem::replace(&mut self.last_records, self.records.clone());
+        for proto::TopicEntry { topic, key, mut payload } in self.records.since(&before) {
+            if let Some(large) = payload.take_if(|payload| payload.len() > MAX_RECORD || key.len() > MAX_RECORD_KEY) {
+                tracing::warn!(topic, key, bytes = large.len(), "a record is too large to be gossiped; leaving it out");
+            }
+            let key = Key::Record(topic, key);
+            if payload.is_some() || self.said.contains_key(&key) {
+                set(self.say(key, payload.map(Body::Record)));
+            }
+        }
     }
 
     /// What [`Publisher::tell`] sets, all at once.

@@ -72,27 +72,42 @@ pub(crate) fn version(value: &proto::Value) -> Version {
 /// does not depend on order, and follows a change without a look at the rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Sum {
-    pub(crate) count: u64,
+    /// Of the keys that every release reads.
+    pub(crate) facts: Tally,
+    pub(crate) records: Tally,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Tally {
+    count: u64,
     hash: u64,
 }
 
 impl Sum {
     pub(crate) fn add(&mut self, key: &Key, sequence: u64) {
-        self.count += 1;
-        self.hash = self.hash.wrapping_add(hash(key, sequence));
+        let tally = self.tally(key);
+        tally.count += 1;
+        tally.hash = tally.hash.wrapping_add(hash(key, sequence));
     }
 
     pub(crate) fn remove(&mut self, key: &Key, sequence: u64) {
-        self.count = self.count.saturating_sub(1);
-        self.hash = self.hash.wrapping_sub(hash(key, sequence));
+        let tally = self.tally(key);
+        tally.count = tally.count.saturating_sub(1);
+        tally.hash = tally.hash.wrapping_sub(hash(key, sequence));
     }
 
     pub(crate) fn to_inventory(self) -> Body {
-        Body::Inventory(proto::Inventory { count: self.count, hash: self.hash })
+        let Self { facts: Tally { count, hash }, records } = self;
+        Body::Inventory(proto::Inventory { count, hash, record_count: records.count, record_hash: records.hash })
     }
 
     pub(crate) fn of_inventory(inventory: &proto::Inventory) -> Self {
-        Self { count: inventory.count, hash: inventory.hash }
+        let proto::Inventory { count, hash, record_count, record_hash } = *inventory;
+        Self { facts: Tally { count, hash }, records: Tally { count: record_count, hash: record_hash } }
+    }
+
+    fn tally(&mut self, key: &Key) -> &mut Tally {
+        if key.is_record() { &mut self.records } else { &mut self.facts }
     }
 }
 

@@ -201,6 +201,14 @@ impl Follow {
                 }
                 return Ok(());
             }
+            Some(Frame::Shared(update)) => {
+                self.shared.nodes.merge_shared(&self.node, update);
+                return Ok(());
+            }
+            Some(Frame::Message(message)) => {
+                self.shared.nodes.exchange.deliver(&self.node, &message.topic, message.payload);
+                return Ok(());
+            }
             Some(frame) => match frames::told(frame) {
                 Ok(Some(told)) => NodeEvent::Told { node: self.node.clone(), told },
                 Ok(None) => return Ok(()),

@@ -11,7 +11,7 @@ use prost::Message;
 
 use super::{Demand, OfClients, Told};
 use crate::fleet::Build;
-use crate::gossip::facts::{Facts, Incoming};
+use crate::gossip::facts::{Facts, Incoming, split};
 use crate::gossip::key::Key;
 use crate::gossip::value;
 use crate::lists::resource::{self, Place};
@@ -94,19 +94,18 @@ fn demand_of_proto(demand: Vec<proto::ZoneDemand>) -> Demand {
 
 /// Everything that is held of a cluster's facts.
 pub(crate) fn all_facts(cluster: &ClusterName, facts: &Facts) -> Frame {
-    let stored = facts.raw().map(|(key, raw)| stored(key, raw)).collect();
     // What is held may be the first half of what there is: then it does not say what was removed.
-    Frame::Facts(proto::ClusterFacts { cluster: cluster.to_string(), facts: stored, whole: facts.agrees() })
+    facts_frame(cluster, facts.raw(), facts.agrees())
 }
 
 /// Values of a cluster that are new.
-pub(crate) fn new_facts(cluster: &ClusterName, facts: Vec<proto::StoredFact>) -> Frame {
-    Frame::Facts(proto::ClusterFacts { cluster: cluster.to_string(), facts, whole: false })
+pub(crate) fn new_facts(cluster: &ClusterName, values: &[(Key, Bytes)]) -> Frame {
+    facts_frame(cluster, values.iter().map(|(key, raw)| (key, raw)), false)
 }
 
-/// One value, as it was received.
-pub(crate) fn stored(key: &Key, raw: &Bytes) -> proto::StoredFact {
-    proto::StoredFact { key: key.to_string(), value: raw.clone() }
+fn facts_frame<'a>(cluster: &ClusterName, values: impl Iterator<Item = (&'a Key, &'a Bytes)>, whole: bool) -> Frame {
+    let (facts, records) = split(values);
+    Frame::Facts(proto::ClusterFacts { cluster: cluster.to_string(), facts, whole, records })
 }
 
 pub(crate) fn states(states: &[StateOf]) -> Frame {
@@ -150,17 +149,18 @@ pub(crate) fn told(frame: Frame) -> Result<Option<Told>, FrameError> {
         Frame::Clients(proto::TotalOfClients { demand, nacked }) => {
             Told::Clients(OfClients { demand: demand_of_proto(demand), nacked })
         }
-        Frame::Standing(_) | Frame::Policy(_) => return Ok(None),
+        Frame::Standing(_) | Frame::Policy(_) | Frame::Shared(_) | Frame::Message(_) => return Ok(None),
     }))
 }
 
 fn facts_of(said: proto::ClusterFacts) -> Result<FactsOf, FrameError> {
     let cluster = ClusterName::new(&said.cluster).map_err(|error| unreadable("a cluster's name")(error.to_string()))?;
-    let all = said.facts.len();
+    let all = said.facts.len() + said.records.len();
     // A newer peer may have more kinds of keys and formats; what it says of those is left alone.
     let facts: Vec<_> = said
         .facts
         .into_iter()
+        .chain(said.records)
         .filter_map(|fact| {
             let value = value::decode(&fact.value).ok()?;
             Some(Incoming { key: fact.key.parse().ok()?, value, raw: fact.value })
@@ -260,7 +260,7 @@ mod tests {
     #[test]
     fn facts_of_a_newer_node_are_not_taken_for_all() {
         let newer = proto::StoredFact { key: "later/a.b".to_owned(), value: Bytes::from_static(b"?") };
-        let said = proto::ClusterFacts { cluster: "b".to_owned(), facts: vec![newer], whole: true };
+        let said = proto::ClusterFacts { cluster: "b".to_owned(), facts: vec![newer], whole: true, records: vec![] };
         let Ok(Some(Told::Facts(read))) = told(Frame::Facts(said)) else { panic!("no facts") };
         assert_eq!(read, FactsOf { cluster: cluster("b"), facts: Vec::new(), whole: false });
     }

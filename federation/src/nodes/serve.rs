@@ -14,9 +14,9 @@ use super::frames::Needs;
 use super::{NodeEvent, OUTBOX};
 use crate::peers::{HEARTBEAT, SILENCE, Shared, identity};
 use crate::policy::{Feed, Policy};
-use crate::proto;
 use crate::proto::follow_response::Frame;
 use crate::tls::{PeerIdentity, Refusal};
+use crate::{exchange, fleet, proto};
 
 /// Frames that may wait for the connection.
 const FRAMES: usize = 16;
@@ -130,6 +130,9 @@ impl Stream<'_> {
         if self.events.send(follows).await.is_err() {
             return Status::unavailable("shutting down");
         }
+        let build = first.needs.as_ref().and_then(|needs| needs.build.as_ref());
+        let supported = build.is_some_and(|build| build.features.iter().any(|feature| feature == fleet::EXCHANGE));
+        let mut exchange = supported.then(|| self.shared.nodes.exchange.feed(&self.node));
         if let Err(status) = self.take(first).await {
             return status;
         }
@@ -164,6 +167,11 @@ impl Stream<'_> {
                     Some(batch) => batch,
                     None => return Status::resource_exhausted("the follower fell too far behind; reconnect"),
                 },
+                frame = exchanged(&mut exchange) => match frame {
+                    // Messages are lossy, and must not queue up ahead of heartbeats.
+                    Frame::Message(_) if self.out.capacity() < FRAMES / 2 => continue,
+                    frame => vec![frame],
+                },
             };
             for frame in frames {
                 let response = proto::FollowResponse { sender: Some(self.shared.sender()), frame: Some(frame) };
@@ -183,6 +191,13 @@ impl Stream<'_> {
             self.events.send(event).await.map_err(|_| Status::unavailable("shutting down"))?;
         }
         Ok(())
+    }
+}
+
+async fn exchanged(feed: &mut Option<exchange::Feed>) -> Frame {
+    match feed {
+        Some(feed) => feed.next().await,
+        None => std::future::pending().await,
     }
 }
 

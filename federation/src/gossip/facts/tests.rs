@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use prost::Message;
 
 use super::*;
+use crate::exchange::Topics;
 use crate::gossip::publish::{Outgoing, Publisher};
 use crate::model::Local;
 
@@ -43,10 +44,19 @@ fn said(history: &[Vec<Vec<Option<u8>>>]) -> Vec<Incoming> {
         let publisher = proto::Publisher { epoch: epoch as u64 + 1, incarnation: 100 + epoch as u64 };
         let mut publisher = Publisher::new(publisher);
         for state in states {
-            all.extend(publisher.update(&local(state)).into_iter().map(incoming));
+            all.extend(publish(&mut publisher, state).into_iter().map(incoming));
         }
     }
     all
+}
+
+/// Publishes [`local`], and a record for each of its services.
+fn publish(publisher: &mut Publisher, counts: &[Option<u8>]) -> Vec<Outgoing> {
+    let entries = counts.iter().enumerate().filter_map(|(n, count)| Some((format!("s{n}"), vec![(*count)?].into())));
+    let mut records = Topics::default();
+    records.set("topic", entries.collect());
+    publisher.set_records(records);
+    publisher.update(&local(counts))
 }
 
 fn incoming(Outgoing { key, value }: Outgoing) -> Incoming {
@@ -94,8 +104,7 @@ proptest! {
         let last = history.last().and_then(|states| states.last()).unwrap();
         prop_assert!(facts.agrees() && facts.complete());
         let mut fresh = Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 });
-        let expected: BTreeMap<_, _> = fresh
-            .update(&local(last))
+        let expected: BTreeMap<_, _> = publish(&mut fresh, last)
             .into_iter()
             .filter(|outgoing| outgoing.key != Key::Inventory)
             .map(|outgoing| (outgoing.key, outgoing.value.body.unwrap()))
@@ -115,6 +124,33 @@ proptest! {
         let mut facts = told(got);
         facts.reconcile(newest_state(&values));
         prop_assert!(facts.agrees() && facts.complete());
+        prop_assert_eq!(held(&facts), held(&told(values)));
+    }
+
+    /// Release 0.1.0 drops records, and so passes none to the replicas that follow it or start on its disk.
+    #[test]
+    fn the_rest_is_complete_without_records_and_they_can_arrive_later(history in histories()) {
+        let values = said(&history);
+        let (records, rest): (Vec<_>, Vec<_>) = values.iter().cloned().partition(|value| value.key.is_record());
+        let mut facts = told(rest);
+        prop_assert!(facts.agrees() && facts.complete());
+        for record in newest_state(&records) {
+            facts.apply(record);
+        }
+        prop_assert!(facts.records_agree());
+        prop_assert_eq!(held(&facts), held(&told(values)));
+    }
+
+    #[test]
+    fn records_that_a_whole_state_lacked_are_accepted_again(history in histories()) {
+        let values = newest_state(&said(&history));
+        let (records, rest): (Vec<_>, Vec<_>) = values.iter().cloned().partition(|value| value.key.is_record());
+        let mut facts = told(said(&history));
+        facts.reconcile(rest);
+        prop_assert_eq!(facts.records().count(), 0);
+        for record in records {
+            facts.apply(record);
+        }
         prop_assert_eq!(held(&facts), held(&told(values)));
     }
 

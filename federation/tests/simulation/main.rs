@@ -1,7 +1,9 @@
 //! Three federations in one simulated network, in simulated time: a partition, and what comes after.
 #![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
 
+#[path = "../common/mod.rs"]
 mod common;
+mod exchange;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
