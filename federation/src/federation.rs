@@ -99,6 +99,13 @@ impl Federation {
         let _ = self.commands.send(Command::Heed(hanging));
     }
 
+    /// Records that this cluster's clients have just reported successful calls to `clusters`, in reports that cover at most
+    /// the last 2 seconds. A cluster whose control plane is silent is not marked failed while such reports arrive, whatever
+    /// the probes find. On the publisher, include the clients of every replica.
+    pub fn calls_succeeded(&self, clusters: BTreeSet<ClusterName>) {
+        let _ = self.commands.send(Command::Succeeded(clusters));
+    }
+
     /// Policy: what this node has applied, and the way to write.
     #[must_use]
     pub fn policy(&self) -> &Policy {

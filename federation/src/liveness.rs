@@ -1,7 +1,8 @@
 //! Failure detection for other clusters. A silent control plane does not mean that its cluster is down: a cluster is marked
-//! failed only when probes of its endpoints fail, or when it reports a failure itself.
+//! failed only when probes of its endpoints fail, or when it reports a failure itself. Successful calls overrule the
+//! probes, because a NetworkPolicy may admit the clients and block the control plane.
 //!
-//! Pure: heartbeats and probe results go in with their times, and liveness states come out.
+//! Pure: heartbeats, probe results and successful calls go in with their times, and liveness states come out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,6 +21,13 @@ const PROBE_AGAIN: Duration = Duration::from_millis(500);
 const PROBE_EVERY: Duration = Duration::from_secs(5);
 /// Rounds in a row in which nothing answered that corroborate a death.
 const CORROBORATED: u32 = 2;
+/// How long a report of successful calls delays a failure: until the next report is overdue.
+const NEXT_REPORT: Duration = Duration::from_millis(1500);
+/// A success that is reported after this much silence happened during the silence, so the endpoints outlive their control
+/// plane.
+const OUTLIVES_AFTER: Duration = Duration::from_secs(3);
+/// How long such a success overrules the probes. Calls may be sparse.
+const OUTLIVES_FOR: Duration = Duration::from_secs(10);
 /// Fewer clusters cannot tell a lost world from a lost self.
 const ISOLATION_NEEDS: usize = 3;
 
@@ -71,6 +79,8 @@ struct Peer {
     /// `None`: a round is under way.
     next_probe: Option<Instant>,
     failed: bool,
+    /// Until when successful calls overrule the probes.
+    serves_until: Option<Instant>,
 }
 
 impl Peer {
@@ -85,6 +95,7 @@ impl Peer {
             hangs: false,
             next_probe: Some(now + SUSPECT_AFTER),
             failed: false,
+            serves_until: None,
         }
     }
 
@@ -198,6 +209,16 @@ impl Monitor {
         peer.next_probe = Some(now + wait);
     }
 
+    /// Clients have just reported successful calls to `cluster`.
+    pub(crate) fn succeeded(&mut self, cluster: &ClusterName, now: Instant) {
+        let Some(peer) = self.peers.get_mut(cluster) else { return };
+        let outlives = now.duration_since(peer.since) >= OUTLIVES_AFTER;
+        peer.serves_until = Some(now + if outlives { OUTLIVES_FOR } else { NEXT_REPORT });
+        if outlives {
+            (peer.failed, peer.hangs) = (false, false);
+        }
+    }
+
     /// The clusters that are to be probed now. Each is named once, until its round has ended.
     pub(crate) fn due(&mut self, now: Instant) -> Vec<ClusterName> {
         let due =
@@ -221,7 +242,8 @@ impl Monitor {
             }
         }
         let states = self.peers.iter_mut().map(|(cluster, peer)| {
-            if !isolated && peer.quiet(now) && peer.dead_rounds >= CORROBORATED {
+            let serves = peer.serves_until.is_some_and(|until| now < until);
+            if !isolated && !serves && peer.quiet(now) && peer.dead_rounds >= CORROBORATED {
                 peer.failed = true;
             }
             let quiet_for = now.duration_since(peer.since);

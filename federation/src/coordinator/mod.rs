@@ -64,6 +64,7 @@ pub(crate) enum Command {
     Publish(watch::Receiver<Arc<Local>>),
     Want(watch::Receiver<BTreeSet<ServicePort>>),
     Heed(watch::Receiver<BTreeSet<ClusterName>>),
+    Succeeded(BTreeSet<ClusterName>),
 }
 
 /// The newest publisher of each cluster, shared with the streams that tell it in their hello.
@@ -237,6 +238,9 @@ impl Coordinator {
                         wanted = Some(receiver);
                     }
                     Command::Heed(receiver) => self.hanging = receiver,
+                    Command::Succeeded(clusters) => {
+                        clusters.iter().for_each(|cluster| self.monitor.succeeded(cluster, Instant::now()));
+                    }
                 },
                 Ok(()) = election.changed() => {
                     let election = election.borrow_and_update().clone();

@@ -70,6 +70,35 @@ impl World {
     }
 }
 
+/// The times, in quarter seconds, at which `b` fails or stops being failed. It is silent from 0 on, its probes come to
+/// `round`, and successful calls to it are reported whenever `reported` says so.
+fn failed_changes(round: Round, reported: impl Fn(u32) -> bool) -> Vec<u32> {
+    let mut world = World::new(&["b", "c"]);
+    let mut failed = false;
+    let changes = (0..400).filter(|quarter| {
+        let seconds = f64::from(*quarter) / 4.0;
+        let now = world.at(seconds);
+        if reported(*quarter) {
+            world.monitor.succeeded(&name("b"), now);
+        }
+        let is_failed = world.run_hanging(now, seconds, &["c"], "", |_| round)["b"] == Liveness::Failed;
+        std::mem::replace(&mut failed, is_failed) != is_failed
+    });
+    changes.collect()
+}
+
+#[tokio::test]
+async fn successful_calls_overrule_blocked_probes() {
+    for round in [SILENT, REFUSED] {
+        let each_second = |until: u32| move |quarter| quarter % 4 == 0 && quarter <= until;
+        assert_eq!(failed_changes(round, |_| false), [10]);
+        assert_eq!(failed_changes(round, each_second(400)), [0; 0], "the endpoints keep serving");
+        assert_eq!(failed_changes(round, each_second(4)), [10], "the last report before an outage delays nothing");
+        assert_eq!(failed_changes(round, each_second(80)), [120], "the endpoints die later");
+        assert_eq!(failed_changes(round, |quarter| quarter >= 40 && quarter % 32 == 8), [10, 40], "sparse calls");
+    }
+}
+
 #[tokio::test]
 async fn silence_alone_never_fails_a_cluster() {
     for round in [NO_ENDPOINTS, ANSWERS] {
