@@ -14,6 +14,7 @@ pub mod kube;
 mod liveness;
 mod local_state;
 pub mod lrs;
+pub mod overrides;
 mod policy;
 mod ports;
 pub mod publishing;

@@ -8,6 +8,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::HeaderMap;
 use axum::routing::{delete, post};
 use axum::{Json, Router};
+use serde_json::{Value, json};
 
 use super::Admin;
 use crate::policy::{Refusal, WriteOptions, Writer, Written};
@@ -30,6 +31,23 @@ async fn end(
     Path(scope): Path<String>,
     Query(options): Query<WriteOptions>,
     headers: HeaderMap,
-) -> Result<Json<Written>, Refusal> {
-    admin.policy.undrain(&scope, &options, Writer::of(&headers)).await.map(Json)
+) -> Result<Json<Value>, Refusal> {
+    let ended = admin.policy.undrain(&scope, &options, Writer::of(&headers)).await;
+    // Neither kind of drain ends the other.
+    let drains = |scope| admin.own_overrides().iter().any(|local| local.spec.is_drain_of(&scope));
+    let note = scope.parse().is_ok_and(drains).then(|| {
+        format!(
+            "cluster {} has a local drain of {scope}; end it with `portolan undrain {scope} --local`",
+            admin.cluster
+        )
+    });
+    match (ended, note) {
+        (Ok(written), note) => {
+            let mut answer = json!(written);
+            answer["warnings"].as_array_mut().into_iter().zip(note).for_each(|(all, note)| all.push(note.into()));
+            Ok(Json(answer))
+        }
+        (Err(refusal), Some(note)) => Err(refusal.followed_by(&note)),
+        (Err(refusal), None) => Err(refusal),
+    }
 }

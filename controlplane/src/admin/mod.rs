@@ -9,6 +9,7 @@ mod health;
 mod loads;
 mod metrics;
 pub mod model;
+mod overrides;
 mod policy;
 mod recovery;
 mod refusal;
@@ -32,6 +33,7 @@ use crate::gateway::conditions::Statuses;
 use crate::kube::api::mirror::Forbidden;
 use crate::liveness::Liveness;
 use crate::lrs::store::LoadStore;
+use crate::overrides::Overrides;
 use crate::policy::PolicyService;
 use crate::ports::Addresses;
 use crate::readiness::Readiness;
@@ -58,6 +60,7 @@ pub(crate) struct Admin {
     pub(crate) catalog: Arc<LiveCatalog>,
     pub(crate) gateways: watch::Receiver<Arc<Statuses>>,
     pub(crate) policy: PolicyService,
+    pub(crate) overrides: Overrides,
     /// What of Kubernetes RBAC does not allow to be watched, besides what the source says.
     pub(crate) forbidden: Forbidden,
     pub(crate) federation: Arc<Federation>,
@@ -72,6 +75,7 @@ pub(crate) fn router(admin: Arc<Admin>) -> Router {
         .merge(api::router(admin.clone()))
         .merge(policy::router(admin.clone()))
         .merge(drain::router(admin.clone()))
+        .merge(overrides::router(admin.clone()))
         .merge(recovery::router(admin.clone()))
         .merge(voters::router(admin))
 }

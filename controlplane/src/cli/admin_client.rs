@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::error::ErrorKind;
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Bytes;
@@ -17,6 +18,7 @@ use serde_json::Value;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::forward::{Forwarded, InCluster};
+use crate::policy::drain::local::shell_flag;
 
 /// The timeout of a read.
 const READ_LIMIT: Duration = Duration::from_secs(30);
@@ -47,6 +49,8 @@ pub(super) struct At {
     pub(super) cluster: InCluster,
     /// Whether that way is meant.
     pub(super) in_cluster: bool,
+    /// The flags that selected it, to repeat in a suggested command.
+    flags: String,
 }
 
 impl FromArgMatches for At {
@@ -59,7 +63,12 @@ impl FromArgMatches for At {
                         PORTOLAN_NAMESPACE) name two control planes: give one";
             return Err(clap::Error::raw(ErrorKind::ArgumentConflict, both));
         }
-        Ok(Self { address, cluster, in_cluster: by_cluster > by_address })
+        let flag = |id: &str| {
+            let typed = matches.value_source(id) == Some(ValueSource::CommandLine);
+            Some(shell_flag(id, &matches.get_raw(id).filter(|_| typed)?.next()?.to_string_lossy()))
+        };
+        let flags = ["address", "context", "namespace", "kubeconfig", "pod"].into_iter().filter_map(flag).collect();
+        Ok(Self { address, cluster, in_cluster: by_cluster > by_address, flags })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -142,11 +151,13 @@ impl At {
         let limit = if request.method() == Method::GET { READ_LIMIT } else { WRITE_LIMIT };
         let dry_run = request.uri().query().is_some_and(|query| query.split('&').any(|it| it == "dryRun=true"));
         let writes = request.method() != Method::GET && !dry_run;
+        let check = if request.uri().path().starts_with("/api/v1/overrides") { "status" } else { "policy history" };
         let answer = tokio::time::timeout(limit, self.send(request)).await;
         match answer.unwrap_or_else(|_| Err(NoResponse::Timeout { at: self.to_string(), limit }.into())) {
             Err(error) if writes && error.is::<NoResponse>() => {
-                bail!("{error:#}; the outcome is unknown; check with `portolan policy history`")
+                bail!("{error:#}; the outcome is unknown; check with `portolan {check}`")
             }
+            Err(error) if error.is::<Suggestion>() => bail!("{error}{}", self.flags),
             answer => answer,
         }
     }
@@ -211,6 +222,11 @@ enum NoResponse {
     Timeout { at: String, limit: Duration },
 }
 
+/// A refusal whose message ends with a command to run instead.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Suggestion(String);
+
 /// Asks over a connection to an admin port.
 async fn over(stream: BoxStream, request: Request<Full<Bytes>>, at: &str) -> anyhow::Result<Value> {
     let broken = |source| NoResponse::Broken { at: at.to_owned(), source };
@@ -224,7 +240,8 @@ async fn over(stream: BoxStream, request: Request<Full<Bytes>>, at: &str) -> any
     match answer {
         Ok(answer) if status.is_success() => Ok(answer),
         Ok(Value::Object(refusal)) if refusal.get("error").is_some_and(Value::is_string) => {
-            bail!("{}", refusal["error"].as_str().unwrap_or_default())
+            let message = refusal["error"].as_str().unwrap_or_default().to_owned();
+            if refusal.contains_key("localCommand") { Err(Suggestion(message).into()) } else { bail!(message) }
         }
         _ => bail!(
             "{at}: unexpected response {status}; check that this is a control plane's admin port, and that its version supports this command"

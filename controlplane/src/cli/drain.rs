@@ -8,8 +8,7 @@ use portolan_topology::policy::Scope;
 use serde_json::{Map, Value, json};
 
 use super::Failure;
-use super::admin_client::{At, Parameters};
-use super::format::Output;
+use super::overrides::Write;
 use super::policy::written;
 
 /// Move traffic away from a region, cluster or zone
@@ -18,10 +17,16 @@ pub(super) struct Drain {
     /// The scope: region=NAME, cluster=NAME or zone=NAME
     #[arg(value_name = "SCOPE")]
     scope: Scope,
-    /// Why it is drained; shown by `policy list -o wide`
-    #[arg(long, value_name = "TEXT")]
-    reason: String,
-    /// How long traffic takes to move away [default: 5m]
+    /// Why it is drained; shown by `policy list -o wide`. Required unless the drain is local
+    #[arg(long, value_name = "TEXT", required_unless_present = "local")]
+    reason: Option<String>,
+    /// Drain for this cluster's clients only. This needs no Raft quorum, expires, and is listed by `status`
+    #[arg(long, conflicts_with_all = ["start_time", "end_time"])]
+    local: bool,
+    /// How long a local drain lasts, at most 168h [default: 1h]
+    #[arg(long = "for", value_name = "DURATION", requires = "local", conflicts_with_all = ["start_time", "end_time"])]
+    duration: Option<DurationText>,
+    /// How long traffic takes to move away [default: 5m, or 0s with --local]
     #[arg(long, value_name = "DURATION")]
     over: Option<DurationText>,
     /// How long traffic takes to return after the drain ends [default: 10m]
@@ -52,29 +57,21 @@ pub(super) struct Undrain {
     /// The scope: region=NAME, cluster=NAME or zone=NAME
     #[arg(value_name = "SCOPE")]
     scope: Scope,
+    /// End this cluster's local drains of the scope instead
+    #[arg(long)]
+    local: bool,
+    /// End only the local drain of exactly these services; repeatable
+    #[arg(long = "service", value_name = "SERVICE.NAMESPACE", requires = "local")]
+    services: Vec<ServiceId>,
     #[command(flatten)]
     write: Write,
 }
 
-#[derive(Debug, Args)]
-struct Write {
-    /// Validate the change without writing it
-    #[arg(long)]
-    dry_run: bool,
-    #[command(flatten)]
-    output: Output,
-    #[command(flatten)]
-    at: At,
-}
-
-impl Write {
-    fn parameters(&self) -> Parameters {
-        Parameters::default().flag("dryRun", self.dry_run)
-    }
-}
-
 impl Drain {
     pub(super) fn run(self) -> Result<(), Failure> {
+        if self.local {
+            return self.write.begin("drains", self.duration, &self.spec());
+        }
         let answer = self.write.at.post("/api/v1/drains", self.write.parameters(), self.spec().to_string())?;
         written(&answer, self.write.output.format)
     }
@@ -83,7 +80,7 @@ impl Drain {
     fn spec(&self) -> Value {
         let given: [(&str, Option<Value>); 9] = [
             ("scope", Some(json!(self.scope))),
-            ("reason", Some(json!(self.reason))),
+            ("reason", self.reason.as_ref().map(|reason| json!(reason))),
             ("services", (!self.services.is_empty()).then(|| json!(self.services))),
             ("percent", self.percent.map(|percent| json!(percent))),
             ("over", self.over.map(|over| json!(over))),
@@ -99,6 +96,9 @@ impl Drain {
 
 impl Undrain {
     pub(super) fn run(self) -> Result<(), Failure> {
+        if self.local {
+            return self.write.end(&format!("drains/{}", self.scope), &self.services);
+        }
         let path = format!("/api/v1/drains/{}", self.scope);
         let answer = self.write.at.delete(&path, self.write.parameters())?;
         written(&answer, self.write.output.format)

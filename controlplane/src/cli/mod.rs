@@ -8,6 +8,7 @@ mod format;
 mod forward;
 mod local;
 mod output;
+mod overrides;
 mod policy;
 mod policy_text;
 mod read;
@@ -52,6 +53,10 @@ enum Command {
     Drain(drain::Drain),
     /// End the drains of a region, cluster or zone
     Undrain(drain::Undrain),
+    /// Turn path health or capacity estimation off in this cluster for a time, and discard what it learned
+    Suspend(overrides::Suspend),
+    /// End a suspension of path health or capacity estimation
+    Resume(overrides::Resume),
     /// Check an installation and its prerequisites, and suggest a fix for each problem
     Check(Box<check::Check>),
     /// Print the bootstrap configuration for an xDS client
@@ -87,6 +92,8 @@ impl Command {
             Self::Policy(policy) => policy.run(),
             Self::Drain(drain) => drain.run(),
             Self::Undrain(undrain) => undrain.run(),
+            Self::Suspend(suspend) => suspend.run(),
+            Self::Resume(resume) => resume.run(),
             Self::Check(check) => check.run(),
             Self::Bootstrap(bootstrap) => bootstrap.run(),
             Self::Topology(command) => command.run(),

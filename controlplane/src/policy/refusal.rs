@@ -48,6 +48,12 @@ impl Refusal {
         self.reason
     }
 
+    /// Adds a line to the message.
+    pub(crate) fn followed_by(mut self, line: &str) -> Self {
+        self.error = format!("{}\n{line}", self.error);
+        self
+    }
+
     /// Adds a field to the answer.
     pub(crate) fn with(mut self, field: &'static str, value: impl Into<Value>) -> Self {
         self.details.push((field, value.into()));

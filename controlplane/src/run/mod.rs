@@ -25,6 +25,7 @@ use crate::catalog::LiveCatalog;
 use crate::config::{Config, Options};
 use crate::kube::controllers::Controllers;
 use crate::liveness::Liveness;
+use crate::overrides::Overrides;
 use crate::ports::{Addresses, PortError};
 use crate::publishing::Publishing;
 use crate::readiness::Readiness;
@@ -182,6 +183,7 @@ async fn start_stages(
 ) -> Result<Running, StartError> {
     let started = Instant::now();
     let mut kube_rng = StdRng::seed_from_u64(rng.random());
+    let overrides_rng = StdRng::seed_from_u64(rng.random());
     let Config {
         cluster,
         node,
@@ -211,7 +213,8 @@ async fn start_stages(
     };
     let federation = Arc::new(portolan_federation::start(federation, net.clone(), disk.clone(), rng).await?);
     let shutdown = CancellationToken::new();
-    let pipeline = Pipeline::start(cluster, node, inputs, federation, net, disk, &shutdown);
+    let overrides = Overrides::start(cluster.clone(), federation.clone(), disk.clone(), overrides_rng).await;
+    let pipeline = Pipeline::start(cluster, node, inputs, federation, overrides, net, disk, &shutdown);
 
     let addresses = listeners.addresses(pipeline.federation.peer_addr());
     let servers = servers::start(listeners, &pipeline, &credentials, started, &shutdown).await?;

@@ -32,6 +32,7 @@ use crate::liveness::Liveness;
 use crate::local_state;
 use crate::lrs::demand;
 use crate::lrs::store::LoadStore;
+use crate::overrides::Overrides;
 use crate::policy::PolicyService;
 use crate::readiness::Readiness;
 use crate::slots::changed;
@@ -101,6 +102,7 @@ pub(super) struct Pipeline {
     pub(super) node: NodeName,
     pub(super) inputs: Inputs,
     pub(super) federation: Arc<Federation>,
+    pub(super) overrides: Overrides,
     pub(super) readiness: Readiness,
     pub(super) catalog: Arc<LiveCatalog>,
     pub(super) catalog_task: AbortOnDropHandle<()>,
@@ -115,11 +117,13 @@ pub(super) struct Pipeline {
 }
 
 impl Pipeline {
+    #[expect(clippy::too_many_arguments, reason = "each is the output of an earlier step of the start")]
     pub(super) fn start(
         cluster: ClusterName,
         node: NodeName,
         inputs: Inputs,
         federation: Arc<Federation>,
+        overrides: Overrides,
         net: Arc<dyn Net>,
         disk: Arc<dyn Disk>,
         shutdown: &CancellationToken,
@@ -180,6 +184,7 @@ impl Pipeline {
             node,
             inputs,
             federation,
+            overrides,
             readiness,
             catalog,
             catalog_task,

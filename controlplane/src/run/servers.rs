@@ -50,6 +50,7 @@ pub(super) async fn start(
         catalog: catalog.clone(),
         gateways: pipeline.gateways.statuses(),
         policy: pipeline.policy.clone(),
+        overrides: pipeline.overrides.clone(),
         forbidden: pipeline.forbidden.clone(),
         federation: pipeline.federation.clone(),
         xds: xds.clone(),

@@ -2,11 +2,13 @@
 
 #[cfg(test)]
 pub(crate) mod fixtures;
+pub(crate) mod local;
 pub(super) mod progress;
 pub(super) mod reach;
 
 use std::collections::BTreeSet;
 
+use jiff::Timestamp;
 use portolan_federation::policy::PolicyChange;
 use portolan_topology::policy::document::parse;
 use portolan_topology::policy::{Drain, PolicyObject, Scope};
@@ -20,15 +22,35 @@ use super::{PolicyService, Refusal, WriteOptions, Writer, Written};
 impl PolicyService {
     /// Writes the Drain whose `spec` is `body`, in JSON.
     pub(crate) async fn drain(&self, body: &[u8], options: &WriteOptions, writer: Writer) -> Result<Written, Refusal> {
-        let spec: Value = serde_json::from_slice(body)
-            .map_err(|error| Refusal::invalid(format!("the body is not a Drain spec in JSON: {error}")))?;
-        // What the scope lacks is told with everything else that is wrong.
-        let metadata = json!({"name": name(&spec).unwrap_or_else(|| "drain".to_owned())});
+        let given = spec_of(body)?;
+        let drain = self.parse_drain(&given)?;
+        let command = local::command(&drain.spec, &given, Timestamp::now());
+        let written = self.write(PolicyChange::Apply(vec![PolicyObject::Drain(drain)]), options, writer).await;
+        written.map_err(|refusal| match refusal.reason() {
+            // The command comes last, so that the command line can add the flags that select this control plane.
+            "ReadOnly" | "LeaderFailed" | "MayBeWritten" => refusal
+                .followed_by(&format!(
+                    "A local drain needs no quorum, and applies to cluster {}'s clients:",
+                    self.cluster
+                ))
+                .followed_by(&format!("  {command}"))
+                .with("localCommand", command),
+            _ => refusal,
+        })
+    }
+
+    /// The Drain with this `spec`, named after its scope and services.
+    fn parse_drain(&self, spec: &Value) -> Result<Drain, Refusal> {
+        // An invalid scope is reported by the parser, together with the other errors.
+        let metadata = json!({"name": name(spec).unwrap_or_else(|| "drain".to_owned())});
         let document = json!({"apiVersion": API_VERSION, "kind": "Drain", "metadata": metadata, "spec": spec});
         let topology = self.topology.borrow().clone();
-        let objects =
+        let mut objects =
             parse("drain", &document.to_string(), Some(&topology)).map_err(|mistakes| without_places(&mistakes))?;
-        self.write(PolicyChange::Apply(objects), options, writer).await
+        match objects.pop() {
+            Some(PolicyObject::Drain(drain)) => Ok(drain),
+            _ => Err(Refusal::invalid("the body is not a Drain spec")),
+        }
     }
 
     /// Deletes every Drain of `scope`.
@@ -53,6 +75,11 @@ impl PolicyService {
         }
         self.write(PolicyChange::Delete(keys), options, writer).await
     }
+}
+
+fn spec_of(body: &[u8]) -> Result<Value, Refusal> {
+    serde_json::from_slice(body)
+        .map_err(|error| Refusal::invalid(format!("the body is not a Drain spec in JSON: {error}")))
 }
 
 /// The name of what a Drain is for. So one for the same services of a place changes what is there, and one for others

@@ -1,0 +1,169 @@
+//! Validates a local drain as a Drain is validated, and words the command that turns a refused Drain into a local one.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use portolan_topology::diagnostic::nearest;
+use portolan_topology::duration::DurationText;
+use portolan_topology::names::ServiceId;
+use portolan_topology::policy::{Drain, DrainSpec, Owner, PolicyObject, PolicySet, StoredPolicy};
+use serde_json::{Value, json};
+
+use super::reach::stranded_at;
+use super::spec_of;
+use crate::overrides::{Active, Effect, MAX_DURATION, MAX_REASON, Override, one_line};
+use crate::policy::{PolicyService, Refusal};
+
+impl PolicyService {
+    /// The local drain whose Drain `spec` is `body`, and warnings about it. `active` are the overrides in effect.
+    pub(crate) fn local_drain(
+        &self,
+        body: &[u8],
+        by: String,
+        active: &Active,
+    ) -> Result<(Override, Vec<String>), Refusal> {
+        let mut spec = spec_of(body)?;
+        let reason = spec["reason"].as_str().unwrap_or_default().trim().to_owned();
+        if let Some(fields) = spec.as_object_mut() {
+            if let Some(field) = ["startTime", "endTime"].into_iter().find(|field| fields.contains_key(*field)) {
+                let error = format!("a local drain has no `{field}`: it starts at once, and `for` sets its duration");
+                return Err(Refusal::invalid(error));
+            }
+            // Unlike a Drain, it needs no reason and has no ramp by default: it is for emergencies.
+            if fields.get("reason").is_none_or(Value::is_string) {
+                fields.insert("reason".to_owned(), json!("none"));
+            }
+            fields.entry("over").or_insert(json!("0s"));
+        }
+        let Drain { name, spec } = self.parse_drain(&spec)?;
+        let drain = Drain { name: format!("local/{name}"), spec };
+        let services = Vec::from_iter(BTreeSet::from_iter(drain.spec.services.iter().flatten().cloned()));
+        self.require_services(&services)?;
+        let warnings = self.check_local_reach(&drain, active)?;
+        let Drain { name, spec: DrainSpec { scope, percent, over, restore_over, .. } } = drain;
+        let effect =
+            Effect::Drain { scope, percent, over: DurationText(over), restore_over: DurationText(restore_over) };
+        Ok((Override { name, effect, services, reason, by, at: Timestamp::now() }, warnings))
+    }
+
+    /// Refuses a service that no cluster is known to have.
+    pub(crate) fn require_services(&self, services: &[ServiceId]) -> Result<(), Refusal> {
+        let inputs = self.catalog.inputs();
+        let remote = inputs.remote.clusters.values().flat_map(|cluster| cluster.services.keys());
+        let known: BTreeSet<_> = inputs.local.services.keys().chain(remote).collect();
+        let Some(unknown) = services.iter().find(|service| !known.contains(service)) else { return Ok(()) };
+        let known: Vec<_> = known.iter().map(ToString::to_string).collect();
+        let fix = match nearest(&unknown.to_string(), known.iter().map(String::as_str)) {
+            Some(meant) => format!("did you mean `{meant}`?"),
+            None => "`portolan services` lists the known services".to_owned(),
+        };
+        Err(Refusal::not_found(format!("unknown service `{unknown}`; {fix}")))
+    }
+
+    /// Refuses a drain that leaves this cluster's clients no endpoints of some service, or warns if it is forced.
+    fn check_local_reach(&self, drain: &Drain, active: &Active) -> Result<Vec<String>, Refusal> {
+        let mut after = PolicySet::clone(&self.raft().set().borrow());
+        for drain in active.0.iter().filter_map(as_drain).chain([drain.clone()]) {
+            let (object, owner, at) = (PolicyObject::Drain(drain), Owner::default(), Timestamp::UNIX_EPOCH);
+            let stored = StoredPolicy { object, owner, created: u64::MAX, revision: u64::MAX, by: String::new(), at };
+            after.objects.insert(stored.object.key(), stored);
+        }
+        let inputs = self.catalog.inputs();
+        let exported = self.exports.borrow().of(&inputs.local);
+        let network = inputs.topology.cluster(&self.cluster).map(|cluster| &cluster.network);
+        let services: Vec<_> = stranded_at(&inputs, &exported, &after, &[drain], Timestamp::now())
+            .into_iter()
+            .filter(|it| it.networks.is_empty() || network.is_some_and(|network| it.networks.contains(network)))
+            .map(|stranded| stranded.service.to_string())
+            .collect();
+        let problem = format!(
+            "the drain leaves {} without other ready endpoints, so the drained endpoints would keep serving",
+            services.join(", ")
+        );
+        match (services.is_empty(), drain.spec.force) {
+            (true, _) => Ok(Vec::new()),
+            (false, true) => Ok(vec![problem]),
+            (false, false) => {
+                let error = format!("{problem}; use --force or `force: true` to drain anyway");
+                Err(Refusal::conflict("LeavesNothing", error).with("services", services))
+            }
+        }
+    }
+}
+
+fn as_drain(local: &Override) -> Option<Drain> {
+    let Effect::Drain { scope, percent, over, restore_over } = local.effect.clone() else { return None };
+    let spec = DrainSpec {
+        scope,
+        services: (!local.services.is_empty()).then(|| local.services.clone()),
+        percent,
+        over: over.0,
+        restore_over: restore_over.0,
+        start_time: None,
+        end_time: None,
+        force: true,
+        reason: local.reason.clone(),
+    };
+    Some(Drain { name: local.name.clone(), spec })
+}
+
+/// The command that drains from `now` on what `spec` would. `given` is that spec as it was sent, without defaults.
+pub(super) fn command(spec: &DrainSpec, given: &Value, now: Timestamp) -> String {
+    let mut flags: Vec<_> = spec.services.iter().flatten().map(|service| ("service", service.to_string())).collect();
+    flags.extend((spec.percent < 100).then(|| ("percent", spec.percent.to_string())));
+    flags.extend((!spec.over.is_zero()).then(|| ("over", DurationText(spec.over).to_string())));
+    flags.extend(
+        given["restoreOver"].is_string().then(|| ("restore-over", DurationText(spec.restore_over).to_string())),
+    );
+    if let Some(end) = spec.end_time {
+        let minutes = u64::try_from(end.as_second() - now.as_second()).unwrap_or_default().div_ceil(60).max(1);
+        flags.push(("for", DurationText(Duration::from_secs(60 * minutes).min(MAX_DURATION)).to_string()));
+    }
+    flags.push(("reason", one_line(spec.reason.trim()).chars().take(MAX_REASON).collect()));
+    let flags: String = flags.iter().map(|(name, value)| shell_flag(name, value)).collect();
+    format!("portolan drain {} --local{}{flags}", spec.scope, if spec.force { " --force" } else { "" })
+}
+
+/// ` --NAME VALUE`, quoted for a POSIX shell.
+pub(crate) fn shell_flag(name: &str, value: &str) -> String {
+    let separator = if value.starts_with('-') { '=' } else { ' ' };
+    if !value.is_empty() && value.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:/@".contains(c)) {
+        format!(" --{name}{separator}{value}")
+    } else {
+        format!(" --{name}{separator}'{}'", value.replace('\'', r"'\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_local_command_keeps_every_setting_and_quotes_the_reason() {
+        let now = Timestamp::UNIX_EPOCH;
+        let mut spec = DrainSpec {
+            scope: "region=us-east".parse().unwrap(),
+            services: None,
+            percent: 100,
+            over: Duration::ZERO,
+            restore_over: Duration::from_secs(30),
+            start_time: None,
+            end_time: None,
+            force: false,
+            reason: "INC-7".to_owned(),
+        };
+        assert_eq!(command(&spec, &json!({}), now), "portolan drain region=us-east --local --reason INC-7");
+        spec.services = Some(vec!["cart.shop".parse().unwrap(), "pay.shop".parse().unwrap()]);
+        (spec.percent, spec.over, spec.force) = (40, Duration::from_secs(300), true);
+        spec.reason = "-it's $down\nagain".to_owned();
+        for (seconds, duration) in [(5_399, "90m"), (-5, "1m"), (99_999_999, "168h")] {
+            spec.end_time = Some(Timestamp::from_second(seconds).unwrap());
+            let expected = format!(
+                "portolan drain region=us-east --local --force --service cart.shop --service pay.shop --percent 40 \
+                 --over 5m --restore-over 30s --for {duration} --reason='-it'\\''s $down again'"
+            );
+            assert_eq!(command(&spec, &json!({"restoreOver": "30s"}), now), expected);
+        }
+    }
+}
