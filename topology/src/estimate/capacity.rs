@@ -5,20 +5,27 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::STEP;
 use super::endpoints::Generation;
 use super::model::{Destination, Sample};
 use crate::feedback::{CapacitySource, Estimate};
 
-/// Rates are sustained if they hold for this many seconds.
-const SUSTAINED: usize = 3;
-/// The seconds of rates that are kept.
-const SECONDS: usize = 30;
-/// For how long a rate that was carried without trouble rules out a lower capacity.
+/// Calls are counted in slots of one step. A report is spread over the slots of the last second, so older slots are complete.
+const SECOND: usize = (1000 / STEP.as_millis()) as usize;
+/// The slots that are kept.
+const SLOTS: usize = 30 * SECOND;
+/// A rate is sustained if it holds for this many slots.
+const SUSTAINED: usize = 2 * SECOND;
+/// A rate is carried without trouble if it holds for this many slots.
+const CARRIED: usize = 10 * SECOND;
+/// For how long a rate that was carried without trouble is not replaced by a lower one.
 const PROVEN: Duration = Duration::from_secs(600);
 /// Successes collapse in deep overload, so one overload lowers the estimate to no less than this fraction.
 const LARGEST_FALL: f64 = 0.7;
 /// Without overload, a learned capacity rises by this fraction per minute.
 const RISE: f64 = 0.01;
+/// The same if successes collapsed in the overload, which makes the figure too low.
+const RISE_AFTER_COLLAPSE: f64 = 0.1;
 const EXPIRY: Duration = Duration::from_secs(3600);
 /// Reported utilization is smoothed over this many seconds: it lags behind the load.
 const SMOOTHING: f64 = 5.0;
@@ -36,130 +43,160 @@ const DEAD_BAND: f64 = 0.05;
 #[serde(default)]
 pub(super) struct Capacity {
     pub(super) estimate: Option<Estimate>,
-    learned: Option<Learned>,
+    learned: Option<Measured>,
+    /// Whether successes collapsed in the overload from which it was learned.
+    collapsed: bool,
     /// When utilization last gave a capacity.
     #[serde(skip)]
     reported_at: Duration,
-    /// The second that is being counted.
+    /// The reports since the last step.
     #[serde(skip)]
-    current: Second,
-    /// Calls per endpoint in the last seconds, oldest first.
+    pending: Slot,
+    /// Oldest first, with the number of the newest.
     #[serde(skip)]
-    rates: VecDeque<Rate>,
-    /// The highest rate that was sustained without trouble, and when.
+    slots: (VecDeque<Slot>, u64),
+    /// The highest success rate per endpoint that was carried without trouble.
     #[serde(skip)]
-    proven: (f64, Duration),
+    proven: Option<Measured>,
     /// Moving averages of successes per endpoint, of utilization, and of the calls that reported it.
     #[serde(skip)]
-    smoothed: Option<[f64; 3]>,
+    smoothed: [f64; 3],
 }
 
+/// Calls per second and endpoint.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Learned {
+struct Measured {
     per_endpoint: f64,
     at: Duration,
     generation: Generation,
 }
 
+/// Calls per second.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-struct Second {
-    number: u64,
+struct Slot {
     issued: f64,
     succeeded: f64,
     /// The calls that reported utilization, and its sum over them.
     reporting: f64,
     utilization: f64,
+    /// What other clusters send, and the endpoints' weight, at that time.
+    remote: f64,
+    weight: f64,
+    troubled: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq)]
-struct Rate {
-    issued: f64,
-    succeeded: f64,
-    troubled: bool,
+impl Slot {
+    fn add(&mut self, other: &Self) {
+        self.issued += other.issued;
+        self.succeeded += other.succeeded;
+        self.reporting += other.reporting;
+        self.utilization += other.utilization;
+    }
+
+    /// All calls per endpoint.
+    fn load(&self) -> f64 {
+        (self.issued + self.remote) / self.weight
+    }
+
+    /// All successes per endpoint, if other clusters' calls fare like ours.
+    fn served(&self) -> f64 {
+        let ratio = if self.issued > 0.0 { (self.succeeded / self.issued).min(1.0) } else { 1.0 };
+        (self.succeeded + self.remote * ratio) / self.weight
+    }
 }
 
 impl Capacity {
     pub(super) fn record(&mut self, sample: &Sample) {
         // A client that could not report for a while sends all of it at once.
-        let seconds = sample.interval.as_secs_f64().round().max(1.0);
-        self.current.issued += sample.issued as f64 / seconds;
-        self.current.succeeded += sample.succeeded as f64 / seconds;
-        if let Some(utilization) = sample.utilization.filter(|it| it.is_finite() && *it >= 0.0) {
-            self.current.reporting += sample.succeeded as f64;
-            self.current.utilization += sample.succeeded as f64 * utilization;
-        }
+        let seconds = sample.interval.as_secs_f64().max(1.0);
+        let (issued, succeeded) = (sample.issued as f64 / seconds, sample.succeeded as f64 / seconds);
+        let utilization = sample.utilization.filter(|it| it.is_finite() && *it >= 0.0);
+        let (reporting, utilization) = utilization.map_or((0.0, 0.0), |it| (succeeded, succeeded * it));
+        self.pending.add(&Slot { issued, succeeded, reporting, utilization, ..Slot::default() });
     }
 
     /// `troubled`: some path to the destination is not healthy. `relieved`: one did better when its load was reduced.
     pub(super) fn step(&mut self, destination: &Destination, troubled: bool, relieved: bool, now: Duration) {
-        if destination.weight <= 0.0 {
-            self.current = Second::default();
+        let pending = std::mem::take(&mut self.pending);
+        let number = slot_number(now);
+        let new = number.saturating_sub(std::mem::replace(&mut self.slots.1, number)).min(SLOTS as u64) as usize;
+        let unused = pending == Slot::default() && self.slots.0.iter().all(|slot| slot.issued == 0.0);
+        if destination.weight <= 0.0 || (unused && self.estimate.is_none()) {
+            self.slots.0.clear();
             return;
         }
-        if relieved {
+        let slots = &mut self.slots.0;
+        let empty = Slot { remote: destination.remote_load, weight: destination.weight, troubled, ..Slot::default() };
+        slots.extend(std::iter::repeat_n(empty, new));
+        slots.drain(..slots.len().saturating_sub(SLOTS));
+        slots.iter_mut().rev().take(SECOND).for_each(|slot| slot.add(&pending));
+        for measured in [&mut self.learned, &mut self.proven] {
+            measured.take_if(|it| now > it.at + EXPIRY || it.generation.is_replaced_by(&destination.endpoints));
+        }
+        self.prove(destination, now);
+        if relieved && self.is_pressed() && self.peak(Slot::served) > 0.0 {
             self.learn(destination, now);
         }
-        if self.current.number == now.as_secs() {
-            return;
-        }
-        let second = std::mem::replace(&mut self.current, Second { number: now.as_secs(), ..Second::default() });
-        let per_endpoint =
-            |calls: f64| (calls + destination.remote_load * calls / second.issued.max(1.0)) / destination.weight;
-        let rate = Rate { issued: per_endpoint(second.issued), succeeded: per_endpoint(second.succeeded), troubled };
-        if self.rates.len() == SECONDS {
-            self.rates.pop_front();
-        }
-        self.rates.push_back(rate);
-        self.prove(now);
-        self.learned.take_if(|it| now > it.at + EXPIRY || it.generation.is_replaced_by(&destination.endpoints));
         let learned = self.learned.as_ref().map(|learned| {
-            let risen = learned.per_endpoint * (1.0 + RISE * now.saturating_sub(learned.at).as_secs_f64() / 60.0);
-            Estimate::new(risen.max(self.proven.0), CapacitySource::Learned)
+            let rise = if self.collapsed { RISE_AFTER_COLLAPSE } else { RISE };
+            let risen = learned.per_endpoint * (1.0 + rise * now.saturating_sub(learned.at).as_secs_f64() / 60.0);
+            Estimate::new(risen.max(self.proven.as_ref().map_or(0.0, |it| it.per_endpoint)), CapacitySource::Learned)
         });
-        let reported = self.by_utilization(&second, rate.succeeded, now);
+        let reported = self.by_utilization(new, now);
         self.publish(learned.or(reported));
     }
 
-    /// A rate counts as carried once the seconds after it have shown no trouble either.
-    fn prove(&mut self, now: Duration) {
-        let lately = || self.rates.iter().rev().take(3 * SUSTAINED);
-        if self.rates.len() < 3 * SUSTAINED || lately().any(|rate| rate.troubled) {
+    /// The complete slots, newest first.
+    fn complete(&self) -> impl Iterator<Item = &Slot> {
+        self.slots.0.iter().rev().skip(SECOND - 1)
+    }
+
+    fn prove(&mut self, destination: &Destination, now: Duration) {
+        if self.complete().take(CARRIED).filter(|slot| !slot.troubled).count() < CARRIED {
             return;
         }
-        let carried = lately().map(|rate| rate.succeeded).sum::<f64>() / (3 * SUSTAINED) as f64;
-        if carried >= self.proven.0 || now > self.proven.1 + PROVEN {
-            self.proven = (carried, now);
+        let per_endpoint = self.complete().take(CARRIED).map(Slot::served).sum::<f64>() / CARRIED as f64;
+        if self.proven.as_ref().is_none_or(|it| per_endpoint >= it.per_endpoint || now > it.at + PROVEN) {
+            self.proven = Some(Measured { per_endpoint, at: now, generation: Generation::of(&destination.endpoints) });
         }
     }
 
     /// The highest sustained value of `of`.
-    fn peak(&self, of: fn(&Rate) -> f64) -> f64 {
-        let rates: Vec<f64> = self.rates.iter().map(of).collect();
-        rates.windows(SUSTAINED).map(|seconds| seconds.iter().sum::<f64>() / SUSTAINED as f64).fold(0.0, f64::max)
+    fn peak(&self, of: fn(&Slot) -> f64) -> f64 {
+        let rates: Vec<f64> = self.complete().map(of).collect();
+        rates.windows(SUSTAINED).map(|slots| slots.iter().sum::<f64>() / SUSTAINED as f64).fold(0.0, f64::max)
+    }
+
+    /// Whether it has lately had more load than it is known to carry. A path that flaps also fails and
+    /// recovers in turn, but at a load that it has carried before.
+    pub(super) fn is_pressed(&self) -> bool {
+        let proven = self.proven.as_ref().map_or(0.0, |it| it.per_endpoint);
+        let margin = if self.learned.is_some() { 0.9 } else { 1.2 };
+        self.peak(Slot::load) >= margin * proven
     }
 
     fn learn(&mut self, destination: &Destination, now: Duration) {
-        // A path that flaps also fails and recovers in turn, but at a load that it has carried before.
-        let proven = if now > self.proven.1 + PROVEN { 0.0 } else { self.proven.0 };
-        let peak = self.peak(|rate| rate.succeeded);
-        if peak <= 0.0 || self.peak(|rate| rate.issued) < 1.1 * proven {
-            return;
-        }
+        let peak = self.peak(Slot::served);
+        self.collapsed = self.peak(|slot| f64::from(u8::from(slot.served() < 0.1 * slot.load()))) >= 0.5;
         let least = self.learned.as_ref().map_or(0.0, |learned| learned.per_endpoint * LARGEST_FALL);
         let generation = Generation::of(&destination.endpoints);
-        self.learned = Some(Learned { per_endpoint: peak.max(least), at: now, generation });
+        self.learned = Some(Measured { per_endpoint: peak.max(least), at: now, generation });
     }
 
-    fn by_utilization(&mut self, second: &Second, succeeded: f64, now: Duration) -> Option<Estimate> {
-        if second.reporting > 0.0 {
-            let newest = [succeeded, second.utilization / second.reporting, second.reporting];
-            let before = self.smoothed.unwrap_or_default();
-            let [rate, utilization, calls] = std::array::from_fn(|i| before[i] + (newest[i] - before[i]) / SMOOTHING);
-            self.smoothed = Some([rate, utilization, calls]);
-            if utilization >= LEAST_UTILIZATION && calls * SMOOTHING >= LEAST_CALLS {
-                self.reported_at = now;
-                return Some(Estimate::new(rate / utilization, CapacitySource::Reported));
-            }
+    /// Smooths the `new` complete slots in.
+    fn by_utilization(&mut self, new: usize, now: Duration) -> Option<Estimate> {
+        let before = self.smoothed;
+        let mut smoothed = before;
+        for slot in self.complete().take(new).filter(|slot| slot.reporting > 0.0) {
+            let newest = [slot.served(), slot.utilization / slot.reporting, slot.reporting];
+            smoothed =
+                std::array::from_fn(|i| smoothed[i] + (newest[i] - smoothed[i]) * STEP.as_secs_f64() / SMOOTHING);
+        }
+        self.smoothed = smoothed;
+        let [rate, utilization, calls] = smoothed;
+        if smoothed != before && utilization >= LEAST_UTILIZATION && calls * SMOOTHING >= LEAST_CALLS {
+            self.reported_at = now;
+            return Some(Estimate::new(rate / utilization, CapacitySource::Reported));
         }
         self.estimate.filter(|it| it.source == CapacitySource::Reported && now < self.reported_at + REPORT_EXPIRY)
     }
@@ -175,12 +212,16 @@ impl Capacity {
 
     /// Whether it was stepped or resumed lately.
     pub(super) fn is_recent(&self, now: Duration) -> bool {
-        now < Duration::from_secs(self.current.number) + REPORT_EXPIRY
+        slot_number(now.saturating_sub(REPORT_EXPIRY)) <= self.slots.1
     }
 
     pub(super) fn resume(&mut self, now: Duration) {
-        self.current = Second { number: now.as_secs(), ..Second::default() };
+        self.slots.1 = slot_number(now);
         self.reported_at = now;
         self.learned.iter_mut().for_each(|learned| learned.at = learned.at.min(now));
     }
+}
+
+fn slot_number(now: Duration) -> u64 {
+    (now.as_millis() / STEP.as_millis()) as u64
 }

@@ -26,6 +26,8 @@ const PERSISTENT: usize = 3;
 /// The least rise of the calls in progress. A client that calls at a fixed period can have one in progress at every
 /// report, or at none.
 const IN_PROGRESS_GAP: f64 = 1.5;
+/// A higher mean time in progress, in seconds, means streams.
+const LONGEST_CALL: f64 = 20.0;
 /// In a locality with fewer endpoints, one bad endpoint cannot be told from a bad locality.
 const OUTLIER_MINIMUM: u32 = 5;
 
@@ -85,10 +87,10 @@ impl History {
         }
     }
 
-    /// Moves old seconds out of the window, and into the baseline if they are `usual`.
-    pub(super) fn age(&mut self, usual: bool, now: Duration) {
-        while let Some((_, calls)) = self.window.pop_front_if(|(second, _)| *second + WINDOW <= now.as_secs()) {
-            if usual {
+    /// Moves old seconds out of the window, and into the baseline if they were `usual_until` then.
+    pub(super) fn age(&mut self, usual_until: Duration, now: Duration) {
+        while let Some((second, calls)) = self.window.pop_front_if(|(second, _)| *second + WINDOW <= now.as_secs()) {
+            if second < usual_until.as_secs() {
                 self.learn(&calls);
                 self.follow_improvement();
             }
@@ -209,7 +211,9 @@ impl History {
 
     /// Long streams stay in progress when the rate falls, so the number in progress must have risen as well.
     fn is_slow(&self, found: &Suspicion) -> bool {
-        if found.seconds < PERSISTENT {
+        let Counts { issued, finished, .. } = self.last(2).total();
+        let streams = finished < 0.7 * issued || found.comparison.level > LONGEST_CALL;
+        if found.seconds < PERSISTENT || streams {
             return false;
         }
         let seconds_before = self.baseline.seconds + (self.window.len() - found.seconds) as f64;

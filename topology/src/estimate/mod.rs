@@ -99,9 +99,13 @@ impl Estimator {
         self.modes = context.modes;
         let service: Tally = self.all_paths().map(|(.., path)| path.history.baseline()).sum();
         let mut findings = Findings::default();
+        let is_pressed = &|to: &Locality| self.capacities.get(to).is_some_and(Capacity::is_pressed);
         for source in context.sources {
             let paths = self.sources.entry(source.plan.client.clone()).or_default();
-            paths.step(&Scope { context, source, service: &service, now }, &mut findings);
+            paths.step(&Scope { context, source, service: &service, is_pressed, now }, &mut findings);
+        }
+        if findings.undone {
+            self.sources.values_mut().for_each(|source| source.calm(now));
         }
         self.sources.retain(|_, source| now < source.seen + REMEMBERED);
         self.sources.values_mut().filter(|source| source.seen != now).for_each(Paths::pause);

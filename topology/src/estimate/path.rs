@@ -66,6 +66,8 @@ pub(super) struct Path {
 pub(super) struct Suspect {
     pub(super) found: Suspicion,
     pub(super) since: Duration,
+    /// When the calls that first raised it began.
+    onset: Duration,
     /// Its share at that time.
     pub(super) share: f64,
 }
@@ -73,7 +75,8 @@ pub(super) struct Suspect {
 impl Path {
     /// Takes in the pending reports, and returns their calls. `usual_latency` is in seconds, if it was ever measured.
     pub(super) fn absorb(&mut self, usual_latency: Option<f64>, now: Duration) -> Option<Tally> {
-        self.history.age(self.suspect.is_none() && self.avoided.is_none(), now);
+        let onset = self.suspect.as_ref().map_or(now, |suspect| suspect.onset);
+        self.history.age(if self.avoided.is_some() { Duration::ZERO } else { onset }, now);
         if self.learning.take_if(|until| now >= *until).is_some() {
             self.history.adopt();
         }
@@ -107,11 +110,14 @@ impl Path {
     /// Compares the recent calls with the baseline.
     pub(super) fn examine(&mut self, prior: &Tally, ready: u32, now: Duration) {
         let found = self.history.suspicion(prior, ready).filter(|_| self.learning.is_none());
-        let (since, share) = self.suspect.as_ref().map_or((now, self.share), |suspect| (suspect.since, suspect.share));
-        if found.is_some() && self.suspect.is_none() {
-            self.reach.reset_backoff();
-        }
-        self.suspect = found.map(|found| Suspect { found, since, share });
+        self.suspect = found.map(|found| match self.suspect.take() {
+            Some(earlier) => Suspect { found, ..earlier },
+            None => {
+                self.reach.reset_backoff();
+                let onset = now.saturating_sub(Duration::from_secs(found.seconds as u64 + 1));
+                Suspect { found, since: now, onset, share: self.share }
+            }
+        });
     }
 
     /// Starts measuring anew after its share changed.
@@ -124,6 +130,13 @@ impl Path {
         self.history.restart(unusual);
         self.run = Tally::default();
         self.settling = reduced.then_some(now + REPORTED);
+    }
+
+    /// Ignores reports until `until`.
+    pub(super) fn settle(&mut self, until: Duration, now: Duration) {
+        self.restart(true, now);
+        self.settling = Some(until);
+        self.learning = self.learning.map(|_| until + LEARNING);
     }
 
     /// Accepts the calls of the next seconds as usual.

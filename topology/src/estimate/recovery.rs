@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::endpoints::Generation;
 use super::model::{Evidence, PathState};
 use super::reach::REPORTED;
-use super::tally::{ERROR_GAP, LATENCY_RATIO, Signal, Tally, sequential};
+use super::tally::{Counts, ERROR_GAP, LATENCY_RATIO, Signal, Tally, sequential};
 use crate::feedback::Limit;
 
 /// The strength with which a step passes: a path that is still bad passes 1 in 100 times.
@@ -22,12 +22,15 @@ const WORST_GAP: f64 = 0.3;
 const FIRST_SHARE: (f64, f64) = (0.005, 0.05);
 const FIRST_SECONDS: f64 = 10.0;
 /// Each step multiplies the share by this, and adds at most [`LARGEST_STEP`].
-const GROWTH: f64 = 4.0;
+const GROWTH: f64 = 3.0;
 const LARGEST_STEP: f64 = 0.3;
 /// The number of steps over which the policy's failback ramp is spread.
 pub(super) const STEPS: u32 = 5;
 /// The least time that a step takes.
-pub(super) const SHORTEST_STEP: Duration = Duration::from_secs(3);
+pub(super) const SHORTEST_STEP: Duration = Duration::from_millis(2250);
+
+/// The time that an overloaded destination gets to work off its queue.
+const DRAINING: Duration = Duration::from_secs(7);
 
 /// A path with a limit.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -52,6 +55,9 @@ pub(super) struct Avoided {
     /// The calls in progress that its tests did not start: streams from before.
     #[serde(skip)]
     streams: f64,
+    /// Whether it went back to a lower share, and has not been judged there yet.
+    #[serde(skip)]
+    stepped_back: bool,
     /// Since when the present share has been measured.
     #[serde(skip)]
     measuring: Duration,
@@ -62,7 +68,7 @@ pub(super) struct Avoided {
 pub(super) struct Step {
     cap: f64,
     /// Whether an earlier step of this recovery passed.
-    after_pass: bool,
+    pub(super) after_pass: bool,
     /// Whether it follows a trial directly. The fault may have been a blip, so these steps are short.
     pub(super) after_trial: bool,
 }
@@ -95,6 +101,7 @@ impl Avoided {
             generation,
             step: None,
             streams: 0.0,
+            stepped_back: false,
             measuring: now,
         }
     }
@@ -142,9 +149,16 @@ impl Avoided {
         self.measuring = now;
     }
 
-    /// Whether it did well at its present share, and badly at a higher one.
-    pub(super) fn is_relieved(&self) -> bool {
-        self.step.is_none() && self.overloaded_at.is_some() && self.floor > self.least
+    /// It does well at its share between tests. Returns whether that is the first time since it failed at a higher one.
+    pub(super) fn confirm(&mut self) -> bool {
+        std::mem::take(&mut self.stepped_back)
+    }
+
+    /// Whether its share has just been reduced, so that a queue may still be draining.
+    pub(super) fn is_draining(&self, now: Duration) -> bool {
+        let entering = self.step.is_some_and(|step| step.after_trial && !step.after_pass);
+        let measured = self.measured_for(now);
+        (entering && measured < DRAINING) || (self.stepped_back && measured < 2 * DRAINING)
     }
 
     /// The signal that is tested, its level on a healthy path given the level `elsewhere`, and on one that is still bad.
@@ -186,6 +200,15 @@ impl Avoided {
         } else {
             Finding::Undecided
         }
+    }
+
+    /// Whether the calls of one `second` wait in a queue, which shows overload before errors do.
+    pub(super) fn is_queueing(&self, second: &Tally, elsewhere: &Tally) -> bool {
+        let open = second.total().open;
+        let new =
+            second.zip(second, |calls, _| Counts { open: calls.open * (1.0 - self.streams / open).max(0.0), ..calls });
+        let compared = new.against(elsewhere, Signal::Latency);
+        compared.is_worse(FAIL[2]) && compared.level >= 2.0 * LATENCY_RATIO * compared.reference
     }
 
     /// The share of the next test, for a source with `rate` calls per second.
@@ -231,6 +254,7 @@ impl Avoided {
 
     /// Goes back to the last share that did well, or to the least if that is the one that failed.
     pub(super) fn fail(&mut self, due: Duration, now: Duration) {
+        self.stepped_back = self.step.is_some_and(|step| step.after_pass);
         match self.step.take() {
             Some(step) if step.after_pass => self.overloaded_at = Some(step.cap),
             _ => (self.floor, self.overloaded_at) = (self.least, None),

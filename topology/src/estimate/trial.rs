@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::history::Suspicion;
 use super::path::Path;
 use super::reach::REPORTED;
-use super::tally::{Comparison, Signal, Tally};
+use super::tally::{Comparison, Signal, Tally, sequential};
 use crate::names::Locality;
 
 /// The strength with which other paths must be better.
@@ -21,8 +21,11 @@ pub(super) const SEVERE: f64 = 0.8;
 const WITNESSES: f64 = 5.0;
 /// A trial is sized to collect its sample in this many seconds.
 const SECONDS: f64 = 4.0;
-/// A stage ends after this long, whatever it has collected.
-const LONGEST: Duration = Duration::from_secs(30);
+/// A trial ends when it has moved this many seconds' worth of the source's calls, or at least [`LEAST_CALLS`].
+const COSTLIEST: f64 = 12.0;
+const LEAST_CALLS: f64 = 25.0;
+/// It ends after this long, whatever it has collected.
+const LONGEST: Duration = Duration::from_secs(60);
 /// Own zone, the zone in other clusters, the region, the failover targets.
 const STAGES: u32 = 4;
 
@@ -33,8 +36,11 @@ pub(super) struct Trial {
     pub(super) found: Suspicion,
     /// The paths that are capped.
     pub(super) capped: BTreeMap<Locality, Capped>,
-    /// The source's calls on all paths before the trial.
+    /// The path whose suspicion started it.
+    first: Locality,
+    /// The calls of the last two seconds before the trial: on all paths, and on the first.
     before: Tally,
+    slowest: Tally,
     shares_before: BTreeMap<Locality, f64>,
     /// The first path's calls per second.
     rate: f64,
@@ -42,6 +48,10 @@ pub(super) struct Trial {
     moved: f64,
     /// Whether the same fault was tried before, in vain.
     repeated: bool,
+    /// The seconds' worth of the source's calls that it has moved, up to `advanced`.
+    pub(super) cost: f64,
+    advanced: Duration,
+    pub(super) started: Duration,
     stage: u32,
     stage_since: Duration,
     /// Whether reports cover this stage alone.
@@ -76,9 +86,10 @@ impl Trial {
         repeated: bool,
         now: Duration,
     ) -> Self {
-        let onset = now.saturating_sub(Duration::from_secs(found.seconds as u64 - 1));
-        let mut before = found.bad;
-        paths.iter().filter(|(to, _)| *to != destination).for_each(|(_, path)| before += &path.history.since(onset));
+        let slowest = paths.get(destination).map(|path| path.history.last(2)).unwrap_or_default();
+        let others = paths.iter().filter(|(to, _)| *to != destination);
+        let mut before = slowest;
+        others.for_each(|(_, path)| before += &path.history.since(now.saturating_sub(Duration::from_secs(1))));
         let shares_before: BTreeMap<_, _> = paths.iter().map(|(to, path)| (to.clone(), path.share)).collect();
         let share = shares_before.get(destination).copied().unwrap_or_default();
         let capped = Capped { cap: share, bad: found.bad, share_before: share, since: now };
@@ -86,10 +97,15 @@ impl Trial {
             rate: (found.bad.total().issued / found.seconds as f64).max(0.1),
             found,
             capped: [(destination.clone(), capped)].into(),
+            first: destination.clone(),
             before,
+            slowest,
             shares_before,
             moved: 0.0,
             repeated,
+            cost: 0.0,
+            advanced: now,
+            started: now,
             stage: 1,
             stage_since: now,
             settled: false,
@@ -112,10 +128,15 @@ impl Trial {
     fn resize(&mut self) {
         let Comparison { signal, level, .. } = self.found.comparison;
         self.moved = match signal {
-            Signal::Errors if level >= SEVERE && !self.repeated => 1.0 - (WITNESSES / self.rate).clamp(0.01, 0.2),
-            Signal::Errors => (self.sample() / (self.rate * SECONDS)).clamp(0.02, 0.5),
+            Signal::Errors => {
+                let for_sample = (self.sample() / (self.rate * SECONDS)).clamp(0.02, 0.5);
+                // If the errors come from overload, what stays fits.
+                let for_relief =
+                    (self.found.comparison.excess() / SEVERE).min(1.0 - (WITNESSES / self.rate).clamp(0.025, 0.2));
+                if self.repeated { for_sample } else { for_sample.max(for_relief) }
+            }
             // The fall of the calls in progress must stand out from their noise.
-            Signal::Latency => (3.0 / (self.rate * level).sqrt()).clamp(0.3, 0.9),
+            Signal::Latency => (3.0 / (self.rate * level).sqrt()).clamp(0.5, 0.9),
         };
         self.capped.values_mut().for_each(|capped| capped.cap = capped.share_before * (1.0 - self.moved));
     }
@@ -128,6 +149,8 @@ impl Trial {
         now: Duration,
     ) -> Verdict {
         let elapsed = now.saturating_sub(self.stage_since);
+        let moved = self.shares_before.iter().filter_map(|(to, before)| Some((before - paths.get(to)?.share).max(0.0)));
+        self.cost += moved.sum::<f64>() * now.saturating_sub(std::mem::replace(&mut self.advanced, now)).as_secs_f64();
         if self.signal() == Signal::Latency && !self.settled {
             // The first reports include connection set-up, and the time before the shift.
             self.settled = elapsed >= REPORTED;
@@ -138,10 +161,15 @@ impl Trial {
         let receivers = paths.iter().filter(|(to, path)| {
             !self.capped.contains_key(*to) && path.avoided.is_none() && path.run.total().issued > 0.0
         });
-        let (bad, good): (Vec<_>, Vec<_>) = receivers.partition(|(_, path)| self.is_as_bad(&path.run));
+        let (mut bad, mut good): (Vec<_>, Vec<_>) = receivers.partition(|(_, path)| self.is_as_bad(&path.run));
+        // Several receivers may show together what none has the calls to show alone.
+        if self.is_as_bad(&good.iter().map(|(_, path)| &path.run).sum()) {
+            bad.extend(good.extract_if(.., |(_, path)| self.is_halfway(&path.run)));
+        }
         let elsewhere: Tally = good.iter().map(|(_, path)| &path.run).sum();
         let bad: Vec<Locality> = bad.into_iter().map(|(to, _)| to.clone()).collect();
-        if self.is_better(&elsewhere, paths) {
+        let gain = self.gain(paths);
+        if !good.is_empty() && gain >= AS_BAD && self.is_better(&elsewhere, paths) {
             bad.iter().for_each(|to| self.cap(to, &paths[to], now));
             return Verdict::Won(elsewhere);
         }
@@ -157,20 +185,25 @@ impl Trial {
         let obeyed = self.capped.iter().any(|(to, capped)| {
             paths.get(to).is_some_and(|path| path.share < capped.share_before * (1.0 - self.moved / 10.0))
         });
+        let spent = self.cost >= COSTLIEST.max(LEAST_CALLS / self.rate) || now >= self.started + LONGEST;
         let enough = match self.signal() {
-            Signal::Errors => elsewhere.total().finished >= 4.0 * self.sample() && elapsed >= 4 * REPORTED,
-            Signal::Latency => elapsed >= 6 * REPORTED,
+            Signal::Errors => elsewhere.total().finished >= 4.0 * self.sample(),
+            // Slow calls end at once when they stop coming; streams take longer.
+            Signal::Latency => gain <= -AS_BAD || (gain < AS_BAD && elapsed >= 6 * REPORTED),
         };
-        if enough || elapsed >= LONGEST || (!obeyed && elapsed >= REPORTED) { Verdict::Lost } else { Verdict::Open }
+        let lost = spent || (enough && elapsed >= 4 * REPORTED) || (!obeyed && elapsed >= REPORTED);
+        if lost { Verdict::Lost } else { Verdict::Open }
     }
 
     /// The report that raised the suspicion may have covered only the fault's first moments.
     fn follow_worsening(&mut self, paths: &BTreeMap<Locality, Path>) {
-        if self.stage > 1 || self.signal() == Signal::Errors && self.found.comparison.level >= SEVERE {
+        if self.capped.len() > 1 || self.signal() == Signal::Errors && self.found.comparison.level >= SEVERE {
             return;
         }
-        let Some((to, capped)) = self.capped.iter_mut().next() else { return };
-        let Some(run) = paths.get(to).map(|path| path.run) else { return };
+        let (Some(capped), Some(Path { run, .. })) = (self.capped.get_mut(&self.first), paths.get(&self.first)) else {
+            return;
+        };
+        let run = *run;
         let comparison = run.against(&self.found.good, Signal::Errors);
         if comparison.level >= SEVERE && comparison.is_worse(2.0 * BETTER) {
             capped.bad = run;
@@ -187,10 +220,15 @@ impl Trial {
         self.capped.insert(destination.clone(), Capped { cap, bad: path.run, share_before, since: now });
     }
 
-    /// Whether `calls` are closer to the suspect's than to the usual ones. Moving slow calls must not make them fail.
+    /// Whether `calls` are closer to the suspect's than to the usual ones.
+    fn is_halfway(&self, calls: &Tally) -> bool {
+        calls.against(&self.found.good, self.signal()).excess() >= self.found.comparison.excess() / 2.0
+    }
+
+    /// The same beyond chance. Moving slow calls must not make them fail either.
     fn is_as_bad(&self, calls: &Tally) -> bool {
         let compared = calls.against(&self.found.good, self.signal());
-        let halfway = compared.is_worse(AS_BAD) && compared.excess() >= self.found.comparison.excess() / 2.0;
+        let halfway = compared.is_worse(AS_BAD) && self.is_halfway(calls);
         match self.signal() {
             Signal::Errors => halfway && compared.calls >= self.sample() / 2.0,
             Signal::Latency => halfway || calls.against(&self.found.bad, Signal::Errors).is_worse(AS_BAD),
@@ -198,17 +236,36 @@ impl Trial {
     }
 
     fn is_better(&self, elsewhere: &Tally, paths: &BTreeMap<Locality, Path>) -> bool {
-        let compared = self.found.bad.against(elsewhere, self.signal());
-        if !compared.is_worse(BETTER) || compared.excess() < self.found.comparison.excess() / 2.0 {
-            return false;
-        }
+        let mut bad = self.found.bad;
+        // The calls that stayed add to the evidence, unless less load made them better.
+        let stayed = paths.get(&self.first).map(|path| &path.run);
+        stayed
+            .into_iter()
+            .filter(|run| run.level(self.signal()) >= 0.7 * self.found.comparison.level)
+            .for_each(|run| bad += run);
+        let compared = bad.against(elsewhere, self.signal());
+        // Among several tiers and trials, some sample is lucky.
+        let tries = f64::from(self.stage + u32::from(self.repeated));
+        compared.is_worse(BETTER + 2.0 * (tries - 1.0)) && compared.excess() >= self.found.comparison.excess() / 2.0
+    }
+
+    /// The strength with which the source's calls as a whole got faster. Long streams stay behind, so any new path looks
+    /// fast, but only a real gain reduces the total in progress.
+    fn gain(&self, paths: &BTreeMap<Locality, Path>) -> f64 {
         if self.signal() == Signal::Errors {
-            return true;
+            return f64::INFINITY;
         }
-        // Long streams stay behind, so any new path looks fast. Only a real gain reduces the source's total.
-        let now: Tally = paths.values().filter(|path| path.avoided.is_none()).map(|path| &path.run).sum();
-        let gain = self.before.against(&now, Signal::Latency);
-        let share = self.found.bad.total().issued / self.before.total().issued;
-        gain.strength >= AS_BAD && gain.excess() >= self.found.comparison.excess() * share * self.moved / 2.0
+        let all: Tally = paths.values().filter(|path| path.avoided.is_none()).map(|path| &path.run).sum();
+        let Comparison { level, reference: before, calls, .. } = all.against(&self.before, Signal::Latency);
+        let share = self.slowest.total().issued / self.before.total().issued;
+        let excess = self.slowest.level(Signal::Latency) - self.found.comparison.reference;
+        let hoped = (excess * share * self.moved).min(0.95 * before);
+        if calls <= 0.0 || hoped <= 0.0 {
+            return 0.0;
+        }
+        let strength = -sequential(Signal::Latency, level, calls, before - hoped, before);
+        // The number of calls started is noisy, but the number of streams is not.
+        let open = paths.get(&self.first).map_or(0.0, |path| path.history.last(2).total().open);
+        if open <= self.slowest.total().open * (1.0 - self.moved / 2.0) { strength } else { strength.min(0.0) }
     }
 }

@@ -1,0 +1,145 @@
+//! Hot spots without configured capacity. A pod carries 100 calls a second.
+
+use portolan_topology::feedback::CapacitySource;
+
+use crate::faults::failing;
+use crate::run::Run;
+use crate::world::{DT, World};
+use crate::{each_seed, expect};
+
+/// No zone is overloaded 15 s from now, nor in more than 2% of the next 10 minutes, and the capacity is found.
+fn cools_down(run: &mut Run, source: CapacitySource) -> Result<(), String> {
+    let from = run.time() + 15.0;
+    run.run(615.0);
+    expect!(run, run.peak(from..from + 10.0), < 1.0);
+    let hot = run.during(from..from + 600.0).iter().filter(|moment| moment.utilization.iter().any(|it| *it >= 1.0));
+    expect!(run, hot.count() as f64 * DT, <= 12.0);
+    expect!(run, run.success(from..from + 600.0), >= 0.995);
+    let estimates = run.feedback.estimates.values().filter(|estimate| estimate.source == source);
+    let furthest = estimates.map(|estimate| (estimate.per_endpoint - 100.0).abs()).reduce(f64::max);
+    expect!(run, furthest.unwrap_or(f64::INFINITY), <= 25.0);
+    Ok(())
+}
+
+/// Short queues refuse calls; in queues beyond the deadline, successes collapse.
+const QUEUES: [f64; 3] = [0.1, 0.5, 2.0];
+
+fn with_queue(mut world: World, queue: f64) -> Run {
+    world.queue = queue;
+    Run::new(world.with_capacity(100.0))
+}
+
+#[test]
+fn most_callers_are_in_the_smallest_zone() {
+    for queue in QUEUES {
+        each_seed(|seed| {
+            let world = World::new(&[&[1, 10, 10]], &[], seed).with_callers(0, 3, 210.0);
+            let world = world.with_callers(1, 1, 210.0).with_callers(2, 1, 210.0);
+            cools_down(&mut with_queue(world, queue), CapacitySource::Learned)
+        });
+    }
+}
+
+#[test]
+fn the_heavier_failover_region_is_small() {
+    for queue in QUEUES {
+        each_seed(|seed| {
+            let world = World::new(&[&[30], &[2], &[100]], &[70, 30], seed).with_callers(0, 4, 465.0);
+            let mut run = with_queue(world, queue);
+            run.run(60.0).world.zones[0].ready = 0;
+            cools_down(&mut run, CapacitySource::Learned)
+        });
+    }
+}
+
+fn three_even_zones(seed: u64, rate: f64) -> World {
+    (0..3).fold(World::new(&[&[10, 10, 10]], &[], seed), |world, zone| world.with_callers(zone, 2, rate / 2.0))
+}
+
+#[test]
+fn nine_of_ten_pods_are_deleted() {
+    for queue in QUEUES {
+        each_seed(|seed| {
+            let mut run = with_queue(three_even_zones(seed, 500.0), queue);
+            let zone = &mut run.run(60.0).world.zones[0];
+            (zone.pods, zone.ready) = (1, 1);
+            cools_down(&mut run, CapacitySource::Learned)
+        });
+    }
+}
+
+#[test]
+fn one_zone_reports_saturation() {
+    each_seed(|seed| {
+        let mut run = with_queue(three_even_zones(seed, 200.0), 0.5);
+        run.world.zones.iter_mut().for_each(|zone| zone.orca = true);
+        run.run(60.0).world.callers[..2].iter_mut().for_each(|caller| caller.rate = 700.0);
+        cools_down(&mut run, CapacitySource::Reported)
+    });
+}
+
+#[test]
+fn uneven_and_noisy_callers_alone_move_nothing() {
+    for orca in [false, true] {
+        each_seed(|seed| {
+            let mut run = with_queue(three_even_zones(seed, 50.0), 0.5);
+            run.world.zones.iter_mut().for_each(|zone| zone.orca = orca);
+            run.run_with(600.0, |run| {
+                let rate = 300.0 * run.world.random.between(0.8, 1.2);
+                run.world.callers[..2].iter_mut().for_each(|caller| caller.rate = rate);
+            });
+            expect!(run, run.log.iter().map(|moment| moment.shares[0]).fold(1.0, f64::min), == 1.0);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_flapping_zone_is_not_taken_for_a_small_one() {
+    each_seed(|seed| {
+        let mut run = with_queue(three_even_zones(seed, 300.0), 0.5);
+        let mut learned = 0;
+        run.run(60.0).run_with(1200.0, |run| {
+            run.world.zones[0].fault = failing(f64::from(u8::from(run.time() % 47.0 < 5.0)));
+            learned += run.feedback.estimates.len();
+        });
+        expect!(run, learned, == 0);
+        Ok(())
+    });
+}
+
+/// Like Kubernetes' autoscaler: every 15 s, for 70% mean utilization with a tolerance of 10%, spreading pods over the
+/// region's zones. It at most doubles, and scales down to the highest wish of the last 5 minutes.
+#[test]
+fn spilling_and_an_autoscaler_settle_together() {
+    for orca in [false, true] {
+        each_seed(|seed| {
+            let world =
+                World::new(&[&[3, 3], &[10, 10]], &[1], seed).with_callers(0, 2, 100.0).with_callers(1, 2, 100.0);
+            let mut run = with_queue(world, 0.5);
+            run.world.zones.iter_mut().for_each(|zone| zone.orca = orca);
+            run.run(60.0).world.callers.iter_mut().for_each(|caller| caller.rate = 500.0);
+            let mut wishes = Vec::new();
+            let mut last_scaled = 0.0;
+            run.run_with(1800.0, |run| {
+                let now = run.time();
+                if now % 15.0 != 0.0 {
+                    return;
+                }
+                let zones = &mut run.world.zones[..2];
+                let ratio = zones.iter().map(|zone| zone.utilization().min(1.0)).sum::<f64>() / 2.0 / 0.7;
+                let pods = zones[0].pods;
+                wishes.push(if (ratio - 1.0).abs() < 0.1 { pods } else { (f64::from(pods) * ratio).ceil() as u32 });
+                let wanted = wishes.iter().rev().take(20).copied().max().unwrap().clamp(1, 2 * pods);
+                if wanted != pods {
+                    zones.iter_mut().for_each(|zone| (zone.pods, zone.ready) = (wanted, wanted));
+                    last_scaled = now;
+                }
+            });
+            expect!(run, last_scaled, <= 1200.0);
+            expect!(run, run.fraction(1200.0..1860.0, |calls| calls.by_zone[0] + calls.by_zone[1]), >= 0.99);
+            expect!(run, run.success(60.0..1860.0), >= 0.99);
+            Ok(())
+        });
+    }
+}

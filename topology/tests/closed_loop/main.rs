@@ -1,0 +1,41 @@
+//! The real estimator and planner in a closed loop with simulated callers and pods, in simulated time.
+//!
+//! `PORTOLAN_TEST_SEEDS=FIRST..END` chooses the seeds; docs/path-health.md has the command for the published figures.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout, unreachable_pub, reason = "test support")]
+
+mod capacity;
+mod false_alarms;
+mod faults;
+mod random;
+mod run;
+mod survey;
+mod world;
+
+/// The seeds to try.
+fn seeds() -> std::ops::Range<u64> {
+    let Ok(text) = std::env::var("PORTOLAN_TEST_SEEDS") else { return 0..2 };
+    let range = text.split_once("..").and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
+    range.unwrap_or_else(|| panic!("PORTOLAN_TEST_SEEDS is {text:?}; expected FIRST..END, such as 1000..2000"))
+}
+
+/// Runs `check` with each seed, and fails with the first error if any did.
+fn each_seed(check: impl Fn(u64) -> Result<(), String>) {
+    let failures: Vec<_> = seeds().filter_map(|seed| Some((seed, check(seed).err()?))).collect();
+    if let Some((seed, error)) = failures.first() {
+        panic!("{} of {} seeds failed; seed {seed}: {error}", failures.len(), seeds().count());
+    }
+}
+
+/// Returns an error with the run's story unless `value` satisfies the comparison.
+#[macro_export]
+macro_rules! expect {
+    ($run:expr, $value:expr, $compare:tt $bound:expr) => {{
+        let value = $value;
+        let holds = value $compare $bound;
+        if !holds {
+            let (what, how) = (stringify!($value), stringify!($compare));
+            return Err(format!("{what} is {value:?}, expected {how} {:?}{}", $bound, $run.story()));
+        }
+    }};
+}
