@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::flow::{Flow, Offer, Stream};
 use super::readiness::spread;
+use super::reroute::reroute;
 use super::spoilt;
 use super::tiers::Rung;
 
@@ -39,8 +40,8 @@ pub(super) fn balance(
         let kept = |site: usize| tolerated(levels[site], offered[site] / capacity[site]);
         sites.clone().map(|site| if capacity[site] > 0.0 { room(site, kept(site)) } else { 0.0 }).collect()
     };
-    flow.fill_with(|_| true, tolerant);
-    flow.reroute(&sites.map(|site| room(site, 0.0)).collect::<Vec<_>>());
+    flow.fill_with(tolerant);
+    reroute(&mut flow, &sites.map(|site| room(site, 0.0)).collect::<Vec<_>>());
     let Flow { mut sent, left, .. } = flow;
     // The levels leave room for everything, unless the figures span more digits than a float has.
     for ((stream, sent), left) in streams.iter().zip(&mut sent).zip(left) {
@@ -89,11 +90,7 @@ fn levels(streams: &[Stream<'_>], pinned: &[f64], capacity: &[f64], target: f64)
         let streams: Vec<_> = demands.iter().map(stream).collect();
         let mut flow = Flow::new(&streams, vec![0.0; capacity.len()]);
         flow.fill(&room);
-        flow.reroute(&room);
-        if flow.is_complete() {
-            continue;
-        }
-        let saturated = flow.saturated(&room);
+        let Some(saturated) = reroute(&mut flow, &room) else { continue };
         let (hot, mut cool): (Vec<_>, Vec<_>) =
             demands.into_iter().partition(|(sites, _)| sites.iter().all(|site| saturated[*site]));
         cool.iter_mut().for_each(|(sites, _)| sites.retain(|site| !saturated[*site]));

@@ -26,6 +26,8 @@ pub(super) enum Bug {
     OverlooksTheCold,
     /// Sites may be a tenth hotter than they need to be.
     SettlesForLess,
+    /// Levels are rounded up to a multiple of 25 points.
+    RoundsLevels,
     /// The last locality with a share is dropped, and its share with it.
     ForgetsAShare,
     /// The first priority has no locality.
@@ -103,8 +105,12 @@ impl Spoil for Vec<Site<'_>> {
 
 impl Spoil for Levels {
     fn apply(&mut self, bug: Bug) {
-        if bug == Bug::SettlesForLess {
-            self.0.iter_mut().for_each(|level| *level *= 1.1);
+        for level in &mut self.0 {
+            match bug {
+                Bug::SettlesForLess => *level *= 1.1,
+                Bug::RoundsLevels => *level = (*level * 4.0).ceil() / 4.0,
+                _ => {}
+            }
         }
     }
 }

@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use super::capacity::Capacities;
 use super::flow::{Flow, Stream};
 use super::readiness::by_readiness;
+use super::reroute::reroute;
 use super::sites::World;
 use super::source::{Rule, Source, reach, spilling};
+use super::target::NO_SHARE;
 use super::tiers::{Rank, Rung, only};
 use crate::feedback::{Feedback, Limit};
 use crate::names::Locality;
@@ -60,9 +62,9 @@ impl<'a> Capped<'a> {
     /// Takes off what is above the caps. Returns whether there was any.
     fn cut(&mut self) -> bool {
         let mut units: BTreeMap<usize, (f64, Vec<usize>)> = BTreeMap::new();
-        for (site, seen) in self.source.ladder.seen.iter().enumerate() {
-            if let (Some(seen), Some(Limit::Degraded { share })) = (seen, self.source.limit(site)) {
-                units.entry(seen.unit).or_insert((share, Vec::new())).1.push(site);
+        for (site, cap) in self.source.caps() {
+            if let Some(seen) = &self.source.ladder.seen[site] {
+                units.entry(seen.unit).or_insert((cap, Vec::new())).1.push(site);
             }
         }
         let before = self.displaced;
@@ -94,13 +96,14 @@ impl<'a> Capped<'a> {
 }
 
 /// Applies the caps of `sources` to their shares. `load` is what all sources send to each site with those shares.
+/// Returns whether any load moved.
 pub(super) fn enforce<'a>(
     world: &World<'_>,
     capacities: &Capacities,
     sources: impl Iterator<Item = (&'a Source, &'a mut [f64])>,
     // Load that leaves a site stays in here, because it may have to return.
     mut load: Vec<f64>,
-) {
+) -> bool {
     let mut sources: Vec<_> = sources.map(|(source, shares)| Capped::new(source, shares)).collect();
     sources.retain(|capped| capped.displaced > 0.0);
     let supply = capacities.supply(true);
@@ -137,10 +140,13 @@ pub(super) fn enforce<'a>(
         }
         moving = sources.iter_mut().fold(false, |moving, capped| capped.cut() | moving);
     }
+    let mut moved = false;
     for Capped { shares, excess, displaced, .. } in sources {
         let returned = displaced / excess.iter().sum::<f64>();
         shares.iter_mut().zip(excess).for_each(|(share, excess)| *share += excess * returned);
+        moved |= returned < 1.0 - NO_SHARE;
     }
+    moved
 }
 
 /// Places each source's `streams` as far as `room` allows.
@@ -150,7 +156,7 @@ fn place(sources: &mut [Capped<'_>], streams: Vec<Vec<Stream<'_>>>, room: &[f64]
     let (owners, streams): (Vec<_>, Vec<_>) = owned.unzip();
     let mut flow = Flow::new(&streams, std::mem::take(load));
     flow.fill(room);
-    flow.reroute(room);
+    reroute(&mut flow, room);
     for (owner, sent) in owners.into_iter().zip(&flow.sent) {
         let Capped { source, shares, displaced, .. } = &mut sources[owner];
         shares.iter_mut().zip(sent).for_each(|(share, sent)| *share += sent / source.rate());

@@ -16,6 +16,7 @@ mod loads;
 mod pace;
 mod ramp;
 mod readiness;
+mod reroute;
 mod sites;
 mod solution;
 mod source;

@@ -134,6 +134,11 @@ impl Spot<'_> {
         self.after.is_some_and(|(_, place)| in_requests(place))
     }
 
+    /// Whether a drain has yet to take some of its share.
+    fn is_draining(&self) -> bool {
+        !self.drains.is_empty() && self.target_share() < self.share() - SAME
+    }
+
     /// The largest share that it may have: its limit, unless the target had to exceed that.
     fn cap(&self) -> f64 {
         self.limit.map_or(1.0, Limit::share).max(self.target_share())
@@ -376,11 +381,11 @@ impl<'a> Pacer<'a> {
             };
         }
         // A ramp has its own speed, and its end would wait for ever behind parts of the gap.
-        let failing = self.spots.values().any(|spot| spot.share() > 0.0 && spot.lost_some());
+        let leaving = self.spots.values().any(|spot| spot.share() > 0.0 && (spot.lost_some() || spot.is_draining()));
         let returns = is_return(changes);
         // Load also returns slowly when the demand or the estimate that made it spill is no longer known.
         let measured = self.spots.values().any(Spot::in_requests) || (returns && previous.may_spill());
-        if ramping || failing || !measured {
+        if ramping || leaving || !measured {
             return go(Step::All);
         }
         let returning = returns.then(|| previous.returning.unwrap_or(Return::new(self.now)).with_room_for(gap));
@@ -407,9 +412,8 @@ impl<'a> Pacer<'a> {
     /// Whether the shares that are served cannot stay for a moment: a place is gone, or another policy or limit holds.
     fn must_move(&self, previous: &Paced) -> bool {
         let serving = || self.spots.values().filter(|spot| spot.share() > 0.0);
-        let drained = |spot: &Spot<'_>| !spot.drains.is_empty() && spot.target_share() < spot.share() - SAME;
         // A restart completes drains and restarts recoveries, but must not undo a spill.
-        let resets = || !previous.may_spill() || serving().any(|spot| drained(spot) || spot.recovering.is_some());
+        let resets = || !previous.may_spill() || serving().any(|spot| spot.is_draining() || spot.recovering.is_some());
         let used = |spot: &Spot<'_>| spot.share() > 0.0 || spot.target_share() > 0.0;
         (previous.restarted && resets())
             || previous.policy != self.policy.locality

@@ -10,8 +10,8 @@ use super::capacity::Capacities;
 use super::limits::enforce;
 use super::readiness::Allocation;
 use super::sites::World;
-use super::source::{Rule, Source, spilling};
-use super::target::Planner;
+use super::source::{Source, reach};
+use super::target::{NO_SHARE, Planner};
 use super::tiers::Layout;
 use crate::feedback::Feedback;
 use crate::names::Locality;
@@ -21,6 +21,10 @@ use crate::view::{Liveness, ServiceView};
 
 /// Utilizations that differ by less than this are equal.
 const SAME: f64 = 1e-6;
+
+/// Load from a degraded path may fill a site to its configured capacity. Other sources then move away down to the target
+/// utilization, which makes room for more. At the default target this many rounds clear a site of them.
+const ROUNDS: usize = 5;
 
 /// Where `client`'s traffic for the viewed service belongs. The same input gives the same plan, on every control plane.
 #[must_use]
@@ -111,13 +115,14 @@ impl<'a> Solution<'a> {
         self.solved.get_or_init(|| {
             let sources = self.sources();
             let is_fixed = |source: &Source| self.feedback.fixed.contains(&source.locality.cluster);
-            let mut pinned: Vec<_> = sources.iter().map(|_| None).collect();
+            let mut freedom: Vec<_> = sources.iter().map(|_| Freedom::Free).collect();
             if !self.feedback.estimates.is_empty() && sources.iter().any(is_fixed) {
                 let configured = Capacities::new(&self.world, &BTreeMap::new());
-                let (theirs, _) = solve(&self.world, &configured, &sources, pinned);
-                pinned = sources.iter().zip(theirs).map(|(source, own)| is_fixed(source).then_some(own)).collect();
+                let (theirs, _) = solve(&self.world, &configured, &sources, freedom);
+                let pin = |(source, own)| if is_fixed(source) { Freedom::Pinned(own) } else { Freedom::Free };
+                freedom = sources.iter().zip(theirs).map(pin).collect();
             }
-            let (allocations, Levels(levels)) = solve(&self.world, &self.capacities, &sources, pinned);
+            let (allocations, Levels(levels)) = solve(&self.world, &self.capacities, &sources, freedom);
             let load = load(&self.world, sources.iter().zip(&allocations));
             let (target, usable) = (self.world.target, &self.capacities.usable);
             let pressure = |(site, level): (usize, f64)| match load[site] / usable[site] {
@@ -143,25 +148,42 @@ impl<'a> Solution<'a> {
     }
 }
 
-/// The allocation of each source. Those in `pinned` are given, and the others work around them.
+/// How far the solver may move a source's load.
+enum Freedom<'a> {
+    /// Wherever its rule allows.
+    Free,
+    /// It has this allocation, and makes room for load from other sources' degraded paths. Their errors must not send
+    /// its calls to a distant region or to the sites marked here, so it uses those only if it already does.
+    Yielding(Allocation, &'a [bool]),
+    /// Not at all: the others work around it.
+    Pinned(Allocation),
+}
+
+/// The allocation of each source.
 fn solve(
     world: &World<'_>,
     capacities: &Capacities,
     sources: &[Source],
-    pinned: Vec<Option<Allocation>>,
+    freedom: Vec<Freedom<'_>>,
 ) -> (Vec<Allocation>, Levels) {
-    let given: Vec<_> = pinned.iter().map(Option::is_some).collect();
-    let capped = |at: usize| !given[at] && sources[at].has_caps();
-    let (mut allocations, levels) = by_capacity(world, capacities, sources, pinned);
-    if !(0..sources.len()).any(capped) {
-        return (allocations, levels);
+    let pinned: Vec<_> = freedom.iter().map(|freedom| matches!(freedom, Freedom::Pinned(_))).collect();
+    let capped: Vec<_> = sources.iter().zip(&pinned).map(|(source, pinned)| !pinned && source.has_caps()).collect();
+    let mut degraded = vec![false; world.sites.len()];
+    sources.iter().flat_map(Source::caps).for_each(|(site, _)| degraded[site] = true);
+    let (mut allocations, mut levels) = by_capacity(world, capacities, sources, freedom);
+    for _ in 0..ROUNDS {
+        let load = load(world, sources.iter().zip(&allocations));
+        let limited = allocations.iter_mut().enumerate().filter(|(at, _)| capped[*at]);
+        if !enforce(world, capacities, limited.map(|(at, own)| (&sources[at], &mut own.shares[..])), load) {
+            break;
+        }
+        let freedom = |(at, own): (usize, Allocation)| {
+            if pinned[at] || capped[at] { Freedom::Pinned(own) } else { Freedom::Yielding(own, &degraded) }
+        };
+        let freedom = allocations.into_iter().enumerate().map(freedom).collect();
+        (allocations, levels) = by_capacity(world, capacities, sources, freedom);
     }
-    let load = load(world, sources.iter().zip(&allocations));
-    let limited = allocations.iter_mut().enumerate().filter(|(at, _)| capped(*at));
-    enforce(world, capacities, limited.map(|(at, own)| (&sources[at], &mut own.shares[..])), load);
-    // The other sources make room for the load that has moved.
-    let pinned = allocations.into_iter().enumerate().map(|(at, own)| (given[at] || capped(at)).then_some(own));
-    by_capacity(world, capacities, sources, pinned.collect())
+    (allocations, levels)
 }
 
 /// Like [`solve`], without the caps on degraded paths.
@@ -169,25 +191,26 @@ fn by_capacity(
     world: &World<'_>,
     capacities: &Capacities,
     sources: &[Source],
-    pinned: Vec<Option<Allocation>>,
+    freedom: Vec<Freedom<'_>>,
 ) -> (Vec<Allocation>, Levels) {
     let (mut allocations, mut streams, mut owners) = (Vec::new(), Vec::new(), Vec::new());
-    let empty = |overload| Allocation { shares: vec![0.0; world.sites.len()], overload };
-    for (source, pinned) in sources.iter().zip(pinned) {
-        allocations.push(pinned.unwrap_or_else(|| match source.rule(world, capacities) {
-            Rule::Readiness => source.by_readiness(world, capacities),
-            Rule::Estimates => {
-                let Allocation { shares, overload } = source.by_readiness(world, capacities);
-                let weights = &capacities.supply(source.drains).weight;
-                streams.extend(spilling(source.rungs(), &shares, source.rate(), weights));
-                empty(overload)
+    for (source, freedom) in sources.iter().zip(freedom) {
+        let (allocation, mut own) = match freedom {
+            Freedom::Pinned(allocation) => (allocation, Vec::new()),
+            Freedom::Free => source.streams(world, capacities),
+            Freedom::Yielding(before, degraded) => {
+                let uses = |site: usize| before.shares[site] > NO_SHARE;
+                let farthest = source.rungs().iter().rfind(|rung| rung.sites().any(uses)).map_or(0, |rung| rung.rank);
+                let (allocation, mut streams) = source.streams(world, capacities);
+                streams
+                    .iter_mut()
+                    .for_each(|stream| stream.restrict(reach(farthest), |site| uses(site) || !degraded[site]));
+                (allocation, streams)
             }
-            Rule::Configuration => {
-                streams.push(source.stream(capacities));
-                empty(false)
-            }
-        }));
-        owners.resize(streams.len(), allocations.len() - 1);
+        };
+        streams.append(&mut own);
+        owners.resize(streams.len(), allocations.len());
+        allocations.push(allocation);
     }
     if !capacities.known {
         return (allocations, Levels(Vec::new()));

@@ -87,8 +87,16 @@ impl Source {
         !self.limits.is_empty()
     }
 
+    /// The sites on its degraded paths, each with the cap on its unit's share.
+    pub(super) fn caps(&self) -> impl Iterator<Item = (usize, f64)> {
+        self.limits.iter().enumerate().filter_map(|(site, limit)| match limit {
+            Some(Limit::Degraded { share }) => Some((site, *share)),
+            _ => None,
+        })
+    }
+
     pub(super) fn has_caps(&self) -> bool {
-        self.limits.iter().any(|limit| matches!(limit, Some(Limit::Degraded { .. })))
+        self.caps().next().is_some()
     }
 
     /// The requests per second to plan for, above 0.
@@ -116,16 +124,31 @@ impl Source {
         by_readiness(world, self.rungs(), capacities.supply(self.drains))
     }
 
-    /// Its load under [`Rule::Configuration`]. It may go anywhere, unless an estimate could be what sends it far away.
-    pub(super) fn stream<'a>(&'a self, capacities: &'a Capacities) -> Stream<'a> {
-        let weights = &capacities.supply(self.drains).capacity;
-        let nearest = self.rungs().iter().find(|rung| rung.sites().any(|site| weights[site] > 0.0));
-        let near = self.rungs().iter().take_while(|rung| rung.rank <= nearest.map_or(0, |rung| reach(rung.rank)));
-        let rungs = match near.clone().flat_map(Rung::sites).any(|site| capacities.is_estimated(site)) {
-            true => near.map(Cow::Borrowed).collect(),
-            false => self.rungs().iter().map(Cow::Borrowed).collect(),
-        };
-        Stream { demand: self.rate(), rungs, weights }
+    /// Its load in two parts: what the solver does not move, and the streams that it places.
+    pub(super) fn streams<'a>(
+        &'a self,
+        world: &World<'_>,
+        capacities: &'a Capacities,
+    ) -> (Allocation, Vec<Stream<'a>>) {
+        let supply = capacities.supply(self.drains);
+        let nothing = |overload| Allocation { shares: vec![0.0; world.sites.len()], overload };
+        match self.rule(world, capacities) {
+            Rule::Readiness => (self.by_readiness(world, capacities), Vec::new()),
+            Rule::Estimates => {
+                let Allocation { shares, overload } = self.by_readiness(world, capacities);
+                (nothing(overload), spilling(self.rungs(), &shares, self.rate(), &supply.weight))
+            }
+            Rule::Configuration => {
+                let ready = self.rungs().iter().skip_while(|rung| rung.sites().all(|site| supply.weight[site] == 0.0));
+                let mut rungs: Vec<_> = ready.map(Cow::Borrowed).collect();
+                // It may go anywhere, unless an estimate could be what sends it to a distant region.
+                let near = rungs.partition_point(|rung| rung.rank <= reach(rungs[0].rank));
+                if rungs[..near].iter().any(|rung| rung.sites().any(|site| capacities.is_estimated(site))) {
+                    rungs.truncate(near);
+                }
+                (nothing(false), vec![Stream { demand: self.rate(), rungs, weights: &supply.capacity }])
+            }
+        }
     }
 }
 

@@ -81,7 +81,8 @@ impl<'a> Planner<'a> {
     /// The units that have some of `shares`, nearest first. They count as placed from now on.
     fn take(&mut self, shares: &[f64]) -> Vec<Taken<'a>> {
         let sites = shares.iter().zip(&self.source.ladder.seen).filter(|(share, _)| **share > NO_SHARE);
-        let mut taken: Vec<Taken<'a>> = sites.filter_map(|(share, seen)| Some((seen.as_ref()?, *share))).collect();
+        let mut taken: Vec<Taken<'a>> = Vec::with_capacity(shares.iter().filter(|share| **share > NO_SHARE).count());
+        taken.extend(sites.filter_map(|(share, seen)| Some((seen.as_ref()?, *share))));
         taken.sort_by_key(|(seen, _)| (seen.rank, seen.unit));
         taken.dedup_by(|(seen, share), (first, total)| {
             *total += if seen.unit == first.unit { *share } else { 0.0 };
@@ -111,6 +112,9 @@ impl<'a> Planner<'a> {
         farthest: Rank,
         priorities: &mut Vec<Vec<PlannedLocality>>,
     ) {
+        if !self.placed.contains(&false) {
+            return;
+        }
         let mut supply = self.solution.capacities.supply(drains).clone();
         let remove = |supply: &mut Supply, site: usize| {
             (supply.ready[site], supply.weight[site], supply.capacity[site]) = (0.0, 0.0, 0.0);
@@ -124,7 +128,7 @@ impl<'a> Planner<'a> {
             }
             taken.iter().flat_map(|(seen, _)| self.sites(seen)).for_each(|site| remove(&mut supply, *site));
             let planned = |(seen, share): Taken<'_>| self.planned(seen, weight(share), 0.0, self.spare(seen, farthest));
-            priorities.push(taken.into_iter().map(planned).collect());
+            priorities.push(taken.iter().copied().map(planned).collect());
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use super::sites::World;
 use super::{OmittedBecause, Route, Tier};
-use crate::names::{ClusterName, Locality, RegionName};
+use crate::names::{ClusterName, Locality, NetworkName, RegionName};
 use crate::policy::Preference;
 use crate::topology::Distance;
 
@@ -47,6 +47,18 @@ impl Rung {
 
     pub(super) fn sites(&self) -> impl Iterator<Item = usize> + Clone {
         self.groups.iter().flat_map(|group| &group.sites).copied()
+    }
+
+    /// Calls `give` with each site in order, and its fraction of the rung's load if only `open` sites take any.
+    pub(super) fn split(&self, weights: &[f64], open: impl Fn(usize) -> bool, mut give: impl FnMut(usize, f64)) {
+        let weight = |site: &usize| if open(*site) { weights[*site] } else { 0.0 };
+        let live = self.groups.iter().filter(|group| group.sites.iter().any(|site| weight(site) > 0.0));
+        let total: f64 = live.map(|group| group.weight).sum();
+        for group in &self.groups {
+            let sum: f64 = group.sites.iter().map(weight).sum();
+            let scale = if sum > 0.0 { group.weight / total / sum } else { 0.0 };
+            group.sites.iter().for_each(|site| give(*site, weight(site) * scale));
+        }
     }
 }
 
@@ -99,6 +111,8 @@ pub(super) struct Layout<'a> {
     access: Vec<Access>,
     /// The regions that have sites.
     regions: Vec<&'a RegionName>,
+    /// Their networks.
+    networks: Vec<&'a NetworkName>,
     /// By the client's region, computed on first use.
     charts: BTreeMap<&'a RegionName, OnceLock<Vec<Position>>>,
 }
@@ -107,6 +121,8 @@ pub(super) struct Layout<'a> {
 struct Access {
     /// An index into the layout's regions.
     region: usize,
+    /// An index into its networks, if the topology knows the cluster.
+    network: Option<usize>,
     /// The units that it belongs to.
     direct: usize,
     gateway: Option<usize>,
@@ -135,6 +151,9 @@ impl<'a> Layout<'a> {
         let mut units = Vec::new();
         let mut behind_gateways: BTreeMap<Locality, Vec<usize>> = BTreeMap::new();
         let mut regions = Vec::new();
+        let mut networks: Vec<_> = world.sites.iter().filter_map(|site| Some(&site.cluster?.network)).collect();
+        networks.sort_unstable();
+        networks.dedup();
         let mut access = Vec::new();
         for (index, site) in world.sites.iter().enumerate() {
             units.push(Unit { locality: site.locality.clone(), route: Route::Direct, sites: vec![index] });
@@ -145,7 +164,8 @@ impl<'a> Layout<'a> {
                 regions.push(&site.locality.region);
             }
             let policy = by_policy(world, site.locality);
-            access.push(Access { region: regions.len() - 1, direct: 0, gateway: None, policy });
+            let network = site.cluster.and_then(|cluster| networks.binary_search(&&cluster.network).ok());
+            access.push(Access { region: regions.len() - 1, network, direct: 0, gateway: None, policy });
         }
         units.extend(behind_gateways.into_iter().map(|(locality, sites)| Unit {
             locality,
@@ -162,20 +182,20 @@ impl<'a> Layout<'a> {
             }
         }
         let charts = world.topology.regions.iter().map(|region| (&region.name, OnceLock::new())).collect();
-        Self { units, access, regions, charts }
+        Self { units, access, regions, networks, charts }
     }
 
     pub(super) fn ladder(&self, world: &World<'_>, client: &Locality) -> Ladder {
         let uncached = OnceLock::new();
         let chart = self.charts.get(&client.region).unwrap_or(&uncached);
         let chart = chart.get_or_init(|| self.chart(world, &client.region));
-        let network = world.topology.cluster(&client.cluster).map(|home| &home.network);
+        let network =
+            world.topology.cluster(&client.cluster).and_then(|home| self.networks.binary_search(&&home.network).ok());
         let mut omitted = BTreeMap::new();
         let mut groups: Vec<((Rank, usize), Group)> = Vec::new();
         let mut seen = Vec::with_capacity(world.sites.len());
         for (index, (site, access)) in world.sites.iter().zip(&self.access).enumerate() {
-            let direct = site.cluster.is_some_and(|there| Some(&there.network) == network)
-                || site.locality.cluster == client.cluster;
+            let direct = (network.is_some() && access.network == network) || site.locality.cluster == client.cluster;
             let (unit, weighted) = match (if direct { Some(access.direct) } else { access.gateway }, &access.policy) {
                 (Some(unit), Ok(weighted)) => (unit, weighted),
                 (_, policy) => {

@@ -8,6 +8,7 @@ use proptest::strategy::Strategy;
 use proptest::test_runner::{Config, TestCaseResult, TestError, TestRunner};
 
 use super::world::{REGIONS, World, cluster, failover, locality};
+use crate::feedback::Limit;
 use crate::names::Locality;
 use crate::plan::bugs::{self, Bug};
 use crate::plan::{Plan, PlannedLocality};
@@ -49,7 +50,7 @@ pub(super) enum Knows {
     Counts,
     /// Every capacity, and demand of the client alone.
     OwnDemand,
-    /// Anything.
+    /// Anything, including estimates and limits.
     Whatever,
 }
 
@@ -65,35 +66,57 @@ pub(super) fn worlds(knows: Knows) -> impl Strategy<Value = World> {
     // More than all of it, too: facts and lists travel apart.
     let cold = vec(option::weighted(0.2, 0..25_u32), 12);
     let facts = (endpoints, liveness, capacity, demand, everything, cold);
-    (facts, networks(), policies(), any::<Index>()).prop_map(move |(facts, networks, policy, client)| {
-        let (endpoints, liveness, capacity, demand, everything, cold) = facts;
-        let mut world = World::new();
-        world.view.localities.clear();
-        world.client = locality(&places()[client.index(12)]);
-        for (index, place) in places().iter().enumerate() {
-            if let Some((ready, unready)) = endpoints[index] {
-                world.endpoints(place, ready, ready + unready);
-                if knows == Knows::OwnDemand || (knows == Knows::Whatever && everything) {
-                    world.capacity(place, f64::from(capacity[index]));
+    let estimates = option::of(vec(option::weighted(0.3, 1..300_u32), 12));
+    let limits = vec((option::of(any::<Index>()), any::<Index>(), limit()), 0..6);
+    let feedback = (estimates, limits, option::of(any::<Index>()));
+    (facts, networks(), policies(), any::<Index>(), feedback).prop_map(
+        move |(facts, networks, policy, client, feedback)| {
+            let (endpoints, liveness, capacity, demand, everything, cold) = facts;
+            let mut world = World::new();
+            world.view.localities.clear();
+            world.client = locality(&places()[client.index(12)]);
+            for (index, place) in places().iter().enumerate() {
+                if let Some((ready, unready)) = endpoints[index] {
+                    world.endpoints(place, ready, ready + unready);
+                    if knows == Knows::OwnDemand || (knows == Knows::Whatever && everything) {
+                        world.capacity(place, f64::from(capacity[index]));
+                    }
+                }
+                if let Some(weight) = cold[index].filter(|_| knows == Knows::Whatever && endpoints[index].is_some()) {
+                    world.cold(place, f64::from(weight));
+                }
+                if let Some(rps) = demand[index].filter(|_| knows == Knows::Whatever) {
+                    world.demand(place, f64::from(rps));
                 }
             }
-            if let Some(weight) = cold[index].filter(|_| knows == Knows::Whatever && endpoints[index].is_some()) {
-                world.cold(place, f64::from(weight));
+            if knows == Knows::Whatever {
+                let (estimates, limits, fixed) = feedback;
+                let place = |index: Index| locality(&places()[index.index(12)]);
+                for (place, rps) in places().iter().zip(estimates.into_iter().flatten()) {
+                    rps.into_iter().for_each(|rps| _ = world.learned(place, f64::from(rps)));
+                }
+                for (source, destination, limit) in limits {
+                    let source = source.map_or_else(|| world.client.clone(), place);
+                    world.feedback.limits.entry(source).or_default().insert(place(destination), limit);
+                }
+                world.feedback.fixed.extend(fixed.map(|index| place(index).cluster));
             }
-            if let Some(rps) = demand[index].filter(|_| knows == Knows::Whatever) {
-                world.demand(place, f64::from(rps));
+            if knows == Knows::OwnDemand {
+                world.view.demand.insert(world.client.clone(), f64::from(capacity[0]) * 3.0);
             }
-        }
-        if knows == Knows::OwnDemand {
-            world.view.demand.insert(world.client.clone(), f64::from(capacity[0]) * 3.0);
-        }
-        for (region, states) in REGIONS.iter().zip(liveness.chunks(2)) {
-            world.liveness(&format!("{region}-a"), states[0]).liveness(&format!("{region}-b"), states[1]);
-        }
-        networks.apply(&mut world);
-        policy.apply(&mut world);
-        world
-    })
+            for (region, states) in REGIONS.iter().zip(liveness.chunks(2)) {
+                world.liveness(&format!("{region}-a"), states[0]).liveness(&format!("{region}-b"), states[1]);
+            }
+            networks.apply(&mut world);
+            policy.apply(&mut world);
+            world
+        },
+    )
+}
+
+pub(super) fn limit() -> impl Strategy<Value = Limit> {
+    let caps = [0.0, 0.005, 0.1, 0.5].map(|share| Limit::Degraded { share });
+    select([&caps[..], &[Limit::Unreachable; 2]].concat())
 }
 
 #[derive(Debug, Clone)]

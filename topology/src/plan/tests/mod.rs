@@ -1,8 +1,12 @@
 //! The planner's tests: scenarios whose arithmetic was done by hand, and properties with the bugs that they catch.
 
+mod capacity;
 mod cases;
+mod limits;
 mod pace_properties;
 mod pacing;
 mod scenarios;
+mod solver_properties;
+mod speed;
 mod target_properties;
 mod world;

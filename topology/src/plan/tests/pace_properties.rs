@@ -10,12 +10,11 @@ use proptest::test_runner::TestCaseResult;
 
 use super::cases::{self, Knows, all, holds_and_catches, places, share, worlds};
 use super::pacing::Run;
-use super::world::World;
+use super::world::{World, ZONE};
+use crate::feedback::Limit;
 use crate::plan::Plan;
 use crate::plan::bugs::Bug;
 use crate::view::Liveness;
-
-const ZONE: &str = "us-east-1a/us-east-a";
 
 /// Something that happens to a service.
 #[derive(Debug, Clone)]
@@ -24,6 +23,8 @@ enum Event {
     Liveness(Index, Liveness),
     Drain(Index),
     Undrain,
+    Limit(Index, Limit),
+    LiftLimits,
     Nothing,
 }
 
@@ -34,6 +35,8 @@ fn event() -> impl Strategy<Value = Event> {
         2 => (any::<Index>(), select(states)).prop_map(|(cluster, state)| Event::Liveness(cluster, state)),
         1 => any::<Index>().prop_map(Event::Drain),
         1 => Just(Event::Undrain),
+        2 => (any::<Index>(), cases::limit()).prop_map(|(place, limit)| Event::Limit(place, limit)),
+        1 => Just(Event::LiftLimits),
         3 => Just(Event::Nothing),
     ]
 }
@@ -46,6 +49,8 @@ impl Event {
             Self::Liveness(index, state) => _ = world.liveness(place(index).split_once('/').unwrap().1, *state),
             Self::Drain(index) => _ = world.drain(&format!("zone={}", place(index).split_once('/').unwrap().0), 100),
             Self::Undrain => world.policy.drains.clear(),
+            Self::Limit(index, limit) => _ = world.limit(&place(index), *limit),
+            Self::LiftLimits => world.feedback.limits.clear(),
             Self::Nothing => {}
         }
     }
@@ -97,6 +102,29 @@ fn the_unhealthy_are_served_last() {
 #[test]
 fn a_failover_is_never_delayed() {
     holds_and_catches(Bug::Dawdles, &lives(), |life| always(life, cases::nothing_goes_to_the_unready));
+}
+
+#[test]
+fn a_new_limit_is_never_delayed() {
+    holds_and_catches(Bug::Dawdles, &(lives(), any::<Index>(), cases::limit()), |((world, events), index, limit)| {
+        let mut run = Run::new(world);
+        for (after, event) in events {
+            run.now += Duration::from_millis(after);
+            event.happen(&mut run.world);
+            run.pace();
+        }
+        let Some(first) = run.plan().priorities.first() else { return Ok(()) };
+        let limited = index.get(first).locality.clone();
+        let before = run.world.feedback.clone();
+        run.world.limit(&limited.to_string(), limit);
+        run.pace();
+        let ignored = limit != Limit::Unreachable && run.world.policy.locality.cluster_weights.is_some();
+        if run.world.feedback != before && !ignored {
+            let most = limit.share().max(share(&run.world.plan(), &limited));
+            prop_assert!(share(run.plan(), &limited) <= most * 1.01, "{limited} above {most}: {:#?}", run.plan());
+        }
+        Ok(())
+    });
 }
 
 #[test]

@@ -2,20 +2,16 @@
 
 use std::time::Duration;
 
-use super::world::{World, cluster, failover, find};
-use crate::plan::{Paced, Plan, Reason, pace};
+use super::world::{EUROPE, NEXT, WEST, World, ZONE, cluster, failover, find};
+use crate::plan::{Paced, Plan, Reason, pace_with};
 use crate::policy::{Failback, WeightedCluster};
 use crate::view::Liveness;
 
-const ZONE: &str = "us-east-1a/us-east-a";
-const NEXT: &str = "us-east-1b/us-east-a";
-const WEST: &str = "us-west-1a/us-west-a";
-const EUROPE: &str = "eu-west-1a/eu-west-a";
 /// `us-west-a` as a whole: what clients of another network see of it.
-const BEHIND_GATEWAYS: &str = "us-west/us-west-a";
+pub(super) const BEHIND_GATEWAYS: &str = "us-west/us-west-a";
 
 /// `us-west-a` is on a network of its own, and `us-east` has lost all that it had.
-fn west_behind_gateways() -> World {
+pub(super) fn west_behind_gateways() -> World {
     let mut world = World::new();
     let west = &mut world.topology.regions[1].clusters[0];
     (west.network, west.gateways) = ("west".parse().unwrap(), vec!["gw.example.com:15443".to_owned()]);
@@ -42,7 +38,8 @@ impl Run {
 
     pub(super) fn pace(&mut self) {
         let target = self.world.plan();
-        let (paced, next) = pace(self.paced.as_ref(), &target, &self.world.view, &self.world.policy, self.now);
+        let World { view, policy, feedback, .. } = &self.world;
+        let (paced, next) = pace_with(self.paced.as_ref(), &target, view, policy, feedback, self.now);
         self.paced = Some(paced);
         self.next = next;
     }
@@ -58,6 +55,14 @@ impl Run {
         self.pace();
     }
 
+    /// Stores what is served, and reads it back on a new clock.
+    pub(super) fn restart(&mut self) {
+        let json = serde_json::to_string(self.paced.as_ref().unwrap()).unwrap();
+        self.now = Duration::from_secs(1);
+        self.paced = Some(serde_json::from_str::<Paced>(&json).unwrap().after_restart(self.now));
+        self.pace();
+    }
+
     pub(super) fn plan(&self) -> &Plan {
         &self.paced.as_ref().unwrap().plan
     }
@@ -67,7 +72,7 @@ impl Run {
     }
 
     #[track_caller]
-    fn check(&self, expected: &[(&str, f64)]) {
+    pub(super) fn check(&self, expected: &[(&str, f64)]) {
         for (place, share) in expected {
             assert!((self.share(place) - share).abs() < 0.006, "{place} not {share}: {:#?}", self.plan());
         }
@@ -340,11 +345,7 @@ fn a_restart_finds_drains_complete_and_ramps_at_their_floor() {
     run.world.drain("zone=us-east-1a", 100);
     run.pace();
     run.wait(30.0);
-    let json = serde_json::to_string(run.paced.as_ref().unwrap()).unwrap();
-    let read: Paced = serde_json::from_str(&json).unwrap();
-    run.now = Duration::from_secs(1);
-    run.paced = Some(read.after_restart(run.now));
-    run.pace();
+    run.restart();
     run.check(&[(ZONE, 0.0), (NEXT, 1.0)]);
 
     let mut run = Run::new(World::new());

@@ -7,6 +7,7 @@ use proptest::sample::Index;
 
 use super::cases::{self, Knows, all, holds_and_catches, places, share, worlds};
 use super::world::{World, locality};
+use crate::feedback::Limit;
 use crate::plan::bugs::Bug;
 use crate::plan::{Route, Tier};
 use crate::policy::Preference;
@@ -74,7 +75,9 @@ fn drained_places_rest_while_others_are_ready() {
             world.policy.drains.iter().any(|drain| drain.percent == 100 && drain.scope.contains(place))
         };
         let direct = || all(&plan).filter(|one| one.route == Route::Direct && !one.unhealthy);
-        if direct().any(|one| !drained(&one.locality)) {
+        let limits = world.feedback.limits.get(&world.client);
+        let reachable = |place| limits.and_then(|limits| limits.get(place)) != Some(&Limit::Unreachable);
+        if direct().any(|one| !drained(&one.locality) && reachable(&one.locality)) {
             for one in direct().filter(|one| drained(&one.locality)) {
                 prop_assert_eq!(one.share, 0.0, "{:#?}", plan);
             }

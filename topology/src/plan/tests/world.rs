@@ -3,14 +3,23 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::feedback::{CapacitySource, Estimate, Feedback, Limit};
 use crate::names::{ClusterName, Locality, RegionName};
-use crate::plan::{Plan, PlannedLocality, target};
-use crate::policy::{ActiveDrain, EffectivePolicy, Scope};
+use crate::plan::{Plan, PlannedLocality, Solution};
+use crate::policy::{ActiveDrain, Capacity, EffectivePolicy, Scope};
 use crate::service::EndpointCounts;
 use crate::topology::{Cluster, ControlPlane, Link, Region, Topology, WeightedRegion};
 use crate::view::{Liveness, ServiceView};
 
 pub(super) const REGIONS: [&str; 3] = ["us-east", "us-west", "eu-west"];
+
+/// The localities of [`World::new`]; the client is in the first.
+pub(super) const ZONE: &str = "us-east-1a/us-east-a";
+pub(super) const NEXT: &str = "us-east-1b/us-east-a";
+pub(super) const WEST: &str = "us-west-1a/us-west-a";
+pub(super) const WEST_B: &str = "us-west-1b/us-west-a";
+pub(super) const EUROPE: &str = "eu-west-1a/eu-west-a";
+pub(super) const EUROPE_B: &str = "eu-west-1b/eu-west-a";
 
 /// `us-east-1a` and `us-east-1b` with the clusters `us-east-a` and `us-east-b`, both in both zones; the other regions
 /// alike. All on one network. `us-east` fails over to `us-west` and `eu-west`, 70 to 30.
@@ -66,6 +75,7 @@ pub(super) struct World {
     pub(super) topology: Topology,
     pub(super) view: ServiceView,
     pub(super) policy: EffectivePolicy,
+    pub(super) feedback: Feedback,
     pub(super) client: Locality,
 }
 
@@ -76,7 +86,13 @@ impl World {
         let view =
             ServiceView { service, localities: BTreeMap::new(), demand: BTreeMap::new(), liveness: BTreeMap::new() };
         let client = locality("us-east-1a/us-east-a");
-        let mut world = Self { topology: topology(), view, policy: EffectivePolicy::default(), client };
+        let mut world = Self {
+            topology: topology(),
+            view,
+            policy: EffectivePolicy::default(),
+            feedback: Feedback::default(),
+            client,
+        };
         for region in REGIONS {
             for zone in ["1a", "1b"] {
                 world.endpoints(&format!("{region}-{zone}/{region}-a"), 10, 10);
@@ -130,8 +146,42 @@ impl World {
         self
     }
 
+    /// Configures the same capacity for every endpoint.
+    pub(super) fn configured(&mut self, per_endpoint: f64) -> &mut Self {
+        self.policy.capacity = Some(Capacity::RequestsPerSecond(per_endpoint));
+        self
+    }
+
+    pub(super) fn learned(&mut self, place: &str, per_endpoint: f64) -> &mut Self {
+        self.feedback.estimates.insert(locality(place), Estimate::new(per_endpoint, CapacitySource::Learned));
+        self
+    }
+
+    /// Limits the client's path to `place`.
+    pub(super) fn limit(&mut self, place: &str, limit: Limit) -> &mut Self {
+        self.feedback.limits.entry(self.client.clone()).or_default().insert(locality(place), limit);
+        self
+    }
+
+    pub(super) fn cap(&mut self, place: &str, share: f64) -> &mut Self {
+        self.limit(place, Limit::Degraded { share })
+    }
+
+    pub(super) fn solution(&self) -> Solution<'_> {
+        Solution::new(&self.view, &self.topology, &self.policy, &self.feedback)
+    }
+
     pub(super) fn plan(&self) -> Plan {
-        target(&self.view, &self.client, &self.topology, &self.policy)
+        self.solution().plan(&self.client)
+    }
+
+    /// Checks the client's shares, to a tenth of a percent.
+    #[track_caller]
+    pub(super) fn check(&self, expected: &[(&str, f64)]) {
+        let plan = self.plan();
+        for (place, share) in expected {
+            assert!((find(&plan, place).1.share - share).abs() < 0.001, "{place} not {share}: {:?}", ladder(&plan));
+        }
     }
 }
 
