@@ -31,6 +31,7 @@ const EXPIRY: Duration = Duration::from_secs(3600);
 const SMOOTHING: f64 = 5.0;
 /// Lower utilization is mostly idle overhead.
 const LEAST_UTILIZATION: f64 = 0.15;
+const SATURATED: f64 = 0.95;
 /// The least number of calls, within the smoothing time, from which utilization is believed.
 const LEAST_CALLS: f64 = 20.0;
 /// For how long a capacity from utilization is kept without new reports.
@@ -76,12 +77,15 @@ struct Measured {
 struct Slot {
     issued: f64,
     succeeded: f64,
+    failed: f64,
     /// The calls that reported utilization, and its sum over them.
     reporting: f64,
     utilization: f64,
     /// What other clusters send, and the endpoints' weight, at that time.
     remote: f64,
     weight: f64,
+    /// The service's usual error ratio: answers such as NOT_FOUND are served calls too.
+    usual_errors: f64,
     troubled: bool,
 }
 
@@ -89,6 +93,7 @@ impl Slot {
     fn add(&mut self, other: &Self) {
         self.issued += other.issued;
         self.succeeded += other.succeeded;
+        self.failed += other.failed;
         self.reporting += other.reporting;
         self.utilization += other.utilization;
     }
@@ -98,10 +103,14 @@ impl Slot {
         (self.issued + self.remote) / self.weight
     }
 
-    /// All successes per endpoint, if other clusters' calls fare like ours.
+    /// The calls per endpoint that were served, if other clusters' calls fare like ours.
     fn served(&self) -> f64 {
-        let ratio = if self.issued > 0.0 { (self.succeeded / self.issued).min(1.0) } else { 1.0 };
-        (self.succeeded + self.remote * ratio) / self.weight
+        // Below saturation no error is due to load.
+        let saturated = self.reporting == 0.0 || self.utilization >= SATURATED * self.reporting;
+        let usual = if saturated { self.usual_errors.min(0.95) } else { 0.95 };
+        let served = (self.succeeded / (1.0 - usual)).min(self.succeeded + self.failed);
+        let ratio = if self.issued > 0.0 { (served / self.issued).min(1.0) } else { 1.0 };
+        (served + self.remote * ratio) / self.weight
     }
 }
 
@@ -112,11 +121,25 @@ impl Capacity {
         let (issued, succeeded) = (sample.issued as f64 / seconds, sample.succeeded as f64 / seconds);
         let utilization = sample.utilization.filter(|it| it.is_finite() && *it >= 0.0);
         let (reporting, utilization) = utilization.map_or((0.0, 0.0), |it| (succeeded, succeeded * it));
-        self.pending.add(&Slot { issued, succeeded, reporting, utilization, ..Slot::default() });
+        self.pending.add(&Slot {
+            issued,
+            succeeded,
+            failed: sample.failed as f64 / seconds,
+            reporting,
+            utilization,
+            ..Slot::default()
+        });
     }
 
     /// `troubled`: some path to the destination is not healthy. `relieved`: one did better when its load was reduced.
-    pub(super) fn step(&mut self, destination: &Destination, troubled: bool, relieved: bool, now: Duration) {
+    pub(super) fn step(
+        &mut self,
+        destination: &Destination,
+        usual_errors: f64,
+        troubled: bool,
+        relieved: bool,
+        now: Duration,
+    ) {
         let pending = std::mem::take(&mut self.pending);
         let number = slot_number(now);
         let new = number.saturating_sub(std::mem::replace(&mut self.slots.1, number)).min(SLOTS as u64) as usize;
@@ -126,7 +149,13 @@ impl Capacity {
             return;
         }
         let slots = &mut self.slots.0;
-        let empty = Slot { remote: destination.remote_load, weight: destination.weight, troubled, ..Slot::default() };
+        let empty = Slot {
+            remote: destination.remote_load,
+            weight: destination.weight,
+            usual_errors,
+            troubled,
+            ..Slot::default()
+        };
         slots.extend(std::iter::repeat_n(empty, new));
         slots.drain(..slots.len().saturating_sub(SLOTS));
         slots.iter_mut().rev().take(SECOND).for_each(|slot| slot.add(&pending));
@@ -135,6 +164,13 @@ impl Capacity {
         }
         self.prove(destination, now);
         if relieved && self.is_pressed() && self.peak(Slot::served) > 0.0 {
+            self.learn(destination, now);
+        }
+        // The figure has risen until the endpoints felt it.
+        let risen =
+            self.learned.as_ref().zip(self.estimate).is_some_and(|(was, is)| is.per_endpoint > 1.1 * was.per_endpoint);
+        if risen && troubled && self.estimate.is_some_and(|it| self.peak(Slot::load) >= LARGEST_FALL * it.per_endpoint)
+        {
             self.learn(destination, now);
         }
         let learned = self.learned.as_ref().map(|learned| {

@@ -12,7 +12,9 @@ const WINDOW: u64 = 30;
 /// The baseline forgets with this time constant, in seconds of traffic.
 const MEMORY: f64 = 600.0;
 /// The strength of a departure from the baseline. A path is tested millions of times a day.
-pub(super) const SUSPICION: f64 = 22.0;
+const SUSPICION: f64 = 22.0;
+/// The strength of a difference that is looked for because of a suspicion.
+pub(super) const CLEARLY: f64 = 7.0;
 /// A baseline with fewer calls is completed by the prior.
 const ESTABLISHED: f64 = 200.0;
 /// How many calls the prior counts for.
@@ -22,7 +24,7 @@ const PRIOR_LATENCY: f64 = 0.05;
 /// A departure must still show in the last so many seconds.
 const CURRENT: usize = 5;
 /// High latency must show in each of the last so many seconds: one report may catch a burst.
-const PERSISTENT: usize = 3;
+pub(super) const PERSISTENT: usize = 3;
 /// The least rise of the calls in progress. A client that calls at a fixed period can have one in progress at every
 /// report, or at none.
 const IN_PROGRESS_GAP: f64 = 1.5;
@@ -158,11 +160,11 @@ impl History {
     }
 
     /// Finds the second since which calls differ most clearly from all before, if they are worse. `ready` is the number of
-    /// the destination's endpoints.
-    pub(super) fn suspicion(&self, prior: &Tally, ready: u32) -> Option<Suspicion> {
+    /// the destination's endpoints. An `ongoing` suspicion outlasts a single good second.
+    pub(super) fn suspicion(&self, prior: &Tally, ready: u32, ongoing: bool) -> Option<Suspicion> {
         let current = self.last(CURRENT);
         let Counts { failed, open, .. } = current.total();
-        if failed == 0.0 && open < IN_PROGRESS_GAP * PERSISTENT as f64 {
+        if !ongoing && failed == 0.0 && open < IN_PROGRESS_GAP * PERSISTENT as f64 {
             return None;
         }
         let splits =
@@ -184,7 +186,7 @@ impl History {
             current.against(&found.good, Signal::Errors).excess() >= found.comparison.excess() / 4.0
         };
         let errors = strongest(Signal::Errors, &goes_on);
-        let found = errors.or_else(|| strongest(Signal::Latency, &|found| self.is_slow(found)))?;
+        let found = errors.or_else(|| strongest(Signal::Latency, &|found| self.is_slow(found, ongoing)))?;
         let established = self.before(found.seconds).total().issued >= self.enough();
         let one_endpoint = ready >= OUTLIER_MINIMUM && fits_one_endpoint(&found, ready);
         Some(Suspicion { established, one_endpoint, ..found })
@@ -210,19 +212,20 @@ impl History {
     }
 
     /// Long streams stay in progress when the rate falls, so the number in progress must have risen as well.
-    fn is_slow(&self, found: &Suspicion) -> bool {
-        let Counts { issued, finished, .. } = self.last(2).total();
+    fn is_slow(&self, found: &Suspicion, ongoing: bool) -> bool {
+        let Counts { issued, finished, .. } = self.last(PERSISTENT).total();
         let streams = finished < 0.7 * issued || found.comparison.level > LONGEST_CALL;
         if found.seconds < PERSISTENT || streams {
             return false;
         }
         let seconds_before = self.baseline.seconds + (self.window.len() - found.seconds) as f64;
         let usually_open = self.before(found.seconds).total().open / seconds_before.max(1.0);
-        self.window.iter().rev().take(PERSISTENT).all(|(_, calls)| {
+        let mut slow = self.window.iter().rev().take(PERSISTENT).map(|(_, calls)| {
             let Counts { issued, open, .. } = calls.total();
             let expected = usually_open.max(issued * found.comparison.reference);
             open >= LATENCY_RATIO * expected && open >= expected + IN_PROGRESS_GAP
-        })
+        });
+        if ongoing { slow.any(|slow| slow) } else { slow.all(|slow| slow) }
     }
 }
 

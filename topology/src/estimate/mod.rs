@@ -27,7 +27,7 @@ pub use model::{
     ClientKind, Destination, Destinations, Evidence, Outcome, PathState, PathStatus, Probe, Sample, Source,
 };
 use source::{Findings, Paths, Scope};
-use tally::Tally;
+use tally::{Signal, Tally};
 
 use crate::feedback::{Estimate, Limit, Mode, Modes};
 use crate::names::Locality;
@@ -109,7 +109,7 @@ impl Estimator {
         }
         self.sources.retain(|_, source| now < source.seen + REMEMBERED);
         self.sources.values_mut().filter(|source| source.seen != now).for_each(Paths::pause);
-        self.estimate_capacity(context, &findings, now);
+        self.estimate_capacity(context, service.level(Signal::Errors), &findings, now);
         let changed = before != (self.limits(), self.estimates());
         Outcome { changed, probe: findings.probe, transitions: self.transitions(now) }
     }
@@ -118,7 +118,7 @@ impl Estimator {
         self.sources.iter().flat_map(|(from, source)| source.paths.iter().map(move |(to, path)| (from, to, path)))
     }
 
-    fn estimate_capacity(&mut self, context: &Context<'_>, findings: &Findings, now: Duration) {
+    fn estimate_capacity(&mut self, context: &Context<'_>, usual_errors: f64, findings: &Findings, now: Duration) {
         if context.modes.capacity == Mode::Off {
             return self.capacities.clear();
         }
@@ -128,7 +128,7 @@ impl Estimator {
             let mut paths = self.sources.values().filter_map(|source| source.paths.get(to));
             let troubled = paths.any(|path| path.suspect.is_some() || path.avoided.is_some());
             let capacity = self.capacities.entry(to.clone()).or_default();
-            capacity.step(destination, troubled, findings.relieved.contains(to), now);
+            capacity.step(destination, usual_errors, troubled, findings.relieved.contains(to), now);
         }
     }
 

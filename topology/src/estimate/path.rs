@@ -109,7 +109,7 @@ impl Path {
 
     /// Compares the recent calls with the baseline.
     pub(super) fn examine(&mut self, prior: &Tally, ready: u32, now: Duration) {
-        let found = self.history.suspicion(prior, ready).filter(|_| self.learning.is_none());
+        let found = self.history.suspicion(prior, ready, self.suspect.is_some()).filter(|_| self.learning.is_none());
         self.suspect = found.map(|found| match self.suspect.take() {
             Some(earlier) => Suspect { found, ..earlier },
             None => {

@@ -51,7 +51,12 @@ impl Reach {
 
     /// For how long calls have been started without any success.
     pub(super) fn failing_for(&self, now: Duration) -> Option<Duration> {
-        self.failing.map(|(since, _)| now.saturating_sub(since))
+        self.failing.filter(|(_, calls)| *calls > UNANSWERED).map(|(since, _)| now.saturating_sub(since))
+    }
+
+    /// Earlier calls say nothing about a test.
+    pub(super) fn forget_calls(&mut self) {
+        (self.failing, self.busy) = (None, false);
     }
 
     /// Whether calls fail or hang, or stopped being reported: gRPC does not count a call that waits for a connection.

@@ -30,7 +30,7 @@ pub(super) const STEPS: u32 = 5;
 pub(super) const SHORTEST_STEP: Duration = Duration::from_millis(2250);
 
 /// The time that an overloaded destination gets to work off its queue.
-const DRAINING: Duration = Duration::from_secs(7);
+pub(super) const DRAINING: Duration = Duration::from_secs(7);
 
 /// A path with a limit.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -58,6 +58,9 @@ pub(super) struct Avoided {
     /// Whether it went back to a lower share, and has not been judged there yet.
     #[serde(skip)]
     stepped_back: bool,
+    /// When a test last ended without passing.
+    #[serde(skip)]
+    tested: Duration,
     /// Since when the present share has been measured.
     #[serde(skip)]
     measuring: Duration,
@@ -73,11 +76,11 @@ pub(super) struct Step {
     pub(super) after_trial: bool,
 }
 
-/// What the calls at the present share show.
-#[derive(Debug, Clone, Copy, PartialEq)]
+/// What the calls at the present share show, best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Finding {
-    Undecided,
     Good,
+    Undecided,
     Bad,
 }
 
@@ -102,6 +105,7 @@ impl Avoided {
             step: None,
             streams: 0.0,
             stepped_back: false,
+            tested: now,
             measuring: now,
         }
     }
@@ -139,6 +143,16 @@ impl Avoided {
     /// Whether its calls count against the source's budget for tests: no share of it is known to do well.
     pub(super) fn is_on_budget(&self) -> bool {
         self.least == 0.0 && self.step.is_some_and(|step| !step.after_pass && !step.after_trial)
+    }
+
+    /// The signal by which it is tested.
+    pub(super) fn signal(&self) -> Signal {
+        if matches!(self.evidence, Evidence::Latency { .. }) { Signal::Latency } else { Signal::Errors }
+    }
+
+    /// The time since a test of it last ended without passing.
+    pub(super) fn rested_for(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.tested)
     }
 
     pub(super) fn measured_for(&self, now: Duration) -> Duration {
@@ -193,7 +207,10 @@ impl Avoided {
         };
         let observed = (compared.level - streams / compared.calls.max(1.0)).max(0.0);
         let strength = sequential(signal, observed, compared.calls, good, bad);
-        if strength >= FAIL[self.step.map_or(2, |step| usize::from(step.after_pass))] {
+        // The reference is a sample too.
+        if strength >= FAIL[self.step.map_or(2, |step| usize::from(step.after_pass))]
+            && compared.strength >= FAIL[0] / 2.0
+        {
             Finding::Bad
         } else if strength <= -PASS {
             Finding::Good
@@ -203,12 +220,17 @@ impl Avoided {
     }
 
     /// Whether the calls of one `second` wait in a queue, which shows overload before errors do.
-    pub(super) fn is_queueing(&self, second: &Tally, elsewhere: &Tally) -> bool {
-        let open = second.total().open;
-        let new =
-            second.zip(second, |calls, _| Counts { open: calls.open * (1.0 - self.streams / open).max(0.0), ..calls });
-        let compared = new.against(elsewhere, Signal::Latency);
-        compared.is_worse(FAIL[2]) && compared.level >= 2.0 * LATENCY_RATIO * compared.reference
+    pub(super) fn judge_queue(&self, second: &Tally, usual: &Tally) -> Finding {
+        let own = (1.0 - self.streams / second.total().open).max(0.0);
+        let compared =
+            second.zip(second, |calls, _| Counts { open: calls.open * own, ..calls }).against(usual, Signal::Latency);
+        match compared.is_worse(FAIL[0]) {
+            true if compared.is_worse(FAIL[2]) && compared.level >= 2.0 * LATENCY_RATIO * compared.reference => {
+                Finding::Bad
+            }
+            true => Finding::Undecided,
+            false => Finding::Good,
+        }
     }
 
     /// The share of the next test, for a source with `rate` calls per second.
@@ -259,11 +281,11 @@ impl Avoided {
             Some(step) if step.after_pass => self.overloaded_at = Some(step.cap),
             _ => (self.floor, self.overloaded_at) = (self.least, None),
         }
-        (self.due, self.measuring) = (due, now);
+        self.postpone(due, now);
     }
 
     /// Ends a test that got too few calls to tell.
     pub(super) fn postpone(&mut self, due: Duration, now: Duration) {
-        (self.step, self.due, self.measuring) = (None, due, now);
+        (self.step, self.due, self.tested, self.measuring) = (None, due, now, now);
     }
 }

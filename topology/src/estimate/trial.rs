@@ -5,15 +5,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::history::Suspicion;
+use super::history::{CLEARLY, PERSISTENT, Suspicion};
 use super::path::Path;
 use super::reach::REPORTED;
 use super::tally::{Comparison, Signal, Tally, sequential};
 use crate::names::Locality;
 
-/// The strength with which other paths must be better.
-const BETTER: f64 = 7.0;
-/// The strength with which they must be worse than usual, to look further.
+/// The strength with which other paths must be worse than usual, to look further.
 const AS_BAD: f64 = 5.0;
 /// From this error ratio on, nearly all calls are moved.
 pub(super) const SEVERE: f64 = 0.8;
@@ -38,7 +36,7 @@ pub(super) struct Trial {
     pub(super) capped: BTreeMap<Locality, Capped>,
     /// The path whose suspicion started it.
     first: Locality,
-    /// The calls of the last two seconds before the trial: on all paths, and on the first.
+    /// The calls of the last seconds before the trial: on all paths, and on the first.
     before: Tally,
     slowest: Tally,
     shares_before: BTreeMap<Locality, f64>,
@@ -86,10 +84,12 @@ impl Trial {
         repeated: bool,
         now: Duration,
     ) -> Self {
-        let slowest = paths.get(destination).map(|path| path.history.last(2)).unwrap_or_default();
+        let slowest = paths.get(destination).map(|path| path.history.last(PERSISTENT)).unwrap_or_default();
         let others = paths.iter().filter(|(to, _)| *to != destination);
         let mut before = slowest;
-        others.for_each(|(_, path)| before += &path.history.since(now.saturating_sub(Duration::from_secs(1))));
+        others.for_each(|(_, path)| {
+            before += &path.history.since(now.saturating_sub(Duration::from_secs(PERSISTENT as u64 - 1)))
+        });
         let shares_before: BTreeMap<_, _> = paths.iter().map(|(to, path)| (to.clone(), path.share)).collect();
         let share = shares_before.get(destination).copied().unwrap_or_default();
         let capped = Capped { cap: share, bad: found.bad, share_before: share, since: now };
@@ -169,7 +169,7 @@ impl Trial {
         let elsewhere: Tally = good.iter().map(|(_, path)| &path.run).sum();
         let bad: Vec<Locality> = bad.into_iter().map(|(to, _)| to.clone()).collect();
         let gain = self.gain(paths);
-        if !good.is_empty() && gain >= AS_BAD && self.is_better(&elsewhere, paths) {
+        if !good.is_empty() && gain >= AS_BAD / 2.0 && self.is_better(&elsewhere, paths) {
             bad.iter().for_each(|to| self.cap(to, &paths[to], now));
             return Verdict::Won(elsewhere);
         }
@@ -189,7 +189,7 @@ impl Trial {
         let enough = match self.signal() {
             Signal::Errors => elsewhere.total().finished >= 4.0 * self.sample(),
             // Slow calls end at once when they stop coming; streams take longer.
-            Signal::Latency => gain <= -AS_BAD || (gain < AS_BAD && elapsed >= 6 * REPORTED),
+            Signal::Latency => gain <= -AS_BAD || (gain <= 0.0 && elapsed >= 6 * REPORTED),
         };
         let lost = spent || (enough && elapsed >= 4 * REPORTED) || (!obeyed && elapsed >= REPORTED);
         if lost { Verdict::Lost } else { Verdict::Open }
@@ -205,7 +205,7 @@ impl Trial {
         };
         let run = *run;
         let comparison = run.against(&self.found.good, Signal::Errors);
-        if comparison.level >= SEVERE && comparison.is_worse(2.0 * BETTER) {
+        if comparison.level >= SEVERE && comparison.is_worse(2.0 * CLEARLY) {
             capped.bad = run;
             self.found = Suspicion { bad: run, comparison, ..self.found.clone() };
             self.resize();
@@ -246,7 +246,7 @@ impl Trial {
         let compared = bad.against(elsewhere, self.signal());
         // Among several tiers and trials, some sample is lucky.
         let tries = f64::from(self.stage + u32::from(self.repeated));
-        compared.is_worse(BETTER + 2.0 * (tries - 1.0)) && compared.excess() >= self.found.comparison.excess() / 2.0
+        compared.is_worse(CLEARLY + 2.0 * (tries - 1.0)) && compared.excess() >= self.found.comparison.excess() / 2.0
     }
 
     /// The strength with which the source's calls as a whole got faster. Long streams stay behind, so any new path looks
@@ -265,7 +265,7 @@ impl Trial {
         }
         let strength = -sequential(Signal::Latency, level, calls, before - hoped, before);
         // The number of calls started is noisy, but the number of streams is not.
-        let open = paths.get(&self.first).map_or(0.0, |path| path.history.last(2).total().open);
+        let open = paths.get(&self.first).map_or(0.0, |path| path.history.last(PERSISTENT).total().open);
         if open <= self.slowest.total().open * (1.0 - self.moved / 2.0) { strength } else { strength.min(0.0) }
     }
 }

@@ -262,9 +262,13 @@ impl Run {
             .transitions
             .iter()
             .map(|(at, it)| (*at, format!("{} -> {}: {:?} {:.3?}", it.source, it.destination, it.state, it.evidence)));
-        let mut lines: Vec<_> = states.chain(moves).collect();
+        let loads = self.log.iter().enumerate().step_by((60.0 / DT) as usize);
+        let loads = loads.map(|(step, it)| (step as f64 * DT, format!("utilization {:.2?}", it.utilization)));
+        let estimates: Vec<_> = self.feedback.estimates.values().map(|it| it.per_endpoint).collect();
+        let end = (self.time(), format!("estimates {estimates:.0?}, limits {:.2?}", self.feedback.limits));
+        let mut lines: Vec<_> = states.chain(moves).chain(loads).chain([end]).collect();
         lines.sort_by(|a, b| a.0.total_cmp(&b.0));
-        lines.iter().take(70).map(|(at, line)| format!("\n{at:7.2} {line}")).collect()
+        lines.iter().map(|(at, line)| format!("\n{at:7.2} {line}")).collect()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Findings, Paths, RECENT, Scope};
-use crate::estimate::history::{SUSPICION, Suspicion};
+use crate::estimate::history::{CLEARLY, Suspicion};
 use crate::estimate::path::Path;
 use crate::estimate::recovery::Avoided;
 use crate::estimate::tally::{Comparison, Signal, Tally};
@@ -118,13 +118,12 @@ impl Paths {
     }
 
     /// The calls that were `found` have nowhere better to go. Releases the degraded paths that did better than those calls,
-    /// and returns whether there were any. The others are tested without delay.
+    /// and returns whether there were any.
     fn undo(&mut self, found: &Suspicion, now: Duration) -> bool {
         let mut undone = false;
         for path in self.paths.values_mut() {
-            let Some(avoided) = path.avoided.as_mut().filter(|avoided| !avoided.is_unreachable()) else { continue };
-            avoided.due = avoided.due.min(now);
-            let is_worse = |calls: &Tally, other, signal| calls.against(other, signal).is_worse(SUSPICION / 3.0);
+            let Some(avoided) = path.avoided.as_ref().filter(|avoided| !avoided.is_unreachable()) else { continue };
+            let is_worse = |calls: &Tally, other, signal| calls.against(other, signal).is_worse(CLEARLY);
             if is_worse(&found.bad, &avoided.bad, found.comparison.signal)
                 && !is_worse(&avoided.bad, &found.bad, Signal::Errors)
             {
