@@ -2,8 +2,9 @@
 //!
 //! Every zone of every cluster has endpoints and clients, so each has a plan that lists all the others. A control plane
 //! needs only the plans of its own cluster.
-//! Each figure includes the shared solve, and is the least of several runs on one
-//! thread. Prints a table and, as its last line, one JSON object.
+//!
+//! Each figure is mean CPU time, and includes the shared solve and freeing the plans. Prints a table and, as its last line,
+//! one JSON object.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its result")]
 #![expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write;
 use std::hint::black_box;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use portolan_topology::feedback::{CapacitySource, Estimate, Feedback, Limit};
 use portolan_topology::names::Locality;
@@ -26,7 +27,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const REGIONS: usize = 10;
 const CLUSTERS_PER_REGION: usize = 10;
-const RUNS: usize = 41;
+/// Each measurement repeats until it has used this much time.
+const MEASURE: Duration = Duration::from_millis(300);
 const RPS_PER_ENDPOINT: f64 = 100.0;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -76,6 +78,22 @@ fn scatter(what: &str, locality: &Locality) -> f64 {
     0.5 + (xxh3_64(format!("{what} {locality}").as_bytes()) % 1000) as f64 / 1000.0
 }
 
+/// The mean time of `run`: this thread's CPU time on Linux, and elapsed time elsewhere.
+fn cpu_milliseconds(run: impl Fn()) -> f64 {
+    let origin = Instant::now();
+    let clock = || {
+        let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
+        let nanoseconds = statistics.and_then(|text| text.split(' ').next()?.parse().ok());
+        nanoseconds.map_or_else(|| origin.elapsed(), Duration::from_nanos)
+    };
+    let (start, mut runs) = (clock(), 0);
+    while clock().saturating_sub(start) < MEASURE {
+        run();
+        runs += 1;
+    }
+    clock().saturating_sub(start).as_secs_f64() * 1000.0 / f64::from(runs)
+}
+
 fn measure(zones_per_cluster: usize) -> Result<Value, Box<dyn Error>> {
     let (topology, policy) = (topology(zones_per_cluster)?, EffectivePolicy::default());
     let zones = topology.clusters().flat_map(|cluster| cluster.zones.iter().map(move |zone| (cluster, zone)));
@@ -112,14 +130,10 @@ fn measure(zones_per_cluster: usize) -> Result<Value, Box<dyn Error>> {
             }
         }
         let milliseconds = |plans: usize| {
-            let run = |_| {
-                let start = Instant::now();
+            cpu_milliseconds(|| {
                 let solution = Solution::new(&view, &topology, &policy, &feedback);
                 clients[..plans].iter().for_each(|client| drop(black_box(solution.plan(client))));
-                drop(solution);
-                start.elapsed().as_secs_f64() * 1000.0
-            };
-            (0..RUNS).map(run).fold(f64::INFINITY, f64::min)
+            })
         };
         let [one, cluster, all] = [1, zones_per_cluster, clients.len()].map(milliseconds);
         println!("{name:30} {one:12.2} {cluster:12.2} {all:12.2}");
