@@ -380,3 +380,32 @@ async fn a_backup_restores_objects_history_and_drain_progress_after_confirmation
     old.running.stop().await;
     new.running.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn modes_are_applied_read_rolled_back_and_restored() {
+    let portolan = ControlPlane::start().await;
+    let (key, apply) = ("TrafficPolicy/shop/checkout", ["policy", "apply", "-f", "-"]);
+    let modes = async || {
+        let json = portolan.ok(&["policy", "get", key, "-o", "json"], "").await;
+        let object: serde_json::Value = serde_json::from_str(&json).unwrap();
+        ["pathHealth", "capacityEstimate"].map(|field| object["spec"][field].as_str().unwrap_or("unset").to_owned())
+    };
+    portolan.ok(&apply, POLICY).await;
+    let written = portolan.ok(&apply, &format!("{POLICY}  pathHealth: Off\n  capacityEstimate: Observe\n")).await;
+    assert!(written.contains("changed at"), "{written}");
+    assert_eq!(modes().await, ["Off", "Observe"]);
+    let yaml = portolan.ok(&["policy", "get", key, "-o", "yaml"], "").await;
+    assert_eq!(portolan.ok(&apply, &yaml).await, format!("{key} unchanged\n"));
+    let folder = tempfile::tempdir().unwrap();
+    let backup = folder.path().join("backup.json").display().to_string();
+    portolan.ok(&["policy", "backup", &backup], "").await;
+
+    portolan.ok(&apply, POLICY).await;
+    assert_eq!(modes().await, ["unset", "unset"]);
+    portolan.ok(&["policy", "rollback", key, "--to-revision", &revision(&written).to_string()], "").await;
+    assert_eq!(modes().await, ["Off", "Observe"]);
+
+    portolan.ok(&["policy", "delete", key], "").await;
+    portolan.ok(&["policy", "restore", &backup, "--yes"], "").await;
+    assert_eq!(modes().await, ["Off", "Observe"]);
+}

@@ -56,6 +56,14 @@ spec:
                 x-kubernetes-validations:
                 - message: set exactly one of `requestsPerSecond` and `concurrentRequests`
                   rule: has(self.requestsPerSecond) != has(self.concurrentRequests)
+              capacityEstimate:
+                description: "Whether traffic spills by estimated capacity where none is configured: `Enforce`, `Observe` or `Off`. Defaults to each cluster's setting."
+                enum:
+                - Enforce
+                - Observe
+                - "Off"
+                - false
+                x-kubernetes-preserve-unknown-fields: true
               connection:
                 description: Each client's connection and request limits.
                 nullable: true
@@ -307,6 +315,14 @@ spec:
                     nullable: true
                     type: integer
                 type: object
+              pathHealth:
+                description: "Whether traffic moves away from localities that are unreachable, failing or slow: `Enforce`, `Observe` or `Off`. Defaults to each cluster's setting."
+                enum:
+                - Enforce
+                - Observe
+                - "Off"
+                - false
+                x-kubernetes-preserve-unknown-fields: true
               retry:
                 description: The retry policy.
                 nullable: true

@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn a_backup_keeps_extensions() {
-        let object = r#"{"kind": "TrafficPolicy", "namespace": "n", "name": "p", "spec": {"targetRefs": [{"kind": "Namespace", "name": "n"}]}}"#;
+        let object = r#"{"kind": "TrafficPolicy", "namespace": "n", "name": "p", "spec": {"targetRefs": [{"kind": "namespace", "name": "n"}]}}"#;
         let extensions = r#""extensions": {"TrafficPolicy/n/p": {"pathHealth": "Off"}}"#;
         let written = format!(r#""revision": 7, "by": "ada", "at": "2026-01-01T00:00:00Z", "object": {object}"#);
         let text = BACKUP

@@ -88,6 +88,8 @@ async fn refuses(lab: Lab) -> anyhow::Result<()> {
             "mutually exclusive",
         ),
         (traffic(json!({"locality": {"preference": "Planet"}})), "Unsupported value"),
+        (traffic(json!({"pathHealth": "On"})), "Unsupported value"),
+        (traffic(json!({"capacityEstimate": true})), "Unsupported value"),
         (traffic(json!({"retry": {"attempts": 0}})), "greater than or equal to 1"),
     ] {
         let sent = objects(&client, kind).create(&PostParams::default(), &object(kind, "bad", &spec)?).await;
@@ -138,6 +140,8 @@ async fn keeps(lab: Lab) -> anyhow::Result<()> {
         "outlierDetection": {"consecutiveErrors": 5, "interval": "1s", "baseEjectionTime": "10s",
             "maxEjectionPercent": 50, "ejectWholeLocality": true},
         "timeout": "2s",
+        // kubectl sends an unquoted `Off` as false.
+        "pathHealth": "Observe", "capacityEstimate": false,
         "retry": {"attempts": 2, "perTryTimeout": "500ms", "on": ["UNAVAILABLE"],
             "backoff": {"base": "25ms", "max": "250ms"}, "budgetPercent": 20},
         "rollout": {"regions": ["eu-west"], "interval": "10m"},
