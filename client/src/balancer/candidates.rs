@@ -141,7 +141,12 @@ impl<'a, N> Candidates<'a, N> {
     /// [`Candidates::may_relieve`]. The first draw wins a tie.
     #[inline(always)]
     pub fn two_choices(&self, load: impl Fn(usize) -> f64) -> Choice {
-        let first = self.draw();
+        self.against_another(self.draw(), load)
+    }
+
+    /// Compares `first` with one more candidate, as in [`Candidates::two_choices`].
+    #[inline(always)]
+    pub(super) fn against_another(&self, first: usize, load: impl Fn(usize) -> f64) -> Choice {
         let other = self.draw_other(first);
         if other == first {
             return Choice { at: first, over: None };

@@ -5,9 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::balancer::strategies::{
-    HotCold, Maglev, PeakEwma, PickFirst, PrefixAffinity, RequestCost, RingHash, WeightedRoundRobin,
+    HotCold, Maglev, PeakEwma, PickFirst, PrefixAffinity, RandomChoices, RequestCost, RingHash, WeightedRoundRobin,
 };
 use crate::balancer::{Chosen, LeastRequest};
+use crate::xds::balancing::CHOICES;
 use crate::xds::model::Balancing;
 
 type Make = Arc<dyn Fn() -> Chosen + Send + Sync>;
@@ -58,7 +59,10 @@ impl Strategies {
             Balancing::RequestCost => RequestCost.into(),
             Balancing::PrefixAffinity => PrefixAffinity::default().into(),
             Balancing::PickFirst { shuffled } => PickFirst { seed: shuffled.then_some(seed) }.into(),
-            Balancing::Custom(name) => self.registered.get(&**name)?(),
+            Balancing::Custom(name) => match name.strip_prefix(CHOICES).and_then(|count| count.parse().ok()) {
+                Some(count) => RandomChoices::new(count).into(),
+                None => self.registered.get(&**name)?(),
+            },
         })
     }
 }
@@ -66,7 +70,9 @@ impl Strategies {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::balancer::{Balancer, RequestInfo, Status};
     use crate::xds::balancing::{Lookup, Ring, TableSize, Weighting};
+    use crate::xds::model::{AssignedEndpoint, Assignment, EndpointHealth, LocalityEndpoints, LocalityName};
 
     #[test]
     fn the_applications_word_goes_before_the_control_planes_and_what_is_not_known_is_passed_over() {
@@ -83,6 +89,29 @@ mod tests {
         assert!(chosen(&strategies, &[custom("shop.Other"), maglev()]).contains("Maglev"));
         assert_eq!(chosen(&strategies, &[custom("shop.Other")]), default);
         assert!(chosen(&HotCold.into(), &[maglev()]).contains("HotCold"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_explicit_choice_count_compares_that_many_endpoints() {
+        // All of ten endpoints but one are busy. It is picked whenever it is among the candidates.
+        for (count, expected) in [(2, 0.2), (4, 1.0 - 0.8 * (8.0_f64 / 9.0).powi(2))] {
+            let preferred = [Balancing::Custom(format!("portolan.Choices{count}").into()), Balancing::LeastRequest];
+            let balancer: Balancer = Balancer::new(Strategies::default().choose(&preferred, 7), 7);
+            let endpoint = |port| AssignedEndpoint {
+                address: ([127, 0, 0, 1], port).into(),
+                weight: 1,
+                health: EndpointHealth::Healthy,
+            };
+            let locality = LocalityName { region: "r".into(), zone: "z".into(), sub_zone: "c".into() };
+            let locality = LocalityEndpoints { locality, weight: 1, endpoints: (1..=10).map(endpoint).collect() };
+            let now = tokio::time::Instant::now();
+            balancer.assign(Arc::new(Assignment { priorities: vec![vec![locality]], ..Assignment::default() }), now);
+            balancer.wanted().iter().for_each(|endpoint| balancer.report(endpoint, Status::Ready, now));
+            let pick = || balancer.pick(&RequestInfo::default()).unwrap().hold();
+            let _busy: Vec<_> = (0..200).map(|_| pick()).filter(|it| it.endpoint().address().port() != 1).collect();
+            let idle = (0..10_000).filter(|_| pick().endpoint().address().port() == 1).count();
+            assert!((idle as f64 / 10_000.0 - expected).abs() < 0.02, "{count} choices: {idle} of 10,000");
+        }
     }
 
     #[test]

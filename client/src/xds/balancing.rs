@@ -5,6 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The prefix of the policy name that selects least request with a fixed number of choices, such as `portolan.Choices2`.
+/// The name is decoded as [`Balancing::Custom`].
+pub const CHOICES: &str = "portolan.Choices";
+
 /// A load balancing policy selected by the control plane. Each maps to a balancer strategy; variants without parameters
 /// use that strategy's defaults.
 #[derive(Debug, Clone, PartialEq)]
@@ -30,7 +34,7 @@ pub enum Balancing {
         /// Whether each client shuffles the order of the assignment.
         shuffled: bool,
     },
-    /// A strategy that the application may have registered under this name.
+    /// A strategy that the application may have registered under this name, or one named by [`CHOICES`].
     Custom(Arc<str>),
 }
 

@@ -73,6 +73,11 @@ pub(super) fn present(
         ClientClass::Portolan if strategy == Strategy::RingHash => hashed(vec![ring_hash(None)]),
         ClientClass::Portolan if strategy == Strategy::Maglev => hashed(vec![maglev(None)]),
         ClientClass::Portolan => within_localities(match strategy {
+            // Version 0.1.0 serves a count of 2 even if none is set, so an explicit one has a name of its own. Older
+            // clients skip it.
+            Strategy::LeastRequest if asked.choice_count.is_some() => {
+                vec![by_name(&format!("portolan.Choices{choices}")), least_request(choices, warmup, None)]
+            }
             // In turn is what it never does: its default shares as evenly.
             Strategy::LeastRequest | Strategy::RoundRobin => vec![least_request(choices, warmup, None)],
             Strategy::WeightedRoundRobin => vec![weighted_round_robin()],

@@ -353,6 +353,23 @@ fn a_strategy_of_one_s_own_stands_before_the_default_for_each_library_that_can_r
 }
 
 #[test]
+fn only_an_explicit_number_of_choices_replaces_the_rust_client_s_default() {
+    use client_model::Balancing;
+    let warmup = Warmup { window: Duration::from_secs(30), ..Warmup::default() };
+    let named = |name: &str| vec![Balancing::Custom(name.into()), Balancing::LeastRequest];
+    for (choice_count, expected) in [
+        (None, vec![Balancing::LeastRequest]),
+        (Some(2), named("portolan.Choices2")),
+        (Some(5), named("portolan.Choices5")),
+    ] {
+        let policy = EffectivePolicy { choice_count, warmup: Some(warmup), ..EffectivePolicy::default() };
+        let decoded = accepted(&encoded(Kind::Cds, "checkout.shop:8080", &limited(policy), ClientClass::Portolan));
+        let client::Decoded::Cluster(cluster) = decoded else { panic!("{decoded:?}") };
+        assert_eq!((&cluster.balancing, cluster.warmup.window), (&expected, warmup.window));
+    }
+}
+
+#[test]
 fn the_number_of_choices_is_the_policy_s() {
     fn first<M: Message + Default>(policies: &[Policy]) -> M {
         let config = policies[0].typed_extension_config.as_ref().unwrap().typed_config.as_ref().unwrap();

@@ -174,7 +174,7 @@ fn named(proto: &TypedStruct) -> Result<Known, Invalid> {
         "RequestCost" => Balancing::RequestCost,
         "PrefixAffinity" => Balancing::PrefixAffinity,
         "PickFirst" => Balancing::PickFirst { shuffled: false },
-        // Of a later version, say.
+        // A number of choices, or a policy of a later version.
         _ => return Ok(Known::Perhaps(name.into())),
     };
     match proto.value.as_ref().and_then(|value| value.fields.keys().next()) {
@@ -183,8 +183,8 @@ fn named(proto: &TypedStruct) -> Result<Known, Invalid> {
     }
 }
 
-/// Any number of choices from two on is taken: the default looks at up to sixteen endpoints, and stops at the first that is
-/// idle and not slow.
+/// Validates the count, which selects no strategy: control planes send 2 by default. See
+/// [`CHOICES`](crate::xds::balancing::CHOICES).
 fn choices(policy: &LeastRequest) -> Result<(), Invalid> {
     match policy.choice_count.as_ref().map_or(2, |count| count.value) {
         0 | 1 => Err(Invalid::new("choice_count", "must be at least 2")),
