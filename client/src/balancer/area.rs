@@ -34,6 +34,8 @@ pub(super) struct Standing {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Past {
     pub(super) presence: Presence,
+    /// Whether it was ejected as a whole, and does not have its whole share back yet.
+    pub(super) ejected: bool,
     /// What its endpoints typically took while it had its whole share, in seconds: a mean over ten looks or so.
     usual: Option<f32>,
     /// What they took since it is back, in seconds: a mean over four looks or so.

@@ -14,6 +14,7 @@ use super::chosen::{Chosen, Seated};
 use super::explain::{EndpointState, LocalityShare, because};
 use super::health;
 use super::latency::Peers;
+use super::ramp::Presence;
 use super::shares::{Tier, shares};
 use super::snapshot::{Laid, Locality, Snapshot, Taker, routes};
 use super::stripe::Ledger;
@@ -59,6 +60,7 @@ pub(super) struct State<T> {
     uncompared: Duration,
     /// Whether a connected endpoint may be ejected: so that thousands that are down are not searched at each report.
     has_ejected: bool,
+    outage: health::Outage,
     /// Snapshots that were replaced while picks read them: so that none of these has to free ten thousand endpoints' tables.
     retired: Vec<Arc<Snapshot<T>>>,
 }
@@ -131,6 +133,7 @@ impl<T: Default> State<T> {
             looked: None,
             uncompared: Duration::ZERO,
             has_ejected: false,
+            outage: health::Outage::default(),
             retired: Vec::new(),
         }
     }
@@ -298,7 +301,7 @@ impl<T> State<T> {
         if compare {
             self.uncompared = Duration::ZERO;
         }
-        let mut changed = false;
+        let (mut changed, mut calls) = (false, health::Counts::default());
         for (at, locality) in assignment.priorities.iter().flatten().enumerate() {
             let connected = |entry: &Entry<T>| entry.healthy && entry.area == at && entry.status == Status::Ready;
             let addresses = locality.endpoints.iter().map(|assigned| assigned.address);
@@ -306,18 +309,46 @@ impl<T> State<T> {
                 addresses.filter(|address| self.entries.get(address).is_some_and(connected)).collect();
             // Counted anew each time: the last one that serves must not be ejected with those before it.
             let serving = self.areas.iter().filter(|area| area.is_usable()).count();
-            let others = serving > usize::from(self.areas[at].is_usable());
+            let was_usable = self.areas[at].is_usable();
+            let others = serving > usize::from(was_usable) && !self.outage.is_suspended();
             let chance = |percent| rng.below(100) < percent;
-            let (ejected, typical) = self.look_at(at, &connected, compare, (others, &chance), now, passed);
+            let (ejected, typical, own) = self.look_at(at, &connected, compare, (others, &chance), now, passed);
             self.areas[at].past.saw(typical, now, passed, assignment.failback);
             changed |= ejected;
+            let area = &mut self.areas[at];
+            if area.is_usable() {
+                calls += own;
+                area.past.ejected &= area.past.presence != Presence::Whole;
+            } else if was_usable {
+                area.past.ejected = true;
+                self.outage.locality_ejected(own);
+            }
+        }
+        // Settings that compare no endpoints are absolute, and compare no localities either.
+        if self.outliers.success_rate.enforced_percent == 0 {
+            self.outage = health::Outage::default();
+        } else if self.outage.observe(calls, passed, self.areas.iter().any(|area| area.past.ejected)) {
+            self.take_back();
+            changed = true;
         }
         changed
     }
 
+    /// Gives ejected localities their whole share back at once, because calls do no better elsewhere.
+    fn take_back(&mut self) {
+        let entries = self.entries.values().filter(|entry| self.areas[entry.area].past.ejected);
+        let endpoints: Vec<_> = entries.map(|entry| Arc::clone(&entry.endpoint)).collect();
+        for endpoint in &endpoints {
+            self.update(endpoint, |entry| entry.health = health::Standing::WHOLE);
+        }
+        for area in self.areas.iter_mut().filter(|area| area.past.ejected) {
+            (area.past.presence, area.past.ejected) = (Presence::Whole, false);
+        }
+    }
+
     /// Looks at the connected endpoints of a locality, an area by its number. `compare`: whether it is time to compare them
     /// with each other; `others`: whether another locality serves; `chance`: true in so many of a hundred cases.
-    /// Returns whether an endpoint was ejected or let in again, and what they typically take.
+    /// Returns whether an endpoint was ejected or let in again, what they typically take, and their calls.
     fn look_at(
         &mut self,
         at: usize,
@@ -326,7 +357,7 @@ impl<T> State<T> {
         (others, chance): (bool, &dyn Fn(u32) -> bool),
         now: Instant,
         passed: Duration,
-    ) -> (bool, Option<f32>) {
+    ) -> (bool, Option<f32>, health::Counts) {
         let entries = || connected.iter().filter_map(|address| self.entries.get(address));
         let members: Vec<health::Member> = entries()
             .map(|it| {
@@ -343,9 +374,10 @@ impl<T> State<T> {
         let newcomers =
             self.areas[at].past.newcomers.after(new.map(|(_, member)| member.interval.latency), peers.typical);
         let out = health::judge(&members, others, &self.outliers, chance);
-        let mut changed = false;
+        let (mut changed, mut calls) = (false, health::Counts::default());
         for ((address, member), out) in connected.iter().zip(members).zip(out) {
             let Some(entry) = self.entries.get_mut(address) else { continue };
+            calls += health::Counts { succeeded: member.interval.succeeded, failed: member.interval.failed };
             entry.endpoint.settle(&member.interval, &peers);
             let before = entry.standing();
             entry.health = if out {
@@ -366,7 +398,7 @@ impl<T> State<T> {
             self.areas[entry.area].change(before, entry.standing());
         }
         self.areas[at].past.newcomers = newcomers;
-        (changed, peers.typical)
+        (changed, peers.typical, calls)
     }
 
     pub(super) fn wanted(&self) -> Vec<Arc<Endpoint<T>>> {

@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use super::tests::{OK, Shape, address, all_ready, assignment, balancer, down, report, shares_of};
 use super::{Balancer, LeastRequest, Outcome, RequestInfo, Status};
 use crate::orca::OrcaReport;
-use crate::xds::model::EndpointHealth;
+use crate::xds::model::{Assignment, EndpointHealth, Failback};
 
 const THREE: Shape<'_> = &[&[("a", 1, &[(1, 1, OK), (2, 1, OK), (3, 1, OK)])]];
 
@@ -430,5 +432,90 @@ async fn of_the_control_plane_s_ramp_and_the_client_s_own_the_slower_holds() {
         balancer.assign(Arc::new(plan), Instant::now());
         let share = balancer.explain(Instant::now())[0].share;
         assert!((share - expected).abs() < 1e-9, "{planned}% are planned: {share}");
+    }
+}
+
+/// The caller's zone, its other zone and two other regions. The tens digit of a port is its locality.
+const REGIONS: Shape<'_> = &[
+    &[("a1", 1, &[(11, 1, OK), (12, 1, OK), (13, 1, OK)])],
+    &[("a2", 1, &[(21, 1, OK), (22, 1, OK), (23, 1, OK)])],
+    &[("b1", 1, &[(31, 1, OK), (32, 1, OK), (33, 1, OK)]), ("b2", 1, &[(41, 1, OK), (42, 1, OK), (43, 1, OK)])],
+    &[("c1", 1, &[(51, 1, OK), (52, 1, OK), (53, 1, OK)]), ("c2", 1, &[(61, 1, OK), (62, 1, OK), (63, 1, OK)])],
+];
+
+/// A client of [`REGIONS`] with Portolan's default settings, which makes 25 calls a second.
+struct Caller {
+    balancer: Balancer,
+    random: StdRng,
+}
+
+impl Caller {
+    async fn new(seed: u64) -> Self {
+        let balancer = Balancer::new(LeastRequest, seed);
+        let (failback, overprovisioning) = (Failback::default(), vec![100_000; REGIONS.len()]);
+        balancer.assign(Arc::new(Assignment { failback, overprovisioning, ..assignment(REGIONS) }), Instant::now());
+        all_ready(&balancer);
+        balancer.tick(Instant::now());
+        let mut caller = Self { balancer, random: StdRng::seed_from_u64(seed) };
+        caller.call(10, |_| 0.0).await;
+        caller
+    }
+
+    /// Calls for `seconds` while each locality has a failure ratio. Returns the fractions of calls that stayed in the zone
+    /// and that succeeded.
+    async fn call(&mut self, seconds: u32, failure_ratio: impl Fn(u16) -> f64) -> (f64, f64) {
+        let (mut stayed, mut succeeded) = (0, 0);
+        for _ in 0..seconds {
+            for _ in 0..25 {
+                let pick = self.balancer.pick(&RequestInfo::default()).unwrap();
+                let locality = pick.endpoint().address().port() / 10;
+                let fails = self.random.random_bool(failure_ratio(locality));
+                (stayed, succeeded) = (stayed + u32::from(locality == 1), succeeded + u32::from(!fails));
+                pick.finish(
+                    if fails { Outcome::Failure } else { Outcome::Success },
+                    Some(Duration::from_millis(10)),
+                    None,
+                );
+            }
+            idle(&self.balancer, 1).await;
+        }
+        (f64::from(stayed) / f64::from(25 * seconds), f64::from(succeeded) / f64::from(25 * seconds))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bad_release_in_all_regions_moves_under_five_percent() {
+    let mut moved = Vec::new();
+    for ratio in [0.2, 0.3, 0.5, 0.7, 0.9, 1.0] {
+        for seed in 0..5 {
+            let (stayed, _) = Caller::new(seed).await.call(600, |_| ratio).await;
+            moved.extend((stayed < 0.95).then_some((ratio, seed, 1.0 - stayed)));
+        }
+    }
+    assert_eq!(moved, [], "failure ratio, seed and fraction moved");
+}
+
+#[tokio::test(start_paused = true)]
+async fn failing_tiers_are_left_for_a_better_one() {
+    for (failing, elsewhere) in [(1, 0.0), (2, 0.0), (4, 0.0), (1, 0.2)] {
+        let ratio = |locality| if locality <= failing { 1.0 } else { elsewhere };
+        let mut caller = Caller::new(1).await;
+        caller.call(8, ratio).await;
+        let (_, succeeded) = caller.call(300, ratio).await;
+        assert!(succeeded > 0.97 - elsewhere, "{failing} localities fail: {succeeded}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failover_resumes_after_an_outage_everywhere() {
+    let own_zone = |locality| if locality == 1 { 1.0 } else { 0.0 };
+    // The zone either recovers with the others and fails again, or never recovers.
+    for (healthy, wait) in [(30, 5), (0, 310)] {
+        let mut caller = Caller::new(1).await;
+        caller.call(30, |_| 1.0).await;
+        caller.call(healthy, |_| 0.0).await;
+        caller.call(wait, own_zone).await;
+        let (_, succeeded) = caller.call(60, own_zone).await;
+        assert!(succeeded > 0.97, "after {healthy} healthy seconds: {succeeded}");
     }
 }

@@ -11,7 +11,7 @@ use envoy_types::pb::envoy::config::cluster::v3::cluster::common_lb_config::{
 use envoy_types::pb::envoy::config::cluster::v3::cluster::{
     ClusterDiscoveryType, CommonLbConfig, DiscoveryType, EdsClusterConfig,
 };
-use envoy_types::pb::envoy::config::cluster::v3::{CircuitBreakers, Cluster, OutlierDetection};
+use envoy_types::pb::envoy::config::cluster::v3::{CircuitBreakers, Cluster};
 use envoy_types::pb::envoy::config::core::v3::config_source::ConfigSourceSpecifier;
 use envoy_types::pb::envoy::config::core::v3::{
     ApiVersion, ConfigSource, Http1ProtocolOptions, Http2ProtocolOptions, SelfConfigSource,
@@ -25,20 +25,18 @@ use envoy_types::pb::envoy::r#type::v3::Percent;
 use envoy_types::pb::google::protobuf::value::Kind as ValueKind;
 use envoy_types::pb::google::protobuf::{Any, UInt32Value, Value};
 use envoy_types::util::pack_any;
-use portolan_topology::policy::{EffectivePolicy, OutlierDetection as Detection};
+use portolan_topology::policy::EffectivePolicy;
 use prost::Message;
 
 use super::class::ClientClass;
 use super::listener::over_ads;
 use super::route::duration;
-use super::{Encoded, balancing};
+use super::{Encoded, balancing, outliers};
 
 /// What servers say of their load (ORCA) that clients are to report: nothing, unless this names it. A server that says
 /// nothing costs nothing, and what is kept of one that names a thousand metrics is bounded.
 const REPORTED_METRICS: [&str; 4] =
     ["cpu_utilization", "mem_utilization", "application_utilization", "named_metrics.*"];
-/// The part of its calls that an endpoint may fail before a gRPC client takes it for broken, as in Envoy's own defaults.
-const FAILURE_PERCENT: u32 = 85;
 /// The key of our own metadata.
 const METADATA_FILTER: &str = "portolan.dev";
 const HTTP_OPTIONS: &str = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
@@ -64,7 +62,7 @@ pub(super) fn present(
         lb_policy: lb_policy.into(),
         load_balancing_policy,
         common_lb_config: class.may_be_envoy().then(|| common_lb_config(class)),
-        outlier_detection: outlier_detection(policy.explicit_outlier_detection(), class),
+        outlier_detection: outliers::present(policy, class),
         circuit_breakers: Some(CircuitBreakers {
             thresholds: vec![Thresholds {
                 // Said outright, because gRPC enforces 1024 where nothing is said.
@@ -111,31 +109,6 @@ fn common_lb_config(class: ClientClass) -> CommonLbConfig {
         locality_config_specifier: (class == ClientClass::Unknown).then_some(weighted),
         ..CommonLbConfig::default()
     }
-}
-
-/// Envoy always has it: without, it stays with dead endpoints that are marked healthy. gRPC has it where a policy asks.
-fn outlier_detection(given: Option<Detection>, class: ClientClass) -> Option<OutlierDetection> {
-    let given = if class.may_be_envoy() { Some(given.unwrap_or_default()) } else { given }?;
-    let common = OutlierDetection {
-        interval: Some(duration(given.interval)),
-        base_ejection_time: Some(duration(given.base_ejection_time)),
-        max_ejection_percent: u32_value(given.max_ejection_percent),
-        // Only what is wrong by itself is promised, not what is worse than the others.
-        enforcing_success_rate: u32_value(0),
-        ..OutlierDetection::default()
-    };
-    if class.is_stock_grpc() {
-        // It does not count errors in a row: what failed most of as many calls within an interval is out. Never the
-        // only endpoint, which nobody could stand in for.
-        return Some(OutlierDetection {
-            enforcing_failure_percentage: u32_value(100),
-            failure_percentage_threshold: u32_value(FAILURE_PERCENT),
-            failure_percentage_request_volume: u32_value(given.consecutive_errors),
-            failure_percentage_minimum_hosts: u32_value(2),
-            ..common
-        });
-    }
-    Some(OutlierDetection { consecutive_5xx: u32_value(given.consecutive_errors), ..common })
 }
 
 fn http_options(http1: bool) -> Any {

@@ -24,6 +24,7 @@ pub mod gateway;
 mod listener;
 mod matching;
 pub mod name;
+mod outliers;
 #[cfg(test)]
 mod policy_tests;
 mod retry;

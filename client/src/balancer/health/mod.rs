@@ -4,6 +4,7 @@
 //! It never looks at connections: who is not connected takes nothing anyway.
 
 mod newcomers;
+mod outage;
 mod outlier;
 mod vitals;
 mod warmup;
@@ -13,6 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 pub(super) use self::newcomers::Newcomers;
+pub(super) use self::outage::Outage;
 pub(super) use self::outlier::{Member, judge};
 pub(super) use self::vitals::{Counts, Interval, Vitals};
 

@@ -36,6 +36,23 @@ pub(in crate::balancer) struct Counts {
     pub(in crate::balancer) failed: u32,
 }
 
+impl Counts {
+    pub(super) fn total(self) -> u32 {
+        self.succeeded.saturating_add(self.failed)
+    }
+
+    pub(super) fn failure_ratio(self) -> f64 {
+        f64::from(self.failed) / f64::from(self.total().max(1))
+    }
+}
+
+impl std::ops::AddAssign for Counts {
+    fn add_assign(&mut self, more: Self) {
+        self.succeeded = self.succeeded.saturating_add(more.succeeded);
+        self.failed = self.failed.saturating_add(more.failed);
+    }
+}
+
 /// The counters.
 #[derive(Debug)]
 pub(in crate::balancer) struct Vitals {
