@@ -15,7 +15,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::greeting::greeted;
 use crate::connection::{Tls, TlsError, server_name};
-use crate::xds::bootstrap::{ChannelCreds, ServerConfig};
+use crate::xds::bootstrap::{ACCEPTS_PINGS, ChannelCreds, ServerConfig};
 
 /// How long a connection may take to be made.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,9 +25,14 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// on whoever asks more often than every 300 s, by their own clock.
 const PING_INTERVAL: Duration = Duration::from_secs(310);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for a server that [accepts pings](ACCEPTS_PINGS). Unlike TCP keepalive, they also detect a paused process.
+const FREQUENT_PING_INTERVAL: Duration = Duration::from_secs(2);
+const FREQUENT_PING_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often each address is tried in one dial. Behind a Kubernetes Service, each attempt may reach another replica.
+const ATTEMPTS: usize = 4;
 /// A host that is silent for this long is asked by the kernel, of which no server takes notice, and then this often.
-const HOST_INTERVAL: Duration = Duration::from_secs(10);
-const HOST_AGAIN: Duration = Duration::from_secs(2);
+const HOST_INTERVAL: Duration = Duration::from_secs(2);
+const HOST_AGAIN: Duration = Duration::from_secs(1);
 /// Whoever acknowledges nothing for this long is given up. To Linux that time begins with the host's silence: it has room for
 /// three questions, or one lost packet would end the connection.
 #[cfg(target_os = "linux")]
@@ -73,7 +78,7 @@ async fn first_to_answer<T, F>(addresses: Vec<SocketAddr>, connect: impl Fn(Sock
 where
     F: Future<Output = io::Result<T>>,
 {
-    let mut untried = addresses.into_iter();
+    let mut untried = addresses.repeat(ATTEMPTS).into_iter();
     let mut attempts = FuturesUnordered::new();
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "DNS lookup returned no addresses");
     loop {
@@ -119,11 +124,16 @@ pub(super) async fn dial(server: ServerConfig, connect: Arc<dyn Connect>) -> Res
     };
     // To tonic the connection is plain text, since TLS is made below; requests say what it is.
     let origin = if tls.is_some() { "https" } else { "http" };
+    let (ping_interval, ping_timeout) = if server.features.iter().any(|feature| feature == ACCEPTS_PINGS) {
+        (FREQUENT_PING_INTERVAL, FREQUENT_PING_TIMEOUT)
+    } else {
+        (PING_INTERVAL, PING_TIMEOUT)
+    };
     let endpoint = Endpoint::from(uri("http")?)
         .origin(uri(origin)?)
         .connect_timeout(CONNECT_TIMEOUT)
-        .http2_keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIMEOUT);
+        .http2_keep_alive_interval(ping_interval)
+        .keep_alive_timeout(ping_timeout);
     let address = server.address();
     let connector = tower::service_fn(move |_: http::Uri| {
         let (connect, address, tls) = (connect.clone(), address.clone(), tls.clone());
@@ -174,5 +184,16 @@ mod tests {
         assert!(start.elapsed() < 2 * HEAD_START, "{:?}", start.elapsed());
         let refused = first_to_answer(addresses(&[2, 2]), connect).await.unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_replica_behind_a_virtual_address_does_not_hide_the_others() {
+        let attempts = std::cell::Cell::new(0);
+        let connect = |_| {
+            let attempt = attempts.replace(attempts.get() + 1);
+            async move { if attempt < 2 { std::future::pending().await } else { Ok(attempt) } }
+        };
+        let connected = first_to_answer(vec![SocketAddr::from(([127, 0, 0, 1], 1))], connect);
+        assert_eq!(tokio::time::timeout(3 * HEAD_START, connected).await.unwrap().unwrap(), 2);
     }
 }

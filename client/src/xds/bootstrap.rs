@@ -41,6 +41,10 @@ pub struct Authority {
     pub listener_template: String,
 }
 
+/// The entry of `server_features` for a server that accepts HTTP/2 PINGs at any rate, as Portolan's does. Other gRPC
+/// libraries ignore it.
+pub const ACCEPTS_PINGS: &str = "portolan_accepts_pings";
+
 /// A management server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerConfig {

@@ -19,7 +19,7 @@ use tonic::transport::{Certificate, Identity, ServerTlsConfig};
 
 use super::XdsClient;
 use crate::load::REPEATS;
-use crate::xds::bootstrap::{Bootstrap, Origin};
+use crate::xds::bootstrap::{ACCEPTS_PINGS, Bootstrap, Origin};
 use crate::xds::fixtures::*;
 use crate::xds::model::{LocalityName, Resolution};
 use crate::xds::resources::Kind;
@@ -415,6 +415,21 @@ async fn a_quiet_server_is_pinged_as_seldom_as_grpcs_servers_want_and_given_up_i
     let _next = connections.recv().await.unwrap();
     let waited = pinged.elapsed();
     assert!((Duration::from_secs(4)..Duration::from_secs(6)).contains(&waited), "{waited:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_accepts_pings_is_left_within_seconds_of_going_silent() {
+    let network = Arc::new(Network::default());
+    let mut connections = network.frozen("one:1");
+    let mut bootstrap = bootstrap(&["one:1"]);
+    bootstrap.servers[0].features.push(ACCEPTS_PINGS.to_owned());
+    let client = XdsClient::with(bootstrap, network.clone(), StdRng::seed_from_u64(1));
+    let _slot = watch(&client, "l");
+    let mut silent = connections.recv().await.unwrap();
+    silent.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
+    let greeted = Instant::now();
+    let _next = connections.recv().await.unwrap();
+    assert_eq!(greeted.elapsed().as_secs(), 5);
 }
 
 #[tokio::test(start_paused = true)]

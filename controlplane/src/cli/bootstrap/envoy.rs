@@ -1,6 +1,7 @@
 //! Envoy's bootstrap: everything over one delta ADS stream, load reports beside it, its own admin interface as told.
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -44,6 +45,19 @@ pub(super) fn bootstrap(client: &Client, gateway: Option<&ObjectName>, admin: So
     })
 }
 
+/// Sets Linux's `TCP_USER_TIMEOUT` on all upstream connections, unless `timeout` is zero. Without it, Envoy keeps sending
+/// calls over an open connection to a host that drops packets.
+pub(super) fn set_tcp_user_timeout(bootstrap: &mut Value, timeout: Duration) {
+    const IPPROTO_TCP: u32 = 6;
+    const TCP_USER_TIMEOUT: u32 = 18;
+    if !timeout.is_zero() {
+        let milliseconds = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX).max(1);
+        bootstrap["cluster_manager"]["upstream_bind_config"] = json!({"socket_options": [
+            {"description": "TCP_USER_TIMEOUT", "level": IPPROTO_TCP, "name": TCP_USER_TIMEOUT, "int_value": milliseconds},
+        ]});
+    }
+}
+
 fn control_plane_cluster(client: &Client) -> Value {
     let host = client.server.host.as_str();
     let is_address = host.parse::<IpAddr>().is_ok();
@@ -54,9 +68,9 @@ fn control_plane_cluster(client: &Client) -> Value {
         "connect_timeout": "1s",
         "typed_extension_protocol_options": {HTTP_OPTIONS: {
             "@type": type_url(HTTP_OPTIONS),
-            // A control plane that is gone without a word is noticed.
+            // Envoy leaves a silent replica within about five seconds.
             "explicit_http_config": {"http2_protocol_options": {
-                "connection_keepalive": {"interval": "60s", "timeout": "10s"},
+                "connection_keepalive": {"interval": "2s", "timeout": "3s"},
             }},
         }},
         "load_assignment": {"cluster_name": PORTOLAN, "endpoints": [{"lb_endpoints": [endpoint]}]},

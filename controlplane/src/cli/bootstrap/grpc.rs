@@ -17,7 +17,8 @@ pub(super) fn bootstrap(client: &Client) -> Value {
         "xds_servers": [{
             "server_uri": client.server.to_string(),
             "channel_creds": [credentials],
-            "server_features": ["xds_v3"],
+            // The second lets the Rust client ping every few seconds. Other libraries ignore it.
+            "server_features": ["xds_v3", "portolan_accepts_pings"],
         }],
         "node": {
             "id": client.id,

@@ -9,9 +9,11 @@ mod tests;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use portolan_topology::address::HostPort;
+use portolan_topology::duration::DurationText;
 use portolan_topology::names::{ClusterName, RegionName, ZoneName};
 use portolan_topology::topology::Topology;
 
@@ -73,6 +75,18 @@ pub(super) struct EnvoyArgs {
     /// The address of Envoy's admin interface
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9901")]
     admin_listen: SocketAddr,
+    /// Close an upstream connection whose data is not acknowledged, or not read, for this long. 0s turns this off, which an
+    /// Envoy on another system than Linux needs [default: 3s on Linux without --gateway, or else 0s]
+    #[arg(long, value_name = "DURATION")]
+    tcp_user_timeout: Option<DurationText>,
+}
+
+impl EnvoyArgs {
+    /// A gateway gets none by default: it also forwards HTTP/1.1 uploads, which a busy backend may not read for a while.
+    fn tcp_user_timeout(&self) -> Duration {
+        let seconds = if cfg!(target_os = "linux") && self.gateway.is_none() { 3 } else { 0 };
+        self.tcp_user_timeout.map_or(Duration::from_secs(seconds), |given| given.0)
+    }
 }
 
 fn host_and_port(text: &str) -> Result<HostPort, String> {
@@ -107,7 +121,9 @@ impl Bootstrap {
             Self::Grpc(common) => grpc::bootstrap(&common.client("grpc")?),
             Self::Envoy(envoy) => {
                 let client = envoy.common.client("envoy")?;
-                envoy::bootstrap(&client, envoy.gateway.as_ref(), envoy.admin_listen)
+                let mut bootstrap = envoy::bootstrap(&client, envoy.gateway.as_ref(), envoy.admin_listen);
+                envoy::set_tcp_user_timeout(&mut bootstrap, envoy.tcp_user_timeout());
+                bootstrap
             }
         };
         output::print(&format::json(&text));

@@ -87,7 +87,8 @@ fn a_grpc_bootstrap_is_what_grpc_reads() {
         }
       ],
       "server_features": [
-        "xds_v3"
+        "xds_v3",
+        "portolan_accepts_pings"
       ],
       "server_uri": "portolan.use1-a.example.com:7444"
     }
@@ -97,6 +98,7 @@ fn a_grpc_bootstrap_is_what_grpc_reads() {
     );
     let read = client::Bootstrap::parse(&text, client::Origin::Variable).unwrap();
     assert_eq!(read.servers[0].address(), "portolan.use1-a.example.com:7444");
+    assert!(read.servers[0].features.iter().any(|feature| feature == client::ACCEPTS_PINGS));
     let identity = Some(("/certs/tls.crt".into(), "/certs/tls.key".into()));
     assert_eq!(read.servers[0].creds, client::ChannelCreds::Tls { ca: Some("/certs/ca.crt".into()), identity });
     assert_eq!(read.node.locality, Some(("us-east".into(), "us-east-1a".into(), "use1-a".into())));
@@ -130,7 +132,7 @@ fn an_envoy_bootstrap_has_one_delta_stream_for_everything() {
             "typed_extension_protocol_options": {"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": {
                 "@type": "type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions",
                 "explicit_http_config": {"http2_protocol_options": {
-                    "connection_keepalive": {"interval": "60s", "timeout": "10s"}}}}},
+                    "connection_keepalive": {"interval": "2s", "timeout": "3s"}}}}},
             "transport_socket": {"name": "envoy.transport_sockets.tls", "typed_config": {
                 "@type": "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext",
                 "common_tls_context": {
@@ -246,4 +248,20 @@ fn a_server_that_is_named_is_taken() {
     let printed = envoy::bootstrap(&of, None, "127.0.0.1:9901".parse().unwrap());
     let cluster = &printed["static_resources"]["clusters"][0];
     assert_eq!((&cluster["type"], &cluster["transport_socket"]), (&json!("STATIC"), &Value::Null));
+}
+
+#[test]
+fn envoy_gets_a_tcp_user_timeout_where_that_is_safe_or_requested() {
+    let milliseconds = |arguments: &str| {
+        let command = EnvoyArgs::augment_args(clap::Command::new("envoy"));
+        let arguments = ["envoy", "--zone=a"].into_iter().chain(arguments.split_whitespace());
+        let arguments = EnvoyArgs::from_arg_matches(&command.try_get_matches_from(arguments).unwrap()).unwrap();
+        let mut printed = json!({});
+        envoy::set_tcp_user_timeout(&mut printed, arguments.tcp_user_timeout());
+        printed["cluster_manager"]["upstream_bind_config"]["socket_options"][0]["int_value"].as_u64()
+    };
+    assert_eq!(milliseconds(""), cfg!(target_os = "linux").then_some(3000));
+    assert_eq!(milliseconds("--tcp-user-timeout 0s"), None);
+    assert_eq!(milliseconds("--gateway shop/edge"), None);
+    assert_eq!(milliseconds("--gateway shop/edge --tcp-user-timeout 20s"), Some(20_000));
 }

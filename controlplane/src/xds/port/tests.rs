@@ -89,6 +89,23 @@ async fn a_client_that_answers_pings_may_be_quiet_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_client_may_ping_every_second_with_or_without_a_call() {
+    let (served, io) = serve();
+    let (client, mut connection) = h2::client::handshake(io).await.unwrap();
+    let mut pings = connection.ping_pong().unwrap();
+    tokio::spawn(connection);
+    let mut calls = Vec::new();
+    for _ in 0..2 {
+        for _ in 0..600 {
+            sleep(Duration::from_secs(1)).await;
+            pings.ping(h2::Ping::opaque()).await.unwrap();
+        }
+        calls.push(call(&client, "Watch", EMPTY, true).0.await.unwrap());
+    }
+    assert!(!served.task.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
 async fn at_a_shutdown_no_call_begins_and_the_port_ends_with_the_last() {
     let (served, client) = connect().await;
     let (watch, mut requests) = call(&client, "Watch", EMPTY, true);
