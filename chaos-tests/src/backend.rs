@@ -1,8 +1,10 @@
 //! A backend process: serves `Echo` calls on one address and replies with its name after a configured latency.
 //!
-//! It exits when the runner does. On request it shuts down gracefully, like a terminating Pod.
+//! It exits when the runner does. On request it shuts down gracefully, like a terminating Pod. A JSON line on
+//! standard input changes its latency and makes it fail calls.
 
 pub(crate) mod load_report;
+mod queue;
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -11,10 +13,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use parking_lot::Mutex;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::time::Instant;
 use tonic::transport::server::TcpIncoming;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 use tower::util::MapResponseLayer;
 
+use self::queue::Queue;
 use crate::caller::Caller;
 use crate::echo::echo_server::{Echo, EchoServer};
 use crate::echo::{CallReply, CallRequest};
@@ -22,6 +29,10 @@ use crate::{lifeline, sockets};
 
 /// What it prints once it listens.
 pub const LISTENING: &str = "listening";
+
+/// The header of the runner's own calls, which bypass the queue and the callee. Its value, in `0..1`, replaces the random
+/// draw that decides whether the call fails.
+pub(crate) const PROBE: &str = "x-chaos-probe";
 
 /// The deadline of a backend's own calls.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -48,9 +59,36 @@ pub struct Options {
     pub bootstrap: Option<PathBuf>,
 }
 
+/// The options of a backend with finite capacity.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub(crate) struct Limits {
+    /// The calls per second that it can serve. It then prints an empty line for each call that arrives.
+    #[arg(long)]
+    capacity: Option<f64>,
+    /// How many calls may wait for capacity.
+    #[arg(long, default_value_t = 0)]
+    queue: u32,
+    /// Report utilization in ORCA trailers.
+    #[arg(long)]
+    orca: bool,
+}
+
+/// What the runner can change while a backend runs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Behavior {
+    pub latency: Duration,
+    /// The fraction of calls that fail.
+    pub errors: f64,
+    /// Their gRPC status code.
+    pub code: i32,
+}
+
 struct Backend {
     name: String,
-    latency: Duration,
+    behavior: Arc<Mutex<Behavior>>,
+    random: Mutex<StdRng>,
+    queue: Option<Mutex<Queue>>,
+    orca: bool,
     callee: Option<Caller>,
     /// Each open call holds one more of it.
     open: Arc<()>,
@@ -58,23 +96,49 @@ struct Backend {
 
 #[tonic::async_trait]
 impl Echo for Backend {
-    async fn call(&self, _: Request<CallRequest>) -> Result<Response<CallReply>, Status> {
+    async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallReply>, Status> {
         let open = Arc::clone(&self.open);
+        let probe: Option<f64> = request.metadata().get(PROBE).and_then(|draw| draw.to_str().ok()?.parse().ok());
+        let mut start = Instant::now();
+        if let (Some(queue), None) = (&self.queue, probe) {
+            // Only the backend knows about the calls that fail at a stock client. If the runner is gone, so is stdin.
+            drop(writeln!(std::io::stdout()));
+            start = queue.lock().admit(start).ok_or_else(|| Status::resource_exhausted("the queue is full"))?;
+        }
+        let behavior = *self.behavior.lock();
         // Instead of work: the deadline is the caller's to keep.
-        tokio::time::sleep(self.latency).await;
-        let callee = match &self.callee {
-            None => String::new(),
-            Some(caller) => caller.call(CALL_TIMEOUT).await?.backend,
+        tokio::time::sleep_until(start + behavior.latency).await;
+        if probe.unwrap_or_else(|| self.random.lock().random()) < behavior.errors {
+            return Err(Status::new(Code::from(behavior.code), "injected error"));
+        }
+        let callee = match (&self.callee, probe) {
+            (Some(caller), None) => caller.call(CALL_TIMEOUT).await?.backend,
+            _ => String::new(),
         };
+        let mut report = load_report::report(Arc::strong_count(&open) - 1);
+        if let Some(queue) = self.queue.as_ref().filter(|_| self.orca) {
+            (report.rps_fractional, report.cpu_utilization) = queue.lock().load(Instant::now());
+        }
         let mut response = Response::new(CallReply { backend: self.name.clone(), callee });
-        response.extensions_mut().insert(load_report::report(Arc::strong_count(&open) - 1));
+        response.extensions_mut().insert(report);
         Ok(response)
     }
 }
 
 /// Serves until standard input ends (at once) or says to finish (in good order).
 pub async fn run(options: Options) -> anyhow::Result<()> {
-    let told_to_finish = lifeline::hold();
+    run_with(options, Limits::default()).await
+}
+
+pub(crate) async fn run_with(options: Options, limits: Limits) -> anyhow::Result<()> {
+    let latency = Duration::from_millis(options.latency_ms);
+    let behavior = Arc::new(Mutex::new(Behavior { latency, ..Behavior::default() }));
+    let changed = Arc::clone(&behavior);
+    let told_to_finish = lifeline::hold_reading(move |line| {
+        if let Ok(behavior) = serde_json::from_str(line) {
+            *changed.lock() = behavior;
+        }
+    });
     let callee = match (&options.calls, &options.bootstrap) {
         (Some(target), Some(bootstrap)) => Some(Caller::connect(target, bootstrap)?),
         _ => None,
@@ -85,8 +149,15 @@ pub async fn run(options: Options) -> anyhow::Result<()> {
             tokio::time::sleep(TRY_EVERY).await;
         }
     }
-    let latency = Duration::from_millis(options.latency_ms);
-    let backend = Backend { name: options.name, latency, callee, open: Arc::default() };
+    let backend = Backend {
+        name: options.name,
+        behavior,
+        random: Mutex::new(StdRng::seed_from_u64(crate::program::seed())),
+        queue: limits.capacity.map(|capacity| Mutex::new(Queue::new(capacity, limits.queue))),
+        orca: limits.orca,
+        callee,
+        open: Arc::default(),
+    };
     let listener = sockets::listen(options.listen).with_context(|| format!("cannot listen on {}", options.listen))?;
     let mut stdout = std::io::stdout();
     writeln!(stdout, "{LISTENING}")

@@ -31,6 +31,11 @@ pub(crate) struct Sent {
     pub at: Instant,
 }
 
+/// A failure as a run reports it.
+pub(crate) fn describe(status: &Status) -> String {
+    format!("{:?}: {}", status.code(), status.message())
+}
+
 impl Caller {
     /// A caller of an xDS name, as the bootstrap file says. Needs a tokio runtime.
     pub(crate) fn connect(target: &str, bootstrap: &Path) -> anyhow::Result<Self> {

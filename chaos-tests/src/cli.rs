@@ -4,16 +4,14 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
-use portolan_topology::diagnostic::nearest;
-use portolan_topology::topology::Topology;
 
-use crate::program::{USAGE, fail, seed, verdict};
+use crate::clients::piped;
+use crate::program::fail;
 use crate::runner::{self, AS_PORTOLAN};
-use crate::scenario::{self, Scenario, builtin};
+use crate::scenario::builtin;
 use crate::terminal::Terminal;
-use crate::{backend, lifeline, simulate};
+use crate::{backend, batch, lifeline, simulate};
 
 /// Tests failover: runs a scenario against real control planes, backends and clients, and checks its expectations.
 #[derive(Debug, Parser)]
@@ -25,8 +23,8 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a scenario. Exits with 0 if every expectation is met.
-    Run(RunArguments),
+    /// Run scenarios. Exits with 0 if every expectation is met.
+    Run(batch::Arguments),
     /// List the built-in scenarios.
     List,
     /// Simulate gossip in a large fleet. Exits with 0 if propagation time and bandwidth meet their targets.
@@ -41,7 +39,18 @@ enum Command {
     },
     /// Run one backend of a scenario.
     #[command(hide = true)]
-    Backend(backend::Options),
+    Backend {
+        #[command(flatten)]
+        options: backend::Options,
+        #[command(flatten)]
+        limits: backend::Limits,
+    },
+    /// Run one client of a scenario.
+    #[command(hide = true)]
+    Call(piped::Options),
+    /// Relay the runner's probes on one host of a scenario.
+    #[command(hide = true)]
+    Relay { address: std::net::Ipv4Addr },
     /// Run another program, and kill it when the runner exits.
     #[command(hide = true)]
     Supervise {
@@ -49,25 +58,6 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-}
-
-#[derive(Debug, clap::Args)]
-struct RunArguments {
-    /// The name of a built-in scenario, or a scenario file.
-    #[arg(value_name = "NAME|FILE")]
-    scenario: String,
-    /// Use this topology file instead of the scenario's `spec.topology`.
-    #[arg(long, value_name = "FILE")]
-    topology: Option<PathBuf>,
-    /// Directory for report.json and report.html. Default: `report/NAME`.
-    #[arg(long, value_name = "DIR")]
-    report: Option<PathBuf>,
-    /// Run this `portolan` binary instead of the built-in control plane.
-    #[arg(long, value_name = "PATH")]
-    portolan: Option<PathBuf>,
-    /// Keep the processes running after the verdict, until Ctrl-C.
-    #[arg(long)]
-    keep: bool,
 }
 
 /// Runs the program.
@@ -78,7 +68,7 @@ pub fn main() -> ExitCode {
         return as_portolan(arguments.split_off(1));
     }
     let result = match Arguments::parse().command {
-        Command::Run(arguments) => return run(&arguments),
+        Command::Run(arguments) => return batch::run(&arguments),
         Command::List => {
             list();
             Ok(ExitCode::SUCCESS)
@@ -87,7 +77,11 @@ pub fn main() -> ExitCode {
         #[cfg(feature = "suites")]
         Command::Suite(suite) => suite.run(),
         Command::Completion { shell } => completion(shell),
-        Command::Backend(options) => serve_backend(options),
+        Command::Backend { options, limits } => on_one_thread(backend::run_with(options, limits)),
+        Command::Call(options) => on_one_thread(piped::serve(options)),
+        Command::Relay { address } => {
+            runner::network::probe::relay(address).map(|()| ExitCode::SUCCESS).map_err(Into::into)
+        }
         Command::Supervise { program, arguments } => supervise(&program, &arguments),
     };
     result.unwrap_or_else(|error| fail(&format!("{error:#}"), 1))
@@ -101,9 +95,9 @@ fn as_portolan(arguments: Vec<OsString>) -> ExitCode {
     portolan_controlplane::cli::main(arguments)
 }
 
-fn serve_backend(options: backend::Options) -> anyhow::Result<ExitCode> {
+fn on_one_thread(run: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(backend::run(options))?;
+    runtime.block_on(run)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -125,90 +119,10 @@ fn completion(shell: clap_complete::Shell) -> anyhow::Result<ExitCode> {
 
 fn list() {
     let terminal = Terminal::plain();
-    let width = builtin::ALL.iter().map(|builtin| builtin.name.len()).max().unwrap_or(0);
-    for builtin in builtin::ALL {
+    let width = builtin::all().map(|builtin| builtin.name.len()).max().unwrap_or(0);
+    for builtin in builtin::all() {
         terminal.say(&format!("{:<width$}  {}", builtin.name, builtin.about()));
     }
-}
-
-fn run(arguments: &RunArguments) -> ExitCode {
-    let (scenario, topology) = match load(arguments) {
-        Ok(loaded) => loaded,
-        Err(refusal) => return fail(&refusal.message, refusal.status),
-    };
-    let report = arguments.report.clone().unwrap_or_else(|| Path::new("report").join(&scenario.name));
-    let options = runner::Options {
-        scenario,
-        topology,
-        portolan: arguments.portolan.clone(),
-        keep: arguments.keep,
-        report,
-        seed: seed(),
-    };
-    verdict(runner::run(options, &mut Terminal::new()))
-}
-
-/// Why nothing was run.
-struct Refusal {
-    message: String,
-    status: u8,
-}
-
-impl Refusal {
-    /// A wrong command line.
-    fn usage(message: String) -> Self {
-        Self { message, status: USAGE }
-    }
-}
-
-impl From<anyhow::Error> for Refusal {
-    fn from(error: anyhow::Error) -> Self {
-        Self { message: format!("{error:#}"), status: 1 }
-    }
-}
-
-impl From<portolan_topology::diagnostic::Diagnostics> for Refusal {
-    fn from(refused: portolan_topology::diagnostic::Diagnostics) -> Self {
-        Self { message: refused.to_string(), status: 1 }
-    }
-}
-
-fn load(arguments: &RunArguments) -> Result<(Scenario, Topology), Refusal> {
-    let given = &arguments.scenario;
-    let (file, text) = match builtin::find(given) {
-        Some(builtin) => (builtin.file(), builtin.text.to_owned()),
-        None if !Path::new(given).exists() && !given.contains(['/', '.']) => {
-            let suggestion = nearest(given, builtin::ALL.iter().map(|builtin| builtin.name));
-            let suggestion = suggestion.map(|name| format!("; did you mean `{name}`?")).unwrap_or_default();
-            return Err(Refusal::usage(format!(
-                "unknown scenario `{given}`; expected a file or a name from `portolan-chaos list`{suggestion}"
-            )));
-        }
-        None => (given.clone(), read(Path::new(given))?),
-    };
-    let own = scenario::topology_path(&file, &text)?;
-    let (topology_file, topology_text) = match (&arguments.topology, own) {
-        (Some(other), _) => (other.display().to_string(), read(other)?),
-        (None, Some(_)) if builtin::find(given).is_some() => {
-            (builtin::TOPOLOGY_FILE.to_owned(), builtin::TOPOLOGY.to_owned())
-        }
-        (None, Some(own)) => {
-            let path = Path::new(&file).parent().unwrap_or(Path::new("")).join(own);
-            (path.display().to_string(), read(&path)?)
-        }
-        (None, None) => {
-            return Err(Refusal::usage(format!(
-                "{file} has no topology; set `spec.topology`, or pass --topology FILE"
-            )));
-        }
-    };
-    let (topology, _) = Topology::parse(&topology_file, &topology_text)?;
-    let scenario = scenario::parse(&file, &text, &topology)?;
-    Ok((scenario, topology))
-}
-
-fn read(path: &Path) -> anyhow::Result<String> {
-    std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 #[cfg(test)]

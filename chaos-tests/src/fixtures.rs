@@ -6,11 +6,38 @@ use portolan_topology::names::Locality;
 use portolan_topology::topology::Topology;
 
 use crate::measure::{Backend, BackendId, Call, Client, ClientId, Death, Record};
-use crate::scenario::{Scenario, builtin, parse};
+use crate::scenario::{Experiment, Scenario, builtin, parse};
 use crate::verdict::{Observed, StepTime};
 
 pub(crate) fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
+}
+
+/// Three regions with one cluster of two zones each.
+pub(crate) fn small_topology() -> Topology {
+    Topology::parse("topology.yaml", builtin::TOPOLOGIES[0].2).unwrap().0
+}
+
+/// A scenario on [`small_topology`] in which each line of `fields` replaces a field of the spec; or the first mistake in it.
+pub(crate) fn experiment(fields: &str) -> Result<Experiment, String> {
+    experiment_for(fields, &[])
+}
+
+pub(crate) fn experiment_for(fields: &str, kinds: &[crate::clients::Kind]) -> Result<Experiment, String> {
+    let defaults = [
+        "select: {home: {zone: first}}",
+        "services: [{name: checkout.shop, port: 8080, backendsPerZone: 2}]",
+        "clients: [{service: checkout.shop, within: $home, rate: 100, kinds: [rust, envoy]}]",
+        "duration: 50s",
+        "expect: [{name: e, failed: {max: 0}}]",
+    ];
+    let is_replaced = |default: &str| fields.lines().any(|line| line.split(':').next() == default.split(':').next());
+    let spec: Vec<&str> = fields.lines().chain(defaults.into_iter().filter(|default| !is_replaced(default))).collect();
+    let text = format!(
+        "apiVersion: portolan.dev/v1alpha1\nkind: Scenario\nmetadata: {{name: s}}\nspec:\n  {}",
+        spec.join("\n  ")
+    );
+    Experiment::parse_for("s.yaml", &text, &small_topology(), kinds).map_err(|refused| refused.first().headline())
 }
 
 /// A region is killed at 10 s and restarted at 25 s; the run ends at 50 s.

@@ -11,13 +11,16 @@
 //! implementations) and `kube` (a real Kubernetes API server). The scenario runner does not need it.
 
 pub mod backend;
+mod batch;
 mod caller;
 pub mod cli;
+mod clients;
 mod echo;
 #[cfg(test)]
 mod fixtures;
 mod lifeline;
 pub mod measure;
+mod namespace;
 mod program;
 pub mod report;
 pub mod runner;

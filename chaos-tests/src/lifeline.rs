@@ -10,6 +10,11 @@ pub(crate) const FINISH: &str = "finish";
 
 /// Ends this process at once when standard input ends. The receiver is told when a line there says [`FINISH`].
 pub(crate) fn hold() -> oneshot::Receiver<()> {
+    hold_reading(|_| {})
+}
+
+/// Like [`hold`], and passes every other line to `read`.
+pub(crate) fn hold_reading(read: impl Fn(&str) + Send + 'static) -> oneshot::Receiver<()> {
     let (finish, told) = oneshot::channel();
     std::thread::spawn(move || {
         let mut finish = Some(finish);
@@ -19,7 +24,7 @@ pub(crate) fn hold() -> oneshot::Receiver<()> {
                     // Nobody waits for it: then only the end of the pipe counts.
                     let _ = finish.take().map(|finish| finish.send(()));
                 }
-                Ok(_) => {}
+                Ok(line) => read(&line),
                 Err(_) => break,
             }
         }

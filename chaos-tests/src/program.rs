@@ -14,6 +14,7 @@ pub(crate) fn seed() -> u64 {
 }
 
 /// Runs a test on a new runtime. The exit status is 0 if it returns `true`.
+#[cfg(feature = "suites")]
 pub(crate) fn verdict(run: impl Future<Output = anyhow::Result<bool>>) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -27,8 +28,12 @@ pub(crate) fn verdict(run: impl Future<Output = anyhow::Result<bool>>) -> ExitCo
 }
 
 /// Prints an error and returns `status`.
-#[expect(clippy::print_stderr, reason = "the only place where this program prints an error")]
 pub(crate) fn fail(message: &str, status: u8) -> ExitCode {
-    eprintln!("portolan-chaos: {message}");
+    print_error(message);
     ExitCode::from(status)
+}
+
+#[expect(clippy::print_stderr, reason = "the only place where this program prints an error")]
+pub(crate) fn print_error(message: &str) {
+    eprintln!("portolan-chaos: {message}");
 }

@@ -101,7 +101,7 @@ fn the_program_is_portolan_too() {
 #[test]
 fn the_list_names_every_scenario_and_says_what_it_is_about() {
     let list = String::from_utf8(chaos(&["list"]).stdout).unwrap();
-    for builtin in portolan_chaos::scenario::builtin::ALL {
+    for builtin in portolan_chaos::scenario::builtin::all() {
         assert!(list.lines().any(|line| line.starts_with(builtin.name) && line.len() > builtin.name.len() + 20));
     }
 }
@@ -255,4 +255,37 @@ fn a_run_leaves_nothing_behind_however_it_ends() {
     assert_eq!(ended.0.wait().unwrap().code(), Some(1));
     assert_eq!(folders(temporary.path()), Vec::<PathBuf>::new());
     listening.into_iter().for_each(wait_until_gone);
+}
+
+/// A directory with [`TOPOLOGY`] and a short scenario for each name and list of steps.
+fn short_scenarios(scenarios: &[(&str, &str)]) -> tempfile::TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("topology.yaml"), TOPOLOGY).unwrap();
+    let head = SCENARIO.split("  steps:").next().unwrap().replace("rate: 50", "rate: 260, timeout: 30s");
+    for (name, steps) in scenarios {
+        let tail = format!("  steps: {steps}\n  duration: 2s\n  expect: [{{name: some, failed: {{max: 1000}}}}]\n");
+        std::fs::write(folder.path().join(format!("{name}.yaml")), head.replace("tiny", name) + &tail).unwrap();
+    }
+    folder
+}
+
+#[test]
+fn several_scenarios_share_an_index_and_one_that_cannot_be_staged_fails() {
+    let faults = "[{name: errors, at: 0s, errors: {scope: $lost, percent: 50}}, \
+                  {name: slow, at: 0s, slow: {scope: all, latency: 1s}}, {name: pause, at: 0s, pause: {scope: $lost}}, \
+                  {name: heal, at: 1s, heal: {}}]";
+    let folder = short_scenarios(&[("cut", "[{name: cut, at: 1s, partition: {scope: $lost}}]"), ("sick", faults)]);
+    // Without a PATH there is no `unshare`.
+    let mut command = Command::new(PROGRAM);
+    let output = command.args(["run", "cut.yaml", "sick.yaml"]).current_dir(&folder).env("PATH", "").output().unwrap();
+    let (status, message) = said(&output);
+    assert_eq!(status, Some(1));
+    assert!(message.contains("cannot stage the network of cut") && message.contains("util-linux"), "{message}");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(printed.matches("(verified)").count(), 4, "{printed}");
+    assert!(printed.contains("Unavailable: injected error"), "{printed}");
+    assert!(printed.ends_with("scenarios: 1 passed, 1 failed\n"), "{printed}");
+    let read = |file: &str| std::fs::read_to_string(folder.path().join("report").join(file)).unwrap();
+    assert!(read("index.html").contains("href=\"sick/report.html\"") && read("sick/report.html").contains("PASS"));
+    assert!(read("junit.xml").contains("<testsuite name=\"cut\" tests=\"1\" failures=\"0\" errors=\"1\""));
 }

@@ -3,7 +3,7 @@
 #[path = "../../schemas/support.rs"]
 mod support;
 
-use portolan_chaos::scenario::{self, builtin};
+use portolan_chaos::scenario::{Experiment, builtin};
 use portolan_topology::document::{self, Fields};
 use portolan_topology::topology::Topology;
 use serde_json::Value;
@@ -70,6 +70,39 @@ expect: [{name: e, clusterShares: {use1-a: 1, use1-b: 2}}]
 expect: [{name: e, from: 10s, p99Within: {factor: 1.5, of: {from: 1s, until: 10s}}}]
 ---
 expect: [{name: e, clientsIn: $lost, p99Within: {factor: 1.5}}]
+---
+replicas: 2
+rtt: true
+clients: [{service: cart.shop, rate: 200, kinds: [envoy, rust], startAt: 1s}]
+expect: [{name: e, kinds: [envoy, rust], successPercent: {min: 99, within: 1s, fasterThan: 1s, minCalls: 2000}}]
+---
+services:
+  - name: cart.shop
+    port: 8080
+    backendsPerZone: 2
+    zones: [{scope: $lost, backends: 1}]
+    capacity: {callsPerSecond: 20, queue: 5, orca: true, declaredIn: [all]}
+steps: [{name: s, at: 1s, delete: {service: cart.shop, scope: $lost, count: 1}}]
+expect: [{name: e, utilizationPercent: {service: cart.shop, max: 85, within: 1s, over: 2s}}]
+---
+steps: [{name: s, at: 1s, demand: {rate: 5, clientsIn: $lost, service: cart.shop}}]
+expect: [{name: e, perKind: true, failed: {max: 0}}]
+---
+steps: [{name: s, at: 1s, partition: {scope: all, from: $lost, what: [peers], count: 1, oneWay: true, unreadyAfter: 5s}}]
+---
+steps: [{name: s, at: 1s, loss: {scope: all, from: $lost, what: [clients], count: 1, oneWay: true, percent: 5}}]
+---
+steps: [{name: s, at: 1s, delay: {scope: all, from: $lost, what: [backends], count: 1, oneWay: true, by: 5ms}}]
+---
+steps: [{name: s, at: 1s, errors: {scope: all, service: cart.shop, count: 1, percent: 5, status: NOT_FOUND}}]
+---
+steps: [{name: s, at: 1s, slow: {scope: all, service: cart.shop, count: 1, latency: 1s}}]
+---
+steps: [{name: s, at: 1s, pause: {scope: all, what: [backends], count: 1, unreadyAfter: 5s}}]
+---
+steps: [{name: s, at: 1s, flap: {step: fault, every: 2s}}]
+---
+steps: [{name: s, at: 1s, heal: {step: fault}}]
 ";
 
 fn documents(text: &str) -> Vec<Value> {
@@ -90,13 +123,22 @@ fn the_schema_matches_the_parser() {
         sample
     };
     let samples: Vec<Value> = documents(VARIANTS).into_iter().map(sample).collect();
-    let parse = |text: &str| scenario::parse("sample", text, &topology).map(|scenario| format!("{scenario:?}"));
+    let parse = |text: &str| {
+        // Only the first step is probed, but `flap` and `heal` need a fault before them.
+        let mut document: Value = serde_json::from_str(text).unwrap();
+        if let Some(steps) = document.pointer_mut("/spec/steps").and_then(Value::as_array_mut)
+            && steps.iter().any(|step| step.get("flap").or(step.get("heal")).is_some())
+        {
+            steps.insert(0, serde_json::json!({"name": "fault", "at": "0s", "pause": {"scope": "all"}}));
+        }
+        Experiment::parse("sample", &document.to_string(), &topology).map(|scenario| format!("{scenario:?}"))
+    };
     Schema::at(&schema(), "").assert_matches(&samples, parse);
 }
 
 #[test]
 fn the_schema_accepts_the_built_in_scenarios() {
-    for builtin in builtin::ALL {
+    for builtin in builtin::all() {
         assert!(Schema::at(&schema(), "").accepts(&documents(builtin.text)[0]), "{}", builtin.name);
     }
 }

@@ -8,7 +8,9 @@ mod latency;
 mod moved;
 mod ramp;
 mod record;
+mod recovery;
 mod shares;
+mod utilization;
 
 #[cfg(test)]
 mod tests;
@@ -19,4 +21,6 @@ pub use latency::{p99, percentile};
 pub use moved::{MOVED_PERCENT, WINDOW, moved};
 pub use ramp::{Ramp, ramp};
 pub use record::{Backend, BackendId, Call, Client, ClientId, Death, EarlierAttempt, Record, Selection, Window};
+pub(crate) use recovery::recovery;
 pub use shares::{Shares, in_zone, shares_by_cluster, shares_by_region};
+pub(crate) use utilization::{Arrival, Zones};

@@ -182,6 +182,21 @@ impl Record {
             .filter(move |(_, call)| wanted[usize::from(call.client.0)] && selection.window.contains(call.start))
     }
 
+    /// The record with only the calls of the clients that `keep` accepts. IDs do not change.
+    pub(crate) fn of_clients(&self, keep: impl Fn(ClientId) -> bool) -> Self {
+        let kept: Vec<usize> = (0..self.calls.len()).filter(|call| keep(self.calls[*call].client)).collect();
+        let renumbered = |attempt: &EarlierAttempt| {
+            Some(EarlierAttempt { call: kept.binary_search(&attempt.call).ok()?, ..*attempt })
+        };
+        Self {
+            clients: self.clients.clone(),
+            backends: self.backends.clone(),
+            calls: kept.iter().map(|call| self.calls[*call]).collect(),
+            earlier: self.earlier.iter().filter_map(renumbered).collect(),
+            deaths: self.deaths.clone(),
+        }
+    }
+
     /// How many of the selected calls failed.
     #[must_use]
     pub fn failed(&self, selection: &Selection) -> usize {

@@ -1,35 +1,43 @@
 //! `report.html`: one file without anything from outside, readable in light and dark.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use portolan_topology::names::RegionName;
 
+use super::Run;
 use super::json::{Report, Verdict};
 use super::series::Series;
 use super::svg::{Frame, escape, round_up};
-use crate::scenario::Scenario;
-use crate::verdict::{Observed, percents};
+use crate::measure::{Record, Window, Zones};
+use crate::verdict::percents;
 
 /// Colours are repeated after so many regions.
 const COLOURS: usize = 8;
 
 const STYLE: &str = include_str!("style.css");
 
-/// The page.
-pub(super) fn page(report: &Report, scenario: &Scenario, observed: &Observed) -> String {
-    let (class, verdict) = match report.verdict {
-        Verdict::Pass => ("pass", "PASS"),
-        Verdict::Fail => ("fail", "FAIL"),
-    };
-    let name = escape(&report.scenario);
-    let mut page = format!(
+/// The CSS class and the word for a verdict.
+pub(super) fn verdict(passed: bool) -> (&'static str, &'static str) {
+    if passed { ("pass", "PASS") } else { ("fail", "FAIL") }
+}
+
+/// A page up to its heading.
+pub(super) fn head(title: &str, passed: bool) -> String {
+    let (name, (class, verdict)) = (escape(title), verdict(passed));
+    format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
          <title>{verdict}: {name}</title>\n<style>\n{STYLE}</style></head><body><main>\n\
          <h1>{name} <span class=\"verdict {class}\">{verdict}</span></h1>\n"
-    );
+    )
+}
+
+/// The page.
+pub(super) fn page(report: &Report, run: Run<'_>) -> String {
+    let Run { scenario, observed, details } = run;
+    let mut page = head(&report.scenario, report.verdict == Verdict::Pass);
     let requests = &report.requests;
     let _ = writeln!(
         page,
@@ -42,7 +50,14 @@ pub(super) fn page(report: &Report, scenario: &Scenario, observed: &Observed) ->
     );
     expectations(&mut page, report);
     steps(&mut page, report);
-    plots(&mut page, scenario, observed);
+    let marks = scenario.steps.iter().zip(&observed.steps);
+    let marks: Vec<_> = marks.map(|(step, time)| (time.began.as_secs_f64(), step.name.clone())).collect();
+    utilization(&mut page, run, &marks);
+    let kinds = scenario.kinds();
+    for kind in &kinds {
+        let suffix = if kinds.len() > 1 { format!(": {kind}") } else { String::new() };
+        plots(&mut page, &details.record_of(*kind, &observed.record), scenario.duration, &suffix, &marks);
+    }
     clients(&mut page, report);
     page.push_str("</main></body></html>\n");
     page
@@ -85,34 +100,56 @@ fn steps(page: &mut String, report: &Report) {
     page.push_str("</table>\n");
 }
 
-fn plots(page: &mut String, scenario: &Scenario, observed: &Observed) {
-    let series = Series::new(&observed.record, scenario.duration);
+/// A plot for each service with finite capacity.
+fn utilization(page: &mut String, Run { scenario, observed, details }: Run<'_>, marks: &[(f64, String)]) {
+    let width = (scenario.duration / 200).max(Duration::from_secs(1));
+    for service in scenario.services.iter().map(|service| &service.id) {
+        let Some(capacity) = scenario.capacity(service) else { continue };
+        let zones = Zones::new(&observed.record, &details.arrivals, service, capacity.calls_per_second);
+        let mut series: BTreeMap<_, Vec<Option<f64>>> = BTreeMap::new();
+        let windows = (0..).map(|index| Window::new(width * index, width * (index + 1)));
+        for window in windows.take_while(|window| window.until <= scenario.duration) {
+            for (locality, fraction) in zones.during(window) {
+                series.entry(locality).or_default().push(fraction.map(|fraction| fraction * 100.0));
+            }
+        }
+        let top = round_up(series.values().flatten().flatten().copied().fold(100.0, f64::max));
+        let title = format!("Calls that reach {service} in each zone, as a percentage of its capacity");
+        let frame = Frame { title, height: 220.0, seconds: scenario.duration.as_secs_f64(), top, unit: "%", marks };
+        page.push_str("<h2>Utilization</h2>\n<p class=\"legend\">");
+        let mut lines = String::new();
+        for (index, (locality, values)) in series.iter().enumerate() {
+            let (class, name) = (format!("c{}", index % COLOURS), locality.to_string());
+            let _ = write!(page, "<span><i class=\"{class}\"></i>{}</span> ", escape(&name));
+            lines += &frame.line(width.as_secs_f64(), &class, &name, values);
+        }
+        page.push_str("</p>\n");
+        figure(page, &frame.title, &frame.draw(&lines));
+    }
+}
+
+/// The plots of one kind of client. `suffix` ends their headings.
+fn plots(page: &mut String, record: &Record, duration: Duration, suffix: &str, marks: &[(f64, String)]) {
+    let series = Series::new(record, duration);
     let window = series.window.as_secs_f64();
-    let marks: Vec<(f64, String)> = scenario
-        .steps
-        .iter()
-        .zip(&observed.steps)
-        .map(|(step, time)| (time.began.as_secs_f64(), step.name.clone()))
-        .collect();
     let frame = |title: String, height: f64, top: f64, unit: &'static str| Frame {
         title,
         height,
-        seconds: scenario.duration.as_secs_f64(),
+        seconds: duration.as_secs_f64(),
         top,
         unit,
-        marks: &marks,
+        marks,
     };
     let regions: Vec<RegionName> = {
-        let from = series.answered.keys();
-        let to = series.answered.values().flat_map(|by_region| by_region.keys());
-        from.chain(to).cloned().collect::<BTreeSet<_>>().into_iter().collect()
+        let to = record.backends.iter().map(|backend| &backend.locality.region);
+        series.answered.keys().chain(to).cloned().collect::<BTreeSet<_>>().into_iter().collect()
     };
     let class = |region: &RegionName| {
         let place = regions.iter().position(|other| other == region).unwrap_or(0);
         format!("c{}", place % COLOURS)
     };
 
-    page.push_str("<h2>Traffic by region</h2>\n<p class=\"legend\">");
+    let _ = write!(page, "<h2>Traffic by region{suffix}</h2>\n<p class=\"legend\">");
     for region in &regions {
         let _ = write!(page, "<span><i class=\"{}\"></i>{region}</span>", class(region));
     }
@@ -135,7 +172,7 @@ fn plots(page: &mut String, scenario: &Scenario, observed: &Observed) {
     let failed: Vec<f64> = series.failed.iter().map(|count| *count as f64).collect();
     let most = failed.iter().copied().fold(0.0, f64::max);
     let title = format!("Failed calls per {} ms", series.window.as_millis());
-    page.push_str("<h2>Errors</h2>\n");
+    let _ = writeln!(page, "<h2>Errors{suffix}</h2>");
     // An axis of whole calls.
     let frame_of_errors = frame(title.clone(), 130.0, round_up(most).max(4.0), "");
     figure(page, &title, &frame_of_errors.draw(&frame_of_errors.bars(window, "failed", &failed)));
@@ -148,7 +185,7 @@ fn plots(page: &mut String, scenario: &Scenario, observed: &Observed) {
     let frame_of_latency = frame("Latency".to_owned(), 190.0, round_up(highest), " ms");
     let lines =
         frame_of_latency.line(window, "p50", "median", &p50) + &frame_of_latency.line(window, "p99", "p99", &p99);
-    page.push_str("<h2>Latency</h2>\n<p class=\"legend\"><span><i class=\"p50\"></i>median</span>");
+    let _ = write!(page, "<h2>Latency{suffix}</h2>\n<p class=\"legend\"><span><i class=\"p50\"></i>median</span>");
     page.push_str("<span><i class=\"p99\"></i>99th percentile</span></p>\n");
     figure(page, "Latency of successful calls", &frame_of_latency.draw(&lines));
 }

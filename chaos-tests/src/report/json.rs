@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use portolan_topology::names::{RegionName, ZoneName};
 use serde::Serialize;
 
-use crate::measure::{Selection, Window, moved, shares_by_region};
-use crate::scenario::{Action, Scenario, Step};
-use crate::verdict::{Observed, Outcome, after_step, killed_scope};
+use super::Run;
+use crate::clients::Kind;
+use crate::measure::{ClientId, Selection, Window, moved, shares_by_region};
+use crate::scenario::{Action, Event, Scenario};
+use crate::verdict::{Details, Observed, Outcome, Recovery, after_step, killed_scope};
 
 /// The whole report.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -27,6 +29,15 @@ pub struct Report {
     pub expectations: Vec<OutcomeReport>,
     /// The clients by zone.
     pub clients: Vec<ClientReport>,
+}
+
+/// The contents of the file.
+#[derive(Serialize)]
+pub(super) struct File<'a> {
+    #[serde(flatten)]
+    pub(super) report: &'a Report,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    pub(super) recoveries: &'a [Recovery],
 }
 
 /// How the run went.
@@ -81,13 +92,13 @@ pub struct OutcomeReport {
     pub wanted: String,
 }
 
-/// A zone's clients.
+/// A zone's clients of one kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientReport {
     /// The zone.
     pub zone: ZoneName,
-    /// The client library's language.
+    /// The kind of client, such as `rust` or `grpc-go`.
     pub language: String,
     /// Its version.
     pub version: String,
@@ -100,46 +111,53 @@ pub struct ClientReport {
 /// The report of a run.
 #[must_use]
 pub fn report(scenario: &Scenario, observed: &Observed, outcomes: &[Outcome], portolan: &str) -> Report {
-    let record = &observed.record;
-    let all = Selection::all(Window::new(std::time::Duration::ZERO, std::time::Duration::MAX));
-    let held = outcomes.iter().all(|outcome| outcome.held);
-    Report {
-        scenario: scenario.name.clone(),
-        verdict: if held { Verdict::Pass } else { Verdict::Fail },
-        portolan: portolan.to_owned(),
-        requests: Requests {
-            total: record.calls.len(),
-            failed: record.failed(&all),
-            in_flight_at_kill: record.in_flight_at_kill(&all),
-        },
-        steps: scenario
-            .steps
-            .iter()
-            .enumerate()
-            .take(observed.steps.len())
-            .map(|(index, step)| step_report(index, step, observed))
-            .collect(),
-        expectations: outcomes
-            .iter()
-            .map(|outcome| OutcomeReport {
-                name: outcome.name.clone(),
-                held: outcome.held,
-                measured: outcome.measured.clone(),
-                wanted: outcome.wanted.clone(),
-            })
-            .collect(),
-        clients: clients(observed),
+    Run { scenario: &scenario.into(), observed, details: &Details::default() }.report(outcomes, portolan)
+}
+
+impl Run<'_> {
+    pub(crate) fn report(self, outcomes: &[Outcome], portolan: &str) -> Report {
+        let Self { scenario, observed, details } = self;
+        let record = &observed.record;
+        let all = Selection::all(Window::new(std::time::Duration::ZERO, std::time::Duration::MAX));
+        let held = outcomes.iter().all(|outcome| outcome.held);
+        Report {
+            scenario: scenario.name.clone(),
+            verdict: if held { Verdict::Pass } else { Verdict::Fail },
+            portolan: portolan.to_owned(),
+            requests: Requests {
+                total: record.calls.len(),
+                failed: record.failed(&all),
+                in_flight_at_kill: record.in_flight_at_kill(&all),
+            },
+            steps: scenario
+                .steps
+                .iter()
+                .enumerate()
+                .take(observed.steps.len())
+                .map(|(index, step)| step_report(index, step, observed))
+                .collect(),
+            expectations: outcomes
+                .iter()
+                .map(|outcome| OutcomeReport {
+                    name: outcome.name.clone(),
+                    held: outcome.held,
+                    measured: outcome.measured.clone(),
+                    wanted: outcome.wanted.clone(),
+                })
+                .collect(),
+            clients: clients(observed, details),
+        }
     }
 }
 
-fn step_report(index: usize, step: &Step, observed: &Observed) -> StepReport {
+fn step_report(index: usize, step: &Event, observed: &Observed) -> StepReport {
     let window = after_step(observed, index);
-    let moved_after = killed_scope(&step.action).and_then(|killed| moved(&observed.record, killed, window));
-    let clients_in = match &step.action {
+    let moved_after = step.basic().and_then(killed_scope).and_then(|killed| moved(&observed.record, killed, window));
+    let clients_in = step.basic().and_then(|action| match action {
         Action::Degrade { scope, .. } | Action::Drain { scope, .. } | Action::Undrain { scope } => Some(scope),
         Action::Restart { target: crate::scenario::Target::Scope(scope) } => Some(scope),
         action => killed_scope(action),
-    };
+    });
     let from = window.from + moved_after.unwrap_or_default();
     let selection =
         Selection { window: Window::new(from, window.until), clients_in: clients_in.cloned(), service: None };
@@ -153,26 +171,26 @@ fn step_report(index: usize, step: &Step, observed: &Observed) -> StepReport {
     }
 }
 
-fn clients(observed: &Observed) -> Vec<ClientReport> {
+fn clients(observed: &Observed, details: &Details) -> Vec<ClientReport> {
     let record = &observed.record;
-    let mut zones: BTreeMap<ZoneName, (usize, usize)> = BTreeMap::new();
-    // A zone whose clients made no call is shown too.
-    for client in &record.clients {
-        if let Some(zone) = &client.locality.zone {
-            zones.entry(zone.clone()).or_default();
-        }
-    }
+    let mut counts = vec![(0, 0); record.clients.len()];
     for call in &record.calls {
-        let zone = record.client(call.client).locality.zone.as_ref();
-        if let Some((calls, failed)) = zone.and_then(|zone| zones.get_mut(zone)) {
-            *calls += 1;
-            *failed += usize::from(!call.ok);
+        let (calls, failed) = &mut counts[usize::from(call.client.0)];
+        *calls += 1;
+        *failed += usize::from(!call.ok);
+    }
+    // A zone whose clients made no call is shown too.
+    let mut zones: BTreeMap<(ZoneName, Kind), (usize, usize)> = BTreeMap::new();
+    for ((id, client), (calls, failed)) in (0..).map(ClientId).zip(&record.clients).zip(counts) {
+        if let Some(zone) = &client.locality.zone {
+            let sum = zones.entry((zone.clone(), details.kind(id))).or_default();
+            *sum = (sum.0 + calls, sum.1 + failed);
         }
     }
-    let report = |(zone, (calls, failed))| ClientReport {
+    let report = |((zone, kind), (calls, failed)): ((ZoneName, Kind), _)| ClientReport {
         zone,
-        language: "rust".to_owned(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        language: kind.to_string(),
+        version: kind.version().to_owned(),
         calls,
         failed,
     };

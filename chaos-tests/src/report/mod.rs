@@ -1,8 +1,9 @@
-//! The reports of a run: `report.json` and `report.html`. Only [`write()`] does I/O.
+//! The reports of a run: `report.json` and `report.html`. `index.html` and `junit.xml` summarize several runs.
 
 mod html;
 mod json;
 mod series;
+pub(crate) mod summary;
 mod svg;
 
 #[cfg(test)]
@@ -13,18 +14,31 @@ use std::path::Path;
 
 pub use json::{Report, Verdict, report};
 
-use crate::scenario::Scenario;
-use crate::verdict::Observed;
+use crate::scenario::{Experiment, Scenario};
+use crate::verdict::{Details, Observed, Recovery};
+
+/// Everything that a report is made from.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Run<'a> {
+    pub scenario: &'a Experiment,
+    pub observed: &'a Observed,
+    pub details: &'a Details,
+}
 
 /// Writes both files into `folder`, which is made.
 pub fn write(folder: &Path, report: &Report, scenario: &Scenario, observed: &Observed) -> anyhow::Result<()> {
-    let json = serde_json::to_string_pretty(report)? + "\n";
-    let html = html::page(report, scenario, observed);
-    std::fs::create_dir_all(folder)?;
-    for (name, text) in [("report.json", json), ("report.html", html)] {
-        replace(folder, name, &text)?;
+    Run { scenario: &scenario.into(), observed, details: &Details::default() }.write(folder, report, &[])
+}
+
+impl Run<'_> {
+    pub(crate) fn write(self, folder: &Path, report: &Report, recoveries: &[Recovery]) -> anyhow::Result<()> {
+        let json = serde_json::to_string_pretty(&json::File { report, recoveries })? + "\n";
+        std::fs::create_dir_all(folder)?;
+        for (name, text) in [("report.json", json), ("report.html", html::page(report, self))] {
+            replace(folder, name, &text)?;
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 /// A reader sees the old file or the new one, never a half.

@@ -4,12 +4,14 @@
 //! everything uses that, each with ports of its own. Ports are looked for below the range from which kernels take the
 //! ports of outgoing connections: a restarted process finds its own again.
 
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use super::network::Subnet;
 use crate::sockets;
 
 /// Addresses in a /24 that are used: neither .0 nor .255.
@@ -29,6 +31,8 @@ pub struct Addresses {
     /// Ports handed out at the shared address.
     taken: Vec<u16>,
     random: StdRng,
+    /// If each host gets a network namespace: their subnet, and the next port of each.
+    subnet: Option<(Subnet, HashMap<IpAddr, u16>)>,
 }
 
 impl Addresses {
@@ -42,7 +46,12 @@ impl Addresses {
         let mut random = StdRng::seed_from_u64(seed);
         // Four blocks are enough for the largest scenario.
         let block = many.then(|| (random.random_range(16..240), random.random_range(1..250)));
-        Self { block, hosts: 0, taken: Vec::new(), random }
+        Self { block, hosts: 0, taken: Vec::new(), random, subnet: None }
+    }
+
+    /// For hosts in new network namespaces, where every port is free. Hosts of one type get the same ports.
+    pub(crate) fn within(subnet: Subnet) -> Self {
+        Self { subnet: Some((subnet, HashMap::new())), ..Self::with(0, true) }
     }
 
     /// An address for one more process.
@@ -51,11 +60,18 @@ impl Addresses {
         let [block, host] =
             [self.hosts / PER_BLOCK, self.hosts % PER_BLOCK].map(|part| u8::try_from(part).unwrap_or(0));
         self.hosts += 1;
-        Ipv4Addr::new(127, second, third.saturating_add(block), host + 1).into()
+        match &self.subnet {
+            Some((Subnet(subnet), _)) => Ipv4Addr::new(10, *subnet, block, host + 1).into(),
+            None => Ipv4Addr::new(127, second, third.saturating_add(block), host + 1).into(),
+        }
     }
 
     /// A free port at `host`: `wanted` if that is free there and not handed out before.
     pub fn port(&mut self, host: IpAddr, wanted: Option<u16>) -> io::Result<SocketAddr> {
+        if let Some((_, ports)) = &mut self.subnet {
+            let next = ports.entry(host).and_modify(|port| *port += 1).or_insert(PORTS.start);
+            return Ok(SocketAddr::new(host, wanted.unwrap_or(*next)));
+        }
         let shared = self.block.is_none();
         let drawn = std::iter::repeat_with(|| self.random.random_range(PORTS)).take(TRIES);
         for port in wanted.into_iter().chain(drawn) {

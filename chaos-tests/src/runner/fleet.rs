@@ -1,4 +1,4 @@
-//! The processes of a run: one control plane for each cluster, one process for each backend.
+//! The processes of a run: control plane replicas, backends, and the clients that run outside the runner.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,18 +7,20 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures::future::{join_all, try_join_all};
+use parking_lot::Mutex;
 use portolan_topology::names::ServiceId;
 use portolan_topology::policy::Scope;
 use tokio::time::Instant;
 
 use super::kubelet::Kubelet;
 use super::manifests::Readiness;
+use super::network::Network;
 use super::portolan::{Portolan, RunPaths};
 use super::process::{Killed, Launch, Process};
 use super::site::{Site, place};
 use crate::backend::LISTENING;
 use crate::lifeline::FINISH;
-use crate::scenario::{Scenario, Target};
+use crate::scenario::{Experiment, Part, Target};
 use crate::sockets;
 
 /// How long a process may take to come up, on a busy machine.
@@ -35,7 +37,11 @@ pub(crate) struct Fleet {
     portolan: Portolan,
     paths: RunPaths,
     kubelet: Kubelet,
-    scenario: Arc<Scenario>,
+    scenario: Arc<Experiment>,
+    network: Option<Arc<Network>>,
+    clients: Vec<Process>,
+    /// When calls reached the backends that have a finite capacity.
+    arrivals: Arc<Mutex<Vec<(usize, Instant)>>>,
     planes: Vec<Option<Process>>,
     backends: Vec<Option<Process>>,
     /// By backend: whether it was scaled away.
@@ -54,14 +60,19 @@ pub(crate) struct Kills {
 impl Fleet {
     /// Nothing runs yet.
     #[must_use]
-    pub(crate) fn new(site: Arc<Site>, scenario: Arc<Scenario>, portolan: Portolan, paths: RunPaths) -> Self {
-        let ports: BTreeMap<_, _> =
-            scenario.services.iter().map(|service| (service.id.clone(), service.port)).collect();
-        let kubelet = Kubelet::new(Arc::clone(&site), paths.clone(), ports);
+    pub(crate) fn new(
+        site: Arc<Site>,
+        scenario: Arc<Experiment>,
+        portolan: Portolan,
+        paths: RunPaths,
+        network: Option<Arc<Network>>,
+    ) -> Self {
+        let kubelet = Kubelet::new(Arc::clone(&site), paths.clone(), Arc::clone(&scenario));
         let planes = site.control_planes.iter().map(|_| None).collect();
         let backends = site.backends.iter().map(|_| None).collect();
         let removed = vec![false; site.backends.len()];
-        Self { site, portolan, paths, kubelet, scenario, planes, backends, removed }
+        let (clients, arrivals) = Default::default();
+        Self { site, portolan, paths, kubelet, scenario, network, clients, arrivals, planes, backends, removed }
     }
 
     /// Starts everything and waits until it is ready.
@@ -86,7 +97,11 @@ impl Fleet {
 
     fn start_planes(&mut self, planes: &[usize]) -> anyhow::Result<()> {
         for plane in planes {
-            let launch = self.portolan.serve(&self.site.control_planes[*plane], &self.paths);
+            let site = &self.site.control_planes[*plane];
+            let replicas: Vec<_> =
+                self.site.control_planes.iter().filter(|other| other.cluster == site.cluster).collect();
+            let launch = self.portolan.serve_replica(site, &replicas, &self.paths);
+            let launch = Network::place(self.network.as_deref(), site.xds.ip(), launch)?;
             self.planes[*plane] = Some(launch.start()?);
         }
         Ok(())
@@ -109,14 +124,24 @@ impl Fleet {
     }
 
     async fn start_backends(&mut self, backends: &[usize]) -> anyhow::Result<()> {
-        let launches = backends
-            .iter()
-            .map(|backend| self.backend_launch(*backend).start_until(|line| line == LISTENING, READY_WITHIN));
-        let started = try_join_all(launches).await?;
-        for (backend, (process, _)) in backends.iter().zip(started) {
+        let started = try_join_all(backends.iter().map(|backend| self.start_backend(*backend))).await?;
+        for (backend, process) in backends.iter().zip(started) {
             self.backends[*backend] = Some(process);
         }
         Ok(())
+    }
+
+    async fn start_backend(&self, backend: usize) -> anyhow::Result<Process> {
+        let host = self.site.backends[backend].address.ip();
+        let launch = Network::place(self.network.as_deref(), host, self.backend_launch(backend))?;
+        let (process, _, mut lines) = launch.start_reading_after(|line| line == LISTENING, READY_WITHIN).await?;
+        let arrivals = Arc::clone(&self.arrivals);
+        tokio::spawn(async move {
+            while let Ok(Some(_)) = lines.next_line().await {
+                arrivals.lock().push((backend, Instant::now()));
+            }
+        });
+        Ok(process)
     }
 
     fn callee_of(&self, backend: usize) -> Option<&ServiceId> {
@@ -134,18 +159,21 @@ impl Fleet {
             format!("--listen={}", site.address),
             format!("--latency-ms={}", latency.as_millis()),
         ];
+        if let Some(capacity) = self.scenario.capacity(&site.service) {
+            arguments
+                .extend([format!("--capacity={}", capacity.calls_per_second), format!("--queue={}", capacity.queue)]);
+            arguments.extend(capacity.orca.then(|| "--orca".to_owned()));
+        }
         if let Some(callee) = self.callee_of(backend) {
             arguments.push(format!("--calls=xds:///{callee}"));
             arguments.push(format!("--bootstrap={}", self.paths.bootstrap(&place(&site.locality)).display()));
         }
-        Launch {
-            name: format!("backend {}", site.name),
-            program: self.portolan.ours().to_owned(),
+        Launch::new(
+            format!("backend {}", site.name),
+            self.portolan.ours().to_owned(),
             arguments,
-            environment: Vec::new(),
-            log: self.paths.log("backends"),
-            killed_by_pipe: false,
-        }
+            self.paths.log("backends"),
+        )
     }
 
     /// SIGKILL to everything in `target` that runs, and waits for the ends. `leader` is the plane that leads, if known.
@@ -214,15 +242,21 @@ impl Fleet {
         self.kubelet.set(&unready, Some(Readiness::Unready)).context("cannot write manifests")
     }
 
-    /// Takes backends of a service away until each zone has `per_zone`, as a Deployment's controller does: marked as
-    /// terminating first, told to finish when that has had time to be seen, gone at last. Returns those that go.
-    pub(crate) fn scale(&mut self, service: &ServiceId, per_zone: u16) -> anyhow::Result<Vec<usize>> {
+    /// Takes backends of a service away as a Deployment's controller does: marked as terminating first, told to finish when
+    /// that has had time to be seen, gone at last. `keep` maps each zone's number of backends to the number that stay.
+    /// Returns those that go.
+    pub(crate) fn scale(
+        &mut self,
+        service: &ServiceId,
+        target: &Target,
+        keep: impl Fn(usize) -> usize,
+    ) -> anyhow::Result<Vec<usize>> {
         let mut zones: BTreeMap<_, Vec<usize>> = BTreeMap::new();
-        for (index, site) in self.site.backends.iter().enumerate().filter(|(_, site)| site.service == *service) {
-            zones.entry(site.locality.clone()).or_default().push(index);
+        for index in self.in_target(target).filter(|index| self.site.backends[*index].service == *service) {
+            zones.entry(self.site.backends[index].locality.clone()).or_default().push(index);
         }
         let going: Vec<usize> =
-            zones.into_values().flat_map(|backends| backends.into_iter().skip(usize::from(per_zone))).collect();
+            zones.values().flat_map(|backends| backends.iter().skip(keep(backends.len()))).copied().collect();
         for backend in &going {
             self.removed[*backend] = true;
         }
@@ -241,8 +275,35 @@ impl Fleet {
 
     /// An error if a process ended that nobody killed.
     pub(crate) fn check(&mut self) -> anyhow::Result<()> {
-        self.planes.iter_mut().chain(&mut self.backends).flatten().try_for_each(Process::check)?;
+        let processes = self.planes.iter_mut().chain(&mut self.backends).flatten();
+        processes.chain(&mut self.clients).try_for_each(Process::check)?;
         Ok(())
+    }
+
+    /// Checks and ends a client's process with the others.
+    pub(crate) fn adopt(&mut self, client: Process) {
+        self.clients.push(client);
+    }
+
+    /// A backend or control plane, if it runs.
+    pub(crate) fn process(&mut self, part: Part, index: usize) -> Option<&mut Process> {
+        let processes = if part == Part::Backends { &mut self.backends } else { &mut self.planes };
+        processes[index].as_mut()
+    }
+
+    pub(crate) fn runs(&self, part: Part, index: usize) -> bool {
+        let processes = if part == Part::Backends { &self.backends } else { &self.planes };
+        processes[index].is_some()
+    }
+
+    /// Replaces the backends that are unready because of a fault.
+    pub(crate) fn fail_probes(&self, backends: Vec<usize>) -> anyhow::Result<()> {
+        self.kubelet.fail_probes(backends).context("cannot write manifests")
+    }
+
+    /// Each call that has reached a backend with finite capacity.
+    pub(crate) fn arrivals(&self) -> Vec<(usize, Instant)> {
+        self.arrivals.lock().clone()
     }
 
     /// The control planes that run, by place in the site.
@@ -253,8 +314,13 @@ impl Fleet {
 
     /// Kills everything that still runs and waits for it.
     pub(crate) async fn end(&mut self) {
-        let mut processes: Vec<Process> =
-            self.planes.iter_mut().chain(&mut self.backends).filter_map(Option::take).collect();
+        let mut processes: Vec<Process> = self
+            .planes
+            .iter_mut()
+            .chain(&mut self.backends)
+            .filter_map(Option::take)
+            .chain(self.clients.drain(..))
+            .collect();
         let killed: Vec<Instant> = processes.iter_mut().map(Process::kill).collect();
         let ends: Vec<io::Result<Killed>> =
             join_all(processes.into_iter().zip(killed).map(|(process, killed)| process.gone(killed))).await;
@@ -268,11 +334,7 @@ impl Fleet {
     }
 
     fn in_target<'a>(&'a self, target: &'a Target) -> impl Iterator<Item = usize> + 'a {
-        let within = |index: &usize| match target {
-            Target::All => true,
-            Target::Scope(scope) => scope.contains(&self.site.backends[*index].locality),
-            Target::Leader => false,
-        };
+        let within = |index: &usize| target.contains(&self.site.backends[*index].locality);
         (0..self.backends.len()).filter(move |index| !self.removed[*index] && within(index))
     }
 

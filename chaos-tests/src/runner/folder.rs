@@ -46,6 +46,17 @@ impl Drop for RunFolder {
     }
 }
 
+/// The run's folder goes; its logs stay beside the report.
+pub(crate) fn keep_logs(logs: &Path, report: &Path) -> io::Result<()> {
+    let kept = report.join("log");
+    fs::create_dir_all(&kept)?;
+    for entry in fs::read_dir(logs)? {
+        let entry = entry?;
+        fs::copy(entry.path(), kept.join(entry.file_name()))?;
+    }
+    Ok(())
+}
+
 fn remove_stale(parent: &Path) {
     let Ok(entries) = fs::read_dir(parent) else { return };
     for entry in entries.flatten() {

@@ -14,6 +14,7 @@ use portolan_topology::names::{ClusterName, ServiceId};
 use super::manifests::{self, Pod, Readiness};
 use super::portolan::RunPaths;
 use super::site::Site;
+use crate::scenario::Experiment;
 
 /// A shared handle.
 #[derive(Debug, Clone)]
@@ -25,7 +26,9 @@ pub(super) struct Kubelet {
 struct State {
     site: Arc<Site>,
     paths: RunPaths,
-    ports: BTreeMap<ServiceId, u16>,
+    scenario: Arc<Experiment>,
+    /// Backends that are unready because a fault fails their readiness probes.
+    failing: Vec<usize>,
     /// By backend; `None`: its pod is gone.
     readiness: Vec<Option<Readiness>>,
     /// By backend: whether its process runs.
@@ -37,14 +40,15 @@ struct State {
 }
 
 impl Kubelet {
-    /// All backends ready, nothing written yet. `ports` are the services' own.
+    /// All backends ready, nothing written yet.
     #[must_use]
-    pub(super) fn new(site: Arc<Site>, paths: RunPaths, ports: BTreeMap<ServiceId, u16>) -> Self {
+    pub(super) fn new(site: Arc<Site>, paths: RunPaths, scenario: Arc<Experiment>) -> Self {
         let backends = site.backends.len();
         let state = State {
             site,
             paths,
-            ports,
+            scenario,
+            failing: Vec::new(),
             readiness: vec![Some(Readiness::Ready); backends],
             running: vec![true; backends],
             written: BTreeMap::new(),
@@ -64,6 +68,13 @@ impl Kubelet {
         for backend in backends {
             state.readiness[*backend] = readiness;
         }
+        state.write()
+    }
+
+    /// Replaces the backends whose readiness probes fail.
+    pub(super) fn fail_probes(&self, backends: Vec<usize>) -> io::Result<()> {
+        let mut state = self.state.lock();
+        state.failing = backends;
         state.write()
     }
 
@@ -118,22 +129,23 @@ impl State {
         for plane in &self.site.control_planes {
             clusters.entry(&plane.cluster).or_default();
         }
-        for (backend, readiness) in self.site.backends.iter().zip(&self.readiness) {
+        for (index, (backend, readiness)) in self.site.backends.iter().zip(&self.readiness).enumerate() {
+            let readiness = readiness.map(|own| if self.failing.contains(&index) { Readiness::Unready } else { own });
             let pods = clusters.entry(&backend.locality.cluster).or_default().entry(&backend.service).or_default();
             if let (Some(readiness), Some(zone)) = (readiness, &backend.locality.zone) {
-                pods.push(Pod {
-                    name: backend.name.clone(),
-                    address: backend.address,
-                    zone: zone.clone(),
-                    readiness: *readiness,
-                });
+                pods.push(Pod { name: backend.name.clone(), address: backend.address, zone: zone.clone(), readiness });
             }
         }
         for (cluster, services) in clusters.into_iter().filter(|(cluster, _)| !self.frozen.contains(cluster)) {
-            let files = services
-                .into_iter()
-                .flat_map(|(service, pods)| manifests::of_service(service, self.ports[service], &pods))
-                .collect();
+            let mut files = BTreeMap::new();
+            let plane = self.site.control_planes.iter().find(|plane| plane.cluster == *cluster);
+            for service in &self.scenario.services {
+                let Some((pods, plane)) = services.get(&service.id).zip(plane) else { continue };
+                let capacity = self.scenario.capacity(&service.id);
+                let declared = capacity.filter(|it| it.declared_in.iter().any(|scope| scope.contains(&plane.locality)));
+                let declared = declared.map(|capacity| capacity.calls_per_second);
+                files.extend(manifests::with_capacity(&service.id, service.port, declared, pods));
+            }
             let written = self.written.entry(cluster.clone()).or_default();
             manifests::write(&self.paths.manifests(cluster), files, written)?;
         }

@@ -37,9 +37,20 @@ pub(crate) enum Readiness {
 
 /// The manifests of one service in one cluster, by file name.
 #[must_use]
+#[cfg(any(test, feature = "suites"))]
 pub(crate) fn of_service(service: &ServiceId, port: u16, pods: &[Pod]) -> BTreeMap<String, String> {
+    with_capacity(service, port, None, pods)
+}
+
+/// The manifests of a service that may declare its pods' capacity, by file name.
+pub(crate) fn with_capacity(
+    service: &ServiceId,
+    port: u16,
+    capacity: Option<f64>,
+    pods: &[Pod],
+) -> BTreeMap<String, String> {
     let mut files = BTreeMap::new();
-    files.insert(format!("{service}.service.yaml"), service_yaml(service, port));
+    files.insert(format!("{service}.service.yaml"), service_yaml(service, port, capacity));
     let mut slices: BTreeMap<(&ZoneName, u16), Vec<&Pod>> = BTreeMap::new();
     for pod in pods {
         slices.entry((&pod.zone, pod.address.port())).or_default().push(pod);
@@ -51,13 +62,15 @@ pub(crate) fn of_service(service: &ServiceId, port: u16, pods: &[Pod]) -> BTreeM
     files
 }
 
-fn service_yaml(service: &ServiceId, port: u16) -> String {
+fn service_yaml(service: &ServiceId, port: u16, capacity: Option<f64>) -> String {
+    let annotations =
+        capacity.map(|calls| format!("  annotations:\n    portolan.dev/capacity: \"{calls}\"\n")).unwrap_or_default();
     let (name, namespace) = (service.name(), service.namespace());
     format!(
         "apiVersion: v1
 kind: Service
 metadata:
-  creationTimestamp: \"2026-01-01T00:00:00Z\"
+{annotations}  creationTimestamp: \"2026-01-01T00:00:00Z\"
   labels:
     app: {name}
   name: {name}

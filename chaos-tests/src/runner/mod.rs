@@ -2,12 +2,17 @@
 
 pub(crate) mod addresses;
 pub(crate) mod bootstrap;
+mod callers;
+mod faults;
 pub(crate) mod fleet;
 pub(crate) mod folder;
 mod kubelet;
+mod layout;
+mod leases;
 mod live;
 pub mod load;
 pub(crate) mod manifests;
+pub(crate) mod network;
 pub(crate) mod policy;
 pub(crate) mod portolan;
 pub(crate) mod process;
@@ -15,7 +20,9 @@ pub(crate) mod run;
 mod site;
 mod steps;
 pub mod supervise;
+mod timeline;
 
+pub(crate) use callers::Installed;
 pub use portolan::{AS_PORTOLAN, RunPaths, SUPERVISE};
 pub use run::{Options, run};
 pub use site::{BackendSite, ClientSite, ControlPlaneSite, Site, place};

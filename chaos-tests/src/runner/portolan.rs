@@ -67,14 +67,27 @@ impl Portolan {
 
     /// How to serve a cluster; `folder` is the run's.
     #[must_use]
+    #[cfg(feature = "suites")]
     pub(crate) fn serve(&self, site: &ControlPlaneSite, folder: &RunPaths) -> Launch {
+        self.serve_replica(site, &[site], folder)
+    }
+
+    /// The same for one of a cluster's `replicas`.
+    pub(crate) fn serve_replica(
+        &self,
+        site: &ControlPlaneSite,
+        replicas: &[&ControlPlaneSite],
+        folder: &RunPaths,
+    ) -> Launch {
         let cluster = &site.cluster;
+        let index = replicas.iter().position(|replica| replica.peer == site.peer).unwrap_or(0);
+        let name = if index == 0 { cluster.to_string() } else { format!("{cluster}.{index}") };
         let credentials = folder.certs();
         let path = |path: PathBuf| path.display().to_string();
         let flags = [
             ("--topology", path(folder.topology())),
             ("--cluster", cluster.to_string()),
-            ("--data-dir", path(folder.data(cluster))),
+            ("--data-dir", path(folder.data(cluster).with_file_name(&name))),
             ("--source", format!("files:{}", path(folder.manifests(cluster)))),
             ("--peer-addr", site.peer.to_string()),
             ("--xds-addr", site.xds.to_string()),
@@ -87,12 +100,23 @@ impl Portolan {
         let mut arguments = vec!["serve".to_owned()];
         arguments.extend(flags.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]));
         if let Some(plaintext) = site.plaintext {
+            let from = if plaintext.ip().is_loopback() { "127.0.0.0/8" } else { "10.0.0.0/8" };
             let plaintext = plaintext.to_string();
             let lenient = ["--xds-client-certs", "optional", "--xds-plaintext-addr", &plaintext];
             arguments.extend(lenient.map(str::to_owned));
-            arguments.extend(["--xds-plaintext-from", "127.0.0.0/8"].map(str::to_owned));
+            arguments.extend(["--xds-plaintext-from", from].map(str::to_owned));
         }
-        self.launch(format!("control plane {cluster}"), arguments, folder.log(cluster.as_str()))
+        if replicas.len() > 1 {
+            let nodes =
+                replicas.iter().enumerate().map(|(index, replica)| format!("portolan-{index}={}", replica.peer));
+            arguments.extend([
+                format!("--node=portolan-{index}"),
+                format!("--nodes={}", nodes.collect::<Vec<_>>().join(",")),
+                format!("--publisher-lease={cluster}/{}", super::leases::NAME),
+                format!("--kubeconfig={}", folder.kubeconfig().display()),
+            ]);
+        }
+        self.launch(format!("control plane {name}"), arguments, folder.log(&name))
     }
 
     /// How to start it with `arguments` so that it dies with the runner.
@@ -185,6 +209,11 @@ impl RunPaths {
     #[must_use]
     pub fn manifests(&self, cluster: &ClusterName) -> PathBuf {
         self.0.join("manifests").join(cluster.as_str())
+    }
+
+    /// How replicas reach the runner's Lease API.
+    pub(crate) fn kubeconfig(&self) -> PathBuf {
+        self.0.join("kubeconfig")
     }
 
     /// A process's log.

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::Instant;
 
@@ -88,6 +89,10 @@ pub(crate) struct Killed {
 }
 
 impl Launch {
+    pub(crate) fn new(name: String, program: PathBuf, arguments: Vec<String>, log: PathBuf) -> Self {
+        Self { name, program, arguments, environment: Vec::new(), log, killed_by_pipe: false }
+    }
+
     fn command(&self) -> io::Result<Command> {
         let log = File::options().create(true).append(true).open(&self.log)?;
         let mut command = Command::new(&self.program);
@@ -130,14 +135,24 @@ impl Launch {
     }
 
     /// Starts it, and waits until it prints a line that `is_it`; that line, too.
+    #[cfg(feature = "suites")]
     pub(crate) async fn start_until(
         self,
         is_it: impl Fn(&str) -> bool,
         within: Duration,
     ) -> Result<(Process, String), ProcessError> {
+        self.start_reading_after(is_it, within).await.map(|(process, line, _)| (process, line))
+    }
+
+    /// Starts it, and waits until it prints a line that `is_it`. Returns that line and the rest of its output.
+    pub(crate) async fn start_reading_after(
+        self,
+        is_it: impl Fn(&str) -> bool,
+        within: Duration,
+    ) -> Result<(Process, String, Lines<BufReader<ChildStdout>>), ProcessError> {
         let (mut process, stdout) = self.start_reading()?;
+        let mut lines = BufReader::new(stdout).lines();
         let printed = async {
-            let mut lines = BufReader::new(stdout).lines();
             while let Ok(Some(printed)) = lines.next_line().await {
                 if is_it(&printed) {
                     return Some(printed);
@@ -146,7 +161,7 @@ impl Launch {
             None
         };
         match tokio::time::timeout(within, printed).await {
-            Ok(Some(line)) => Ok((process, line)),
+            Ok(Some(line)) => Ok((process, line, lines)),
             Ok(None) => {
                 let status = process.child.wait().await.map_err(|source| process.launch.failed(source))?;
                 Err(process.launch.ended(status))
@@ -177,9 +192,25 @@ impl Process {
     }
 
     /// Its id, while it lives.
-    #[cfg(feature = "suites")]
     pub(crate) fn id(&self) -> Option<u32> {
         self.child.id()
+    }
+
+    /// Writes a line to its standard input.
+    pub(crate) async fn send(&mut self, line: &str) -> io::Result<()> {
+        let stdin = self.stdin.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
+        stdin.write_all(format!("{line}\n").as_bytes()).await
+    }
+
+    /// Takes its standard input. It ends when that is dropped.
+    pub(crate) fn take_input(&mut self) -> Option<ChildStdin> {
+        self.stdin.take()
+    }
+
+    /// Stops or continues its process group, which includes a supervisor's child.
+    pub(crate) fn pause(&self, paused: bool) -> io::Result<()> {
+        let group = self.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).ok_or(io::ErrorKind::NotFound)?;
+        Ok(kill_process_group(group, if paused { Signal::STOP } else { Signal::CONT })?)
     }
 
     /// Sends SIGKILL; [`Process::gone`] waits for the end.
@@ -187,6 +218,8 @@ impl Process {
         let killed = Instant::now();
         if self.launch.killed_by_pipe {
             self.stdin = None;
+            // A paused supervisor would not see that. An error means that it is gone already.
+            let _ = self.pause(false);
         } else {
             // An error means that it is gone already, which waiting shows.
             let _ = self.child.start_kill();
@@ -202,10 +235,8 @@ impl Process {
 
     /// Lets it end in good order by writing `line`, and kills it if it has not `within` that time.
     pub(crate) async fn finish(mut self, line: &str, within: Duration) {
-        if let Some(stdin) = &mut self.stdin {
-            // A broken pipe means that it is gone already.
-            let _ = stdin.write_all(format!("{line}\n").as_bytes()).await;
-        }
+        // A broken pipe means that it is gone already.
+        let _ = self.send(line).await;
         self.ends(within).await;
     }
 

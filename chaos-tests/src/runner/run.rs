@@ -1,5 +1,6 @@
 //! One run, from an empty folder to a verdict.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,19 +13,25 @@ use tokio_util::sync::CancellationToken;
 
 use super::addresses::Addresses;
 use super::bootstrap;
+use super::callers::{Callers, Installed};
+use super::faults::Faults;
 use super::fleet::Fleet;
-use super::folder::RunFolder;
-use super::live;
+use super::folder::{RunFolder, keep_logs};
+use super::layout::Layout;
+use super::network::{Network, Subnet};
 use super::policy::PolicyWriter;
 use super::portolan::{Portolan, RunPaths};
+use super::process::Launch;
 use super::site::Site;
 use super::steps::{Stage, scope_of_interest};
-use crate::measure::{Backend, Client, Record};
+use super::timeline::{self, Cue};
+use super::{leases, live};
+use crate::measure::{Arrival, Backend, BackendId, Client, Record};
 use crate::report::{self, Verdict};
 use crate::runner::load::{Clients, Load};
-use crate::scenario::Scenario;
+use crate::scenario::{Experiment, Scenario};
 use crate::terminal::{Terminal, Tone};
-use crate::verdict::{Observed, Outcome, Trouble, judge};
+use crate::verdict::{Details, Evaluation, Observed, Outcome, Trouble, evaluate};
 
 /// How long the policy group may take to be born.
 const POLICY_WITHIN: Duration = Duration::from_secs(40);
@@ -54,26 +61,65 @@ pub struct Options {
 
 /// Runs a scenario; whether every expectation held. Nothing of the run but its report is left.
 pub async fn run(options: Options, terminal: &mut Terminal) -> anyhow::Result<bool> {
+    let Options { scenario, topology, portolan, keep, report, seed } = options;
+    let job = Job { scenario: (&scenario).into(), topology, portolan, keep, report, seed, installed: Installed::new() };
+    Ok(execute(job, terminal).await?.iter().all(|outcome| outcome.held))
+}
+
+/// [`Options`] for any scenario.
+#[derive(Debug)]
+pub(crate) struct Job {
+    pub scenario: Experiment,
+    pub topology: Topology,
+    pub portolan: Option<PathBuf>,
+    pub keep: bool,
+    pub report: PathBuf,
+    pub seed: u64,
+    pub installed: Installed,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("interrupted")]
+pub(crate) struct Interrupted;
+
+/// Runs a scenario. If that needs a network, this process must be in a network namespace of its own.
+pub(crate) async fn execute(options: Job, terminal: &mut Terminal) -> anyhow::Result<Vec<Outcome>> {
+    let mut interrupts = Interrupts::new().context("cannot install signal handlers")?;
     let folder = RunFolder::create(&std::env::temp_dir()).context("cannot create the run's temporary directory")?;
     let paths = RunPaths(folder.path().to_owned());
+    paths.make([].into_iter()).context("cannot create the run's directories")?;
     let scenario = Arc::new(options.scenario.clone());
-    let mut addresses = Addresses::new(options.seed);
-    let site = Arc::new(Site::new(&scenario, &options.topology, &mut addresses).context("cannot find free addresses")?);
+    let subnet = scenario.needs_network().then(Subnet::next);
+    let mut addresses = subnet.map_or_else(|| Addresses::new(options.seed), Addresses::within);
+    let layout = Layout::new(&scenario, &options.topology, &mut addresses).context("cannot find free addresses")?;
+    let site = Arc::clone(&layout.site);
     let portolan = Portolan::new(options.portolan.clone()).context("cannot find the path of this executable")?;
+    let mut network = None;
+    if let Some(subnet) = subnet {
+        let hosts: Vec<_> = layout.hosts().iter().map(|host| host.address).collect();
+        let created = Network::create(subnet, &hosts, portolan.ours(), &paths, options.seed).await;
+        let created = created.with_context(|| format!("cannot stage the network of {}", scenario.name))?;
+        layout.wire(&options.topology, scenario.rtt, &mut created.links());
+        network = Some(Arc::new(created));
+    }
+    let leases = network.as_ref().filter(|_| scenario.replicas > 1).map(|network| leases::serve(network, &paths));
+    let _leases = leases.transpose().context("cannot serve the Lease API")?;
     let mut run = Run {
-        fleet: Fleet::new(Arc::clone(&site), Arc::clone(&scenario), portolan.clone(), paths.clone()),
+        fleet: Fleet::new(Arc::clone(&site), Arc::clone(&scenario), portolan.clone(), paths.clone(), network.clone()),
         policy: PolicyWriter { site: Arc::clone(&site), portolan, paths: paths.clone() },
         observed: Observed::default(),
+        details: Details { kinds: layout.clients.iter().map(|client| client.kind).collect(), arrivals: Vec::new() },
         load: None,
         options,
         scenario,
         site,
+        layout,
+        network,
         paths,
     };
-    let mut interrupts = Interrupts::new().context("cannot install signal handlers")?;
     let played = tokio::select! {
         played = run.play(terminal) => played,
-        () = interrupts.next() => Err(anyhow::anyhow!("interrupted")),
+        () = interrupts.next() => Err(Interrupted.into()),
     };
     if run.options.keep && played.is_ok() {
         run.show_commands(terminal);
@@ -81,6 +127,9 @@ pub async fn run(options: Options, terminal: &mut Terminal) -> anyhow::Result<bo
     }
     terminal.end();
     run.fleet.end().await;
+    if let Err(error) = keep_logs(&folder.path().join("log"), &run.options.report) {
+        terminal.say(&format!("cannot copy the logs to {}: {error}", run.options.report.display()));
+    }
     played
 }
 
@@ -103,8 +152,11 @@ impl Interrupts {
 }
 
 struct Run {
-    options: Options,
-    scenario: Arc<Scenario>,
+    options: Job,
+    scenario: Arc<Experiment>,
+    layout: Layout,
+    network: Option<Arc<Network>>,
+    details: Details,
     site: Arc<Site>,
     paths: RunPaths,
     fleet: Fleet,
@@ -114,7 +166,7 @@ struct Run {
 }
 
 impl Run {
-    async fn play(&mut self, terminal: &mut Terminal) -> anyhow::Result<bool> {
+    async fn play(&mut self, terminal: &mut Terminal) -> anyhow::Result<Vec<Outcome>> {
         let (planes, backends, clients) =
             (self.site.control_planes.len(), self.site.backends.len(), self.site.clients.len());
         terminal.say(&format!(
@@ -122,20 +174,51 @@ impl Run {
             self.scenario.name
         ));
         self.prepare().await?;
+        if let Some(network) = &self.network {
+            let distances = network.links().distances.clone();
+            for rule in distances {
+                network.verify(&rule).await.context("the links do not have the topology's round-trip times")?;
+            }
+        }
         let starting = Instant::now();
         self.fleet.start().await?;
         terminal.say(&format!("ready after {:.1} s", starting.elapsed().as_secs_f64()));
         let version = self.policy.version(&self.fleet.living_planes()).await?;
         self.apply_policies(terminal).await;
-        let connected = Clients::connect(&self.site, &self.paths).await?;
+        let (connected, envoys) = self.start_clients().await?;
         terminal.say("all clients are connected; the scenario starts (time 0)");
-        self.observe(connected, terminal).await?;
+        self.observe(connected, envoys, terminal).await?;
         self.conclude(&version, terminal)
     }
 
     async fn prepare(&self) -> anyhow::Result<()> {
         self.site.prepare(&self.options.topology, &self.policy.portolan, &self.paths).await?;
         bootstrap::write_all(&self.site, &self.paths)
+    }
+
+    /// Also returns the Envoys that start later, by client.
+    async fn start_clients(&mut self) -> anyhow::Result<(Clients, BTreeMap<usize, Launch>)> {
+        let callers = Callers {
+            scenario: &self.scenario,
+            layout: &self.layout,
+            installed: &self.options.installed,
+            network: self.network.as_deref(),
+            portolan: &self.policy.portolan,
+            paths: &self.paths,
+        };
+        let (mut clients, mut late) = (Vec::new(), BTreeMap::new());
+        for (index, started) in callers.start().await?.into_iter().enumerate() {
+            match started.envoy {
+                Some(envoy) if started.client.start.is_zero() => self.fleet.adopt(envoy.start()?),
+                envoy => late.extend(envoy.map(|envoy| (index, envoy))),
+            }
+            started.process.into_iter().for_each(|process| self.fleet.adopt(process));
+            clients.push(started.client);
+        }
+        let ready = Clients::ready(&self.site, clients).await;
+        // A process that exited explains more than the calls that it did not make.
+        self.fleet.check()?;
+        Ok((ready?, late))
     }
 
     async fn apply_policies(&mut self, terminal: &Terminal) {
@@ -160,11 +243,18 @@ impl Run {
         }
     }
 
-    async fn observe(&mut self, connected: Clients, terminal: &mut Terminal) -> anyhow::Result<()> {
+    async fn observe(
+        &mut self,
+        connected: Clients,
+        envoys: BTreeMap<usize, Launch>,
+        terminal: &mut Terminal,
+    ) -> anyhow::Result<()> {
         let zero = Instant::now();
-        let load = connected.start(zero);
+        let load = self.load.insert(connected.start(zero));
         let log = Arc::clone(load.log());
-        self.load = Some(load);
+        let mut cues = timeline::cues(&self.scenario);
+        cues.extend(envoys.keys().map(|client| (self.layout.clients[*client].start, Cue::Envoy(*client))));
+        cues.sort_by_key(|(at, _)| *at);
         let done = CancellationToken::new();
         let writes = self.scenario.probes_writes().then(|| self.policy.probe(zero, done.child_token()));
         terminal.begin(self.scenario.duration);
@@ -175,15 +265,17 @@ impl Run {
                 site: &self.site,
                 fleet: &mut self.fleet,
                 policy: &self.policy,
+                faults: Faults::new(&self.scenario, &self.layout, self.network.as_deref()),
+                load,
+                envoys,
                 zero,
                 observed: &mut self.observed,
                 removed: &mut removed,
             };
             let steps = async {
-                for index in 0..stage.scenario.steps.len() {
-                    stage.wait_until(stage.scenario.steps[index].at).await?;
-                    let line = stage.step(index).await?;
-                    terminal.say(&line);
+                for (at, cue) in cues {
+                    stage.wait_until(at).await?;
+                    stage.cue(cue).await?.inspect(|line| terminal.say(line));
                 }
                 stage.wait_until(stage.scenario.duration).await
             };
@@ -218,6 +310,10 @@ impl Run {
         }
         let (calls, earlier, errors) = log.take(self.scenario.duration);
         self.record(calls, earlier, &removed);
+        let arrival = |(backend, at): (usize, Instant)| {
+            Some(Arrival { backend: BackendId(backend.try_into().ok()?), at: at.checked_duration_since(zero)? })
+        };
+        self.details.arrivals = self.fleet.arrivals().into_iter().filter_map(arrival).collect();
         let mut errors: Vec<_> = errors.into_iter().collect();
         errors.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         for (error, count) in errors.into_iter().take(5) {
@@ -253,10 +349,11 @@ impl Run {
         };
     }
 
-    fn conclude(&self, version: &str, terminal: &Terminal) -> anyhow::Result<bool> {
-        let outcomes = judge(&self.scenario, &self.observed);
-        let report = report::report(&self.scenario, &self.observed, &outcomes, version);
-        report::write(&self.options.report, &report, &self.scenario, &self.observed)
+    fn conclude(&self, version: &str, terminal: &Terminal) -> anyhow::Result<Vec<Outcome>> {
+        let Evaluation { outcomes, recoveries } = evaluate(&self.scenario, &self.observed, &self.details);
+        let run = report::Run { scenario: &self.scenario, observed: &self.observed, details: &self.details };
+        let report = run.report(&outcomes, version);
+        run.write(&self.options.report, &report, &recoveries)
             .with_context(|| format!("cannot write the report to {}", self.options.report.display()))?;
         for line in table(&outcomes, terminal) {
             terminal.say(&line);
@@ -265,7 +362,7 @@ impl Run {
         let (word, tone) = if passed { ("PASS", Tone::Good) } else { ("FAIL", Tone::Bad) };
         terminal.say(&format!("report: {}", self.options.report.join("report.html").display()));
         terminal.say(&format!("{}  {}", terminal.tone(word, tone), self.scenario.name));
-        Ok(passed)
+        Ok(outcomes)
     }
 
     fn show_commands(&self, terminal: &Terminal) {
@@ -285,10 +382,19 @@ impl Run {
             &["explain", &service, "--from", zone, "--address", &admin],
             &["drain", &scope, "--reason", "test", "--over", "10s", "--address", &admin],
         ];
+        let enter = if self.network.is_some() { enter_command() } else { String::new() };
         for command in commands {
-            terminal.say(&format!("  {}", self.policy.portolan.command_line(command)));
+            terminal.say(&format!("  {enter}{}", self.policy.portolan.command_line(command)));
         }
     }
+}
+
+/// The start of a command line that runs a program in this process's network namespace.
+fn enter_command() -> String {
+    // In a user namespace of the runner's own, exactly one user ID is mapped.
+    let map = std::fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
+    let user = if map.split_whitespace().nth(2) == Some("1") { "--user --preserve-credentials " } else { "" };
+    format!("nsenter --target {} {user}--net ", std::process::id())
 }
 
 impl Stage<'_> {

@@ -9,12 +9,12 @@ use portolan_topology::topology::Topology;
 
 use super::addresses::Addresses;
 use super::portolan::{Portolan, RunPaths};
-use crate::scenario::{Clients, Scenario};
+use crate::scenario::{Clients, Experiment, Scenario};
 
 /// The whole run's layout.
 #[derive(Debug, Clone)]
 pub struct Site {
-    /// One control plane for each cluster, in the topology's order.
+    /// The control plane replicas of each cluster, in the topology's order.
     pub control_planes: Vec<ControlPlaneSite>,
     /// The backends.
     pub backends: Vec<BackendSite>,
@@ -27,7 +27,7 @@ pub struct Site {
 pub struct ControlPlaneSite {
     /// Its cluster.
     pub cluster: ClusterName,
-    /// Where it is, as scopes see it; the zone is the cluster's first.
+    /// Where it is, as scopes see it; a cluster's replicas take its zones in order.
     pub locality: Locality,
     /// Peers.
     pub peer: SocketAddr,
@@ -68,8 +68,13 @@ pub struct ClientSite {
 impl Site {
     /// Lays out `scenario` on `topology`.
     pub fn new(scenario: &Scenario, topology: &Topology, addresses: &mut Addresses) -> io::Result<Self> {
+        Self::of(&scenario.into(), topology, addresses)
+    }
+
+    pub(crate) fn of(scenario: &Experiment, topology: &Topology, addresses: &mut Addresses) -> io::Result<Self> {
         let mut control_planes = Vec::new();
-        for cluster in topology.clusters() {
+        let replicas = |cluster| (0..usize::from(scenario.replicas)).map(move |replica| (cluster, replica));
+        for (cluster, replica) in topology.clusters().flat_map(replicas) {
             let host = addresses.host();
             let mut port = |host| addresses.port(host, None);
             let (peer, xds, admin, metrics) = (port(host)?, port(host)?, port(host)?, port(host)?);
@@ -83,7 +88,7 @@ impl Site {
                 cluster: cluster.name.clone(),
                 locality: Locality {
                     region: cluster.region.clone(),
-                    zone: cluster.zones.first().cloned(),
+                    zone: cluster.zones.iter().cycle().nth(replica).cloned(),
                     cluster: cluster.name.clone(),
                 },
                 peer,
@@ -95,11 +100,11 @@ impl Site {
             });
         }
         let mut backends = Vec::new();
-        for service in &scenario.services {
+        for (number, service) in scenario.services.iter().enumerate() {
             // One port for all of a service's pods, as in Kubernetes, where every address is its own.
             let mut common = None;
-            for locality in Scenario::localities(topology, service.within.as_ref()) {
-                for index in 0..service.backends_per_zone {
+            for (locality, count) in scenario.backends(number, topology) {
+                for index in 0..count {
                     let host = addresses.host();
                     let address = addresses.port(host, common)?;
                     common = common.or(Some(address.port()));
@@ -113,14 +118,7 @@ impl Site {
                 }
             }
         }
-        let mut clients = Vec::new();
-        for group in &scenario.clients {
-            for locality in Scenario::localities(topology, group.within.as_ref()) {
-                for _ in 0..group.per_zone {
-                    clients.push(ClientSite { locality: locality.clone(), group: group.clone() });
-                }
-            }
-        }
+        let clients = super::layout::clients(scenario, topology).into_iter().map(|(client, ..)| client).collect();
         Ok(Self { control_planes, backends, clients })
     }
 
@@ -143,7 +141,7 @@ impl Site {
         Ok(())
     }
 
-    /// The topology with the run's addresses. All of them are on one network, the loopback, so that gateways fall away.
+    /// The topology with the run's addresses. All of them are on one network, so that gateways fall away.
     fn rewritten(&self, topology: &Topology) -> Topology {
         let mut topology = topology.clone();
         let network = topology.clusters().next().map(|cluster| cluster.network.clone());

@@ -1,24 +1,33 @@
 //! What each step does to the fleet, and what it leaves in the record.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use portolan_topology::policy::Scope;
 use tokio::time::Instant;
 
+use super::faults::Faults;
 use super::fleet::{Fleet, Kills};
+use super::load::Load;
 use super::policy::PolicyWriter;
+use super::process::Launch;
 use super::site::Site;
+use super::timeline::Cue;
 use crate::measure::{BackendId, Death};
-use crate::scenario::{Action, Scenario, Target};
+use crate::scenario::{Action, Change, Experiment, Target};
 use crate::sockets;
 use crate::verdict::{Ended, Observed, StepTime, Trouble, spoken};
 
 /// Carries out a scenario's steps.
 pub(super) struct Stage<'a> {
-    pub(super) scenario: &'a Scenario,
+    pub(super) scenario: &'a Experiment,
     pub(super) site: &'a Site,
     pub(super) fleet: &'a mut Fleet,
     pub(super) policy: &'a PolicyWriter,
+    pub(super) faults: Faults<'a>,
+    pub(super) load: &'a Load,
+    /// The Envoys of the clients that start late.
+    pub(super) envoys: BTreeMap<usize, Launch>,
     pub(super) zero: Instant,
     pub(super) observed: &'a mut Observed,
     /// When each backend was scaled away.
@@ -26,16 +35,80 @@ pub(super) struct Stage<'a> {
 }
 
 impl Stage<'_> {
-    /// Carries out one step; one line that says what happened.
-    pub(super) async fn step(&mut self, index: usize) -> anyhow::Result<String> {
-        let step = &self.scenario.steps[index];
+    /// Carries out one cue; a line that says what happened, if that is worth one.
+    pub(super) async fn cue(&mut self, cue: Cue) -> anyhow::Result<Option<String>> {
         let began = self.zero.elapsed();
-        let note = match &step.action {
+        let (step, what, note) = match cue {
+            Cue::Step(index) => {
+                let note = self.step(index, began).await?;
+                self.observed.steps.push(StepTime { began, done: self.zero.elapsed() });
+                (index, self.scenario.steps[index].action.to_string(), note)
+            }
+            Cue::Flap { fault, active } => {
+                let what = if active { "starts again" } else { "ends again" };
+                (fault, what.to_owned(), self.set_faults(fault, &[fault], active).await)
+            }
+            Cue::Notice(fault) => {
+                self.faults.notice(fault, self.fleet).await?;
+                (fault, "its backends become unready".to_owned(), String::new())
+            }
+            Cue::Envoy(client) => {
+                if let Some(launch) = self.envoys.remove(&client) {
+                    self.fleet.adopt(launch.start()?);
+                }
+                return Ok(None);
+            }
+        };
+        let note = if note.is_empty() { note } else { format!(" ({note})") };
+        Ok(Some(format!("{:>6.1} s  {}: {what}{note}", began.as_secs_f64(), self.scenario.steps[step].name)))
+    }
+
+    /// Returns a note on the result.
+    async fn step(&mut self, index: usize, began: Duration) -> anyhow::Result<String> {
+        Ok(match &self.scenario.steps[index].action {
+            Change::Basic(action) => self.basic(index, action, began).await?,
+            Change::Fault(_) => self.set_faults(index, &[index], true).await,
+            Change::Flap { fault, .. } => self.set_faults(index, &[*fault], false).await,
+            Change::Heal { faults } => self.set_faults(index, faults, false).await,
+            Change::Demand(demand) => {
+                self.load.set(demand);
+                String::new()
+            }
+            Change::Delete { service, scope, count } => {
+                let keep = |now: usize| now.saturating_sub(usize::from(*count));
+                let gone = self.fleet.scale(service, &Target::Scope(scope.clone()), keep)?;
+                match gone.is_empty() {
+                    true => self.trouble(&self.scenario.steps[index].name, &anyhow::anyhow!("no backend to delete")),
+                    false => self.remove(&gone, began),
+                }
+            }
+        })
+    }
+
+    async fn set_faults(&mut self, step: usize, faults: &[usize], active: bool) -> String {
+        match self.faults.set(faults, active, self.fleet).await {
+            Ok(()) => "verified".to_owned(),
+            Err(error) => {
+                let error = error.context(if active { "the fault did not take hold" } else { "the fault did not end" });
+                self.trouble(&self.scenario.steps[step].name, &error)
+            }
+        }
+    }
+
+    fn remove(&mut self, backends: &[usize], at: Duration) -> String {
+        self.removed.extend(backends.iter().map(|backend| (*backend, at)));
+        format!("{} backends removed", backends.len())
+    }
+
+    async fn basic(&mut self, index: usize, action: &Action, began: Duration) -> anyhow::Result<String> {
+        let step = &self.scenario.steps[index];
+        Ok(match action {
             Action::Kill { target, backends, control_planes } => {
                 self.kill(index, target, *backends, *control_planes).await?
             }
             Action::Restart { target } => {
                 self.fleet.restart(target).await?;
+                self.faults.apply(self.fleet).await?;
                 String::new()
             }
             Action::Degrade { scope, percent } => {
@@ -43,9 +116,8 @@ impl Stage<'_> {
                 String::new()
             }
             Action::Scale { service, per_zone } => {
-                let gone = self.fleet.scale(service, *per_zone)?;
-                self.removed.extend(gone.iter().map(|backend| (*backend, began)));
-                format!("{} backends removed", gone.len())
+                let gone = self.fleet.scale(service, &Target::All, |_| usize::from(*per_zone))?;
+                self.remove(&gone, began)
             }
             Action::Drain { scope, over, restore_over } => {
                 let [over, back] = [over, restore_over].map(|time| format!("{}ms", time.as_millis()));
@@ -65,10 +137,7 @@ impl Stage<'_> {
                     Err(error) => self.trouble(&step.name, &error),
                 }
             }
-        };
-        self.observed.steps.push(StepTime { began, done: self.zero.elapsed() });
-        let note = if note.is_empty() { note } else { format!(" ({note})") };
-        Ok(format!("{:>6.1} s  {}: {}{note}", began.as_secs_f64(), step.name, step.action))
+        })
     }
 
     async fn kill(&mut self, step: usize, target: &Target, backends: bool, planes: bool) -> anyhow::Result<String> {
@@ -129,8 +198,8 @@ fn by_kill(status: std::process::ExitStatus) -> bool {
 }
 
 /// The scope that a scenario is mostly about: that of its first step with one.
-pub(super) fn scope_of_interest(scenario: &Scenario) -> Option<&Scope> {
-    scenario.steps.iter().find_map(|step| match &step.action {
+pub(super) fn scope_of_interest(scenario: &Experiment) -> Option<&Scope> {
+    scenario.steps.iter().find_map(|step| match step.basic()? {
         Action::Kill { target: Target::Scope(scope), .. }
         | Action::Restart { target: Target::Scope(scope) }
         | Action::Degrade { scope, .. }

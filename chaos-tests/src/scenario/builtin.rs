@@ -9,7 +9,7 @@ pub struct Builtin {
     pub text: &'static str,
 }
 
-/// The topology that all built-in scenarios use.
+/// The topology of the scenarios in [`ALL`].
 // A symbolic link to `TOPOLOGY_FILE`: `cargo package` includes only files inside the crate.
 pub const TOPOLOGY: &str = include_str!("three-regions.yaml");
 /// Where that file is in the repository.
@@ -21,7 +21,7 @@ macro_rules! builtin {
     };
 }
 
-/// All of them, the simplest first.
+/// The scenarios that [`parse`](super::parse) accepts, the simplest first. They need nothing but this program.
 pub const ALL: &[Builtin] = builtin![
     "zone-loss",
     "zone-degraded",
@@ -34,7 +34,62 @@ pub const ALL: &[Builtin] = builtin![
     "scale-down"
 ];
 
+/// The scenarios with faults that leave pods Ready, or with finite capacity. They name stock clients.
+const MORE: &[Builtin] = builtin![
+    "zone-unreachable",
+    "zone-failing",
+    "zone-errors",
+    "zone-slow",
+    "zone-heals",
+    "late-clients",
+    "region-failing",
+    "region-isolated",
+    "failover-unreachable",
+    "failover-partitioned",
+    "failover-silent",
+    "failover-failing",
+    "replica-silent",
+    "pod-failing",
+    "pod-silent",
+    "not-found-everywhere",
+    "bad-release",
+    "peers-partitioned",
+    "uneven-zones",
+    "small-failover",
+    "pods-deleted",
+    "orca-saturated",
+    "capacity-partly-declared",
+    "users-move",
+    "shared-neighbor",
+    "restart-while-spilling",
+    "demand-step",
+    "all-regions-busy"
+];
+
+macro_rules! topologies {
+    ($($path:literal),*) => {
+        &[$(($path, concat!("chaos-tests/scenarios/", $path), include_str!(concat!("../../scenarios/", $path)))),*]
+    };
+}
+
+/// The topologies of [`MORE`]: the path in a scenario, the path in the repository, and the text.
+pub(crate) const TOPOLOGIES: &[(&str, &str, &str)] =
+    topologies!["topologies/two-zones.yaml", "topologies/three-zones.yaml", "topologies/four-regions.yaml"];
+
+/// Every built-in scenario. [`Experiment::parse`](super::Experiment::parse) accepts them all.
+pub fn all() -> impl Iterator<Item = &'static Builtin> + Clone {
+    ALL.iter().chain(MORE)
+}
+
 impl Builtin {
+    /// The topology that it names: the file's path in the repository, and its text.
+    #[must_use]
+    pub fn topology(&self) -> (&'static str, &'static str) {
+        let named = super::topology_path(self.name, self.text).ok().flatten();
+        let own = TOPOLOGIES.iter().find(|(path, ..)| named.as_deref() == Some(path));
+        own.map_or((TOPOLOGY_FILE, TOPOLOGY), |(_, file, text)| (file, text))
+    }
+
     /// Where its file is in the repository.
     #[must_use]
     pub fn file(&self) -> String {
@@ -52,5 +107,5 @@ impl Builtin {
 /// A scenario by name.
 #[must_use]
 pub fn find(name: &str) -> Option<&'static Builtin> {
-    ALL.iter().find(|builtin| builtin.name == name)
+    all().find(|builtin| builtin.name == name)
 }

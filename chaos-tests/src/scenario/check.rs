@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use portolan_topology::diagnostic::{Report, Span};
-use portolan_topology::document::Spanned;
+use portolan_topology::document::{List, Spanned};
 use portolan_topology::names::ServiceId;
 use portolan_topology::policy;
 use portolan_topology::topology::Topology;
@@ -12,8 +12,12 @@ use serde_json::json;
 
 use super::document as doc;
 use super::expectations::Expectations;
-use super::model::{Action, Clients, Scenario, Service, Step, Target};
+use super::experiment::{Callers, Capacity, Change, Demand, Event, Experiment, Pods};
+use super::fault::Faults;
+use super::model::{Action, Clients, Scenario, Service, Target};
 use super::roles::{Roles, service};
+use crate::clients::Kind;
+use crate::measure::Window;
 
 /// The most calls that a scenario may make: they are all kept until the verdict.
 const MOST_CALLS: f64 = 2_000_000.0;
@@ -21,9 +25,15 @@ const MOST_CALLS: f64 = 2_000_000.0;
 const MOST_BACKENDS: usize = 400;
 /// The most clients.
 const MOST_CLIENTS: usize = 2_000;
+/// The most clients that run as processes.
+const MOST_CLIENT_PROCESSES: usize = 200;
+/// The most control plane replicas in a cluster.
+const MOST_REPLICAS: u16 = 5;
+/// How many calls wait at a backend with finite capacity, unless the scenario says otherwise.
+const QUEUE: u16 = 10;
 
-/// Checks `file`; `None` after a mistake was reported.
-pub(super) fn check(file: doc::File, topology: &Topology, report: &mut Report) -> Option<Scenario> {
+/// Checks `file`, with `kinds` of client in place of its own unless that is empty; `None` after a mistake was reported.
+pub(super) fn check(file: doc::File, topology: &Topology, kinds: &[Kind], report: &mut Report) -> Option<Experiment> {
     for (value, wanted) in [(&file.api_version, super::API_VERSION), (&file.kind, super::KIND)] {
         if **value != wanted {
             report.error(value.span, format!("unsupported value `{}`", **value)).expected(format!("`{wanted}`"));
@@ -34,9 +44,19 @@ pub(super) fn check(file: doc::File, topology: &Topology, report: &mut Report) -
     let name = checked_name(&file.metadata.name, report);
     let duration = positive(&spec.duration, report);
     let detect = spec.detect.as_ref().map_or(Some(Duration::from_secs(2)), |text| time(text, report));
-    let services = services(&spec.services, &roles, report);
+    if let Some(replicas) = spec.replicas.filter(|replicas| !(1..=MOST_REPLICAS).contains(&replicas.value)) {
+        report.error(replicas.span, format!("the count {} is out of range", *replicas)).expected("1 to 5 replicas");
+    }
+    let (services, pods): (Vec<_>, Vec<_>) = services(&spec.services, &roles, report).into_iter().unzip();
     let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
-    let clients = clients(&spec.clients, &ids, &roles, report);
+    let (clients, mut callers): (Vec<_>, Vec<_>) =
+        clients(&spec.clients, &ids, duration, &roles, report).into_iter().unzip();
+    for (group, callers) in clients.iter().zip(&mut callers).filter(|_| !kinds.is_empty()) {
+        let named = std::mem::replace(&mut callers.kinds, distinct(kinds));
+        if services.iter().zip(&pods).any(|(service, pods)| service.id == group.service && pods.capacity.is_some()) {
+            callers.scale = named.len() as f64 / callers.kinds.len() as f64;
+        }
+    }
     let retried = retried(&spec.clients, report);
     let document = |policy, report: &mut Report| policy_document(policy, &ids, &retried, &roles, report);
     let mut policies: Vec<String> = spec.policies.iter().filter_map(|policy| document(policy, report)).collect();
@@ -44,10 +64,14 @@ pub(super) fn check(file: doc::File, topology: &Topology, report: &mut Report) -
     let steps = steps(&spec.steps, &services, &retried, &roles, duration, report);
     let (name, duration, detect) = (name?, duration?, detect?);
     let whole = steps.len() == spec.steps.len() && services.len() == spec.services.len();
-    let scenario = Scenario {
+    let scenario = Experiment {
         name,
         services,
+        pods,
         clients,
+        callers,
+        replicas: spec.replicas.map_or(1, |replicas| *replicas),
+        rtt: spec.rtt,
         policies,
         block_peers: spec.block == doc::Block::Peers,
         detect,
@@ -68,32 +92,32 @@ pub(super) fn check(file: doc::File, topology: &Topology, report: &mut Report) -
             Vec::new()
         }
     };
-    Some(Scenario { expectations, ..scenario })
+    Some(Experiment { expectations, ..scenario })
 }
 
-fn sizes(scenario: &Scenario, topology: &Topology, services: Span, clients: Span, report: &mut Report) {
-    let backends: usize = scenario
-        .services
-        .iter()
-        .map(|service| {
-            Scenario::localities(topology, service.within.as_ref()).len() * usize::from(service.backends_per_zone)
-        })
-        .sum();
+fn sizes(scenario: &Experiment, topology: &Topology, services: Span, clients: Span, report: &mut Report) {
+    let zones = (0..scenario.services.len()).flat_map(|service| scenario.backends(service, topology));
+    let backends: usize = zones.map(|(_, count)| usize::from(count)).sum();
     if backends > MOST_BACKENDS {
         report
             .error(services, format!("too many backends: {backends}"))
             .expected(format!("at most {MOST_BACKENDS}, because each is a process"));
     }
-    let (mut count, mut rate) = (0, 0.0);
-    for group in &scenario.clients {
+    let (mut count, mut processes) = (0, 0);
+    for (group, callers) in scenario.clients.iter().zip(&scenario.callers) {
         let here = Scenario::localities(topology, group.within.as_ref()).len() * usize::from(group.per_zone);
-        count += here;
-        rate += here as f64 * group.rate;
+        count += here * callers.kinds.len();
+        processes += here * callers.kinds.iter().filter(|kind| scenario.is_process(callers, **kind)).count();
+    }
+    if processes > MOST_CLIENT_PROCESSES {
+        report
+            .error(clients, format!("too many client processes: {processes}"))
+            .expected(format!("at most {MOST_CLIENT_PROCESSES}"));
     }
     if count > MOST_CLIENTS {
         report.error(clients, format!("too many clients: {count}")).expected(format!("at most {MOST_CLIENTS}"));
     }
-    let calls = rate * scenario.duration.as_secs_f64();
+    let calls = scenario.planned_calls(topology, Window::new(Duration::ZERO, scenario.duration), |_, _, _| true);
     if calls > MOST_CALLS {
         report
             .error(clients, format!("too many calls: {calls:.0}"))
@@ -101,7 +125,7 @@ fn sizes(scenario: &Scenario, topology: &Topology, services: Span, clients: Span
     }
 }
 
-fn services(list: &[doc::Service], roles: &Roles<'_>, report: &mut Report) -> Vec<Service> {
+fn services(list: &[doc::Service], roles: &Roles<'_>, report: &mut Report) -> Vec<(Service, Pods)> {
     if list.is_empty() {
         report.error(Span::default(), "`services` is empty").expected("at least one service");
     }
@@ -126,15 +150,10 @@ fn services(list: &[doc::Service], roles: &Roles<'_>, report: &mut Report) -> Ve
         if raw.port.value == 0 {
             report.error(raw.port.span, "invalid port 0").expected("1 to 65535");
         }
+        let pods = pods(raw, roles, report);
         if let (Ok(id), Some(latency), Some(within), Some(calls)) = (raw.name.parse(), latency, within, calls) {
-            checked.push(Service {
-                id,
-                port: *raw.port,
-                backends_per_zone: *raw.backends_per_zone,
-                latency,
-                within,
-                calls,
-            });
+            let (port, backends_per_zone) = (*raw.port, *raw.backends_per_zone);
+            checked.push((Service { id, port, backends_per_zone, latency, within, calls }, pods));
         }
     }
     for raw in list {
@@ -148,28 +167,84 @@ fn services(list: &[doc::Service], roles: &Roles<'_>, report: &mut Report) -> Ve
     checked
 }
 
-fn clients(list: &[doc::Clients], ids: &[ServiceId], roles: &Roles<'_>, report: &mut Report) -> Vec<Clients> {
+fn pods(raw: &doc::Service, roles: &Roles<'_>, report: &mut Report) -> Pods {
+    let zones = raw.zones.iter().filter_map(|zone| Some((roles.scope(&zone.scope, report)?, zone.backends))).collect();
+    let capacity = raw.capacity.as_ref().map(|capacity| {
+        rate(&capacity.calls_per_second, 1.0, report);
+        let cluster = |text: &Spanned<doc::ScopeText>| {
+            let target = target(text, roles, report)?;
+            if matches!(target, Target::Scope(policy::Scope::Zone(_))) {
+                report
+                    .error(text.span, "a capacity is declared for a whole cluster")
+                    .expected("a cluster, a region or `all`");
+            }
+            Some(target)
+        };
+        Capacity {
+            calls_per_second: *capacity.calls_per_second,
+            queue: capacity.queue.unwrap_or(QUEUE),
+            orca: capacity.orca,
+            declared_in: capacity.declared_in.iter().filter_map(cluster).collect(),
+        }
+    });
+    Pods { zones, capacity }
+}
+
+fn rate(rate: &Spanned<f64>, least: f64, report: &mut Report) {
+    if !(least..=5_000.0).contains(&rate.value) {
+        report
+            .error(rate.span, format!("the rate {} is out of range", **rate))
+            .expected(format!("{least} to 5000 calls per second"));
+    }
+}
+
+/// A list of kinds of client, without repetitions.
+pub(super) fn kinds(list: &Spanned<List<Kind>>, report: &mut Report) -> Vec<Kind> {
+    if list.is_empty() {
+        report.error(list.span, "`kinds` is empty").expected("at least one kind of client");
+    }
+    distinct(list)
+}
+
+fn distinct(kinds: &[Kind]) -> Vec<Kind> {
+    kinds.iter().copied().collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn clients(
+    list: &[doc::Clients],
+    ids: &[ServiceId],
+    duration: Option<Duration>,
+    roles: &Roles<'_>,
+    report: &mut Report,
+) -> Vec<(Clients, Callers)> {
     let mut checked = Vec::new();
     for raw in list {
         if let Some(per_zone) = &raw.per_zone {
             at_least_one(per_zone, report);
         }
-        if !(raw.rate.is_finite() && (0.1..=5_000.0).contains(&raw.rate.value)) {
-            report
-                .error(raw.rate.span, format!("the rate {} is out of range", *raw.rate))
-                .expected("0.1 to 5000 calls per second");
+        rate(&raw.rate, 0.1, report);
+        let mut callers = Callers::default();
+        if let Some(list) = &raw.kinds {
+            callers.kinds = kinds(list, report);
+        }
+        if let Some(text) = &raw.start_at {
+            callers.start = time(text, report).unwrap_or_default();
+            if duration.is_some_and(|duration| callers.start >= duration) {
+                report.error(text.span, "the clients start after the scenario").expected("a time before `duration`");
+            }
         }
         let timeout = raw.timeout.as_ref().map_or(Some(Duration::from_secs(1)), |text| positive(text, report));
         let within = optional(raw.within.as_ref(), |text| roles.scope(text, report));
         if let (Some(service), Some(timeout), Some(within)) = (service(&raw.service, ids, report), timeout, within) {
-            checked.push(Clients {
+            let clients = Clients {
                 service,
                 per_zone: raw.per_zone.map_or(1, |per_zone| *per_zone),
                 rate: *raw.rate,
                 timeout,
                 retries: raw.retries,
                 within,
-            });
+            };
+            checked.push((clients, callers));
         }
     }
     checked
@@ -182,7 +257,7 @@ fn steps(
     roles: &Roles<'_>,
     duration: Option<Duration>,
     report: &mut Report,
-) -> Vec<Step> {
+) -> Vec<Event> {
     let mut names = BTreeSet::new();
     let mut previous = Duration::ZERO;
     let mut checked = Vec::new();
@@ -204,9 +279,9 @@ fn steps(
             }
             previous = at;
         }
-        let action = action(raw, services, retried, roles, report);
+        let action = action(raw, &checked, services, retried, roles, report);
         if let (Some(name), Some(at), Some(action)) = (name, at, action) {
-            checked.push(Step { name, at, action });
+            checked.push(Event { name, at, action });
         }
     }
     checked
@@ -214,11 +289,12 @@ fn steps(
 
 fn action(
     step: &Spanned<doc::Step>,
+    earlier: &[Event],
     services: &[Service],
     retried: &BTreeSet<ServiceId>,
     roles: &Roles<'_>,
     report: &mut Report,
-) -> Option<Action> {
+) -> Option<Change> {
     let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
     let mut actions: Vec<Option<Action>> = Vec::new();
     if let Some(kill) = &step.kill {
@@ -228,11 +304,7 @@ fn action(
         actions.push(target(&restart.scope, roles, report).map(|target| Action::Restart { target }));
     }
     if let Some(degrade) = &step.degrade {
-        if !(1..=100).contains(&degrade.percent.value) {
-            report
-                .error(degrade.percent.span, format!("the percentage {} is out of range", *degrade.percent))
-                .expected("1 to 100");
-        }
+        percentage(&degrade.percent, report);
         let scope = roles.scope(&degrade.scope, report);
         actions.push(scope.map(|scope| Action::Degrade { scope, percent: *degrade.percent }));
     }
@@ -252,10 +324,25 @@ fn action(
     if let Some(scale) = &step.scale {
         actions.push(self::scale(scale, &ids, services, report));
     }
+    let mut actions: Vec<Option<Change>> = actions.into_iter().map(|action| action.map(Change::Basic)).collect();
+    if let Some(delete) = &step.delete {
+        at_least_one(&delete.count, report);
+        let whom = service(&delete.service, &ids, report).zip(roles.scope(&delete.scope, report));
+        actions.push(whom.map(|(service, scope)| Change::Delete { service, scope, count: *delete.count }));
+    }
+    if let Some(demand) = &step.demand {
+        rate(&demand.rate, 0.0, report);
+        let clients_in = optional(demand.clients_in.as_ref(), |text| roles.scope(text, report));
+        let whom = clients_in.zip(optional(demand.service.as_ref(), |text| service(text, &ids, report)));
+        actions
+            .push(whom.map(|(clients_in, service)| Change::Demand(Demand { clients_in, service, rate: *demand.rate })));
+    }
+    actions.extend(Faults { roles, services: &ids, earlier }.actions(step, report));
     if actions.len() != 1 {
-        report
-            .error(step.span, format!("the step `{}` has {} actions", *step.name, actions.len()))
-            .expected("exactly one of `kill`, `restart`, `degrade`, `drain`, `undrain`, `policy`, `scale`");
+        report.error(step.span, format!("the step `{}` has {} actions", *step.name, actions.len())).expected(
+            "exactly one of `kill`, `restart`, `degrade`, `drain`, `undrain`, `policy`, `scale`, `delete`, `demand`, \
+                 `partition`, `loss`, `delay`, `errors`, `slow`, `pause`, `flap`, `heal`",
+        );
         return None;
     }
     actions.pop().flatten()
@@ -289,7 +376,7 @@ fn kill(kill: &doc::Kill, span: Span, roles: &Roles<'_>, report: &mut Report) ->
     Some(Action::Kill { target, backends, control_planes })
 }
 
-fn target(text: &Spanned<doc::ScopeText>, roles: &Roles<'_>, report: &mut Report) -> Option<Target> {
+pub(super) fn target(text: &Spanned<doc::ScopeText>, roles: &Roles<'_>, report: &mut Report) -> Option<Target> {
     match &text.value {
         doc::ScopeText::Text(all) if all == "all" => Some(Target::All),
         _ => roles.scope(text, report).map(Target::Scope),
@@ -346,7 +433,7 @@ fn policy_document(
         fields.entry("retry").or_insert_with(|| json!({}));
     }
     let document = policy_yaml(name, service.namespace(), &value);
-    if let Err(refused) = policy::document::parse("the policy", &document, Some(roles.topology())) {
+    if let Err(refused) = policy::document::parse_extended("the policy", &document, Some(roles.topology())) {
         for mistake in refused.iter() {
             report.error(spec.span, mistake.message.clone()).expected.clone_from(&mistake.expected);
         }
@@ -413,7 +500,15 @@ pub(super) fn positive(text: &Spanned<String>, report: &mut Report) -> Option<Du
     Some(time)
 }
 
-fn at_least_one(count: &Spanned<u16>, report: &mut Report) {
+/// A percentage from 1 to 100, as a fraction.
+pub(super) fn percentage(percent: &Spanned<u32>, report: &mut Report) -> f64 {
+    if !(1..=100).contains(&percent.value) {
+        report.error(percent.span, format!("the percentage {} is out of range", **percent)).expected("1 to 100");
+    }
+    f64::from(**percent) / 100.0
+}
+
+pub(super) fn at_least_one(count: &Spanned<u16>, report: &mut Report) {
     if **count == 0 {
         report.error(count.span, "the count is 0").expected("at least 1");
     }

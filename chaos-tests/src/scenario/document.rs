@@ -7,6 +7,8 @@ use std::fmt;
 use portolan_topology::document::{List, Spanned};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 
+use crate::clients::Kind;
+
 /// A whole file.
 #[derive(Debug, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -35,6 +37,9 @@ pub(super) struct Spec {
     #[serde(default)]
     pub(super) block: Block,
     pub(super) detect: Option<Spanned<String>>,
+    pub(super) replicas: Option<Spanned<u16>>,
+    #[serde(default)]
+    pub(super) rtt: bool,
     #[serde(default)]
     pub(super) select: BTreeMap<String, Spanned<ScopeText>>,
     #[serde(default)]
@@ -60,6 +65,26 @@ pub(super) struct Service {
     pub(super) latency: Option<Spanned<String>>,
     pub(super) within: Option<Spanned<ScopeText>>,
     pub(super) calls: Option<Spanned<String>>,
+    #[serde(default)]
+    pub(super) zones: List<Zone>,
+    pub(super) capacity: Option<Capacity>,
+}
+
+#[derive(Debug, serde::Deserialize)]
+pub(super) struct Zone {
+    pub(super) scope: Spanned<ScopeText>,
+    pub(super) backends: u16,
+}
+
+#[derive(Debug, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Capacity {
+    pub(super) calls_per_second: Spanned<f64>,
+    pub(super) queue: Option<u16>,
+    #[serde(default)]
+    pub(super) orca: bool,
+    #[serde(default)]
+    pub(super) declared_in: List<Spanned<ScopeText>>,
 }
 
 #[derive(Debug, serde::Deserialize)]
@@ -71,6 +96,8 @@ pub(super) struct Clients {
     pub(super) timeout: Option<Spanned<String>>,
     #[serde(default)]
     pub(super) retries: bool,
+    pub(super) kinds: Option<Spanned<List<Kind>>>,
+    pub(super) start_at: Option<Spanned<String>>,
     pub(super) within: Option<Spanned<ScopeText>>,
 }
 
@@ -86,6 +113,133 @@ pub(super) struct Step {
     pub(super) undrain: Option<Undrain>,
     pub(super) policy: Option<Spanned<serde_json::Value>>,
     pub(super) scale: Option<Spanned<Scale>>,
+    pub(super) delete: Option<Delete>,
+    pub(super) demand: Option<Demand>,
+    pub(super) partition: Option<Partition>,
+    pub(super) loss: Option<Loss>,
+    pub(super) delay: Option<Delay>,
+    pub(super) errors: Option<Errors>,
+    pub(super) slow: Option<Slow>,
+    pub(super) pause: Option<Pause>,
+    pub(super) flap: Option<Flap>,
+    pub(super) heal: Option<Spanned<Heal>>,
+}
+
+#[derive(Debug, serde::Deserialize)]
+pub(super) struct Delete {
+    pub(super) service: Spanned<String>,
+    pub(super) scope: Spanned<ScopeText>,
+    pub(super) count: Spanned<u16>,
+}
+
+#[derive(Debug, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Demand {
+    pub(super) rate: Spanned<f64>,
+    pub(super) clients_in: Option<Spanned<ScopeText>>,
+    pub(super) service: Option<Spanned<String>>,
+}
+
+/// The hosts in a scope that a fault affects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Part {
+    Backends,
+    ControlPlane,
+    Clients,
+    /// Control planes, but only their links to those of other clusters.
+    Peers,
+}
+
+impl From<What> for Part {
+    fn from(what: What) -> Self {
+        match what {
+            What::Backends => Self::Backends,
+            What::ControlPlane => Self::ControlPlane,
+        }
+    }
+}
+
+/// Declares a network fault: the fields that select links, and its own.
+macro_rules! network_fault {
+    ($name:ident { $field:ident: $type:ty }) => {
+        #[derive(Debug, serde::Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        pub(super) struct $name {
+            pub(super) scope: Spanned<ScopeText>,
+            pub(super) from: Option<Spanned<ScopeText>>,
+            pub(super) what: Option<Spanned<List<Part>>>,
+            pub(super) count: Option<Spanned<u16>>,
+            #[serde(default)]
+            pub(super) one_way: bool,
+            pub(super) $field: $type,
+        }
+    };
+}
+
+network_fault!(Partition { unready_after: Option<Spanned<String>> });
+network_fault!(Loss { percent: Spanned<u32> });
+network_fault!(Delay { by: Spanned<String> });
+
+#[derive(Debug, serde::Deserialize)]
+pub(super) struct Errors {
+    pub(super) scope: Spanned<ScopeText>,
+    pub(super) service: Option<Spanned<String>>,
+    pub(super) count: Option<Spanned<u16>>,
+    pub(super) percent: Spanned<u32>,
+    #[serde(default)]
+    pub(super) status: Status,
+}
+
+/// The gRPC status codes, in numerical order.
+#[derive(Debug, Default, Clone, Copy, serde::Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub(super) enum Status {
+    Cancelled = 1,
+    Unknown,
+    InvalidArgument,
+    DeadlineExceeded,
+    NotFound,
+    AlreadyExists,
+    PermissionDenied,
+    ResourceExhausted,
+    FailedPrecondition,
+    Aborted,
+    OutOfRange,
+    Unimplemented,
+    Internal,
+    #[default]
+    Unavailable,
+    DataLoss,
+    Unauthenticated,
+}
+
+#[derive(Debug, serde::Deserialize)]
+pub(super) struct Slow {
+    pub(super) scope: Spanned<ScopeText>,
+    pub(super) service: Option<Spanned<String>>,
+    pub(super) count: Option<Spanned<u16>>,
+    pub(super) latency: Spanned<String>,
+}
+
+#[derive(Debug, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Pause {
+    pub(super) scope: Spanned<ScopeText>,
+    pub(super) what: Option<Spanned<List<What>>>,
+    pub(super) count: Option<Spanned<u16>>,
+    pub(super) unready_after: Option<Spanned<String>>,
+}
+
+#[derive(Debug, serde::Deserialize)]
+pub(super) struct Flap {
+    pub(super) step: Spanned<String>,
+    pub(super) every: Spanned<String>,
+}
+
+#[derive(Debug, serde::Deserialize)]
+pub(super) struct Heal {
+    pub(super) step: Option<Spanned<String>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
@@ -160,6 +314,28 @@ pub(super) struct Expectation {
     pub(super) writes_within: Option<Spanned<String>>,
     pub(super) history_kept: Option<Spanned<bool>>,
     pub(super) max_over_mean: Option<MaxOverMean>,
+    pub(super) success_percent: Option<Success>,
+    pub(super) utilization_percent: Option<Utilization>,
+    #[serde(default)]
+    pub(super) per_kind: bool,
+    pub(super) kinds: Option<Spanned<List<Kind>>>,
+}
+
+#[derive(Debug, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Success {
+    pub(super) min: Spanned<f64>,
+    pub(super) within: Option<Spanned<String>>,
+    pub(super) faster_than: Option<Spanned<String>>,
+    pub(super) min_calls: Option<Spanned<usize>>,
+}
+
+#[derive(Debug, serde::Deserialize)]
+pub(super) struct Utilization {
+    pub(super) service: Spanned<String>,
+    pub(super) max: Spanned<f64>,
+    pub(super) within: Option<Spanned<String>>,
+    pub(super) over: Option<Spanned<String>>,
 }
 
 #[derive(Debug, serde::Deserialize)]

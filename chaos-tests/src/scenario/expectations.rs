@@ -9,45 +9,75 @@ use portolan_topology::document::Spanned;
 use portolan_topology::names::ServiceId;
 use portolan_topology::policy::Scope;
 
-use super::check::{optional, positive, time};
+use super::check::{kinds, optional, positive, time};
 use super::document as doc;
-use super::model::{Action, Between, Expectation, Scenario, Target, Wanted};
+use super::experiment::{Check, Event, Experiment, Goal, Success};
+use super::model::{Action, Between, Target, Wanted};
 use super::roles::{Roles, service};
 use super::{FEWEST_CALLS, FEWEST_CALLS_BEHIND_A_SHARE};
+use crate::clients::Kind;
 use crate::measure::Window;
 
 const KINDS: &str = "exactly one of `inZoneSharePercent`, `regionShares`, `clusterShares`, `movedWithin`, `failed`, \
-                     `rampsBackOver`, `p99Within`, `processGone`, `writesWithin`, `historyKept`, `maxOverMean`";
+                     `rampsBackOver`, `p99Within`, `processGone`, `writesWithin`, `historyKept`, `maxOverMean`, \
+                     `successPercent`, `utilizationPercent`";
 
 /// The fewest steps that make a ramp, unless the scenario says otherwise.
 const RAMP_STEPS: usize = 5;
 
 /// What expectations are checked against.
 pub(super) struct Expectations<'a> {
-    pub(super) scenario: &'a Scenario,
+    pub(super) scenario: &'a Experiment,
     pub(super) roles: &'a Roles<'a>,
 }
 
 impl Expectations<'_> {
-    pub(super) fn all(&self, list: &[Spanned<doc::Expectation>], report: &mut Report) -> Vec<Expectation> {
+    pub(super) fn all(&self, list: &[Spanned<doc::Expectation>], report: &mut Report) -> Vec<Check> {
         let mut names = BTreeSet::new();
         for raw in list {
             if !names.insert(raw.name.as_str()) {
                 report.error(raw.name.span, format!("duplicate expectation name `{}`", *raw.name));
             }
         }
-        list.iter().filter_map(|raw| self.one(raw, report)).collect()
+        let mut checks: Vec<Check> = list.iter().filter_map(|raw| self.one(raw, report)).collect();
+        let valid = checks.len() == list.len();
+        // An expectation for other kinds of client than those in this run does not apply.
+        checks.retain(|check| check.kinds.as_ref().is_none_or(|kinds| !kinds.is_empty()));
+        if let Some(first) = list.first().filter(|_| valid && checks.is_empty()) {
+            report.error(first.span, "no expectation applies to the clients").expected("one of their kinds in `kinds`");
+        }
+        checks
     }
 
-    fn one(&self, raw: &Spanned<doc::Expectation>, report: &mut Report) -> Option<Expectation> {
+    fn one(&self, raw: &Spanned<doc::Expectation>, report: &mut Report) -> Option<Check> {
         let window = self.between(raw, report)?;
         let clients_in = optional(raw.clients_in.as_ref(), |text| self.roles.scope(text, report))?;
         let ids: Vec<ServiceId> = self.scenario.services.iter().map(|service| service.id.clone()).collect();
         let service = optional(raw.service.as_ref(), |text| service(text, &ids, report))?;
         let kind = self.wanted(raw, &window, clients_in.as_ref(), &ids, report)?;
-        let expectation = Expectation { name: (*raw.name).clone(), window, clients_in, service, kind };
+        let kinds = self.kinds(raw, &kind, report);
+        let expectation = Check { name: (*raw.name).clone(), window, clients_in, service, kinds, kind };
         self.enough_calls(&expectation, raw.span, report);
         Some(expectation)
+    }
+
+    /// The kinds of client in this run that the expectation checks separately.
+    fn kinds(&self, raw: &Spanned<doc::Expectation>, goal: &Goal, report: &mut Report) -> Option<Vec<Kind>> {
+        let named = raw.kinds.as_ref().map(|list| kinds(list, report));
+        if !raw.per_kind && named.is_none() {
+            return None;
+        }
+        use Wanted::{HistoryKept, ProcessGone, WritesWithin};
+        if matches!(
+            goal,
+            Goal::Utilization { .. } | Goal::Basic(ProcessGone { .. } | WritesWithin { .. } | HistoryKept)
+        ) {
+            report
+                .error(raw.span, format!("the expectation `{}` does not measure clients", *raw.name))
+                .expected("neither `perKind` nor `kinds`");
+        }
+        let present = self.scenario.kinds().into_iter();
+        Some(present.filter(|kind| named.as_ref().is_none_or(|named| named.contains(kind))).collect())
     }
 
     fn between(&self, raw: &Spanned<doc::Expectation>, report: &mut Report) -> Option<Between> {
@@ -90,7 +120,7 @@ impl Expectations<'_> {
         clients_in: Option<&Scope>,
         ids: &[ServiceId],
         report: &mut Report,
-    ) -> Option<Wanted> {
+    ) -> Option<Goal> {
         let mut wanted: Vec<Option<Wanted>> = Vec::new();
         let tolerance_points = raw.tolerance_points.map_or(3.0, |points| *points);
         if let Some(bounds) = &raw.in_zone_share_percent {
@@ -106,9 +136,11 @@ impl Expectations<'_> {
         }
         if let Some(within) = &raw.moved_within {
             let killed =
-                self.step_scope(raw, window, "a `kill` of the backends in one scope", report, |action| match action {
-                    Action::Kill { target: Target::Scope(scope), backends: true, .. } => Some(scope.clone()),
-                    _ => None,
+                self.step_scope(raw, window, "a `kill` of the backends in one scope", report, |step| {
+                    match step.basic()? {
+                        Action::Kill { target: Target::Scope(scope), backends: true, .. } => Some(scope.clone()),
+                        _ => None,
+                    }
                 });
             let within = positive(within, report);
             wanted.push(within.zip(killed).map(|(within, killed)| Wanted::MovedWithin { within, killed }));
@@ -121,11 +153,12 @@ impl Expectations<'_> {
             wanted.push(Some(Wanted::Failed { max_in_flight_at_kill, max }));
         }
         if let Some(ramp) = &raw.ramps_back_over {
-            let returned =
-                self.step_scope(raw, window, "a `restart` or `undrain` of one scope", report, |action| match action {
+            let returned = self.step_scope(raw, window, "a `restart` or `undrain` of one scope", report, |step| {
+                match step.basic()? {
                     Action::Restart { target: Target::Scope(scope) } | Action::Undrain { scope } => Some(scope.clone()),
                     _ => None,
-                });
+                }
+            });
             let steps = ramp.steps.map_or(RAMP_STEPS, |steps| *steps);
             if let Some(few) = ramp.steps.filter(|steps| !(1..=9).contains(&steps.value)) {
                 report
@@ -140,7 +173,7 @@ impl Expectations<'_> {
         }
         if let Some(gone) = &raw.process_gone {
             self.must_be_true(gone, report);
-            let kill = |action: &Action| matches!(action, Action::Kill { .. }).then_some(());
+            let kill = |step: &Event| matches!(step.basic(), Some(Action::Kill { .. })).then_some(());
             let step = self.step_scope(raw, window, "a `kill`", report, kill);
             wanted.push(step.and(step_of(window)).map(|step| Wanted::ProcessGone { step }));
         }
@@ -166,6 +199,13 @@ impl Expectations<'_> {
                 within,
             }));
         }
+        let mut wanted: Vec<Option<Goal>> = wanted.into_iter().map(|wanted| wanted.map(Goal::Basic)).collect();
+        if let Some(raw) = &raw.success_percent {
+            wanted.push(success(raw, report).map(Goal::Success));
+        }
+        if let Some(raw) = &raw.utilization_percent {
+            wanted.push(self.utilization(raw, window, ids, report));
+        }
         if wanted.len() != 1 {
             let message = format!("the expectation `{}` has {} checks", *raw.name, wanted.len());
             report.error(raw.span, message).expected(KINDS);
@@ -181,9 +221,9 @@ impl Expectations<'_> {
         window: &Between,
         wanted: &str,
         report: &mut Report,
-        pick: impl FnOnce(&Action) -> Option<T>,
+        pick: impl FnOnce(&Event) -> Option<T>,
     ) -> Option<T> {
-        let found = step_of(window).and_then(|step| pick(&self.scenario.steps[step].action));
+        let found = step_of(window).and_then(|step| pick(&self.scenario.steps[step]));
         if found.is_none() {
             let span = raw.after.as_ref().map_or(raw.span, |after| after.span);
             report
@@ -286,52 +326,96 @@ impl Expectations<'_> {
         Some(Wanted::P99Within { factor: *p99.factor, of })
     }
 
-    fn enough_calls(&self, expectation: &Expectation, span: Span, report: &mut Report) {
-        let window = self.scenario.planned(&expectation.window);
-        let count = |scope, length| self.calls(scope, expectation.service.as_ref(), length);
-        let clients_in = expectation.clients_in.as_ref();
-        let (calls, least) = match &expectation.kind {
-            Wanted::InZoneSharePercent { .. } | Wanted::RegionShares { .. } | Wanted::ClusterShares { .. } => {
-                (count(clients_in, window.length()), FEWEST_CALLS_BEHIND_A_SHARE)
-            }
-            Wanted::RampsBackOver { returned, .. } => {
-                (count(Some(returned), window.length()), FEWEST_CALLS_BEHIND_A_SHARE)
-            }
-            Wanted::MovedWithin { killed, .. } => (count(Some(killed), window.length()), FEWEST_CALLS),
-            Wanted::Failed { .. } => (count(clients_in, window.length()), FEWEST_CALLS),
-            Wanted::P99Within { of, .. } if self.scenario.compares_clients(expectation, *of) => {
-                let selected = count(clients_in, window.length());
-                (selected.min(count(None, window.length()) - selected), FEWEST_CALLS)
-            }
-            Wanted::P99Within { of, .. } => (count(clients_in, window.length().min(of.length())), FEWEST_CALLS),
-            Wanted::MaxOverMean { service, within, .. } => {
-                let callers = self.scenario.services.iter().filter(|other| other.calls.as_ref() == Some(service));
-                let length = window.length().saturating_sub(*within);
-                let of = |id: &ServiceId| self.calls(None, Some(id), length);
-                (of(service) + callers.map(|caller| of(&caller.id)).sum::<f64>(), FEWEST_CALLS)
-            }
-            Wanted::ProcessGone { .. } | Wanted::WritesWithin { .. } | Wanted::HistoryKept => return,
-        };
-        if calls < least as f64 {
+    fn utilization(
+        &self,
+        raw: &doc::Utilization,
+        window: &Between,
+        ids: &[ServiceId],
+        report: &mut Report,
+    ) -> Option<Goal> {
+        if !(raw.max.is_finite() && raw.max.value > 0.0) {
+            report.error(raw.max.span, format!("invalid percentage {}", *raw.max)).expected("a positive number");
+        }
+        let service = service(&raw.service, ids, report)?;
+        if self.scenario.capacity(&service).is_none() {
+            report
+                .error(raw.service.span, format!("`{service}` has no capacity"))
+                .expected("a service with `capacity`");
+        }
+        let within = optional(raw.within.as_ref(), |text| time(text, report))?.unwrap_or_default();
+        let over = optional(raw.over.as_ref(), |text| time(text, report))?;
+        let measured = self.scenario.planned(window).length().saturating_sub(within);
+        if let Some((text, _)) =
+            raw.over.as_ref().zip(over.filter(|over| !(Duration::from_secs(1)..=measured).contains(over)))
+        {
+            report
+                .error(text.span, "the interval is out of range")
+                .expected("from `1s` to the measured part of the window");
+        }
+        Some(Goal::Utilization { service, max_percent: *raw.max, within, over })
+    }
+
+    fn enough_calls(&self, expectation: &Check, span: Span, report: &mut Report) {
+        let each = expectation.kinds.as_ref().map_or(vec![None], |kinds| kinds.iter().copied().map(Some).collect());
+        let mut counts = each.into_iter().filter_map(|kind| self.measured_calls(expectation, kind));
+        if let Some((calls, least)) = counts.find(|(calls, least)| *calls < *least as f64) {
             report
                 .error(span, format!("the expectation `{}` covers only {calls:.0} calls", expectation.name))
                 .expected(format!("at least {least}; raise `rate` or lengthen the window"));
         }
     }
 
-    /// How many calls the clients in `scope` make in a window of that length.
-    fn calls(&self, scope: Option<&Scope>, service: Option<&ServiceId>, length: Duration) -> f64 {
-        let topology = self.roles.topology();
-        let groups = self.scenario.clients.iter().filter(|group| service.is_none_or(|id| *id == group.service));
-        let rate: f64 = groups
-            .map(|group| {
-                let localities = Scenario::localities(topology, group.within.as_ref());
-                let here = localities.iter().filter(|at| scope.is_none_or(|scope| scope.contains(at))).count();
-                here as f64 * f64::from(group.per_zone) * group.rate
+    /// How many calls an expectation measures and how many it needs, for one kind of client or all.
+    fn measured_calls(&self, expectation: &Check, kind: Option<Kind>) -> Option<(f64, usize)> {
+        let window = self.scenario.planned(&expectation.window);
+        let settled = |within: &Duration| Window::new(window.from.saturating_add(*within), window.until);
+        let calls = |scope: Option<&Scope>, service: Option<&ServiceId>, window| {
+            self.scenario.planned_calls(self.roles.topology(), window, |called, locality, own| {
+                service.is_none_or(|service| service == called)
+                    && scope.is_none_or(|scope| scope.contains(locality))
+                    && kind.is_none_or(|kind| kind == own)
             })
-            .sum();
-        rate * length.as_secs_f64()
+        };
+        let count = |scope, window| calls(scope, expectation.service.as_ref(), window);
+        let clients_in = expectation.clients_in.as_ref();
+        Some(match &expectation.kind {
+            Goal::Success(success) => (count(clients_in, settled(&success.within)), success.min_calls),
+            Goal::Utilization { service, within, .. } | Goal::Basic(Wanted::MaxOverMean { service, within, .. }) => {
+                let callers = self.scenario.services.iter().filter(|other| other.calls.as_ref() == Some(service));
+                let of = |id: &ServiceId| calls(None, Some(id), settled(within));
+                (of(service) + callers.map(|caller| of(&caller.id)).sum::<f64>(), FEWEST_CALLS)
+            }
+            Goal::Basic(wanted) => match wanted {
+                Wanted::InZoneSharePercent { .. } | Wanted::RegionShares { .. } | Wanted::ClusterShares { .. } => {
+                    (count(clients_in, window), FEWEST_CALLS_BEHIND_A_SHARE)
+                }
+                Wanted::RampsBackOver { returned, .. } => (count(Some(returned), window), FEWEST_CALLS_BEHIND_A_SHARE),
+                Wanted::MovedWithin { killed, .. } => (count(Some(killed), window), FEWEST_CALLS),
+                Wanted::Failed { .. } => (count(clients_in, window), FEWEST_CALLS),
+                Wanted::P99Within { of, .. } if self.scenario.compares_clients(expectation, *of) => {
+                    let selected = count(clients_in, window);
+                    (selected.min(count(None, window) - selected), FEWEST_CALLS)
+                }
+                Wanted::P99Within { of, .. } => (count(clients_in, window).min(count(clients_in, *of)), FEWEST_CALLS),
+                _ => return None,
+            },
+        })
     }
+}
+
+fn success(raw: &doc::Success, report: &mut Report) -> Option<Success> {
+    if !(1.0..=100.0).contains(&raw.min.value) {
+        report.error(raw.min.span, format!("the percentage {} is out of range", *raw.min)).expected("1 to 100");
+    }
+    if let Some(few) = raw.min_calls.filter(|calls| calls.value < FEWEST_CALLS) {
+        report.error(few.span, format!("{} calls are too few", *few)).expected(format!("at least {FEWEST_CALLS}"));
+    }
+    Some(Success {
+        min_percent: *raw.min,
+        within: optional(raw.within.as_ref(), |text| time(text, report))?.unwrap_or_default(),
+        faster_than: optional(raw.faster_than.as_ref(), |text| positive(text, report))?,
+        min_calls: raw.min_calls.map_or(FEWEST_CALLS, |calls| *calls),
+    })
 }
 
 fn in_zone(bounds: &Spanned<doc::Bounds>, report: &mut Report) -> Option<Wanted> {

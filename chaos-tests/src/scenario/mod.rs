@@ -7,17 +7,25 @@ pub mod builtin;
 mod check;
 mod document;
 mod expectations;
+mod experiment;
+mod fault;
 mod model;
 mod roles;
 
 #[cfg(test)]
 mod tests;
 
-use portolan_topology::diagnostic::{Diagnostics, Source};
+use portolan_topology::diagnostic::{Diagnostics, Source, Span};
 use portolan_topology::document::{self as documents, Fields};
 use portolan_topology::topology::Topology;
 
+pub(crate) use document::Part;
+pub use experiment::Experiment;
+pub(crate) use experiment::{Change, Check, Demand, Event, Goal, Success};
+pub(crate) use fault::{Effect, Fault, Impairment};
 pub use model::{Action, Between, Clients, Expectation, Scenario, Service, Step, Target, Wanted};
+
+use crate::clients::Kind;
 
 /// The version of scenarios that is read here.
 pub const API_VERSION: &str = "portolan.dev/v1alpha1";
@@ -42,14 +50,29 @@ pub fn topology_path(file: &str, text: &str) -> Result<Option<String>, Diagnosti
     Ok(document.text_at(&["spec", "topology"]).map(|path| path.value.to_owned()))
 }
 
-/// Reads and checks a scenario for `topology`.
+/// Reads and checks a scenario for `topology`. It refuses a file that only an [`Experiment`] can express.
 pub fn parse(file: &str, text: &str, topology: &Topology) -> Result<Scenario, Diagnostics> {
-    let document = documents::parse_one(file, text)?;
-    let mut report = document.report();
-    let scenario = document
-        .read_into::<document::File>(Fields::Known, &mut report)
-        .and_then(|file| check::check(file, topology, &mut report));
-    report.finish()?;
-    let unreadable = || Source::new(file, text).refuse(document.span(), "the scenario cannot be parsed");
-    scenario.ok_or_else(unreadable)
+    Experiment::parse(file, text, topology)?.into_scenario().ok_or_else(|| {
+        let message = "the scenario uses fields that a `Scenario` cannot hold; read it with `Experiment::parse`";
+        Source::new(file, text).refuse(Span::default(), message)
+    })
+}
+
+impl Experiment {
+    /// Reads and checks any scenario file for `topology`.
+    pub fn parse(file: &str, text: &str, topology: &Topology) -> Result<Self, Diagnostics> {
+        Self::parse_for(file, text, topology, &[])
+    }
+
+    /// The same with these kinds of client, unless there are none, in place of those that the file names.
+    pub(crate) fn parse_for(file: &str, text: &str, topology: &Topology, kinds: &[Kind]) -> Result<Self, Diagnostics> {
+        let document = documents::parse_one(file, text)?;
+        let mut report = document.report();
+        let scenario = document
+            .read_into::<document::File>(Fields::Known, &mut report)
+            .and_then(|file| check::check(file, topology, kinds, &mut report));
+        report.finish()?;
+        let unreadable = || Source::new(file, text).refuse(document.span(), "the scenario cannot be parsed");
+        scenario.ok_or_else(unreadable)
+    }
 }

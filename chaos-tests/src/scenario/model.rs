@@ -8,6 +8,7 @@ use portolan_topology::names::{ClusterName, Locality, RegionName, ServiceId};
 use portolan_topology::policy::Scope;
 use portolan_topology::topology::Topology;
 
+use super::Experiment;
 use crate::measure::Window;
 
 /// A scenario for one topology.
@@ -251,18 +252,7 @@ impl Scenario {
     /// The window of an expectation by the scenario's own times.
     #[must_use]
     pub fn planned(&self, between: &Between) -> Window {
-        match between {
-            Between::Times(window) => *window,
-            Between::AfterStep(step) => {
-                let until = self.steps.get(step + 1).map_or(self.duration, |next| next.at);
-                Window::new(self.steps[*step].at, until)
-            }
-        }
-    }
-
-    /// Whether the baseline of a [`Wanted::P99Within`] is the other clients at the same time.
-    pub(crate) fn compares_clients(&self, expectation: &Expectation, of: Window) -> bool {
-        expectation.clients_in.is_some() && of == self.planned(&expectation.window)
+        Experiment::from(self).planned(between)
     }
 
     /// The localities in which a thing confined to `within` exists: every zone of every cluster there, in order.
@@ -291,8 +281,18 @@ impl Scenario {
     /// Whether policy writes are tried all the time, to see when they work.
     #[must_use]
     pub fn probes_writes(&self) -> bool {
-        let probing = |wanted: &Wanted| matches!(wanted, Wanted::WritesWithin { .. } | Wanted::HistoryKept);
-        self.expectations.iter().any(|expectation| probing(&expectation.kind))
+        Experiment::from(self).probes_writes()
+    }
+}
+
+impl Target {
+    /// Whether a process in `locality` is selected. The leader is not selected by its locality.
+    pub(crate) fn contains(&self, locality: &Locality) -> bool {
+        match self {
+            Self::All => true,
+            Self::Scope(scope) => scope.contains(locality),
+            Self::Leader => false,
+        }
     }
 }
 
@@ -328,6 +328,6 @@ impl fmt::Display for Action {
 }
 
 /// A scope as people say it: `region us-east`.
-fn spoken(scope: &Scope) -> String {
+pub(super) fn spoken(scope: &Scope) -> String {
     scope.to_string().replace('=', " ")
 }

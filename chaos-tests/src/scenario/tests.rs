@@ -5,6 +5,8 @@ use std::time::Duration;
 use portolan_topology::topology::Topology;
 
 use super::*;
+use crate::fixtures::{experiment, experiment_for, ms, small_topology};
+use crate::measure::Window;
 
 fn topology() -> Topology {
     Topology::parse(builtin::TOPOLOGY_FILE, builtin::TOPOLOGY).unwrap().0
@@ -191,4 +193,70 @@ fn sizes_that_a_machine_cannot_bear_are_refused() {
     assert!(said.contains("too many backends: 480; expected at most 400"), "{said}");
     let said = refusal("rate: 200", "rate: 4000");
     assert!(said.contains("too many calls: 2400000; expected at most 2000000"), "{said}");
+}
+
+#[test]
+fn every_scenario_file_is_built_in_and_valid_for_each_kind_of_client() {
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios")).unwrap();
+    assert_eq!(files.filter(|file| file.as_ref().unwrap().path().is_file()).count(), builtin::all().count());
+    for builtin in builtin::all() {
+        let (file, text) = builtin.topology();
+        let topology = Topology::parse(file, text).unwrap().0;
+        for kinds in [&[][..], &[Kind::GrpcJava]] {
+            let scenario = Experiment::parse_for(&builtin.file(), builtin.text, &topology, kinds);
+            assert_eq!(scenario.unwrap_or_else(|refused| panic!("{refused}")).name, builtin.name);
+        }
+    }
+}
+
+#[test]
+fn a_scenario_is_refused_rather_than_read_without_its_new_fields() {
+    for (from, to) in [
+        ("rate: 200", "rate: 200, kinds: [envoy]"),
+        ("backendsPerZone: 2", "backendsPerZone: 2, capacity: {callsPerSecond: 5}"),
+        ("duration: 50s", "duration: 50s\n  rtt: true"),
+        ("restart: {scope: $lost}", "pause: {scope: $lost}"),
+        ("movedWithin: 1s", "movedWithin: 1s, perKind: true"),
+    ] {
+        Experiment::parse("s.yaml", &GOOD.replacen(from, to, 1), &topology()).unwrap();
+        assert!(refusal(from, to).contains("read it with `Experiment::parse`"), "{to}");
+    }
+}
+
+#[test]
+fn mistakes_in_faults_and_their_expectations_are_explained() {
+    let steps =
+        |first: &str, second: &str| format!("steps: [{{name: a, at: 1s, {first}}}, {{name: b, at: 2s, {second}}}]");
+    let pause = "pause: {scope: all}";
+    let mistakes = [
+        steps("heal: {}", pause),
+        steps(pause, "heal: {step: c}"),
+        steps(pause, "flap: {step: a, every: 10ms}"),
+        steps(pause, "partition: {scope: all, what: []}"),
+        steps(pause, "loss: {scope: all, percent: 0}"),
+        steps(pause, "delay: {scope: all, by: 1m}"),
+        steps(pause, "slow: {scope: all, count: 0, latency: 1s}"),
+        steps(pause, "demand: {rate: -1}"),
+        "clients: [{service: checkout.shop, rate: 9, kinds: [grpc-goo]}]".to_owned(),
+        "clients: [{service: checkout.shop, rate: 9, startAt: 50s}]".to_owned(),
+        "clients: [{service: checkout.shop, rate: 9, perZone: 40, kinds: [envoy]}]".to_owned(),
+        "expect: [{name: e, perKind: true, successPercent: {min: 99, within: 5s, minCalls: 6000}}]".to_owned(),
+        "expect: [{name: e, utilizationPercent: {service: checkout.shop, max: 90}}]".to_owned(),
+        "expect: [{name: e, perKind: true, historyKept: true}]".to_owned(),
+        "expect: [{name: e, kinds: [grpcio], failed: {max: 0}}]".to_owned(),
+    ];
+    insta::assert_snapshot!(mistakes.map(|fields| experiment(&fields).unwrap_err()).join("\n"));
+}
+
+#[test]
+fn planned_calls_follow_start_times_and_demand_and_other_kinds_keep_the_demand_on_a_capacity() {
+    let calls = |fields: &str, kinds: &[Kind]| {
+        let window = Window::new(ms(5_000), ms(30_000));
+        experiment_for(fields, kinds).unwrap().planned_calls(&small_topology(), window, |_, _, _| true)
+    };
+    let steps = "clients: [{service: checkout.shop, within: $home, rate: 100, startAt: 10s}]
+steps: [{name: a, at: 20s, demand: {rate: 10}}, {name: b, at: 40s, demand: {rate: 500}}]";
+    assert_eq!(calls(steps, &[]), 1_100.0);
+    let capacity = "services: [{name: checkout.shop, port: 1, backendsPerZone: 1, capacity: {callsPerSecond: 5}}]";
+    assert_eq!([calls("", &[]), calls("", &[Kind::Rust]), calls(capacity, &[Kind::Rust])], [5_000.0, 2_500.0, 5_000.0]);
 }

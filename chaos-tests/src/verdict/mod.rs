@@ -8,15 +8,20 @@ mod tests;
 
 use std::time::Duration;
 
+use portolan_topology::names::ServiceId;
 use portolan_topology::policy::Scope;
 
+use crate::clients::Kind;
 use crate::measure::{
-    Selection, Window, balance, in_zone, moved, p99, p99_of_other_clients, ramp, shares_by_cluster, shares_by_region,
+    Call, Record, Selection, Window, Zones, balance, in_zone, moved, p99, p99_of_other_clients, ramp, recovery,
+    shares_by_cluster, shares_by_region,
 };
 use crate::scenario::{
-    Action, Between, Expectation, FEWEST_CALLS, FEWEST_CALLS_BEHIND_A_SHARE, Scenario, Target, Wanted,
+    Action, Between, Check, Experiment, FEWEST_CALLS, FEWEST_CALLS_BEHIND_A_SHARE, Goal, Scenario, Success, Target,
+    Wanted,
 };
 
+pub(crate) use observed::Details;
 pub use observed::{Ended, Observed, StepTime, Trouble, Write};
 pub use wording::{list, percents, spoken};
 
@@ -36,15 +41,51 @@ pub struct Outcome {
 /// What became of every expectation, in the scenario's order; what went wrong with the scenario's own commands follows.
 #[must_use]
 pub fn judge(scenario: &Scenario, observed: &Observed) -> Vec<Outcome> {
-    let judge = Judge { scenario, observed };
-    let expectations = scenario.expectations.iter().map(|expectation| judge.one(expectation));
+    evaluate(&scenario.into(), observed, &Details::default()).outcomes
+}
+
+/// The results of a run's expectations.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Evaluation {
+    pub outcomes: Vec<Outcome>,
+    pub recoveries: Vec<Recovery>,
+}
+
+/// The figures behind a success expectation.
+#[derive(Debug, Clone, PartialEq, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Recovery {
+    pub expectation: String,
+    /// `None`: all clients together.
+    pub client: Option<Kind>,
+    /// From the start of the window. `None`: the clients did not recover.
+    pub recovered_after_ms: Option<u128>,
+    pub success_percent: f64,
+}
+
+/// Like [`judge`]. An expectation that is checked for each kind of client has an outcome for each.
+pub(crate) fn evaluate(scenario: &Experiment, observed: &Observed, details: &Details) -> Evaluation {
+    let mut evaluation = Evaluation::default();
+    for check in &scenario.expectations {
+        let all = Judge { scenario, observed, details, record: &observed.record, kind: None };
+        match &check.kinds {
+            None => all.one(check, &mut evaluation),
+            Some(kinds) => {
+                for kind in kinds {
+                    let record = &details.record_of(*kind, &observed.record);
+                    Judge { record, kind: Some(*kind), ..all }.one(check, &mut evaluation);
+                }
+            }
+        }
+    }
     let troubles = observed.troubles.iter().map(|trouble| Outcome {
         name: trouble.what.clone(),
         held: false,
         measured: trouble.message.clone(),
         wanted: "success".to_owned(),
     });
-    expectations.chain(troubles).collect()
+    evaluation.outcomes.extend(troubles);
+    evaluation
 }
 
 /// The window from when a step really began until the next one did, or the end.
@@ -64,25 +105,94 @@ pub fn killed_scope(action: &Action) -> Option<&Scope> {
 }
 
 struct Judge<'a> {
-    scenario: &'a Scenario,
+    scenario: &'a Experiment,
     observed: &'a Observed,
+    details: &'a Details,
+    /// The calls of `kind`, or all.
+    record: &'a Record,
+    kind: Option<Kind>,
 }
 
 impl Judge<'_> {
-    fn one(&self, expectation: &Expectation) -> Outcome {
+    fn one(&self, expectation: &Check, evaluation: &mut Evaluation) {
         let window = match expectation.window {
             Between::Times(window) => window,
             Between::AfterStep(step) => after_step(self.observed, step),
         };
-        let (held, measured, wanted) = self.measure(expectation, window);
-        Outcome { name: expectation.name.clone(), held, measured, wanted }
-    }
-
-    fn measure(&self, expectation: &Expectation, window: Window) -> (bool, String, String) {
-        let record = &self.observed.record;
         let calls =
             Selection { window, clients_in: expectation.clients_in.clone(), service: expectation.service.clone() };
-        match &expectation.kind {
+        let (held, measured, wanted) = match &expectation.kind {
+            Goal::Basic(wanted) => self.measure(expectation, wanted, calls),
+            Goal::Success(success) => self.success(&expectation.name, success, &calls, &mut evaluation.recoveries),
+            Goal::Utilization { service, max_percent, within, over } => {
+                self.utilization(service, *max_percent, *within, *over, window)
+            }
+        };
+        let name = self.kind.map_or_else(|| expectation.name.clone(), |kind| format!("{} ({kind})", expectation.name));
+        evaluation.outcomes.push(Outcome { name, held, measured, wanted });
+    }
+
+    fn success(
+        &self,
+        name: &str,
+        goal: &Success,
+        calls: &Selection,
+        recoveries: &mut Vec<Recovery>,
+    ) -> (bool, String, String) {
+        let fast = goal.faster_than.map(|limit| format!(" in under {}", spoken(limit))).unwrap_or_default();
+        let after = if goal.within.is_zero() { String::new() } else { format!(" after {}", spoken(goal.within)) };
+        let wanted = format!("at least {}% succeed{fast}{after}", goal.min_percent);
+        let is_good = |call: &Call| call.ok && goal.faster_than.is_none_or(|limit| call.end - call.start < limit);
+        let results = self.record.select(calls).map(|call| (call.start - calls.window.from, is_good(call)));
+        let mut results: Vec<(Duration, bool)> = results.collect();
+        results.sort_unstable();
+        let counted = &results[results.partition_point(|(start, _)| *start < goal.within)..];
+        if counted.len() < goal.min_calls {
+            return unseen(counted.len(), wanted);
+        }
+        let percent = 100.0 * counted.iter().filter(|(_, good)| *good).count() as f64 / counted.len() as f64;
+        let recovered = recovery(&results, goal.min_percent / 100.0);
+        recoveries.push(Recovery {
+            expectation: name.to_owned(),
+            client: self.kind,
+            recovered_after_ms: recovered.map(|after| after.as_millis()),
+            success_percent: (percent * 100.0).round() / 100.0,
+        });
+        let recovered = match recovered {
+            _ if goal.within.is_zero() => String::new(),
+            Some(after) => format!("; recovered after {}", spoken(after)),
+            None => "; did not recover".to_owned(),
+        };
+        (percent >= goal.min_percent, format!("{percent:.2}% of {} calls{recovered}", counted.len()), wanted)
+    }
+
+    fn utilization(
+        &self,
+        service: &ServiceId,
+        max_percent: f64,
+        within: Duration,
+        over: Option<Duration>,
+        window: Window,
+    ) -> (bool, String, String) {
+        let every = over.map(|over| format!(" over every {}", spoken(over))).unwrap_or_default();
+        let after = if within.is_zero() { String::new() } else { format!(" after {}", spoken(within)) };
+        let wanted = format!("at most {max_percent}% in each zone{every}{after}");
+        let capacity = self.scenario.capacity(service).map_or(0.0, |capacity| capacity.calls_per_second);
+        let zones = Zones::new(self.record, &self.details.arrivals, service, capacity);
+        let settled = Window::new(window.from + within, window.until.min(self.scenario.duration));
+        let count = zones.arrivals(settled);
+        match zones.hottest(settled, over.unwrap_or(settled.length())) {
+            Some((locality, fraction)) if count >= FEWEST_CALLS => {
+                let percent = fraction * 100.0;
+                (percent <= max_percent, format!("{percent:.1}% in {locality}"), wanted)
+            }
+            _ => unseen(count, wanted),
+        }
+    }
+
+    fn measure(&self, expectation: &Check, goal: &Wanted, calls: Selection) -> (bool, String, String) {
+        let (record, window) = (self.record, calls.window);
+        match goal {
             Wanted::InZoneSharePercent { min, max } => {
                 let wanted = wording::bounds(*min, *max);
                 let Some((fraction, count)) = in_zone(record, &calls) else { return unseen(0, wanted) };
@@ -170,7 +280,7 @@ impl Judge<'_> {
     }
 
     fn failed(&self, calls: &Selection, max_in_flight: bool, max: Option<usize>) -> (bool, String, String) {
-        let record = &self.observed.record;
+        let record = self.record;
         let (count, failed) = (record.select(calls).count(), record.failed(calls));
         let in_flight = record.in_flight_at_kill(calls);
         let mut wanted = Vec::new();

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::measure::Record;
+use crate::clients::Kind;
+use crate::measure::{Arrival, ClientId, Record};
 
 /// What was seen.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -21,6 +22,25 @@ pub struct Observed {
     pub troubles: Vec<Trouble>,
     /// When the last call began, or later.
     pub duration: Duration,
+}
+
+/// What a run showed in addition to [`Observed`].
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Details {
+    /// By client. A client without an entry is a Rust client.
+    pub kinds: Vec<Kind>,
+    /// The calls that reached backends with finite capacity.
+    pub arrivals: Vec<Arrival>,
+}
+
+impl Details {
+    pub(crate) fn kind(&self, client: ClientId) -> Kind {
+        self.kinds.get(usize::from(client.0)).copied().unwrap_or(Kind::Rust)
+    }
+
+    pub(crate) fn record_of(&self, kind: Kind, record: &Record) -> Record {
+        record.of_clients(|client| self.kind(client) == kind)
+    }
 }
 
 /// When a step happened.

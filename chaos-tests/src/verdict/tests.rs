@@ -181,3 +181,48 @@ fn figures_read_well() {
     assert_eq!(bounds, ["at least 99%", "at most 5.5%", "53% to 59%", "0% to 100%"]);
     assert_eq!(list(&["a".into(), "b".into(), "c".into()]), "a, b and c");
 }
+
+/// Each outcome as `name: held: measured`.
+fn evaluated(fields: &str, observed: &Observed, details: &Details) -> Vec<String> {
+    let outcomes = evaluate(&fixtures::experiment(fields).unwrap(), observed, details).outcomes;
+    outcomes.iter().map(|outcome| format!("{}: {}: {}", outcome.name, outcome.held, outcome.measured)).collect()
+}
+
+#[test]
+fn success_is_judged_for_each_kind_after_the_time_allowed() {
+    // Envoy's calls fail from 10 s to 10.52 s.
+    let details = Details { kinds: vec![Kind::Envoy], ..Details::default() };
+    let expect = |goal: &str| {
+        let fields = format!("expect: [{{name: e, from: 10s, until: 25s, perKind: true, successPercent: {goal}}}]");
+        evaluated(&fields, &fixtures::region_loss(), &details)
+    };
+    let rust = "e (rust): true: 100.00% of 2800 calls; recovered after 0 ms";
+    let envoy = "e (envoy): true: 100.00% of 7000 calls; recovered after 518 ms";
+    assert_eq!(expect("{min: 99, within: 1s}"), [rust, envoy]);
+    assert_eq!(expect("{min: 99}")[1], "e (envoy): false: 96.53% of 7500 calls");
+    assert_eq!(
+        expect("{min: 80, within: 1s, fasterThan: 5ms}")[1],
+        "e (envoy): false: 0.00% of 7000 calls; did not recover"
+    );
+}
+
+#[test]
+fn utilization_is_that_of_the_hottest_zone_and_its_remaining_backends() {
+    let mut observed = fixtures::region_loss();
+    let second = crate::measure::Backend { removed: Some(ms(40_000)), ..observed.record.backends[0].clone() };
+    observed.record.backends.push(second);
+    // 150 calls a second reach the first zone, which loses one of its two backends at 40 s.
+    let arrival = |call: u64| crate::measure::Arrival { backend: crate::measure::BackendId(0), at: ms(call * 20 / 3) };
+    let details = Details { arrivals: (0..7_500).map(arrival).collect(), ..Details::default() };
+    let expect = |goal: &str, details: &Details| {
+        let fields = format!(
+            "services: [{{name: checkout.shop, port: 1, backendsPerZone: 1, capacity: {{callsPerSecond: 100}}}}]
+expect: [{{name: e, utilizationPercent: {{service: checkout.shop, max: 100, {goal}}}}}]"
+        );
+        evaluated(&fields, &observed, details).remove(0)
+    };
+    assert!(expect("within: 0s", &details).starts_with("e: true: 83.3% in us-east"));
+    assert!(expect("over: 2s", &details).starts_with("e: false: 150.0% in us-east"));
+    assert!(expect("within: 40s", &details).starts_with("e: false: 150.0% in us-east"));
+    assert_eq!(expect("within: 0s", &Details::default()), "e: false: only 0 calls, too few to evaluate");
+}

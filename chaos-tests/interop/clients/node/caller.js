@@ -1,9 +1,11 @@
 // Calls Echo over xDS at a steady rate, and prints what became of the calls as JSON lines.
 //
 // The first line says which client this is. Each later line counts what ended since the one before, by backend or by error.
+// With a rate of 0 it makes one call for each line of its input instead, and prints each result with that line as its id.
 "use strict";
 
 const { parseArgs } = require("node:util");
+const readline = require("node:readline");
 const grpc = require("@grpc/grpc-js");
 
 const METHOD = "/portolan.chaos.v1.Echo/Call";
@@ -23,6 +25,16 @@ function ended(error, backend) {
   counts[key] = (counts[key] ?? 0) + 1;
 }
 
+function callOnRequest(client, timeout) {
+  const lines = readline.createInterface({ input: process.stdin });
+  lines.on("close", () => process.exit(0));
+  lines.on("line", (id) => {
+    const deadline = Date.now() + timeout * 1000;
+    const report = (error, backend) => say(error ? { id, error: `${grpc.status[error.code]}: ${error.details}` } : { id, backend });
+    client.makeUnaryRequest(METHOD, (bytes) => bytes, backendOf, Buffer.alloc(0), new grpc.Metadata(), { deadline }, report);
+  });
+}
+
 function main() {
   const option = { type: "string" };
   const { target, rate, timeout } = parseArgs({ options: { target: option, rate: option, timeout: option } }).values;
@@ -33,6 +45,7 @@ function main() {
   const [plain, blue] = [new grpc.Metadata(), new grpc.Metadata()];
   blue.set("lane", "blue");
   const client = new grpc.Client(target, grpc.credentials.createInsecure());
+  if (Number(rate) === 0) return callOnRequest(client, Number(timeout));
   let made = 0;
   const call = () => {
     const deadline = Date.now() + Number(timeout) * 1000;

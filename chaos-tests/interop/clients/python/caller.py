@@ -1,12 +1,15 @@
 """Calls Echo over xDS at a steady rate, and prints what became of the calls as JSON lines.
 
 The first line says which client this is. Each later line counts what ended since the one before, by backend or by error.
+With a rate of 0 it makes one call for each line of its input instead, and prints each result with that line as its id.
 """
 
 import argparse
 import collections
+import functools
 import itertools
 import json
+import sys
 import threading
 import time
 
@@ -46,13 +49,27 @@ class Counts:
 
 
 def say(line):
-    print(json.dumps(line), flush=True)
+    # One write, because several threads print.
+    print(json.dumps(line) + "\n", end="", flush=True)
 
 
 def say_counts(counts):
     while True:
         time.sleep(PRINT_EVERY)
         say(counts.take())
+
+
+def report(call_id: str, call: grpc.Future) -> None:
+    if call.code() == grpc.StatusCode.OK:
+        say({"id": call_id, "backend": backend_of(call.result())})
+    else:
+        say({"id": call_id, "error": f"{call.code().name}: {call.details()}"})
+
+
+def call_on_request(target: str, timeout: float) -> None:
+    call = grpc.insecure_channel(target).unary_unary(METHOD)
+    for line in sys.stdin:
+        call.future(b"", timeout=timeout).add_done_callback(functools.partial(report, line.strip()))
 
 
 def main():
@@ -63,6 +80,9 @@ def main():
     options = parser.parse_args()
 
     say({"client": "grpcio", "version": grpc.__version__})
+    if options.rate == 0:
+        call_on_request(options.target, options.timeout)
+        return
     counts = Counts()
     threading.Thread(target=say_counts, args=[counts], daemon=True).start()
     call = grpc.insecure_channel(options.target).unary_unary(METHOD)

@@ -1,25 +1,30 @@
 //! The load generator. Each client calls its service at a fixed rate without waiting for earlier calls (open loop), and
 //! every call is recorded.
 //!
-//! Clients run inside the runner's process, so they survive when their region is killed. Each has its own channel to its
+//! Clients run inside the runner's process or behind a pipe to their own, and survive when their region is killed. Each has its own channel to its
 //! cluster's control plane.
 
 mod log;
+mod pace;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior};
+use futures::future::try_join_all;
+use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::caller::{Caller, Sent};
+use self::pace::Pace;
+use crate::caller::{Caller, Sent, describe};
+use crate::clients::piped::{GRACE, Piped};
+use crate::echo::CallReply;
 use crate::measure::{BackendId, Call, ClientId};
 use crate::runner::{ClientSite, RunPaths, Site, place};
+use crate::scenario::Demand;
 
 pub use log::{Live, Log};
 
@@ -47,10 +52,45 @@ impl Directory {
     }
 }
 
+/// What makes a client's calls.
+#[derive(Debug, Clone)]
+pub(super) enum Source {
+    Local(Caller),
+    Piped(Piped),
+}
+
+impl Source {
+    pub(super) fn local(client: &ClientSite, paths: &RunPaths) -> anyhow::Result<Self> {
+        let target = format!("xds:///{}", client.group.service);
+        Caller::connect(&target, &paths.bootstrap(&place(&client.locality))).map(Self::Local)
+    }
+
+    /// One call, and its attempts if the client reports them.
+    async fn call(&self, timeout: Duration) -> (Result<CallReply, String>, Vec<Sent>) {
+        match self {
+            Self::Local(caller) => {
+                let (result, attempts) = caller.call_observed(timeout).await;
+                (result.map_err(|status| describe(&status)), attempts)
+            }
+            Self::Piped(piped) => (piped.call(timeout).await, Vec::new()),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Client {
+    pub site: ClientSite,
+    pub source: Source,
+    /// When it makes its first call. With zero, it is connected before time 0.
+    pub start: Duration,
+    /// Multiplies its rates.
+    pub scale: f64,
+}
+
 /// Clients that are connected and may begin.
 #[derive(Debug)]
 pub struct Clients {
-    callers: Vec<(ClientSite, Caller)>,
+    callers: Vec<Client>,
     directory: Arc<Directory>,
 }
 
@@ -61,27 +101,27 @@ pub struct Load {
     stop: CancellationToken,
     clients: TaskTracker,
     longest: Duration,
+    /// The rate of each client, before scaling.
+    rates: Vec<(ClientSite, watch::Sender<f64>)>,
 }
 
 impl Clients {
     /// Connects all, and waits until each had a call answered.
     pub async fn connect(site: &Site, paths: &RunPaths) -> anyhow::Result<Self> {
-        let mut connecting = JoinSet::new();
-        for (index, client) in site.clients.iter().cloned().enumerate() {
-            let bootstrap = paths.bootstrap(&place(&client.locality));
-            connecting.spawn(async move {
-                let target = format!("xds:///{}", client.group.service);
-                let caller = Caller::connect(&target, &bootstrap)?;
-                first_call(&client, &caller).await?;
-                anyhow::Ok((index, client, caller))
-            });
-        }
-        let mut connected = Vec::new();
-        while let Some(client) = connecting.join_next().await {
-            connected.push(client.context("a client's task failed")??);
-        }
-        connected.sort_by_key(|(index, ..)| *index);
-        let callers = connected.into_iter().map(|(_, client, caller)| (client, caller)).collect();
+        let local = |site: &ClientSite| {
+            anyhow::Ok(Client {
+                site: site.clone(),
+                source: Source::local(site, paths)?,
+                start: Duration::ZERO,
+                scale: 1.0,
+            })
+        };
+        Self::ready(site, site.clients.iter().map(local).collect::<Result<_, _>>()?).await
+    }
+
+    /// Waits until each client that starts at time 0 had a call answered.
+    pub(super) async fn ready(site: &Site, callers: Vec<Client>) -> anyhow::Result<Self> {
+        try_join_all(callers.iter().filter(|client| client.start.is_zero()).map(first_call)).await?;
         Ok(Self { callers, directory: Arc::new(Directory::new(site)) })
     }
 
@@ -91,41 +131,40 @@ impl Clients {
         let log = Arc::new(Log::new(zero));
         let stop = CancellationToken::new();
         let clients = TaskTracker::new();
-        let longest = self.callers.iter().map(|(client, _)| client.group.timeout).max().unwrap_or_default();
+        let longest = self.callers.iter().map(|client| client.site.group.timeout).max().unwrap_or_default();
         let count = self.callers.len().max(1) as f64;
-        for ((index, id), (client, caller)) in (0_u32..).zip((0..).map(ClientId)).zip(self.callers) {
-            let period = Duration::from_secs_f64(1.0 / client.group.rate);
+        let mut rates = Vec::new();
+        for (id, Client { site, source, start, scale }) in (0..).map(ClientId).zip(self.callers) {
+            let (rate, changes) = watch::channel(site.group.rate);
             // Evenly out of step: otherwise all would call in the same instant.
-            let begin = zero + period.mul_f64(f64::from(index) / count);
+            let pace = Pace { begin: zero + start, phase: f64::from(id.0) / count, scale, rate: changes };
             let calls = CallsOf {
                 id,
-                caller,
-                timeout: client.group.timeout,
+                source,
+                timeout: site.group.timeout,
                 log: Arc::clone(&log),
                 directory: Arc::clone(&self.directory),
             };
-            clients.spawn(calls.run(begin, period, clients.clone(), stop.clone()));
+            let tracker = clients.clone();
+            let calling = pace.run(move || drop(tracker.spawn(calls.clone().one())));
+            clients.spawn(stop.clone().run_until_cancelled_owned(calling));
+            rates.push((site, rate));
         }
-        Load { log, stop, clients, longest }
+        Load { log, stop, clients, longest, rates }
     }
 }
 
-async fn first_call(client: &ClientSite, caller: &Caller) -> anyhow::Result<()> {
+async fn first_call(client: &Client) -> anyhow::Result<()> {
     let deadline = Instant::now() + FIRST_CALL_WITHIN;
-    loop {
-        match caller.call(client.group.timeout).await {
-            Ok(_) => return Ok(()),
-            Err(status) if Instant::now() > deadline => {
-                let (service, locality) = (&client.group.service, &client.locality);
-                let within = FIRST_CALL_WITHIN.as_secs();
-                anyhow::bail!(
-                    "no call from {locality} to {service} succeeded within {within} s; last error: {}",
-                    status.message()
-                );
-            }
-            Err(_) => tokio::time::sleep(TRY_EVERY).await,
+    while let (Err(error), _) = client.source.call(client.site.group.timeout).await {
+        if Instant::now() > deadline {
+            let (service, locality) = (&client.site.group.service, &client.site.locality);
+            let within = FIRST_CALL_WITHIN.as_secs();
+            anyhow::bail!("no call from {locality} to {service} succeeded within {within} s; last error: {error}");
         }
+        tokio::time::sleep(TRY_EVERY).await;
     }
+    Ok(())
 }
 
 impl Load {
@@ -135,42 +174,34 @@ impl Load {
         &self.log
     }
 
+    pub(super) fn set(&self, demand: &Demand) {
+        for (_, rate) in self.rates.iter().filter(|(site, _)| demand.applies_to(&site.group.service, &site.locality)) {
+            rate.send_replace(demand.rate);
+        }
+    }
+
     /// Calls no more, and waits until the last call ended.
     pub async fn stop(&self) {
         self.stop.cancel();
         self.clients.close();
         // A call that outlives twice its deadline is a bug of the client, which shows as a call that is not there.
-        let _ = tokio::time::timeout(self.longest * 2 + Duration::from_secs(1), self.clients.wait()).await;
+        let _ = tokio::time::timeout(self.longest * 2 + GRACE, self.clients.wait()).await;
     }
 }
 
 #[derive(Debug, Clone)]
 struct CallsOf {
     id: ClientId,
-    caller: Caller,
+    source: Source,
     timeout: Duration,
     log: Arc<Log>,
     directory: Arc<Directory>,
 }
 
 impl CallsOf {
-    async fn run(self, begin: Instant, period: Duration, calls: TaskTracker, stop: CancellationToken) {
-        let mut ticks = tokio::time::interval_at(begin, period);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
-        loop {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                _ = ticks.tick() => {}
-            }
-            let this = self.clone();
-            calls.spawn(async move { this.one().await });
-        }
-    }
-
     async fn one(self) {
         let start = Instant::now();
-        let (result, attempts) = self.caller.call_observed(self.timeout).await;
+        let (result, attempts) = self.source.call(self.timeout).await;
         let end = Instant::now();
         let sent_to = |sent: &Sent| self.directory.by_address.get(&sent.address).copied();
         let called = |name: &str| self.directory.by_name.get(name).copied();
@@ -193,6 +224,6 @@ impl CallsOf {
             let at = [pair[0].at, pair[1].at].map(|at| self.log.since_zero(at));
             sent_to(&pair[0]).map(|backend| (backend, at[0], at[1]))
         });
-        self.log.push(call, earlier, result.err().map(|status| format!("{:?}: {}", status.code(), status.message())));
+        self.log.push(call, earlier, result.err());
     }
 }

@@ -11,14 +11,13 @@ mod recovery;
 mod slow_link;
 mod volume;
 
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::Command;
 
 use anyhow::{Context, ensure};
 
 use super::checks::{self, Check};
 use super::planes::Lab;
+use crate::namespace::Namespace;
 use crate::runner::portolan::Portolan;
 use crate::terminal::Terminal;
 
@@ -96,22 +95,7 @@ fn enter_namespaces() -> anyhow::Result<bool> {
         let found = std::env::split_paths(&path).any(|directory| directory.join(program).is_file());
         ensure!(found, "the durability suite needs `{program}` in PATH: install {package}");
     }
-    let unshare = || {
-        let mut command = Command::new("unshare");
-        command.args(["--mount", "--net", "sh", "-c", r#"ip link set lo up && exec "$0" "$@""#]);
-        command
-    };
-    let tried = unshare().arg("true").output().context("cannot run `unshare`")?;
-    ensure!(
-        tried.status.success(),
-        "the durability suite cannot create mount and network namespaces ({}): run it as root",
-        String::from_utf8_lossy(&tried.stderr).trim()
-    );
-    let error = unshare()
-        .arg(std::env::current_exe()?)
-        .arg("durability")
-        .arg("--inside")
-        .args(std::env::args_os().skip(2))
-        .exec();
-    Err(error).context("cannot run `unshare`")
+    let namespace = Namespace::with(&["--mount"], "true")
+        .context("the durability suite cannot create mount and network namespaces: run it as root")?;
+    Err(namespace.enter(["durability".into(), "--inside".into()].into_iter().chain(std::env::args_os().skip(2))))
 }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::federation::{Federation, PORT};
 use super::routes;
 use super::security::Security;
+use crate::clients::envoy::{listener, over_ads, type_url};
 
 /// The zone that every client of the suite lives in.
 pub(super) const ZONE: &str = "us-east-1a";
@@ -155,40 +156,6 @@ pub(super) fn speak_the_state_of_the_world(bootstrap: &mut Value) {
     bootstrap["dynamic_resources"]["ads_config"]["api_type"] = json!("GRPC");
 }
 
-fn over_ads() -> Value {
-    json!({"ads": {}, "resource_api_version": "V3"})
-}
-
-/// `routes` stand in that `field` of its connection manager.
-fn listener(at: SocketAddr, (field, routes): (&str, Value), fetches_clusters: bool) -> Value {
-    let on_demand = json!({
-        "name": "envoy.filters.http.on_demand",
-        "typed_config": {
-            "@type": type_url("envoy.extensions.filters.http.on_demand.v3.OnDemand"),
-            "odcds": {"source": over_ads(), "timeout": "5s"},
-        },
-    });
-    let router = json!({
-        "name": "envoy.filters.http.router",
-        "typed_config": {"@type": type_url("envoy.extensions.filters.http.router.v3.Router")},
-    });
-    let mut manager = json!({
-        "@type": type_url("envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"),
-        "stat_prefix": "egress",
-        "codec_type": "HTTP2",
-        "http_filters": if fetches_clusters { vec![on_demand, router] } else { vec![router] },
-    });
-    manager[field] = routes;
-    json!({
-        "name": "egress",
-        "address": {"socket_address": {"address": at.ip().to_string(), "port_value": at.port()}},
-        "filter_chains": [{"filters": [{
-            "name": "envoy.filters.network.http_connection_manager",
-            "typed_config": manager,
-        }]}],
-    })
-}
-
 /// As Portolan describes a cluster to an Envoy.
 fn cluster(service: &str) -> Value {
     const HTTP_OPTIONS: &str = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
@@ -213,8 +180,4 @@ fn cluster(service: &str) -> Value {
             "explicit_http_config": {"http2_protocol_options": {}},
         }},
     })
-}
-
-fn type_url(message: &str) -> String {
-    format!("type.googleapis.com/{message}")
 }

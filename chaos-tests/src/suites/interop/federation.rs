@@ -158,7 +158,13 @@ impl Federation {
         }
         let readiness = site.backends.iter().map(|backend| (backend.name.clone(), Some(Readiness::Ready))).collect();
         Ok(Self {
-            fleet: Fleet::new(Arc::clone(&site), scenario, portolan.clone(), paths.clone()),
+            fleet: Fleet::new(
+                Arc::clone(&site),
+                Arc::new(scenario.as_ref().into()),
+                portolan.clone(),
+                paths.clone(),
+                None,
+            ),
             policy: PolicyWriter { site: Arc::clone(&site), portolan: portolan.clone(), paths: paths.clone() },
             addresses,
             paths,

@@ -10,12 +10,10 @@ pub(crate) mod envoy;
 mod faulty;
 mod federation;
 mod gateway;
-mod install;
 mod load_reports;
 mod outcome;
 mod player;
 mod policies;
-mod recipe;
 mod relay;
 mod routes;
 mod security;
@@ -33,13 +31,14 @@ use portolan_topology::diagnostic::nearest;
 use tokio::time::Instant;
 
 use federation::Federation;
-use install::{InstallError, install};
 use outcome::{Outcome, Summary};
 use player::Player;
-use recipe::Recipe;
 use subject::Subject;
 
-use crate::runner::folder::RunFolder;
+pub use crate::clients::cache;
+use crate::clients::install::{InstallError, install};
+use crate::clients::recipe::{self, Recipe};
+use crate::runner::folder::{RunFolder, keep_logs};
 use crate::runner::run::Interrupts;
 use crate::terminal::Terminal;
 
@@ -71,15 +70,6 @@ pub fn subjects(only: &[String]) -> Result<Subjects, String> {
     }
     let wanted = |subject: &&Subject| only.is_empty() || only.iter().any(|name| subject.client.starts_with(name));
     Ok(Subjects(subject::ALL.iter().filter(wanted).collect()))
-}
-
-/// The folder of the user's cache for installed clients.
-pub fn cache() -> Result<PathBuf, String> {
-    let given = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let cache = given("XDG_CACHE_HOME").or_else(|| Some(given("HOME")?.join(".cache")));
-    cache.map(|cache| cache.join("portolan-interop")).ok_or_else(|| {
-        "cannot choose a directory for the clients: neither XDG_CACHE_HOME nor HOME is set; pass --cache DIR".to_owned()
-    })
 }
 
 /// Runs the suite; whether every check of each client held. Says what was found, however it went.
@@ -170,17 +160,6 @@ fn write_report(folder: &Path, outcomes: &[Outcome]) -> anyhow::Result<()> {
     let file = folder.join("report.json");
     std::fs::write(&file, serde_json::to_vec_pretty(outcomes)?)
         .with_context(|| format!("cannot write {}", file.display()))
-}
-
-/// The run's folder goes; its logs stay beside the report.
-fn keep_logs(logs: &Path, report: &Path) -> std::io::Result<()> {
-    let kept = report.join("log");
-    std::fs::create_dir_all(&kept)?;
-    for entry in std::fs::read_dir(logs)? {
-        let entry = entry?;
-        std::fs::copy(entry.path(), kept.join(entry.file_name()))?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -16,12 +16,13 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 
 use super::bootstrap::{self, Connection, EnvoyPorts};
-use super::envoy;
 use super::federation::Federation;
 use super::outcome::{Check, Outcome};
-use super::subject::{self, Kind, Role, Subject};
+use super::subject::{Kind, Subject};
 use super::tally::{Counts, Tally};
 use crate::caller::Caller;
+use crate::clients::envoy;
+use crate::clients::program::{self, Role};
 use crate::echo::CallRequest;
 use crate::echo::echo_client::EchoClient;
 use crate::runner::portolan::Portolan;
@@ -225,14 +226,14 @@ impl Player {
             Kind::Caller(language) => {
                 let target = connection.target(&service);
                 let role = Role::Caller { target: &target, rate: RATE, timeout_seconds: TIMEOUT.as_secs_f64() };
-                let (program, arguments) = subject::command(language, &role, &self.folder, &trusted);
+                let (program, arguments) = program::command(language, &role, &self.folder, Some(&trusted));
                 (bootstrap::grpc(federation, &connection).await?, program, arguments)
             }
             Kind::Server(language) => {
                 let slug = self.subject.slug();
                 let listen = listen.map_or_else(|| federation.server_address(&service), Ok)?;
                 let role = Role::Server { name: &slug, listen };
-                let (program, arguments) = subject::command(language, &role, &self.folder, &trusted);
+                let (program, arguments) = program::command(language, &role, &self.folder, Some(&trusted));
                 (bootstrap::grpc(federation, &connection).await?, program, arguments)
             }
         };

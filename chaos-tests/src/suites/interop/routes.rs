@@ -4,8 +4,9 @@
 use portolan_topology::names::ServiceId;
 
 use super::federation::{Federation, PORT};
-use super::subject::{Kind, Language, NAMESPACE, Subject};
+use super::subject::{Kind, NAMESPACE, Subject};
 use super::tally::Counts;
+use crate::clients::program::Language;
 
 /// Where calls with the header go, four fifths of the others, and the rest of them.
 pub(super) const BACKENDS: [&str; 3] = ["blue", "steady", "fresh"];

@@ -1,17 +1,14 @@
 //! The clients that the suite runs, and how each is started.
 
-use std::path::{Path, PathBuf};
-
 use portolan_topology::names::{NameError, ServiceId};
 
-use super::recipe::{self, Recipe};
 use super::security::Security;
+use crate::clients::program::Language;
+pub(super) use crate::clients::program::TRUST_STORE_PASSWORD;
+use crate::clients::recipe::{self, Recipe};
 
 /// The namespace of the suite's services: each client has one of its own, on the same pods.
 pub(super) const NAMESPACE: &str = "interop";
-
-/// Without one Java reads no certificate from a PKCS #12 file.
-pub(super) const TRUST_STORE_PASSWORD: &str = "interop";
 
 /// What a subject is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,15 +22,6 @@ pub(super) enum Kind {
         /// Over the incremental protocol, not the state of the world.
         delta: bool,
     },
-}
-
-/// What a program is written in.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Language {
-    Python,
-    Node,
-    Go,
-    Java,
 }
 
 /// What some clients cannot, and the others can.
@@ -178,53 +166,6 @@ impl Subject {
     pub(super) fn is_server(&self) -> bool {
         matches!(self.kind, Kind::Server(_))
     }
-}
-
-/// A program of ours in some language.
-#[derive(Debug)]
-pub(super) enum Role<'a> {
-    /// It calls this target.
-    Caller { target: &'a str, rate: f64, timeout_seconds: f64 },
-    /// It answers with this name at this address.
-    Server { name: &'a str, listen: std::net::SocketAddr },
-}
-
-/// The command line of a program of ours: made in `folder`, with the CA in `trust_store` for those that read no other.
-pub(super) fn command(
-    language: Language,
-    role: &Role<'_>,
-    folder: &Path,
-    trust_store: &Path,
-) -> (PathBuf, Vec<String>) {
-    let path = |path: &str| folder.join(path).display().to_string();
-    let option = |name: &str, value: &dyn std::fmt::Display| [format!("--{name}"), value.to_string()];
-    let (go, class, options) = match role {
-        Role::Caller { target, rate, timeout_seconds } => {
-            let options = [option("target", target), option("rate", rate), option("timeout", timeout_seconds)];
-            ("bin/caller", "Caller", options.concat())
-        }
-        Role::Server { name, listen } => {
-            let port = listen.port();
-            // In Java it listens everywhere, whatever it is told.
-            let listen = if language == Language::Java { option("port", &port) } else { option("listen", listen) };
-            ("bin/server", "Server", [option("name", name), listen].concat())
-        }
-    };
-    let (program, first) = match language {
-        Language::Python => (folder.join("venv/bin/python"), vec![path("caller.py")]),
-        Language::Node => (PathBuf::from("node"), vec![path("caller.js")]),
-        Language::Go => (folder.join(go), Vec::new()),
-        Language::Java => {
-            let trust = format!("-Djavax.net.ssl.trustStore={}", trust_store.display());
-            let password = format!("-Djavax.net.ssl.trustStorePassword={TRUST_STORE_PASSWORD}");
-            let classes = format!("{}:{}", path("target/classes"), path("lib/*"));
-            // Started often on a busy machine: the first compiler is enough.
-            let quick = "-XX:TieredStopAtLevel=1".to_owned();
-            let class = format!("dev.portolan.interop.{class}");
-            (PathBuf::from("java"), vec![quick, trust, password, "-cp".to_owned(), classes, class])
-        }
-    };
-    (program, first.into_iter().chain(options).collect())
 }
 
 #[cfg(test)]

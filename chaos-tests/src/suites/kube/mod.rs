@@ -14,7 +14,6 @@ mod gateway;
 mod kubelet;
 mod lease;
 mod mcs;
-mod namespace;
 mod nodes;
 mod objects;
 mod pair;
@@ -34,6 +33,7 @@ mod whole;
 use std::process::ExitCode;
 
 use super::checks;
+use crate::namespace::Namespace;
 use crate::terminal::Terminal;
 
 /// What is to be run.
@@ -87,9 +87,10 @@ pub fn run(arguments: &Arguments, terminal: &Terminal) -> anyhow::Result<ExitCod
     }
     checks::chosen(checks(), &arguments.names)?;
     // Before the tools: they may take minutes to build.
-    let network = namespace::Network::find()?;
+    // EndpointSlices reject loopback addresses, so the Pods get others that are local to the namespace.
+    let network = Namespace::unprivileged("ip route add local 10.1.0.0/16 dev lo")?;
     let tools = tools::Tools::find(arguments.bench)?;
-    let mut command = vec![namespace::INSIDE.to_owned()];
+    let mut command = vec!["kube-inside".to_owned()];
     command.extend(tools.flags());
     command.extend(arguments.bench.then(|| "--bench".to_owned()));
     command.extend(arguments.names.iter().cloned());

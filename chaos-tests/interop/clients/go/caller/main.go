@@ -1,9 +1,11 @@
 // Command caller calls Echo over xDS at a steady rate, and prints what became of the calls as JSON lines.
 //
 // The first line says which client this is. Each later line counts what ended since the one before, by backend or by error.
+// With a rate of 0 it makes one call for each line of its input instead, and prints each result with that line as its id.
 package main
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"flag"
@@ -60,6 +62,26 @@ func (t *tally) take() counts {
 	return taken
 }
 
+func callOnRequest(conn *grpc.ClientConn, limit time.Duration, say func(any) error) {
+	var printing sync.Mutex
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		result := map[string]string{"id": lines.Text()}
+		go func() {
+			ctx, cancel := context.WithTimeout(context.Background(), limit)
+			defer cancel()
+			reply := &wrapperspb.StringValue{}
+			if err := conn.Invoke(ctx, method, &emptypb.Empty{}, reply); err != nil {
+				s := status.Convert(err)
+				result["error"] = fmt.Sprintf("%v: %s", s.Code(), s.Message())
+			}
+			result["backend"] = reply.GetValue()
+			printing.Lock()
+			defer printing.Unlock()
+			say(result)
+		}()
+	}
+}
+
 func main() {
 	target := flag.String("target", "", "an xDS name")
 	rate := flag.Float64("rate", 0, "calls per second")
@@ -73,13 +95,17 @@ func main() {
 	say := json.NewEncoder(os.Stdout).Encode
 	say(map[string]string{"client": "grpc-go", "version": grpc.Version})
 
+	limit := time.Duration(*timeout * float64(time.Second))
+	if *rate == 0 {
+		callOnRequest(conn, limit, say)
+		return
+	}
 	tally := &tally{counts: none()}
 	go func() {
 		for range time.Tick(printEvery) {
 			say(tally.take())
 		}
 	}()
-	limit := time.Duration(*timeout * float64(time.Second))
 	lane := false
 	for range time.Tick(time.Duration(float64(time.Second) / *rate)) {
 		// Every second call has the header, by which a route tells them.

@@ -15,6 +15,8 @@ import io.grpc.Metadata;
 import io.grpc.Status;
 import io.grpc.stub.ClientCalls;
 import io.grpc.stub.MetadataUtils;
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
 import java.util.Map;
 import java.util.TreeMap;
 import java.util.concurrent.Executors;
@@ -26,6 +28,7 @@ import java.util.concurrent.atomic.AtomicLong;
  * Calls Echo over xDS at a steady rate, and prints what became of the calls as JSON lines.
  *
  * <p>The first line says which client this is. Each later line counts what ended since the one before, by backend or by error.
+ * With a rate of 0 it makes one call for each line of its input instead, and prints each result with that line as its id.
  */
 public final class Caller implements FutureCallback<StringValue> {
   private static final long PRINT_EVERY_MS = 100;
@@ -50,6 +53,28 @@ public final class Caller implements FutureCallback<StringValue> {
     failed = new TreeMap<>();
   }
 
+  /** Prints the result of one call. */
+  private record Report(String id) implements FutureCallback<StringValue> {
+    @Override
+    public void onSuccess(StringValue backend) {
+      Lines.say(Map.of("id", id, "backend", backend.getValue()));
+    }
+
+    @Override
+    public void onFailure(Throwable cause) {
+      Status status = Status.fromThrowable(cause);
+      Lines.say(Map.of("id", id, "error", status.getCode() + ": " + status.getDescription()));
+    }
+  }
+
+  private static void call(Channel over, long timeoutMs, FutureCallback<StringValue> callback) {
+    CallOptions limits = CallOptions.DEFAULT.withDeadlineAfter(timeoutMs, TimeUnit.MILLISECONDS);
+    Futures.addCallback(
+        ClientCalls.futureUnaryCall(over.newCall(Echo.CALL, limits), Empty.getDefaultInstance()),
+        callback,
+        MoreExecutors.directExecutor());
+  }
+
   public static void main(String[] args) {
     Map<String, String> options = Lines.options(args);
     double rate = Double.parseDouble(options.get("rate"));
@@ -58,21 +83,17 @@ public final class Caller implements FutureCallback<StringValue> {
 
     ManagedChannel channel =
         Grpc.newChannelBuilder(options.get("target"), InsecureChannelCredentials.create()).build();
+    if (rate == 0) {
+      new BufferedReader(new InputStreamReader(System.in)).lines().forEach(id -> call(channel, timeoutMs, new Report(id)));
+      System.exit(0);
+    }
     Caller caller = new Caller();
     // Of every second call: a route tells them by it.
     Metadata lane = new Metadata();
     lane.put(Metadata.Key.of("lane", Metadata.ASCII_STRING_MARSHALLER), "blue");
     Channel blue = ClientInterceptors.intercept(channel, MetadataUtils.newAttachHeadersInterceptor(lane));
     AtomicLong made = new AtomicLong();
-    Runnable call =
-        () -> {
-          Channel over = made.getAndIncrement() % 2 == 0 ? channel : blue;
-          CallOptions limits = CallOptions.DEFAULT.withDeadlineAfter(timeoutMs, TimeUnit.MILLISECONDS);
-          Futures.addCallback(
-              ClientCalls.futureUnaryCall(over.newCall(Echo.CALL, limits), Empty.getDefaultInstance()),
-              caller,
-              MoreExecutors.directExecutor());
-        };
+    Runnable call = () -> call(made.getAndIncrement() % 2 == 0 ? channel : blue, timeoutMs, caller);
     ScheduledExecutorService timers = Executors.newScheduledThreadPool(2);
     timers.scheduleAtFixedRate(call, 0, Math.round(1e9 / rate), TimeUnit.NANOSECONDS);
     timers.scheduleAtFixedRate(caller::sayCounts, PRINT_EVERY_MS, PRINT_EVERY_MS, TimeUnit.MILLISECONDS);

@@ -20,7 +20,7 @@ const COMMAND_WITHIN: Duration = Duration::from_secs(420);
 
 /// Why a client cannot be had.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum InstallError {
+pub(crate) enum InstallError {
     /// A tool is missing.
     #[error("`{}` is not on the PATH: install {}", .0.program, .0.what)]
     Missing(&'static Tool),
@@ -48,7 +48,7 @@ pub(super) enum InstallError {
 }
 
 /// The folder in which `recipe` is made, below `cache`; makes it if it is not.
-pub(super) async fn install(recipe: &'static Recipe, cache: &Path) -> Result<PathBuf, InstallError> {
+pub(crate) async fn install(recipe: &'static Recipe, cache: &Path) -> Result<PathBuf, InstallError> {
     for tool in recipe.tools {
         if !on_path(tool.program) {
             return Err(InstallError::Missing(tool));

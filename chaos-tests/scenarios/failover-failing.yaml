@@ -1,0 +1,24 @@
+# The main failover region of a region without backends fails every call. Its clients move within 5 s.
+apiVersion: portolan.dev/v1alpha1
+kind: Scenario
+metadata: {name: failover-failing}
+spec:
+  topology: topologies/two-zones.yaml
+  rtt: true
+  select:
+    zone: {zone: first}
+    home: {region: first}
+    failover: {region: us-west}
+  services:
+    - name: checkout.shop
+      port: 8080
+      backendsPerZone: 3
+      latency: 10ms
+      zones: [{scope: $home, backends: 0}]
+  clients:
+    - {service: checkout.shop, within: $zone, rate: 250, kinds: [rust, grpcio, envoy]}
+  steps:
+    - {name: fault, at: 8s, errors: {scope: $failover, percent: 100}}
+  duration: 38s
+  expect:
+    - {name: recovers, after: fault, perKind: true, successPercent: {min: 99, within: 5s, minCalls: 6000}}

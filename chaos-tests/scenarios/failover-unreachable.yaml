@@ -1,0 +1,24 @@
+# A region without backends cannot reach those of its main failover region, while the control planes still talk. Its
+# clients move within 5 s.
+apiVersion: portolan.dev/v1alpha1
+kind: Scenario
+metadata: {name: failover-unreachable}
+spec:
+  topology: topologies/two-zones.yaml
+  select:
+    zone: {zone: first}
+    home: {region: first}
+    failover: {region: us-west}
+  services:
+    - name: checkout.shop
+      port: 8080
+      backendsPerZone: 3
+      latency: 10ms
+      zones: [{scope: $home, backends: 0}]
+  clients:
+    - {service: checkout.shop, within: $zone, rate: 250, kinds: [rust, grpcio, envoy]}
+  steps:
+    - {name: fault, at: 8s, partition: {from: $home, scope: $failover, what: [backends]}}
+  duration: 38s
+  expect:
+    - {name: recovers, after: fault, perKind: true, successPercent: {min: 99, within: 5s, minCalls: 6000}}

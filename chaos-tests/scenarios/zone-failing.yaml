@@ -1,0 +1,17 @@
+# A zone's backends stay Ready and fail every call. The zone's clients move within 5 s.
+apiVersion: portolan.dev/v1alpha1
+kind: Scenario
+metadata: {name: zone-failing}
+spec:
+  topology: topologies/two-zones.yaml
+  select:
+    zone: {zone: first}
+  services:
+    - {name: checkout.shop, port: 8080, backendsPerZone: 3, latency: 10ms}
+  clients:
+    - {service: checkout.shop, within: $zone, rate: 250, kinds: [rust, grpcio, envoy]}
+  steps:
+    - {name: fault, at: 8s, errors: {scope: $zone, percent: 100}}
+  duration: 38s
+  expect:
+    - {name: recovers, after: fault, perKind: true, successPercent: {min: 99, within: 5s, minCalls: 6000}}
