@@ -8,6 +8,7 @@ pub mod catalog;
 pub mod cli;
 pub mod config;
 mod exports;
+mod feedback;
 pub mod gateway;
 mod gateway_model;
 pub mod kube;

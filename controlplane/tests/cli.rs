@@ -175,7 +175,7 @@ fn a_control_plane_as_a_process() {
         String::from_utf8(output.stdout).unwrap()
     };
     assert!(ask(&["status"]).contains("\neast-a *  east    fresh"), "{}", ask(&["status"]));
-    assert_eq!(ask(&["services"]), "SERVICE  PORTS  READY  CLUSTERS  DEMAND  WATCHED\n");
+    assert_eq!(ask(&["services"]), "SERVICE  PORTS  READY  CLUSTERS  DEMAND  UTIL  WATCHED\n");
     fails(at, &["loads", "checkout.shop", "--address", admin], 1, "unknown service `checkout.shop`");
     let status: serde_json::Value = serde_json::from_str(&ask(&["status", "-o", "json"])).unwrap();
     assert_eq!(status["cluster"], "east-a");

@@ -71,7 +71,7 @@ fn services() -> LocalServices {
     let service = |id: &str, zones: &[&str]| {
         let id: ServiceId = id.parse().unwrap();
         let endpoint = |last: usize| Endpoint {
-            address: SocketAddr::from(([10, 0, 0, u8::try_from(last).unwrap()], 8080)),
+            address: SocketAddr::from(([127, 10, 0, u8::try_from(last).unwrap()], 8080)),
             weight: NonZeroU32::MIN,
             health: Health::Ready,
             shard: None,

@@ -23,14 +23,19 @@ async fn a_client_gets_what_the_manifests_say_and_explain_says_the_same() {
     let mut site = Site::new().await;
     site.write(
         "east-a",
-        &[("e1", "10.0.0.1", true), ("e1", "10.0.0.2", false), ("e1", "10.0.0.3", false), ("e2", "10.0.0.4", true)],
+        &[
+            ("e1", "127.10.0.1", true),
+            ("e1", "127.10.0.2", false),
+            ("e1", "127.10.0.3", false),
+            ("e2", "127.10.0.4", true),
+        ],
     );
     let east = site.start("east-a").await;
     let mut client = AdsClient::connect(&east, "e1", "a.shop:8080").await;
     let lines = client.next().await;
     assert_eq!(lines.len(), 2, "{lines:?}");
     assert!(lines[0].starts_with("0 e1/east-a "), "{lines:?}");
-    assert!(lines[0].ends_with(" 10.0.0.1 10.0.0.2! 10.0.0.3!"), "{lines:?}");
+    assert!(lines[0].ends_with(" 127.10.0.1 127.10.0.2! 127.10.0.3!"), "{lines:?}");
     // A third of a zone carries 1.4 thirds of its load; the next zone takes the rest.
     let weight = |line: &str| line.split(' ').nth(2).unwrap().parse::<f64>().unwrap();
     let sent = weight(&lines[0]) / (weight(&lines[0]) + weight(&lines[1]));
@@ -42,27 +47,30 @@ async fn a_client_gets_what_the_manifests_say_and_explain_says_the_same() {
     assert!((shares[0]["share"].as_f64().unwrap() - sent).abs() < 1e-9, "{shares}");
     assert_eq!(shares[0]["weight"].as_f64().unwrap(), weight(&lines[0]));
 
-    site.write("east-a", &[("e1", "10.0.0.1", false), ("e2", "10.0.0.4", true)]);
+    site.write("east-a", &[("e1", "127.10.0.1", false), ("e2", "127.10.0.4", true)]);
     let lines = client.until(|lines| lines.len() == 2 && lines[0].contains("e2/east-a")).await;
-    assert!(lines[0].ends_with(" 10.0.0.4"), "{lines:?}");
-    assert!(lines[1].ends_with(" 10.0.0.1!"), "{lines:?}");
+    assert!(lines[0].ends_with(" 127.10.0.4"), "{lines:?}");
+    assert!(lines[1].ends_with(" 127.10.0.1!"), "{lines:?}");
     east.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_clusters_endpoints_arrive_on_demand_and_outlive_its_control_plane() {
     let mut site = Site::new().await;
-    site.write("west-a", &[("w1", "10.1.0.1", true)]);
+    site.write("west-a", &[("w1", "127.11.0.1", true)]);
     let east = site.start("east-a").await;
     let west = site.start("west-a").await;
     let mut client = AdsClient::connect(&east, "e1", "a.shop:8080").await;
     let lines = client.until(|lines| !lines.is_empty()).await;
-    assert_eq!(lines, ["0 w1/west-a 10000 10.1.0.1"]);
+    assert_eq!(lines, ["0 w1/west-a 10000 127.11.0.1"]);
     west.stop().await;
     // Our own endpoints come; the other cluster's are still there behind them.
-    site.write("east-a", &[("e1", "10.0.0.1", true)]);
+    site.write("east-a", &[("e1", "127.10.0.1", true)]);
     let lines = client.until(|lines| lines.len() == 2).await;
-    assert_eq!(lines.iter().map(|line| line.split(' ').nth(3).unwrap()).collect::<Vec<_>>(), ["10.0.0.1", "10.1.0.1"]);
+    assert_eq!(
+        lines.iter().map(|line| line.split(' ').nth(3).unwrap()).collect::<Vec<_>>(),
+        ["127.10.0.1", "127.11.0.1"]
+    );
     east.stop().await;
 }
 
@@ -87,7 +95,7 @@ async fn until_nacked(of: &Running, cluster: &str, wanted: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_refuses_is_counted_wherever_status_is_asked() {
     let mut site = Site::new().await;
-    site.write("east-a", &[("e1", "10.0.0.1", true)]);
+    site.write("east-a", &[("e1", "127.10.0.1", true)]);
     let east = site.start("east-a").await;
     let west = site.start("west-a").await;
     let mut client = AdsClient::connect(&east, "e1", "a.shop:8080").await;
@@ -95,7 +103,7 @@ async fn a_client_that_refuses_is_counted_wherever_status_is_asked() {
     client.next().await;
     content.next().await;
     until_nacked(&west, "east-a", 0).await;
-    site.write("east-a", &[("e1", "10.0.0.2", true)]);
+    site.write("east-a", &[("e1", "127.10.0.2", true)]);
     client.refuse().await;
     content.next().await;
     until_nacked(&west, "east-a", 1).await;
@@ -104,11 +112,11 @@ async fn a_client_that_refuses_is_counted_wherever_status_is_asked() {
     let status = get_json(&east, "/api/v1/status").await;
     assert_eq!((&status["clients"], &status["clientsRefusing"]), (&json!(2), &json!(1)));
     // It takes what comes next…
-    site.write("east-a", &[("e1", "10.0.0.3", true)]);
-    client.until(|lines| lines.iter().any(|line| line.ends_with("10.0.0.3"))).await;
+    site.write("east-a", &[("e1", "127.10.0.3", true)]);
+    client.until(|lines| lines.iter().any(|line| line.ends_with("127.10.0.3"))).await;
     until_nacked(&west, "east-a", 0).await;
     // … and whoever has gone refuses nothing any more.
-    site.write("east-a", &[("e1", "10.0.0.4", true)]);
+    site.write("east-a", &[("e1", "127.10.0.4", true)]);
     client.refuse().await;
     until_nacked(&west, "east-a", 1).await;
     drop(client);
@@ -120,7 +128,7 @@ async fn a_client_that_refuses_is_counted_wherever_status_is_asked() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_files_at_run_time_leave_the_last_good_state_and_show() {
     let mut site = Site::new().await;
-    site.write("east-a", &[("e1", "10.0.0.1", true)]);
+    site.write("east-a", &[("e1", "127.10.0.1", true)]);
     let east = site.start("east-a").await;
     let mut client = AdsClient::connect(&east, "e1", "a.shop:8080").await;
     let before = client.next().await;
@@ -178,7 +186,7 @@ async fn a_port_in_use_ends_the_start_with_its_flag() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn questions_that_mean_nothing_are_answered_with_a_mend() {
     let mut site = Site::new().await;
-    site.write("east-a", &[("e1", "10.0.0.1", true)]);
+    site.write("east-a", &[("e1", "127.10.0.1", true)]);
     let east = site.start("east-a").await;
     let admin = east.addresses().admin;
     for (path, status, error) in [

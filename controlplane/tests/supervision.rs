@@ -197,7 +197,7 @@ async fn serves_a_change(site: &Site, client: &mut AdsClient, address: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_neither_stops_the_start_nor_stalls_updates() {
     let mut site = Site::new().await;
-    site.write("east-a", &[("e1", "10.0.0.1", true)]);
+    site.write("east-a", &[("e1", "127.10.0.1", true)]);
     let disk = Arc::new(FaultyDisk { full: &["plans", "services"], ..FaultyDisk::default() });
     // What a disk that filled up in mid-write might hold.
     disk.disk.write("plans", b"{\"format\":1,\"pla").unwrap();
@@ -205,7 +205,7 @@ async fn a_full_disk_neither_stops_the_start_nor_stalls_updates() {
     let east = start(site.config("east-a"), disk.clone()).await.unwrap();
     let mut client = AdsClient::connect(&east, "e1", "a.shop:8080").await;
     until(async || disk.writes.load(Ordering::Relaxed) > 0).await;
-    serves_a_change(&site, &mut client, "10.0.0.2").await;
+    serves_a_change(&site, &mut client, "127.10.0.2").await;
     assert_eq!(get(east.addresses().metrics, "/livez").await.0, 200);
     timeout(LIMIT, east.run_until(async {})).await.unwrap().unwrap();
 }
@@ -223,7 +223,7 @@ async fn only_a_stalled_stage_fails_liveness() {
 
     // In all three sites west-a never starts, and its port accepts connections without answering.
     let mut disk_site = Site::new().await;
-    disk_site.write("east-a", &[("e1", "10.0.0.1", true)]);
+    disk_site.write("east-a", &[("e1", "127.10.0.1", true)]);
     let disk = Arc::new(FaultyDisk::default());
     let hung_disk = start(disk_site.config("east-a"), disk.clone()).await.unwrap();
     let mut client = AdsClient::connect(&hung_disk, "e1", "a.shop:8080").await;
@@ -234,7 +234,7 @@ async fn only_a_stalled_stage_fails_liveness() {
         wait();
     });
     let writes = disk.writes.load(Ordering::Relaxed);
-    serves_a_change(&disk_site, &mut client, "10.0.0.2").await;
+    serves_a_change(&disk_site, &mut client, "127.10.0.2").await;
     until(async || disk.writes.load(Ordering::Relaxed) > writes).await;
 
     let mut kube_site = Site::new().await;
@@ -246,7 +246,7 @@ async fn only_a_stalled_stage_fails_liveness() {
 
     // The catalog cannot replace an answer while a reader holds it.
     let mut site = Site::new().await;
-    site.write("east-a", &[("e1", "10.0.0.1", true)]);
+    site.write("east-a", &[("e1", "127.10.0.1", true)]);
     let stalled = site.start("east-a").await;
     let place = serde_json::json!({"region": "east", "zone": "e1", "cluster": "east-a"});
     let (service, place) = ("a.shop".parse().unwrap(), serde_json::from_value(place).unwrap());
@@ -256,7 +256,7 @@ async fn only_a_stalled_stage_fails_liveness() {
         let _answer = answer.borrow();
         wait();
     });
-    site.write("east-a", &[("e1", "10.0.0.2", true)]);
+    site.write("east-a", &[("e1", "127.10.0.2", true)]);
     let livez = async || get(stalled.addresses().metrics, "/livez").await;
     until(async || matches!(livez().await, (503, text) if text.contains("stalled: catalog has made no progress for ")))
         .await;
@@ -264,7 +264,7 @@ async fn only_a_stalled_stage_fails_liveness() {
     for healthy in [&hung_disk, &no_api_server] {
         assert_eq!(get(healthy.addresses().metrics, "/livez").await, (200, "ok\n".to_owned()));
     }
-    serves_a_change(&disk_site, &mut client, "10.0.0.3").await;
+    serves_a_change(&disk_site, &mut client, "127.10.0.3").await;
     drop((catalog_blocks, disk_hangs));
     until(async || livez().await.0 == 200).await;
     for running in [stalled, hung_disk, no_api_server] {

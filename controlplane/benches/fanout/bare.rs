@@ -89,7 +89,7 @@ fn assignment(change: usize) -> Vec<u8> {
         })),
         ..LbEndpoint::default()
     };
-    let addresses = (1..ENDPOINTS).map(|number| format!("10.0.0.{number}")).chain([marker::address(change)]);
+    let addresses = (1..ENDPOINTS).map(|number| format!("127.10.0.{number}")).chain([marker::address(change)]);
     let locality =
         LocalityLbEndpoints { lb_endpoints: addresses.map(endpoint).collect(), ..LocalityLbEndpoints::default() };
     let assignment = ClusterLoadAssignment {

@@ -19,12 +19,13 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use crate::frames::{Framer, Response, request};
 use crate::http2::{Connection, Outgoing};
 use crate::server::{Server, Site};
 
-const PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources";
+pub(crate) const PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources";
 pub(crate) const LDS: &[u8] = b"type.googleapis.com/envoy.config.listener.v3.Listener";
 pub(crate) const RDS: &[u8] = b"type.googleapis.com/envoy.config.route.v3.RouteConfiguration";
 pub(crate) const CDS: &[u8] = b"type.googleapis.com/envoy.config.cluster.v3.Cluster";
@@ -130,23 +131,30 @@ impl Dial {
 
     /// Opens one connection and this many streams on it. They run until the end of the runtime.
     pub(crate) async fn open(self, streams: usize, seen: Rc<Seen>) {
+        match self.tls {
+            None => speak(self.connect().await, streams, seen).await,
+            Some(_) => speak(Box::pin(self.connect_tls()).await, streams, seen).await,
+        }
+    }
+
+    async fn connect(&self) -> TcpStream {
         #[expect(clippy::disallowed_methods, reason = "a benchmark's clients are outside of the control plane")]
         let tcp = TcpStream::connect(self.address).await.unwrap();
         tcp.set_nodelay(true).unwrap();
-        match self.tls {
-            None => speak(tcp, streams, seen).await,
-            Some(tls) => {
-                let name = ServerName::try_from("localhost").unwrap();
-                speak(Box::pin(tls.connect(name, tcp)).await.unwrap(), streams, seen).await;
-            }
-        }
+        tcp
+    }
+
+    pub(crate) async fn connect_tls(&self) -> TlsStream<TcpStream> {
+        let name = ServerName::try_from("localhost").unwrap();
+        self.tls.as_ref().unwrap().connect(name, self.connect().await).await.unwrap()
     }
 }
 
 async fn speak(mut io: impl AsyncRead + AsyncWrite + Unpin, streams: usize, seen: Rc<Seen>) {
     let mut out = Outgoing::default();
     let (type_url, name) = ORDER[0];
-    let mut connection = Connection::open(PATH, streams, &request(Some(&node()), type_url, name, b"", b""), &mut out);
+    let first = request(Some(&node()), type_url, name, b"", b"");
+    let mut connection = Connection::open(&vec![(PATH, &first[..]); streams], &mut out);
     let mut clients: Vec<_> = (0..streams).map(|_| Client::default()).collect();
     loop {
         io.write_all(&std::mem::take(&mut out.0)).await.unwrap();
@@ -219,7 +227,7 @@ impl Client {
 
 /// The endpoint whose address says which change it is of.
 pub(crate) mod marker {
-    const NETWORK: &str = "10.99.";
+    const NETWORK: &str = "127.99.";
 
     pub(crate) fn address(change: usize) -> String {
         format!("{NETWORK}{}.{}", change / 250, change % 250)

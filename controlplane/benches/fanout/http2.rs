@@ -24,7 +24,7 @@ const INITIAL_WINDOW_SIZE: u16 = 4;
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
-/// A connection whose streams, numbered from 0, all call one method.
+/// A connection whose streams are numbered from 0.
 pub(crate) struct Connection {
     /// The beginning of a frame.
     partial: Vec<u8>,
@@ -61,33 +61,37 @@ fn id(stream: usize) -> u32 {
     u32::try_from(2 * stream + 1).unwrap()
 }
 
+fn headers(path: &str) -> Vec<u8> {
+    let mut headers = Vec::new();
+    for header in [
+        [":method", "POST"],
+        [":scheme", "http"],
+        [":authority", "bench"],
+        [":path", path],
+        ["content-type", "application/grpc"],
+        ["te", "trailers"],
+    ] {
+        // A literal that the server is to keep in its table, as gRPC's clients have it do (RFC 7541, section 6.2.1).
+        headers.push(0x40);
+        for text in header {
+            headers.put_i8(text.len().try_into().unwrap());
+            headers.put_slice(text.as_bytes());
+        }
+    }
+    headers
+}
+
 impl Connection {
-    /// Begins one with so many calls of `path`, each with its `first` message.
-    pub(crate) fn open(path: &str, streams: usize, first: &[u8], out: &mut Outgoing) -> Self {
+    /// Begins one with these calls, each a path and the first message.
+    pub(crate) fn open(calls: &[(&str, &[u8])], out: &mut Outgoing) -> Self {
         out.0.put_slice(PREFACE);
         out.frame(SETTINGS, 0, 0, &[&INITIAL_WINDOW_SIZE.to_be_bytes()[..], &STREAM_WINDOW.to_be_bytes()].concat());
         out.frame(WINDOW_UPDATE, 0, 0, &CONNECTION_WINDOW.to_be_bytes());
-        let mut headers = Vec::new();
-        for header in [
-            [":method", "POST"],
-            [":scheme", "http"],
-            [":authority", "bench"],
-            [":path", path],
-            ["content-type", "application/grpc"],
-            ["te", "trailers"],
-        ] {
-            // A literal that the server is to keep in its table, as gRPC's clients have it do (RFC 7541, section 6.2.1).
-            headers.push(0x40);
-            for text in header {
-                headers.put_i8(text.len().try_into().unwrap());
-                headers.put_slice(text.as_bytes());
-            }
-        }
-        for stream in 0..streams {
-            out.frame(HEADERS, END_HEADERS, id(stream), &headers);
+        for (stream, (path, first)) in calls.iter().enumerate() {
+            out.frame(HEADERS, END_HEADERS, id(stream), &headers(path));
             out.data(stream, first);
         }
-        Self { partial: Vec::new(), used: (0, vec![0; streams]) }
+        Self { partial: Vec::new(), used: (0, vec![0; calls.len()]) }
     }
 
     /// Takes what was read, and hands each stream's data to `take`.

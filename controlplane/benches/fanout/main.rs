@@ -15,6 +15,7 @@ mod bare;
 mod client;
 mod frames;
 mod http2;
+mod reports;
 mod server;
 mod start;
 mod streams;
@@ -56,6 +57,8 @@ enum Case {
     Mtls,
     /// A control plane with 10,000 endpoints in 1,000 services
     Start,
+    /// Load reports from 5,000 clients each second, for five services each, with mutual TLS
+    Reports,
     /// What is measured of `shared` and `single`, of a bare tonic server that sends everybody the same bytes
     Bare,
 }
@@ -82,6 +85,10 @@ fn main() -> ExitCode {
                     let case = streams::Case { name, streams: STREAMS, per_connection, speaks: Speaks::Bare };
                     results.insert(name.to_owned(), streams::run(&case).to_json());
                 }
+                continue;
+            }
+            Case::Reports => {
+                results.insert("reports_cpu_percent".to_owned(), json!(reports::run(STREAMS)));
                 continue;
             }
             Case::Start => {

@@ -145,13 +145,17 @@ impl Server {
 
     /// How many resources it has encoded.
     pub(crate) fn encodes(&self) -> u64 {
+        self.counter("portolan_xds_encodes_total")
+    }
+
+    /// The value of a series of `/metrics`.
+    pub(crate) fn counter(&self, series: &str) -> u64 {
         let Some(metrics) = self.metrics else { return 0 };
         let mut stream = TcpStream::connect(metrics).unwrap();
         stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: bench\r\nconnection: close\r\n\r\n").unwrap();
         let mut text = String::new();
         stream.read_to_string(&mut text).unwrap();
-        let line = text.lines().find(|line| line.starts_with("portolan_xds_encodes_total ")).unwrap();
-        line.split(' ').nth(1).unwrap().parse().unwrap()
+        text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')).unwrap().parse().unwrap()
     }
 }
 

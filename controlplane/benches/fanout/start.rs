@@ -47,7 +47,7 @@ async fn start(site: &Site) -> (Duration, u64) {
     (took, server.memory())
 }
 
-fn manifest(service: usize) -> String {
+pub(crate) fn manifest(service: usize) -> String {
     let mut text = format!(
         "\
 apiVersion: v1
@@ -64,8 +64,8 @@ endpoints:
 "
     );
     for endpoint in 1..=PER_SERVICE {
-        let (high, low) = (service / 250, service % 250);
-        let _ = writeln!(text, "- {{addresses: [10.{high}.{low}.{endpoint}], zone: a, conditions: {{ready: true}}}}");
+        let (high, low) = (10 + service / 250, service % 250);
+        let _ = writeln!(text, "- {{addresses: [127.{high}.{low}.{endpoint}], zone: a, conditions: {{ready: true}}}}");
     }
     text
 }

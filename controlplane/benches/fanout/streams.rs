@@ -88,7 +88,7 @@ ports: [{port: 9090}]
 endpoints:
 "
     .to_owned();
-    let addresses = (1..ENDPOINTS).map(|number| format!("10.0.0.{number}")).chain([marker::address(change)]);
+    let addresses = (1..ENDPOINTS).map(|number| format!("127.10.0.{number}")).chain([marker::address(change)]);
     for address in addresses {
         let _ = writeln!(text, "- {{addresses: [{address}], zone: a, conditions: {{ready: true}}}}");
     }

@@ -12,7 +12,8 @@ const OF_CASES: [(&str, [Option<f64>; 3]); 6] = [
     ("idle_stream_bytes", [Some(22_000.0), Some(55_000.0), Some(80_000.0)]),
 ];
 /// The same of the figures that are of no case.
-const OF_ALL: [(&str, f64); 3] = [("encodes_per_change", 1.0), ("endpoint_bytes", 300.0), ("start_10k_ms", 5_000.0)];
+const OF_ALL: [(&str, f64); 4] =
+    [("reports_cpu_percent", 25.0), ("encodes_per_change", 1.0), ("endpoint_bytes", 300.0), ("start_10k_ms", 5_000.0)];
 const CASES: [&str; 3] = ["shared", "single", "mtls"];
 /// The cases of the bare server, which nothing is wanted of.
 const BARE: [&str; 2] = ["bare_shared", "bare_single"];

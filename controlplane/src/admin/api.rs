@@ -10,7 +10,10 @@ use portolan_topology::names::{ClusterName, Locality, ServiceId, ZoneName};
 use serde::Deserialize;
 
 use super::Admin;
-use super::model::{Clients, ClusterExplained, Endpoints, EndpointsOf, Explained, Extended, Loads, Services, Status};
+use super::model::{
+    Clients, ClusterExplained, Endpoints, EndpointsOf, Explained, Extended, Loads, PlanBasis, ServiceTotals, Services,
+    Status,
+};
 use crate::catalog::served::Query;
 use crate::policy::Refusal;
 use crate::resources::name::ResourceName;
@@ -35,7 +38,7 @@ async fn clients(State(admin): State<Arc<Admin>>) -> Json<Clients> {
     Json(admin.clients())
 }
 
-async fn services(State(admin): State<Arc<Admin>>) -> Json<Services> {
+async fn services(State(admin): State<Arc<Admin>>) -> Json<Extended<Services, ServiceTotals>> {
     Json(admin.services())
 }
 
@@ -77,7 +80,7 @@ async fn explain(
     State(admin): State<Arc<Admin>>,
     Path(service): Path<String>,
     Parameters(from): Parameters<From>,
-) -> Result<Json<Explained>, Refusal> {
+) -> Result<Json<Extended<Explained, PlanBasis>>, Refusal> {
     if from.from.is_none() {
         return Err(Refusal::invalid("the client's zone is required: add `from`, such as ?from=us-east-1a"));
     }
@@ -85,7 +88,8 @@ async fn explain(
     let explained = admin.catalog.explain(&query).ok_or_else(|| admin.unknown_service(&service))?;
     let routes = admin.xds.services().routes(&query.service).filter(|_| query.client.cluster == admin.cluster);
     let routes = routes.and_then(|routes| Some(routes.of(explained.port, query.scope)?.len()));
-    Ok(Json(Explained {
+    let extension = admin.basis(&query, explained.port);
+    let base = Explained {
         routes: routes.unwrap_or_default(),
         service: query.service,
         port: explained.port,
@@ -94,7 +98,8 @@ async fn explain(
         plan: explained.plan,
         duplicates: explained.duplicates,
         waiting: explained.waiting,
-    }))
+    };
+    Ok(Json(Extended { base, extension }))
 }
 
 async fn explain_cluster(
@@ -150,7 +155,7 @@ impl Admin {
     }
 
     fn unknown_service(&self, name: &str) -> Refusal {
-        let services = self.services().services;
+        let services = self.services().base.services;
         let known: Vec<String> = services.iter().map(|service| service.service.to_string()).collect();
         let host = name.split_once(':').map_or(name, |(host, _)| host);
         let is_known = host.parse::<ServiceId>().is_ok_and(|id| services.iter().any(|service| service.service == id));

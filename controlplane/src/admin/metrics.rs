@@ -3,14 +3,18 @@
 use std::fmt;
 use std::sync::Arc;
 
+use portolan_topology::estimate::Evidence;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
 use super::Admin;
-use super::model::{Extended, Extension, Status};
+use super::model::{Extended, Extension, PathShown, Status};
 use crate::xds::counters::Counts;
+
+/// The most paths that get series of their own.
+const MAX_PATHS: usize = 100;
 
 type Labels = Vec<(&'static str, String)>;
 
@@ -74,15 +78,24 @@ impl Admin {
         let Extended { base: status, extension } = self.status();
         let mut metrics = of_status(&status, &extension);
         metrics.extend(of_fleet(&extension));
+        metrics.extend(of_paths(&extension.paths));
         metrics.extend(of_xds(self.xds.counts(), self.xds.encodes()));
         metrics.push(Metric {
             name: "portolan_load_reports",
-            help: "Load reports for one service and locality, by whether they were accepted or dropped",
+            help: "Load reports for one service and locality, by whether they were accepted, dropped or invalid",
             values: Values::Counter(vec![
                 (vec![("result", "taken".to_owned())], self.loads.reports()),
                 (vec![("result", "dropped".to_owned())], self.loads.dropped()),
+                (vec![("result", "invalid".to_owned())], self.loads.invalid()),
             ]),
         });
+        metrics.push(Metric {
+            name: "portolan_unsubscribed_load_reports",
+            help: "Accepted load reports that plans ignore, because their client does not subscribe to the service",
+            values: Values::Counter(vec![(Labels::new(), self.feedback.feed.unsubscribed())]),
+        });
+        let overrides = extension.overrides.iter().filter(|it| it.cluster == self.cluster).count();
+        metrics.push(gauge("portolan_local_overrides", "Local overrides in effect in this cluster", overrides as f64));
         let ports = [("xds", &self.xds_refusals), ("peer", self.federation.refusals())];
         let refusals = ports.iter().flat_map(|(port, refusals)| {
             let labels = |reason: &'static str| vec![("port", (*port).to_owned()), ("reason", reason.to_owned())];
@@ -233,6 +246,51 @@ fn of_fleet(extension: &Extension) -> Vec<Metric> {
     ]
 }
 
+fn of_paths(paths: &[PathShown]) -> Vec<Metric> {
+    let count = |state: &str| {
+        (vec![("state", state.to_owned())], paths.iter().filter(|path| path.state() == state).count() as f64)
+    };
+    let (mut shares, mut errors, mut latencies) = (Vec::new(), Vec::new(), Vec::new());
+    for path in paths.iter().take(MAX_PATHS) {
+        let PathShown { status, .. } = path;
+        let labels = |name, value: &str| {
+            let (source, destination) = (status.source.to_string(), status.destination.to_string());
+            vec![
+                ("service", path.name().to_string()),
+                ("source", source),
+                ("destination", destination),
+                (name, value.to_owned()),
+            ]
+        };
+        let compared = |own, reference| [(labels("of", "path"), own), (labels("of", "reference"), reference)];
+        shares.push((labels("state", path.state()), status.share));
+        match status.evidence {
+            Evidence::Errors { ratio, reference } => errors.extend(compared(ratio, reference)),
+            Evidence::Latency { seconds, reference } => latencies.extend(compared(seconds, reference)),
+            _ => {}
+        }
+    }
+    let family = |name, help, values| Metric { name, help, values: Values::Gauge(values) };
+    vec![
+        family(
+            "portolan_unhealthy_paths",
+            "Paths of this cluster's clients that are not healthy",
+            ["suspect", "degraded", "unreachable", "recovering"].map(count).into(),
+        ),
+        family("portolan_path_share", "The fraction of its source's calls that an unhealthy path gets", shares),
+        family(
+            "portolan_path_error_ratio",
+            "The fraction of calls that fail on an unhealthy path, and on what it is compared with",
+            errors,
+        ),
+        family(
+            "portolan_path_latency_seconds",
+            "The mean duration of calls on an unhealthy path, and on what it is compared with",
+            latencies,
+        ),
+    ]
+}
+
 fn of_xds(counts: Counts, encodes: u64) -> Vec<Metric> {
     // The counters' own names serve: they are the fields of one struct.
     let Ok(serde_json::Value::Object(fields)) = serde_json::to_value(counts) else { return Vec::new() };
@@ -297,6 +355,23 @@ mod tests {
                 r#"portolan_policy_replication_lag_entries{cluster="b"} 3.0"#,
             ]
         );
+    }
+
+    #[test]
+    fn all_unhealthy_paths_are_counted_and_a_bounded_number_show_their_evidence() {
+        let paths: Vec<_> = (1..=150).map(|port| crate::feedback::paths::tests::degraded(port, "a", "b")).collect();
+        let shown = text(of_paths(&paths));
+        let path = r#"service="checkout.shop:1",source="a/use1-a",destination="b/use1-a""#;
+        for line in [
+            r#"portolan_unhealthy_paths{state="degraded"} 150.0"#.to_owned(),
+            r#"portolan_unhealthy_paths{state="unreachable"} 0.0"#.to_owned(),
+            format!(r#"portolan_path_share{{{path},state="degraded"}} 0.005"#),
+            format!(r#"portolan_path_error_ratio{{{path},of="path"}} 0.31"#),
+            format!(r#"portolan_path_error_ratio{{{path},of="reference"}} 0.001"#),
+        ] {
+            assert!(shown.lines().any(|it| it == line), "{line}\n{shown}");
+        }
+        assert_eq!(shown.lines().filter(|line| line.starts_with("portolan_path_share")).count(), MAX_PATHS);
     }
 
     #[test]

@@ -29,6 +29,7 @@ use tokio::time::Instant;
 
 use crate::catalog::LiveCatalog;
 use crate::config::Network;
+use crate::feedback::Feedback;
 use crate::gateway::conditions::Statuses;
 use crate::kube::api::mirror::Forbidden;
 use crate::liveness::Liveness;
@@ -66,6 +67,7 @@ pub(crate) struct Admin {
     pub(crate) federation: Arc<Federation>,
     pub(crate) xds: XdsServer,
     pub(crate) loads: Arc<LoadStore>,
+    pub(crate) feedback: Feedback,
     pub(crate) xds_refusals: Arc<Refusals>,
 }
 

@@ -7,14 +7,17 @@ use jiff::Timestamp;
 use portolan_federation::model::NodeShown;
 use portolan_federation::policy::Voter;
 use portolan_federation::tls::ClientCertificates;
+use portolan_topology::feedback::{Limit, Modes};
 use portolan_topology::names::{ClusterName, Locality, NodeName, RegionName, ServiceId, ZoneName};
-use portolan_topology::plan::Plan;
+use portolan_topology::plan::{Load, Plan};
 use portolan_topology::service::{Endpoint, Port};
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Duplicate;
+pub use crate::feedback::paths::PathShown;
 use crate::gateway::conditions::{GatewayStatus, Trouble};
+use crate::overrides::LocalOverride;
 use crate::ports::Addresses;
 use crate::source::SourceStatus;
 use crate::topology_file::TopologyStatus;
@@ -76,16 +79,17 @@ pub struct Status {
     pub clients_refusing: u32,
 }
 
-/// A response with the fields of [`Extension`] beside its own: `GET /api/v1/status` and `GET /api/v1/explain/cluster/NAME`.
+/// A response with the fields that were added to it after the first release. `GET /api/v1/status` and
+/// `GET /api/v1/explain/cluster/NAME` add an [`Extension`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Extended<T> {
+pub struct Extended<T, E = Extension> {
     /// The fields that every version returns.
     #[serde(flatten)]
     pub base: T,
     /// The fields that were added since.
     #[serde(flatten)]
-    pub extension: Extension,
+    pub extension: E,
 }
 
 /// Status fields that were added after the first release. Each has its default if the server is older.
@@ -97,6 +101,58 @@ pub struct Extension {
     pub no_quorum: bool,
     /// The control plane of every cluster, including this one.
     pub fleet: BTreeMap<ClusterName, ControlPlaneShown>,
+    /// The paths of this cluster's clients that are not healthy.
+    pub paths: Vec<PathShown>,
+    /// The local overrides of this cluster, and those that other clusters gossip.
+    pub overrides: Vec<LocalOverride>,
+}
+
+/// The fields that `GET /api/v1/explain/SERVICE` adds to [`Explained`]: what the plan is based on.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct PlanBasis {
+    /// Whether path health and capacity estimates are enforced for this port.
+    pub modes: Modes,
+    /// First attempts per second of the clients in this locality, if they report any.
+    pub demand: Option<f64>,
+    /// The planned load of all clients on each destination, with its capacity and the constraint that binds there.
+    pub loads: Vec<Load>,
+    /// The paths from this locality that are not healthy, if its clients are served here.
+    pub paths: Vec<PathShown>,
+    /// The limits that the plan obeys.
+    pub limits: Vec<LimitShown>,
+}
+
+/// A limit on the share of one destination.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LimitShown {
+    /// The destination.
+    pub destination: Locality,
+    /// The limit.
+    #[serde(flatten)]
+    pub limit: Limit,
+}
+
+/// The fields that `GET /api/v1/services` adds to [`Services`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct ServiceTotals {
+    /// For each service that some cluster's clients call.
+    pub totals: BTreeMap<ServiceId, ServiceTotal>,
+}
+
+/// A service's figures over all clusters, in requests per second.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct ServiceTotal {
+    /// First attempts.
+    pub demand: f64,
+    /// What the ready endpoints can serve, as far as that is configured or estimated.
+    pub capacity: Option<f64>,
 }
 
 /// The software of a cluster's control plane, and how far its state lags.

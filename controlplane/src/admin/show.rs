@@ -8,17 +8,19 @@ use portolan_federation::model::{PolicyStanding, RemoteCluster, Role, Unreachabl
 use portolan_federation::policy::Progress;
 use portolan_federation::tls::CertificateStatus;
 use portolan_topology::names::{ClusterName, ServiceId};
-use portolan_topology::service::{EndpointCounts, LocalService, LocalServices, Port};
+use portolan_topology::service::{EndpointCounts, LocalService, Port};
 use portolan_topology::view::Liveness;
 use tokio::time::Instant;
 
 use super::Admin;
 use super::model::{
     CertificateShown, ClientShown, Clients, ClusterExplained, ClusterShown, ControlPlaneShown, Extended, Extension,
-    PolicyOfCluster, PolicyShown, ReadyOfTotal, ServiceShown, Services, Status, SubscriptionShown, TopologyShown,
-    UnreachableShown,
+    LimitShown, PlanBasis, PolicyOfCluster, PolicyShown, ReadyOfTotal, ServiceShown, ServiceTotal, ServiceTotals,
+    Services, Status, SubscriptionShown, TopologyShown, UnreachableShown,
 };
-use crate::catalog::{Demand, Inputs};
+use crate::catalog::served::Query;
+use crate::catalog::usage::Usages;
+use crate::catalog::{Basis, Inputs, PlanKey};
 use crate::xds::clients::{ClientState, SubscriptionState};
 use crate::xds::protocol::holding::SyncState;
 
@@ -75,7 +77,20 @@ impl Admin {
     }
 
     fn extension(&self, inputs: &Inputs) -> Extension {
-        extension(&self.federation.fleet().borrow(), &self.federation.policy().progress(), inputs)
+        let extension = extension(&self.federation.fleet().borrow(), &self.federation.policy().progress(), inputs);
+        Extension { paths: self.feedback.paths.borrow().to_vec(), overrides: self.overrides.list(), ..extension }
+    }
+
+    /// What the plan for `query` is based on.
+    pub(super) fn basis(&self, query: &Query, port: u16) -> PlanBasis {
+        let key = PlanKey { service: query.service.clone(), port, scope: query.scope, client: query.client.clone() };
+        let Basis { modes, demand, loads, limits } = self.catalog.basis(&key);
+        let mut paths = self.feedback.paths.borrow().to_vec();
+        paths.retain(|it| {
+            (&it.service, it.port, it.scope, &it.status.source) == (&key.service, port, key.scope, &key.client)
+        });
+        let limits = limits.into_iter().map(|(destination, limit)| LimitShown { destination, limit }).collect();
+        PlanBasis { modes, demand, loads, paths, limits }
     }
 
     fn certificate(&self) -> CertificateShown {
@@ -92,7 +107,9 @@ impl Admin {
         let strays = inputs.remote.clusters.keys().filter(|name| !known.contains(name) && **name != self.cluster);
         let others =
             others.chain(strays).map(|name| other_cluster(inputs, name, extension.lagging_ms(name), leader.as_deref()));
-        std::iter::once(self.own_cluster(inputs)).chain(others).collect()
+        let usages = self.catalog.usages();
+        let clusters = std::iter::once(self.own_cluster(inputs)).chain(others);
+        clusters.map(|it| ClusterShown { utilization_percent: utilization(&usages, &it.name), ..it }).collect()
     }
 
     fn own_cluster(&self, inputs: &Inputs) -> ClusterShown {
@@ -111,7 +128,7 @@ impl Admin {
             services: inputs.local.services.len(),
             ready: sum.ready,
             total: sum.total,
-            utilization_percent: utilization(own_capacities(&inputs.local), &inputs.demand),
+            utilization_percent: None,
             policy: standing
                 .role
                 .map(|role| PolicyOfCluster { revision: standing.revision, role: role_name(role).to_owned() }),
@@ -147,8 +164,8 @@ impl Admin {
         }
     }
 
-    pub(super) fn services(&self) -> Services {
-        let inputs = self.catalog.inputs();
+    pub(super) fn services(&self) -> Extended<Services, ServiceTotals> {
+        let (inputs, usages) = (self.catalog.inputs(), self.catalog.usages());
         let mut services: BTreeMap<ServiceId, ServiceShown> = BTreeMap::new();
         let watched: BTreeSet<ServiceId> = self.catalog.watched();
         let mut add = |id: &ServiceId, ports: &[Port], cluster: &ClusterName, counts: ReadyOfTotal| {
@@ -157,7 +174,7 @@ impl Admin {
                 ports: ports.to_vec(),
                 clusters: BTreeMap::new(),
                 watched: watched.contains(id),
-                demand: demand(&inputs, id),
+                demand: usages.get(id).and_then(|clusters| clusters.get(&self.cluster)?.demand),
             });
             shown.clusters.insert(cluster.clone(), counts);
         };
@@ -169,7 +186,18 @@ impl Admin {
                 add(id, &service.ports, &remote.name, remote_counts(remote, id));
             }
         }
-        Services { services: services.into_values().collect() }
+        let totals = usages.into_iter().map(|(id, clusters)| {
+            let demand = clusters.values().filter_map(|usage| usage.demand).sum();
+            (
+                id,
+                ServiceTotal {
+                    demand,
+                    capacity: clusters.values().filter_map(|usage| usage.capacity).reduce(|a, b| a + b),
+                },
+            )
+        });
+        let extension = ServiceTotals { totals: totals.collect() };
+        Extended { base: Services { services: services.into_values().collect() }, extension }
     }
 }
 
@@ -186,7 +214,7 @@ fn extension(fleet: &Fleet, raft: &Progress, inputs: &Inputs) -> Extension {
         };
         (name.clone(), shown)
     });
-    Extension { no_quorum: raft.no_quorum, fleet: fleet.collect() }
+    Extension { no_quorum: raft.no_quorum, fleet: fleet.collect(), ..Extension::default() }
 }
 
 fn other_cluster(inputs: &Inputs, name: &ClusterName, lagging_ms: Option<u64>, leader: Option<&str>) -> ClusterShown {
@@ -211,19 +239,13 @@ fn other_cluster(inputs: &Inputs, name: &ClusterName, lagging_ms: Option<u64>, l
         services: remote.map_or(0, |remote| remote.services.len()),
         ready: sum.ready,
         total: sum.total,
-        utilization_percent: remote.and_then(|remote| utilization(told_capacities(remote), &remote.demand)),
+        utilization_percent: None,
         policy: remote
             .and_then(|remote| remote.policy)
             .map(|standing| standing_shown(standing, leader == Some(name.as_str()))),
         topology: hash.map(short),
         nacked: remote.and_then(|remote| remote.nacked),
     }
-}
-
-fn demand(inputs: &Inputs, id: &ServiceId) -> Option<f64> {
-    let mut rates = inputs.demand.iter().filter(|((service, _), _)| service == id).map(|(_, rate)| *rate).peekable();
-    rates.peek()?;
-    Some(rates.sum())
 }
 
 fn local_counts(service: &LocalService) -> ReadyOfTotal {
@@ -245,29 +267,12 @@ fn add(a: ReadyOfTotal, b: ReadyOfTotal) -> ReadyOfTotal {
     ReadyOfTotal { ready: a.ready + b.ready, total: a.total + b.total }
 }
 
-/// What a cluster's clients ask for against what its ready endpoints can serve, as far as `capacities`, by service and
-/// zone, are known.
-fn utilization<'a>(capacities: impl Iterator<Item = (&'a ServiceId, f64)>, demand: &Demand) -> Option<u32> {
-    let (mut capacity, mut known) = (0.0, BTreeSet::new());
-    for (service, of_zone) in capacities {
-        capacity += of_zone;
-        known.insert(service);
-    }
-    let mut rates = demand.iter().filter(|((service, _), _)| known.contains(service)).map(|(_, rate)| *rate).peekable();
-    rates.peek()?;
-    (capacity > 0.0).then(|| (100.0 * rates.sum::<f64>() / capacity).round() as u32)
-}
-
-fn own_capacities(local: &LocalServices) -> impl Iterator<Item = (&ServiceId, f64)> {
-    local.services.iter().flat_map(|(id, service)| {
-        let zones = service.of_first_port().into_iter().flat_map(|zones| zones.values());
-        zones.filter_map(move |endpoints| Some((id, service.capacity_of(EndpointCounts::of(endpoints))?)))
-    })
-}
-
-fn told_capacities(remote: &RemoteCluster) -> impl Iterator<Item = (&ServiceId, f64)> {
-    let services = remote.services.iter();
-    services.flat_map(|(id, service)| service.zones.values().filter_map(move |fact| Some((id, fact.capacity?))))
+/// The demand of a cluster's clients as a percentage of its capacity, over the called services whose capacity is known.
+fn utilization(usages: &Usages, cluster: &ClusterName) -> Option<u32> {
+    let known = usages.values().filter_map(|clusters| clusters.get(cluster));
+    let known = known.filter_map(|usage| Some((usage.demand.unwrap_or(0.0), usage.capacity?)));
+    let (demand, capacity) = known.fold((0.0, 0.0), |sum, (demand, capacity)| (sum.0 + demand, sum.1 + capacity));
+    (capacity > 0.0).then(|| (100.0 * demand / capacity).round() as u32)
 }
 
 fn unreachable(Unreachable { address, since, why }: Unreachable) -> UnreachableShown {
@@ -336,6 +341,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::catalog::Demand;
+    use crate::catalog::usage::usages;
     use crate::policy::drain::fixtures::inputs;
 
     #[tokio::test(start_paused = true)]
@@ -374,18 +381,24 @@ mod tests {
         let mut inputs = inputs(&["use1-a/a", "use1-b/b"], &[]);
         let rate = |service: &str, rate| ((service.parse().unwrap(), None), rate);
         let demand = Demand::from([rate("checkout.shop", 50.0), rate("cart.shop", 20_000.0)]);
-        let mut remote = inputs.remote.clusters.values().next().unwrap().as_ref().clone();
-        assert_eq!(utilization(own_capacities(&inputs.local), &demand), None);
-        assert_eq!(utilization(told_capacities(&remote), &demand), None);
+        let shown = |inputs: &Inputs| {
+            let usages = usages(inputs, &Default::default(), Timestamp::UNIX_EPOCH);
+            ["use1-a", "use1-b"].map(|name| utilization(&usages, &name.parse().unwrap()))
+        };
+        fn remote(inputs: &mut Inputs) -> &mut RemoteCluster {
+            Arc::make_mut(Arc::make_mut(&mut inputs.remote).clusters.get_mut(&"use1-b".parse().unwrap()).unwrap())
+        }
+        (inputs.demand, remote(&mut inputs).demand) = (Arc::new(demand.clone()), demand);
+        assert_eq!(shown(&inputs), [None, None]);
 
         for service in Arc::make_mut(&mut inputs.local).services.values_mut() {
             Arc::make_mut(service).capacity = NonZeroU32::new(200);
         }
-        for fact in remote.services.values_mut().flat_map(|service| service.zones.values_mut()) {
+        for fact in remote(&mut inputs).services.values_mut().flat_map(|service| service.zones.values_mut()) {
             fact.capacity = Some(200.0);
         }
-        assert_eq!(utilization(own_capacities(&inputs.local), &demand), Some(25));
-        assert_eq!(utilization(told_capacities(&remote), &demand), Some(25));
-        assert_eq!(utilization(told_capacities(&remote), &Demand::new()), None);
+        assert_eq!(shown(&inputs), [Some(25), Some(25)]);
+        (inputs.demand, remote(&mut inputs).demand) = Default::default();
+        assert_eq!(shown(&inputs), [None, None]);
     }
 }

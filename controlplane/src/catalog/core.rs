@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_topology::names::{Locality, ServiceId, ServicePort};
-use portolan_topology::plan::{Paced, Plan, pace, target};
+use portolan_topology::feedback::{Feedback, Limit, Mode, Modes};
+use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
+use portolan_topology::plan::{Load, Paced, Plan, Solution, pace_with, target};
 use portolan_topology::policy::{EffectivePolicy, PolicyObject, Warmup};
 use portolan_topology::service::Endpoint;
+use portolan_topology::topology::Topology;
 use portolan_topology::view::ServiceView;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -17,10 +19,12 @@ use tokio::sync::watch;
 use super::arrivals::Arrivals;
 use super::assemble::{Assembled, Waiting, assemble};
 use super::distinct::{Duplicate, has_duplicates, keep_nearest};
+use super::findings::{AllFindings, Controls, Findings};
 use super::inputs::{Affected, Inputs, demand_changes, local_changes, remote_changes};
 use super::plans::{Planned, Plans};
-use super::resolve::{Meaning, SETTLE, port_name, resolve};
+use super::resolve::{Meaning, SETTLE, others, port_name, resolve};
 use super::served::{NameScope, Query, Served, ServedService};
+use super::usage::{Usages, usages};
 
 /// For how long the pace of a plan is remembered that nobody asks for.
 const REMEMBERED: Duration = Duration::from_secs(3600);
@@ -80,6 +84,46 @@ pub struct Listed {
     pub waiting: BTreeSet<Locality>,
 }
 
+/// A query that clients subscribe to, with its current answer.
+#[derive(Debug, Clone)]
+pub(crate) struct Subscription {
+    pub(crate) query: Query,
+    pub(crate) served: Arc<ServedService>,
+    pub(crate) modes: Modes,
+}
+
+/// The figures behind a plan.
+#[derive(Debug, Clone)]
+pub(crate) struct Basis {
+    pub(crate) modes: Modes,
+    /// The first attempts per second of the clients in the plan's locality.
+    pub(crate) demand: Option<f64>,
+    /// The load of all sources on each destination.
+    pub(crate) loads: Vec<Load>,
+    /// The limits on the plan's paths, by destination.
+    pub(crate) limits: BTreeMap<Locality, Limit>,
+}
+
+/// The planner's inputs. Without duplicate addresses, they are the same for all clients of one cluster.
+struct Prepared {
+    assembled: Assembled,
+    policy: EffectivePolicy,
+    modes: Modes,
+    feedback: Feedback,
+    /// The demand for the cluster-local name, by source, unless it is in the view.
+    local_demand: BTreeMap<Locality, f64>,
+    duplicates: Vec<Duplicate>,
+    /// When a warm-up next changes them.
+    changes_in: Option<Duration>,
+}
+
+impl Prepared {
+    fn solve<'a>(&'a self, topology: &'a Topology) -> Solution<'a> {
+        Solution::new(&self.assembled.view, topology, &self.policy, &self.feedback)
+            .with_cluster_local(&self.local_demand)
+    }
+}
+
 /// A plan as remembered: its pace, and when somebody last asked.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Remembered {
@@ -113,6 +157,10 @@ pub(super) struct Core {
     arrivals: Arrivals,
     /// What has changed and is not planned again yet.
     affected: Affected,
+    findings: AllFindings,
+    controls: Controls,
+    /// See [`Core::take_planned`].
+    planned: BTreeSet<ServiceId>,
 }
 
 impl Core {
@@ -133,6 +181,9 @@ impl Core {
                 .collect(),
             arrivals: Arrivals::default(),
             affected: Affected::nothing(),
+            findings: AllFindings::default(),
+            controls: Controls::default(),
+            planned: BTreeSet::new(),
         };
         core.policy_change = core.next_policy_change(now);
         core
@@ -171,6 +222,85 @@ impl Core {
             self.affected.add(remote_changes(&old.remote, &new.remote));
         }
         self.answer_affected(now);
+    }
+
+    pub(super) fn set_findings(&mut self, findings: Vec<(ClusterName, ServiceId, Findings)>, now: Duration) {
+        let changed = findings.into_iter().filter_map(|(cluster, service, findings)| {
+            self.findings.set(cluster, &service, findings).then_some(service)
+        });
+        self.affected.add(Affected::Services(changed.collect()));
+        self.answer_affected(now);
+    }
+
+    pub(super) fn set_controls(&mut self, controls: Controls, now: Duration) {
+        if !std::mem::replace(&mut self.controls, controls).is_same(&self.controls) {
+            self.affected.add(Affected::All);
+            self.answer_affected(now);
+        }
+    }
+
+    /// The subscriptions of each service that was planned, or lost a subscriber, since the last call.
+    pub(super) fn take_planned(&mut self, now: Duration) -> Vec<(ServiceId, Vec<Subscription>)> {
+        let services = std::mem::take(&mut self.planned);
+        let subscription = |query: &Query| {
+            let planned = self.plans.get(&plan_key(query, self.port_of(query, now)?))?;
+            Some(Subscription { query: query.clone(), served: planned.served.clone(), modes: planned.modes })
+        };
+        let of =
+            |service| self.slots.get(service).into_iter().flat_map(HashMap::keys).filter_map(subscription).collect();
+        services.iter().map(|service| (service.clone(), of(service))).collect()
+    }
+
+    pub(super) fn port_of(&self, query: &Query, now: Duration) -> Option<u16> {
+        let Meaning::Port(port) = self.resolve(query, now) else { return None };
+        Some(port)
+    }
+
+    /// The requests per second that other clusters are planned to send to each locality of `key`'s port. Calls that enter
+    /// through this cluster's gateways are left out, because the gateways report them here.
+    pub(super) fn remote_loads(&self, key: &PlanKey, now: Duration) -> BTreeMap<Locality, f64> {
+        let Inputs { cluster, topology, .. } = &self.inputs;
+        let first = (key.service.clone(), None);
+        let mut demands = others(&self.inputs).filter_map(|other| other.demand.range(&first..).next());
+        let local_demand = self.findings.local_demand(&self.inputs, &key.service);
+        if !demands.any(|((service, _), _)| *service == key.service)
+            && local_demand.keys().all(|it| it.cluster == *cluster)
+        {
+            return BTreeMap::new();
+        }
+        let key = PlanKey { scope: NameScope::Federation, ..key.clone() };
+        let network = |name: &ClusterName| topology.cluster(name).map(|cluster| &cluster.network);
+        let loads = self.prepare(&key, now, Waiting::Counted).solve(topology).loads();
+        let remote = |load: &Load| {
+            let counts = |source: &ClusterName| {
+                let forwarded = network(source) != network(cluster);
+                source != cluster && !(forwarded && load.locality.cluster == *cluster)
+            };
+            let inflows = load.sources.iter().filter(|inflow| counts(&inflow.source.cluster));
+            (load.locality.clone(), inflows.map(|inflow| inflow.requests_per_second).sum())
+        };
+        loads.iter().map(remote).collect()
+    }
+
+    pub(super) fn basis(&self, key: &PlanKey, now: Duration) -> Basis {
+        let mut prepared = self.prepare(key, now, Waiting::Counted);
+        let mut loads = prepared.solve(&self.inputs.topology).loads();
+        if prepared.modes.capacity == Mode::Observe {
+            // The plan ignores the estimates, but they are shown.
+            prepared.feedback.estimates = self.findings.estimates(&self.inputs, &key.service, Some(key.port));
+            let estimated = prepared.solve(&self.inputs.topology).loads();
+            for (load, estimated) in loads.iter_mut().zip(estimated) {
+                (load.capacity, load.capacity_source) = (estimated.capacity, estimated.capacity_source);
+                load.utilization = load.capacity.filter(|it| *it > 0.0).map(|it| load.requests_per_second / it);
+            }
+        }
+        let Prepared { assembled, modes, feedback, .. } = prepared;
+        let limits = feedback.limits.get(&key.client).cloned().unwrap_or_default();
+        Basis { modes, demand: assembled.view.demand.get(&key.client).copied(), loads, limits }
+    }
+
+    pub(super) fn usages(&self, now: Duration) -> Usages {
+        usages(&self.inputs, &self.findings, timestamp(self.wall_at(now)))
     }
 
     /// The wall clock reads `wall` now. It may be set while we run: it says which drains are in force, and nothing else.
@@ -217,7 +347,8 @@ impl Core {
         }
         // The plan is made anew for this question alone. What is due in it must reach the others, too.
         self.tick(now);
-        let served = self.answer(&query, now, &mut HashSet::new());
+        self.replan([&query], now);
+        let served = self.answer(&query, now);
         self.plans.publish_wanted();
         let (slot, receiver) = watch::channel(served);
         self.slots.entry(query.service.clone()).or_default().insert(query, slot);
@@ -249,7 +380,7 @@ impl Core {
                 waiting: planned.waiting.clone(),
             });
         }
-        let planned = self.plan(&key, now, Waiting::Counted);
+        let planned = self.plan(&[key], now, Waiting::Counted).pop()?;
         let waiting = BTreeSet::new();
         Some(Explanation { port, plan: planned.paced.plan, watched: false, duplicates: planned.duplicates, waiting })
     }
@@ -289,9 +420,9 @@ impl Core {
         };
         for service in services {
             let Some(slots) = self.slots.remove(&service) else { continue };
-            let mut done = HashSet::new();
+            self.replan(slots.keys(), now);
             for (query, slot) in &slots {
-                let served = self.answer(query, now, &mut done);
+                let served = self.answer(query, now);
                 slot.send_if_modified(|current| {
                     let differs = *current != served;
                     *current = served;
@@ -303,26 +434,51 @@ impl Core {
         self.plans.publish_wanted();
     }
 
-    /// The answer to `query`, planned anew unless its plan is among those `done`.
-    fn answer(&mut self, query: &Query, now: Duration, done: &mut HashSet<PlanKey>) -> Served {
+    /// Plans `queries` again, with one solve for each port, scope and client cluster.
+    fn replan<'a>(&mut self, queries: impl IntoIterator<Item = &'a Query>, now: Duration) {
+        let mut groups: BTreeMap<_, BTreeSet<PlanKey>> = BTreeMap::new();
+        for query in queries {
+            self.planned.insert(query.service.clone());
+            if let Some(port) = self.port_of(query, now) {
+                let group = (&query.service, port, query.scope, &query.client.cluster);
+                groups.entry(group).or_default().insert(plan_key(query, port));
+            }
+        }
+        for keys in groups.into_values().map(Vec::from_iter) {
+            for (planned, key) in self.plan(&keys, now, Waiting::LeftOut).into_iter().zip(keys) {
+                self.remembered.remove(&key);
+                self.plans.insert(key, planned, now);
+            }
+        }
+    }
+
+    /// The answer to `query`, from the plan in effect.
+    fn answer(&self, query: &Query, now: Duration) -> Served {
         let key = match self.resolve(query, now) {
             Meaning::Port(port) => plan_key(query, port),
             Meaning::Absent => return Served::Absent,
             Meaning::NotYet => return Served::NotYet,
         };
-        if done.insert(key.clone()) {
-            let planned = self.plan(&key, now, Waiting::LeftOut);
-            self.plans.insert(key.clone(), planned, now);
-            self.remembered.remove(&key);
-        }
         match self.plans.get(&key) {
             Some(planned) if !planned.unanswered => Served::Present(planned.served.clone()),
             _ => Served::NotYet,
         }
     }
 
-    fn plan(&self, key: &PlanKey, now: Duration, waiting: Waiting) -> Planned {
-        let Inputs { topology, policy, .. } = &self.inputs;
+    /// The plans of `keys`, which differ only in the client's zone.
+    fn plan(&self, keys: &[PlanKey], now: Duration, waiting: Waiting) -> Vec<Planned> {
+        let Some(first) = keys.first() else { return Vec::new() };
+        let prepared = self.prepare(first, now, waiting);
+        if !prepared.duplicates.is_empty() && keys.len() > 1 {
+            // Which locality keeps a duplicate address depends on the zone.
+            return keys.chunks(1).flat_map(|key| self.plan(key, now, waiting)).collect();
+        }
+        let solution = prepared.solve(&self.inputs.topology);
+        keys.iter().map(|key| self.pace(key, &solution.plan(&key.client), &prepared, now)).collect()
+    }
+
+    fn prepare(&self, key: &PlanKey, now: Duration, waiting: Waiting) -> Prepared {
+        let Inputs { cluster, topology, policy, .. } = &self.inputs;
         let port = port_name(&self.inputs, key);
         let policy = policy.as_ref().map(|policy| policy.effective(&key.service, port, timestamp(self.wall_at(now))));
         let mut policy = policy.unwrap_or_default();
@@ -330,48 +486,70 @@ impl Core {
         let annotated = || self.inputs.local.services.get(&key.service)?.warmup;
         let window = |window| Warmup { window, ..Warmup::default() };
         policy.warmup = policy.warmup.or_else(|| annotated().map(window));
+        if key.client.cluster == *cluster {
+            policy.drains.extend(self.controls.overrides.drains(&key.service));
+        }
         let mut assembled = assemble(&self.inputs, key, waiting);
-        let mut wanted = target(&assembled.view, &key.client, topology, &policy);
+        let sharded = assembled.endpoints.values().flatten().any(|endpoint| endpoint.shard.is_some());
+        let modes = self.controls.modes(&key.service, port, sharded);
+        policy.apply_modes(modes);
+        let feedback = self.findings.feedback(&self.inputs, key, modes);
+        let mut local_demand = self.findings.local_demand(&self.inputs, &key.service);
+        if key.scope == NameScope::Cluster {
+            // This view has one cluster, and all of that cluster's calls compete for it.
+            let demand = &mut assembled.view.demand;
+            for (source, rate) in std::mem::take(&mut local_demand) {
+                *demand.entry(source).or_default() += rate;
+            }
+            demand.retain(|source, _| source.cluster == key.client.cluster);
+        }
         let mut duplicates = Vec::new();
         if has_duplicates(&assembled.endpoints) {
+            let wanted = target(&assembled.view, &key.client, topology, &policy);
             duplicates = keep_nearest(&mut assembled, &wanted);
-            wanted = target(&assembled.view, &key.client, topology, &policy);
         }
-        let port = key.service_port();
-        let aged = policy.warmup.and_then(|warmup| self.arrivals.age(&assembled, &port, &warmup, now));
+        let aged = policy.warmup.and_then(|warmup| self.arrivals.age(&assembled, &key.service_port(), &warmup, now));
         let changes_in = aged.map(|aged| {
             assembled = aged.assembled;
-            wanted = target(&assembled.view, &key.client, topology, &policy);
             aged.changes_in
         });
+        Prepared { assembled, policy, modes, feedback, local_demand, duplicates, changes_in }
+    }
+
+    /// Moves the plan of `key` toward `wanted`.
+    fn pace(&self, key: &PlanKey, wanted: &Plan, prepared: &Prepared, now: Duration) -> Planned {
+        let Prepared { assembled, policy, modes, feedback, duplicates, changes_in, .. } = prepared;
         let before = self.plans.get(key);
         let resumed = match before {
             Some(_) => None,
             None => self.remembered.get(key).map(|remembered| remembered.resumed(now)),
         };
         let previous = before.map(|planned| &planned.paced).or(resumed.as_ref());
-        let (paced, due_in) = pace(previous, &wanted, &assembled.view, &policy, now);
-        let served = serve(key, &paced.plan, &assembled, policy, before.map(|planned| planned.served.as_ref()));
+        let (paced, due_in) = pace_with(previous, wanted, &assembled.view, policy, feedback, now);
+        let served = serve(key, &paced.plan, assembled, policy, before.map(|planned| planned.served.as_ref()));
         // The wait begins with the first who needs the lists. If it began anew with each question, a client could be
         // told of a cluster and then get no answer about it.
-        let since = self.plans.wanted_since(&port).unwrap_or(now);
+        let since = self.plans.wanted_since(&key.service_port()).unwrap_or(now);
         let nothing_yet = served.endpoints.is_empty() && !assembled.waiting.is_empty();
         let settles_in = Some((since + SETTLE).saturating_sub(now)).filter(|left| nothing_yet && !left.is_zero());
-        let wake = due_in.into_iter().chain(changes_in).chain(settles_in).min().map(|due_in| now + due_in);
+        let wake = due_in.into_iter().chain(*changes_in).chain(settles_in).min().map(|due_in| now + due_in);
         Planned {
             paced,
             wake,
             served: Arc::new(served),
-            duplicates,
-            waiting: assembled.waiting,
+            modes: *modes,
+            duplicates: duplicates.clone(),
+            waiting: assembled.waiting.clone(),
             unanswered: settles_in.is_some(),
         }
     }
 
     /// Lets go of questions that nobody asks any more, and of plans that answer none.
     fn forget(&mut self, now: Duration) {
-        for slots in self.slots.values_mut() {
-            slots.retain(|_, slot| slot.receiver_count() > 0);
+        for (service, slots) in &mut self.slots {
+            if slots.extract_if(|_, slot| slot.receiver_count() == 0).count() > 0 {
+                self.planned.insert(service.clone());
+            }
         }
         self.slots.retain(|_, slots| !slots.is_empty());
         let mut used: HashSet<PlanKey> = HashSet::new();
@@ -423,7 +601,7 @@ fn serve(
     key: &PlanKey,
     plan: &Plan,
     assembled: &Assembled,
-    policy: EffectivePolicy,
+    policy: &EffectivePolicy,
     before: Option<&ServedService>,
 ) -> ServedService {
     let mut plan = plan.clone();
@@ -446,8 +624,8 @@ fn serve(
     });
     let endpoints = endpoints.collect();
     let policy = match before {
-        Some(before) if *before.policy == policy => before.policy.clone(),
-        _ => Arc::new(policy),
+        Some(before) if *before.policy == *policy => before.policy.clone(),
+        _ => Arc::new(policy.clone()),
     };
     ServedService { port: key.port, plan, endpoints, policy }
 }

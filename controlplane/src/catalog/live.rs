@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use portolan_federation::disk::Disk;
 use portolan_federation::model::Remote;
 use portolan_federation::net::Net;
-use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
+use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::policy::PolicySet;
 use portolan_topology::service::{LocalService, LocalServices};
 use portolan_topology::topology::Topology;
@@ -18,10 +18,12 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::core::{Core, Explanation, Listed, since_epoch, timestamp};
+use super::core::{Basis, Core, Explanation, Listed, PlanKey, Subscription, since_epoch, timestamp};
 use super::distinct::Duplicate;
-use super::memory::{Last, MemoryError};
+use super::findings::{Controls, Findings};
+use super::memory::{Last, logged};
 use super::served::{Catalog, Query, Served};
+use super::usage::Usages;
 use super::{Demand, Inputs, gateways, memory};
 use crate::tasks::{self, Tasks};
 
@@ -88,8 +90,8 @@ impl LiveCatalog {
     ) -> Arc<Self> {
         let origin = since_epoch(wall()).unwrap_or_default();
         let clock = Clock { origin, started: Instant::now(), wall: Box::new(wall) };
-        let remembered = told(memory::load_plans(disk.as_ref())).unwrap_or_default();
-        let mut last = told(memory::load_services(disk.as_ref())).flatten();
+        let remembered = logged(memory::load_plans(disk.as_ref())).unwrap_or_default();
+        let mut last = logged(memory::load_services(disk.as_ref())).flatten();
         let inputs = Inputs {
             cluster: cluster.clone(),
             topology: streams.topology.borrow().clone(),
@@ -151,6 +153,43 @@ impl LiveCatalog {
     #[must_use]
     pub fn inputs(&self) -> Inputs {
         self.core.lock().inputs().clone()
+    }
+
+    /// Replaces the findings of clusters, and plans the services again whose findings differ.
+    pub(crate) fn set_findings(&self, findings: Vec<(ClusterName, ServiceId, Findings)>) {
+        self.core.lock().set_findings(findings, self.clock.now());
+        self.asked.notify_one();
+    }
+
+    /// Replaces the modes and local overrides, and plans everything again if they differ.
+    pub(crate) fn set_controls(&self, controls: Controls) {
+        self.core.lock().set_controls(controls, self.clock.now());
+        self.asked.notify_one();
+    }
+
+    /// The subscriptions of each service that was planned, or lost a subscriber, since the last call.
+    pub(crate) fn take_planned(&self) -> Vec<(ServiceId, Vec<Subscription>)> {
+        self.core.lock().take_planned(self.clock.now())
+    }
+
+    /// The number of the port that `query` names.
+    pub(crate) fn port_of(&self, query: &Query) -> Option<u16> {
+        self.core.lock().port_of(query, self.clock.now())
+    }
+
+    /// The requests per second that other clusters are planned to send to each locality of `key`'s port.
+    pub(crate) fn remote_loads(&self, key: &PlanKey) -> BTreeMap<Locality, f64> {
+        self.core.lock().remote_loads(key, self.clock.now())
+    }
+
+    /// The figures behind the plan of `key`.
+    pub(crate) fn basis(&self, key: &PlanKey) -> Basis {
+        self.core.lock().basis(key, self.clock.now())
+    }
+
+    /// Demand and capacity by service and cluster.
+    pub(crate) fn usages(&self) -> Usages {
+        self.core.lock().usages(self.clock.now())
     }
 
     /// Answers anew whenever something changes, until `shutdown`. Plans are on disk when it returns.
@@ -232,8 +271,8 @@ impl LiveCatalog {
         let changed = due.then(|| local.clone());
         let disk = self.disk.clone();
         let save = move || {
-            told(memory::save_plans(disk.as_ref(), plans));
-            changed.is_some_and(|it| told(memory::save_services(disk.as_ref(), &it, timestamp(now))).is_some())
+            logged(memory::save_plans(disk.as_ref(), plans));
+            changed.is_some_and(|it| logged(memory::save_services(disk.as_ref(), &it, timestamp(now))).is_some())
         };
         if let Ok(true) = tokio::task::spawn_blocking(save).await {
             *saved = Saved { services: local, at: now };
@@ -263,11 +302,6 @@ fn completed(shown: Arc<LocalServices>, last: &mut Option<Last>) -> Arc<LocalSer
     let mut services = shown.services.clone();
     services.extend(last.services.iter().map(|(id, service)| (id.clone(), service.clone())));
     Arc::new(LocalServices { synced: false, services })
-}
-
-/// What came of a record; that it cannot be used is logged, and ends nothing.
-fn told<T>(outcome: Result<T, MemoryError>) -> Option<T> {
-    outcome.inspect_err(|error| tracing::warn!(error = error as &dyn std::error::Error, "{error}")).ok()
 }
 
 impl Catalog for LiveCatalog {

@@ -17,13 +17,13 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::core::{PlanKey, Remembered};
 
-const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 
 /// A record, and what it means to be without.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Record {
-    name: &'static str,
-    lost: &'static str,
+pub(crate) struct Record {
+    pub(crate) name: &'static str,
+    pub(crate) lost: &'static str,
 }
 
 const PLANS: Record = Record { name: "plans", lost: "after a restart, traffic shifts in progress are not resumed" };
@@ -32,7 +32,7 @@ const SERVICES: Record =
 
 /// Why a record cannot be used. The catalog goes on without it.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum MemoryError {
+pub(crate) enum MemoryError {
     #[error("cannot read the record `{}` of the data directory; {}", .0.name, .0.lost)]
     Read(Record, #[source] io::Error),
     #[error("cannot write the record `{}` of the data directory; {}", .0.name, .0.lost)]
@@ -43,12 +43,17 @@ pub(super) enum MemoryError {
     Format { record: Record, found: u32 },
 }
 
+/// Logs the error of a record that cannot be used.
+pub(crate) fn logged<T>(outcome: Result<T, MemoryError>) -> Option<T> {
+    outcome.inspect_err(|error| tracing::warn!(error = error as &dyn std::error::Error, "{error}")).ok()
+}
+
 #[derive(Deserialize)]
 struct Header {
     format: u32,
 }
 
-fn read<T: DeserializeOwned>(disk: &dyn Disk, record: Record) -> Result<Option<T>, MemoryError> {
+pub(crate) fn read<T: DeserializeOwned>(disk: &dyn Disk, record: Record) -> Result<Option<T>, MemoryError> {
     let Some(bytes) = disk.read(record.name).map_err(|error| MemoryError::Read(record, error))? else {
         return Ok(None);
     };
@@ -60,7 +65,7 @@ fn read<T: DeserializeOwned>(disk: &dyn Disk, record: Record) -> Result<Option<T
     serde_json::from_slice(&bytes).map(Some).map_err(malformed)
 }
 
-fn write(disk: &dyn Disk, record: Record, content: &impl Serialize) -> Result<(), MemoryError> {
+pub(crate) fn write(disk: &dyn Disk, record: Record, content: &impl Serialize) -> Result<(), MemoryError> {
     let mut written = |file: &mut dyn io::Write| serde_json::to_writer(file, content).map_err(io::Error::from);
     disk.write_from(record.name, &mut written).map_err(|error| MemoryError::Write(record, error))
 }

@@ -7,10 +7,11 @@ mod arrivals;
 mod assemble;
 mod core;
 mod distinct;
+pub(crate) mod findings;
 mod gateways;
 mod inputs;
 mod live;
-mod memory;
+pub(crate) mod memory;
 mod plans;
 mod resolve;
 #[cfg(test)]
@@ -18,7 +19,9 @@ mod restart_tests;
 pub mod served;
 #[cfg(test)]
 mod tests;
+pub(crate) mod usage;
 
+pub(crate) use self::core::{Basis, Subscription};
 pub use self::core::{Explanation, Listed, PlanKey, intended};
 pub use distinct::Duplicate;
 pub use inputs::{Demand, Inputs};

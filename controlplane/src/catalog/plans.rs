@@ -6,6 +6,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use portolan_topology::feedback::Modes;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::plan::Paced;
 use tokio::sync::watch;
@@ -20,6 +21,7 @@ pub(super) struct Planned {
     /// When it must be planned again even if nothing changes.
     pub(super) wake: Option<Duration>,
     pub(super) served: Arc<ServedService>,
+    pub(super) modes: Modes,
     pub(super) duplicates: Vec<Duplicate>,
     pub(super) waiting: BTreeSet<Locality>,
     /// Nothing of it is here, and the wait for it is not over: questions are left unanswered.

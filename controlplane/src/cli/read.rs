@@ -9,7 +9,9 @@ use serde::de::DeserializeOwned;
 use super::admin_client::{At, Parameters};
 use super::format::{self, Format, Output};
 use super::{Failure, output, render};
-use crate::admin::model::{Clients, ClusterExplained, Endpoints, Explained, Extended, Loads, Services, Status};
+use crate::admin::model::{
+    Clients, ClusterExplained, Endpoints, Explained, Extended, Loads, PlanBasis, ServiceTotals, Services, Status,
+};
 use crate::resources::name::ResourceName;
 
 #[derive(Debug, Args)]
@@ -51,7 +53,7 @@ impl Read {
     }
 
     pub(super) fn services(&self) -> Result<(), Failure> {
-        self.show::<Services>("/api/v1/services", Parameters::default(), render::services)
+        self.show::<Extended<Services, ServiceTotals>>("/api/v1/services", Parameters::default(), render::services)
     }
 }
 
@@ -139,6 +141,10 @@ impl Explain {
             ));
         }
         let parameters = Parameters::default().with("from", self.from.as_ref()).with("cluster", self.cluster.as_ref());
-        self.read.show::<Explained>(&format!("/api/v1/explain/{service}"), parameters, render::explain)
+        self.read.show::<Extended<Explained, PlanBasis>>(
+            &format!("/api/v1/explain/{service}"),
+            parameters,
+            render::explain,
+        )
     }
 }

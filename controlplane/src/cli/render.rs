@@ -1,5 +1,6 @@
 //! What people see: answers of the admin interface as tables. Pure, so that each has a golden test.
 
+mod basis;
 mod loads;
 
 use std::collections::BTreeSet;
@@ -11,9 +12,11 @@ use portolan_topology::view::Liveness;
 
 use super::format::table;
 use crate::admin::model::{
-    Clients, ClusterExplained, ClusterShown, Endpoints, Explained, Extended, Extension, ReadyOfTotal, Services, Status,
+    Clients, ClusterExplained, ClusterShown, Endpoints, Explained, Extended, Extension, PlanBasis, ReadyOfTotal,
+    ServiceTotals, Services, Status,
 };
 use crate::admin::words::{age, not_fresh, state};
+use crate::feedback::paths::percent;
 use crate::gateway::conditions::{Condition, Trouble};
 
 pub(super) use loads::loads;
@@ -23,6 +26,9 @@ const EXPIRES_SOON: i64 = 3 * 24 * 3600;
 
 /// A control plane that restarts does not answer for a moment.
 const RESTARTS: u64 = 10;
+
+/// The most unhealthy paths that `status` lists, unless it is wide.
+const MAX_PATHS: usize = 20;
 
 /// What a cell shows that has nothing to show.
 const NONE: &str = "–";
@@ -44,13 +50,23 @@ pub(super) fn status(Extended { base: status, extension }: &Extended<Status>, wi
             &status.nodes.iter().map(node_row).collect::<Vec<_>>(),
         ));
     }
-    for note in notes(status, extension) {
+    let overrides = extension.overrides.iter().map(|it| format!("local override in {it}"));
+    for note in path_notes(extension, wide).into_iter().chain(overrides).chain(notes(status, extension)) {
         text.push_str(&format!("! {note}\n"));
     }
     if wide {
         text.push_str(&details(status));
     }
     text
+}
+
+fn path_notes(Extension { paths, .. }: &Extension, wide: bool) -> Vec<String> {
+    let listed = if wide { paths.len() } else { paths.len().min(MAX_PATHS) };
+    let mut notes: Vec<String> = paths[..listed].iter().map(ToString::to_string).collect();
+    if listed < paths.len() {
+        notes.push(format!("{} more paths are not healthy. Next: portolan status -o wide", paths.len() - listed));
+    }
+    notes
 }
 
 fn cluster_row(cluster: &ClusterShown, extension: &Extension, wide: bool) -> Vec<String> {
@@ -307,8 +323,11 @@ pub(super) fn clients(clients: &Clients, wide: bool) -> String {
     table(&header, &rows) + &nacks
 }
 
-pub(super) fn services(services: &Services, wide: bool) -> String {
-    let header = ["SERVICE", "PORTS", "READY", "CLUSTERS", "DEMAND", "WATCHED"];
+pub(super) fn services(
+    Extended { base: services, extension }: &Extended<Services, ServiceTotals>,
+    wide: bool,
+) -> String {
+    let header = ["SERVICE", "PORTS", "READY", "CLUSTERS", "DEMAND", "UTIL", "WATCHED"];
     let rows: Vec<_> = services
         .services
         .iter()
@@ -322,12 +341,18 @@ pub(super) fn services(services: &Services, wide: bool) -> String {
                 true => format!("{cluster} {}", of(counts)),
                 false => cluster.to_string(),
             });
+            let total = extension.totals.get(&service.service);
+            let utilization = total.and_then(|total| Some(total.demand / total.capacity.filter(|it| *it > 0.0)?));
             vec![
                 service.service.to_string(),
                 ports.collect::<Vec<_>>().join(","),
                 format!("{}/{}", sum.0, sum.1),
                 each.collect::<Vec<_>>().join(", "),
-                service.demand.map_or(NONE.to_owned(), |rate| format!("{rate:.0} rps")),
+                total
+                    .map(|total| total.demand)
+                    .or(service.demand)
+                    .map_or(NONE.to_owned(), |rate| format!("{rate:.0} rps")),
+                utilization.map_or(NONE.to_owned(), |it| format!("{:.0}%", 100.0 * it)),
                 if service.watched { "yes" } else { "no" }.to_owned(),
             ]
         })
@@ -368,7 +393,7 @@ pub(super) fn endpoints(endpoints: &Endpoints, _wide: bool) -> String {
     text
 }
 
-pub(super) fn explain(explained: &Explained, wide: bool) -> String {
+pub(super) fn explain(Extended { base: explained, extension }: &Extended<Explained, PlanBasis>, wide: bool) -> String {
     let mut header = vec!["TIER", "LOCALITY", "READY", "CARRIES", "SHARE", "BECAUSE"];
     if wide {
         header.splice(5..5, ["PRIORITY", "WEIGHT"]);
@@ -388,10 +413,10 @@ pub(super) fn explain(explained: &Explained, wide: bool) -> String {
             row.push(priority.map_or(NONE.to_owned(), |priority| priority.to_string()));
             row.push(planned.weight.to_string());
         }
-        row.push(because(planned, plan));
+        row.push(basis::because(extension, &planned.locality, because(planned, plan)));
         rows.push(row);
     }
-    let mut text = table(&header, &rows);
+    let mut text = table(&header, &rows) + &basis::figures(extension);
     for omitted in &plan.omitted {
         text.push_str(&format!("! {}: {}\n", omitted.cluster, omitted.because));
     }
@@ -450,12 +475,6 @@ fn carries(planned: &PlannedLocality) -> String {
         Carries::FractionOfLoad(fraction) if planned.share > 0.0 || fraction < 1.0 => percent(fraction),
         Carries::RequestsPerSecond(_) | Carries::FractionOfLoad(_) => NONE.to_owned(),
     }
-}
-
-/// A fraction as a percentage, with one decimal where it is not whole.
-fn percent(fraction: f64) -> String {
-    let percent = 100.0 * fraction;
-    if (percent - percent.round()).abs() < 0.05 { format!("{percent:.0}%") } else { format!("{percent:.1}%") }
 }
 
 fn because(planned: &PlannedLocality, plan: &Plan) -> String {

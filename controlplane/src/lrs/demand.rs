@@ -1,89 +1,192 @@
-//! What load reports come to: what our own clients ask for, damped, so that steady traffic gossips and plans nothing; and
-//! which clusters leave their calls open.
+//! Smooths measured request rates into demand. Demand follows a large step at once, and does not change under noise, so
+//! steady traffic causes no gossip and no planning. Pure.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use portolan_topology::names::ClusterName;
-use tokio::sync::watch;
+use portolan_topology::names::{ServiceId, ZoneName};
 
-use super::evidence::Evidence;
-use super::store::{LoadSnapshot, LoadStore};
-use crate::catalog::Demand;
+use crate::catalog::served::NameScope;
 
-/// How often load reports are looked at.
-const EVERY: Duration = Duration::from_secs(2);
-/// A rate is told anew when it differs from the one told by this part of it…
-const STEP: f64 = 0.1;
-/// … and by this many requests per second.
-const LEAST_STEP: f64 = 1.0;
+/// A service, the zone of its callers, and the scope of the name that they call.
+pub(crate) type DemandKey = (ServiceId, Option<ZoneName>, NameScope);
+/// Requests per second.
+pub(crate) type Rates = BTreeMap<DemandKey, f64>;
 
-/// Keeps both up to date, until nobody listens to the demand.
-pub(crate) async fn run(
-    cluster: ClusterName,
-    store: Arc<LoadStore>,
-    slot: watch::Sender<Arc<Demand>>,
-    hanging: watch::Sender<BTreeSet<ClusterName>>,
-) {
-    let mut evidence = Evidence::default();
-    loop {
-        tokio::select! {
-            () = tokio::time::sleep(EVERY) => {}
-            () = slot.closed() => return,
-        }
-        let snapshot = store.snapshot();
-        hanging.send_replace(evidence.look(&snapshot));
-        let measured = own(&cluster, &snapshot);
-        slot.send_if_modified(|told| {
-            let damped = damp(told, measured);
-            let differs = **told != damped;
-            if differs {
-                *told = Arc::new(damped);
-            }
-            differs
+/// The time constant of the average.
+const SMOOTHING: Duration = Duration::from_secs(8);
+/// A rate has stepped if it leaves the average by this fraction, and by [`NOISE`] standard deviations of a Poisson count.
+const STEP: f64 = 0.3;
+const NOISE: f64 = 4.0;
+/// After a step, every client has reported the new rate within this time.
+const SETTLE: Duration = Duration::from_secs(2);
+/// A step down must last this long: reports also pause while clients reconnect.
+const FALL_AFTER: Duration = Duration::from_secs(3);
+/// How long after a restart the saved demand does not fall. Clients reconnect with backoff.
+const RECONNECT: Duration = Duration::from_secs(20);
+/// The average is published when it leaves the published value by this fraction, or by [`DRIFT`] once that value is
+/// [`DRIFT_AFTER`] old, and by more than [`LEAST_CHANGE`] requests per second.
+const CHANGE: f64 = 0.1;
+const DRIFT: f64 = 0.03;
+const DRIFT_AFTER: Duration = Duration::from_secs(15);
+const LEAST_CHANGE: f64 = 1.0;
+/// A series without calls ends when its average is below this.
+const IDLE: f64 = 0.05;
+
+/// The demand of one replica's clients.
+#[derive(Debug)]
+pub(crate) struct Meter {
+    series: BTreeMap<DemandKey, Series>,
+    updated: Duration,
+}
+
+#[derive(Debug)]
+struct Series {
+    average: f64,
+    /// When the rate last stepped.
+    stepped: Duration,
+    /// Since when the rate has been a step below the average.
+    low_since: Option<Duration>,
+    /// Until then, lower rates are ignored.
+    held_until: Duration,
+    published: f64,
+    published_at: Duration,
+}
+
+impl Meter {
+    /// A meter that continues from the demand that was `saved` before a restart.
+    pub(crate) fn new(saved: Rates, now: Duration) -> Self {
+        let resumed = |rate| Series {
+            stepped: now.saturating_sub(SMOOTHING),
+            held_until: now + RECONNECT,
+            ..Series::new(rate, now)
+        };
+        Self { series: saved.into_iter().map(|(key, rate)| (key, resumed(rate))).collect(), updated: now }
+    }
+
+    /// Takes the current rates, and returns whether [`Meter::demand`] has changed.
+    pub(crate) fn update(&mut self, mut rates: Rates, now: Duration) -> bool {
+        let elapsed = now.saturating_sub(std::mem::replace(&mut self.updated, now));
+        let mut changed = false;
+        self.series.retain(|key, series| {
+            let rate = rates.remove(key).unwrap_or(0.0);
+            series.smooth(rate, elapsed, now);
+            let ended = rate == 0.0 && series.average < IDLE;
+            changed |= ended | series.publish(now);
+            !ended
         });
+        changed |= !rates.is_empty();
+        self.series.extend(rates.into_iter().map(|(key, rate)| (key, Series::new(rate, now))));
+        changed
+    }
+
+    pub(crate) fn demand(&self) -> impl Iterator<Item = (&DemandKey, f64)> {
+        self.series.iter().map(|(key, series)| (key, series.published))
     }
 }
 
-/// What the clients of our own cluster ask for. Siblings' clients that report here are counted where they live.
-fn own(cluster: &ClusterName, snapshot: &LoadSnapshot) -> Demand {
-    let demand = snapshot.demand().into_iter().filter(|((_, source), _)| source.cluster == *cluster);
-    demand.map(|((service, source), rate)| ((service, source.zone), rate)).collect()
-}
+impl Series {
+    fn new(rate: f64, now: Duration) -> Self {
+        Self { average: rate, stepped: now, low_since: None, held_until: now, published: rate, published_at: now }
+    }
 
-/// `measured`, with what is told already where the two are close.
-fn damp(told: &Demand, measured: Demand) -> Demand {
-    let damped = measured.into_iter().map(|(key, rate)| {
-        let told = told.get(&key).copied().filter(|told| (rate - told).abs() <= (STEP * told).max(LEAST_STEP));
-        (key, told.unwrap_or(rate))
-    });
-    damped.collect()
+    fn smooth(&mut self, rate: f64, elapsed: Duration, now: Duration) {
+        if now < self.held_until && rate < self.average {
+            return;
+        }
+        let step = (STEP * self.average).max(NOISE * self.average.max(1.0).sqrt());
+        self.low_since = (rate < self.average - step).then(|| self.low_since.unwrap_or(now));
+        if self.low_since.is_some_and(|since| now < since + FALL_AFTER) {
+            return;
+        }
+        if (rate - self.average).abs() > step {
+            (self.average, self.stepped, self.low_since) = (rate, now, None);
+            return;
+        }
+        // The average covers only the time since the step.
+        let covered = now.saturating_sub(self.stepped + SETTLE).min(SMOOTHING);
+        let weight =
+            if covered.is_zero() && rate > 0.0 { 1.0 } else { elapsed.div_duration_f64(covered + elapsed + SETTLE) };
+        self.average += weight * (rate - self.average);
+    }
+
+    fn publish(&mut self, now: Duration) -> bool {
+        let fraction = if now >= self.published_at + DRIFT_AFTER { DRIFT } else { CHANGE };
+        let due = (self.average - self.published).abs() > (fraction * self.published).max(LEAST_CHANGE);
+        if due {
+            (self.published, self.published_at) = (self.average, now);
+        }
+        due
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
     use super::*;
 
-    fn demand(rates: &[(&str, f64)]) -> Demand {
-        rates.iter().map(|(service, rate)| ((service.parse().unwrap(), None), *rate)).collect()
+    const START: Duration = Duration::from_secs(1000);
+
+    fn rates(rate: f64) -> Rates {
+        let key = ("checkout.shop".parse().unwrap(), None, NameScope::Federation);
+        (rate > 0.0).then_some((key, rate)).into_iter().collect()
+    }
+
+    /// The demand at the end of each second, given the rate in it.
+    fn follow(saved: f64, measured: impl IntoIterator<Item = f64>) -> Vec<f64> {
+        let (mut meter, mut now) = (Meter::new(rates(saved), START), START);
+        let second = |rate| {
+            for _ in 0..4 {
+                now += Duration::from_millis(250);
+                let before: Vec<f64> = meter.demand().map(|(_, rate)| rate).collect();
+                let changed = meter.update(rates(rate), now);
+                assert_eq!(changed, !meter.demand().map(|(_, rate)| rate).eq(before));
+            }
+            meter.demand().map(|(_, rate)| rate).sum()
+        };
+        measured.into_iter().map(second).collect()
     }
 
     #[test]
-    fn what_hardly_moves_is_told_once() {
-        let told = demand(&[("a.shop", 100.0), ("b.shop", 3.0), ("c.shop", 5.0)]);
-        let damped = damp(&told, demand(&[("a.shop", 109.0), ("b.shop", 3.9), ("d.shop", 0.5)]));
-        assert_eq!(damped, demand(&[("a.shop", 100.0), ("b.shop", 3.0), ("d.shop", 0.5)]));
-        assert_eq!(damp(&told, demand(&[("a.shop", 111.0)])), demand(&[("a.shop", 111.0)]));
-    }
-
-    #[test]
-    fn a_slow_drift_is_told_in_the_end() {
-        let mut told = demand(&[("a.shop", 100.0)]);
-        for rate in 100..=200 {
-            told = damp(&told, demand(&[("a.shop", f64::from(rate))]));
+    fn a_step_up_is_followed_within_two_reports() {
+        for partial in [500.0, 700.0, 1100.0, 1400.0, 1600.0] {
+            let demand = follow(0.0, [vec![500.0; 30], vec![partial, 1600.0]].concat());
+            assert_eq!(demand[29..], [500.0, partial, 1600.0]);
         }
-        let at = told.values().next().copied().unwrap();
-        assert!((180.0..=200.0).contains(&at), "{at}");
+    }
+
+    #[test]
+    fn noise_and_slow_rates_rarely_change_it() {
+        let mut rng = StdRng::seed_from_u64(1);
+        let noisy: Vec<f64> = (0..630).map(|_| rng.random_range(800.0..1200.0)).collect();
+        let slow: Vec<f64> = (0..630).map(|second| f64::from(second % 2) * 2.0).collect();
+        for (measured, range) in [(noisy, 900.0..1100.0), (slow, 0.5..2.1)] {
+            let demand = &follow(0.0, measured)[30..];
+            assert!(demand.iter().all(|rate| range.contains(rate)), "{demand:?}");
+            let changes = demand.windows(2).filter(|pair| pair[0] != pair[1]).count();
+            assert!(changes <= 30, "{changes} changes in ten minutes");
+        }
+    }
+
+    #[test]
+    fn a_short_gap_changes_nothing_and_a_long_one_ends_it() {
+        let demand = follow(0.0, [vec![500.0; 30], vec![0.0; 2], vec![500.0; 8], vec![0.0; 4]].concat());
+        assert_eq!(demand, [vec![500.0; 43], vec![0.0]].concat());
+    }
+
+    #[test]
+    fn a_drift_is_followed() {
+        let demand = follow(0.0, (100..=200).chain([200; 40]).map(f64::from));
+        assert!((194.0..=200.0).contains(&demand[140]), "{demand:?}");
+    }
+
+    #[test]
+    fn saved_demand_remains_while_clients_reconnect() {
+        let reconnecting = [vec![0.0; 8], vec![400.0; 5], vec![800.0; 5], vec![1000.0; 20]].concat();
+        assert_eq!(follow(1000.0, reconnecting), [1000.0; 38]);
+        assert_eq!(follow(1000.0, [0.0; 25])[24], 0.0, "they never return");
+        assert_eq!(follow(1000.0, [2000.0]), [2000.0], "it may rise");
     }
 }

@@ -1,25 +1,41 @@
 //! Which clusters leave the calls of clients open: evidence of their death, beside what control planes find out themselves.
-//! Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
 
 use portolan_topology::names::ClusterName;
+use tokio::sync::watch;
 
-use super::store::LoadSnapshot;
+use super::store::{LoadSnapshot, LoadStore};
 
+/// How often load reports are looked at.
+const EVERY: Duration = Duration::from_secs(2);
 /// Looks in a row that must find it: more than a window of reports, since clients that open long streams all at once look the
 /// same for one.
 const LOOKS: u32 = 6;
 
+/// Keeps `hanging` up to date. Each look also removes the store's expired series.
+pub(crate) async fn run(store: Arc<LoadStore>, hanging: watch::Sender<BTreeSet<ClusterName>>) {
+    let mut evidence = Evidence::default();
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(EVERY) => {}
+            () = hanging.closed() => return,
+        }
+        hanging.send_replace(evidence.look(&store.snapshot()));
+    }
+}
+
 /// What was found in the last looks.
 #[derive(Debug, Default)]
-pub(crate) struct Evidence {
+struct Evidence {
     hanging: BTreeMap<ClusterName, u32>,
 }
 
 impl Evidence {
     /// Takes the next look. Gives the clusters where requests go on being begun and none has ended for a while.
-    pub(crate) fn look(&mut self, snapshot: &LoadSnapshot) -> BTreeSet<ClusterName> {
+    fn look(&mut self, snapshot: &LoadSnapshot) -> BTreeSet<ClusterName> {
         let loads = snapshot.by_cluster().into_iter();
         let hanging = loads.filter(|(_, load)| load.hangs() && load.issued_per_second > 0.0).map(|(cluster, _)| {
             let looks = self.hanging.get(&cluster).copied().unwrap_or_default();

@@ -1,8 +1,9 @@
-//! The load reporting service (LRS). [`service`] receives client reports, and [`store`] aggregates them into demand by
-//! source locality and evidence of cluster failures.
+//! The load reporting service (LRS). [`service`] receives client reports. [`store`] keeps the last seconds of them, for
+//! `portolan loads` and as evidence of cluster failures. Those of subscribed clients also feed path health and demand.
 
 pub(crate) mod demand;
-mod evidence;
+pub(crate) mod evidence;
+pub(crate) mod feed;
 pub mod known;
 pub mod service;
 pub mod store;

@@ -6,9 +6,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use envoy_types::pb::envoy::config::core::v3::Locality as ProtoLocality;
 use envoy_types::pb::envoy::config::core::v3::address::Address;
 use envoy_types::pb::envoy::config::core::v3::socket_address::PortSpecifier;
+use envoy_types::pb::envoy::config::core::v3::{Locality as ProtoLocality, Node};
 use envoy_types::pb::envoy::config::endpoint::v3::{
     ClusterStats, EndpointLoadMetricStats, UnnamedEndpointLoadMetricStats, UpstreamEndpointStats, UpstreamLocalityStats,
 };
@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Response, Status, Streaming};
 
+use super::feed::{Caller, Calls, Feed, UTILIZATION};
 use super::known::Known;
 use super::store::{INTERVAL, LoadKey, LoadStore, MetricSum, Report, Reporter};
 use crate::resources::name::ResourceName;
@@ -35,6 +36,14 @@ use crate::xds_common::place::Place;
 const MAX_METRIC_NAME: usize = 200;
 /// The metric in which Portolan's client tells how many of a locality's requests repeat another one.
 const REPEATS: &str = "portolan.repeats";
+/// No client makes more calls per second, or has more in progress.
+const MAX_RATE: f64 = 10_000_000.0;
+/// No report covers more time.
+const MAX_INTERVAL: Duration = Duration::from_secs(366 * 24 * 3600);
+/// ORCA allows a utilization above 1, but not this far.
+const MAX_UTILIZATION: f64 = 1000.0;
+/// A client that has sent no report for this long is making no calls.
+const QUIET: Duration = Duration::from_millis(2500);
 
 /// The load reporting service of one control plane.
 #[derive(Clone)]
@@ -44,6 +53,7 @@ pub struct LoadReports {
     counters: Arc<Counters>,
     topology: watch::Receiver<Arc<Topology>>,
     cluster: ClusterName,
+    feed: Option<Arc<Feed>>,
 }
 
 impl LoadReports {
@@ -57,7 +67,7 @@ impl LoadReports {
         topology: watch::Receiver<Arc<Topology>>,
         cluster: ClusterName,
     ) -> Self {
-        Self { store, known, counters, topology, cluster }
+        Self { store, known, counters, topology, cluster, feed: None }
     }
 
     /// It as a gRPC service.
@@ -66,15 +76,59 @@ impl LoadReports {
         LoadReportingServiceServer::new(self)
     }
 
-    fn take(&self, place: &Place, reporter: &mut Reporter, request: &LoadStatsRequest) {
+    /// Also passes the reports of subscribed clients to `feed`.
+    pub(crate) fn feeding(self, feed: Arc<Feed>) -> Self {
+        Self { feed: Some(feed), ..self }
+    }
+
+    fn client(&self, node: &Node) -> Client {
+        let caller = self.feed.as_ref().map(|feed| feed.caller(node));
+        Client { place: Place::of(node), reporter: self.store.reporter(), caller }
+    }
+
+    /// Takes a request. `None`: the client has sent none for a while, as gRPC does when it makes no calls.
+    fn take(&self, client: &mut Client, request: Option<&LoadStatsRequest>) {
         let topology = self.topology.borrow().clone();
-        let Some(source) = place.locality(&topology, &self.cluster) else { return };
+        let Some(source) = client.place.locality(&topology, &self.cluster) else { return };
+        let mut calls = Vec::new();
+        if let Some(request) = request {
+            let reports = self.read(request, &source, &topology, &mut calls);
+            client.reporter.report(reports);
+        }
+        if let Some(caller) = &mut client.caller {
+            caller.report(&source, &topology, calls);
+        }
+    }
+
+    /// Returns the valid parts of `request` for the store, and appends them to `all_calls`.
+    fn read(
+        &self,
+        request: &LoadStatsRequest,
+        source: &Locality,
+        topology: &Topology,
+        all_calls: &mut Vec<Calls>,
+    ) -> Vec<(LoadKey, Report, Duration)> {
         let known = LazyCell::new(|| (self.known)());
         let mut reports = Vec::new();
         for stats in &request.cluster_stats {
-            let interval = interval(stats);
+            let Ok(name) = stats.cluster_name.parse::<ResourceName>() else {
+                stats.upstream_locality_stats.iter().for_each(|_| self.store.drop_one());
+                continue;
+            };
+            let dropped = stats.total_dropped_requests;
+            let Some(interval) = interval(stats).filter(|interval| is_possible(dropped, *interval)) else {
+                self.store.count_invalid();
+                continue;
+            };
+            let mut calls = Calls { name, interval, dropped, first_attempts: 0, samples: Vec::new() };
             for upstream in &stats.upstream_locality_stats {
-                let key = key(stats, upstream, &source, &topology);
+                if !is_valid(upstream, interval) {
+                    self.store.count_invalid();
+                    continue;
+                }
+                let key = upstream.locality.as_ref().and_then(|proto| locality(proto, topology)).map(|upstream| {
+                    LoadKey { service: calls.name.service.clone(), source: source.clone(), upstream, endpoint: None }
+                });
                 // What counted before goes on: a service that is gone for a moment keeps its demand.
                 let Some(key) = key.filter(|key| self.store.has(key) || known(&key.service)) else {
                     self.store.drop_one();
@@ -89,49 +143,61 @@ impl LoadReports {
                         None => self.store.drop_one(),
                     }
                 }
-                reports.push((key, of_locality(upstream), interval));
+                let report = of_locality(upstream);
+                calls.add(key.upstream.clone(), &report);
+                reports.push((key, report, interval));
+            }
+            if !calls.samples.is_empty() || (dropped > 0 && known(&calls.name.service)) {
+                all_calls.push(calls);
             }
         }
-        reporter.report(reports);
+        reports
     }
 }
 
-/// The time that a report covers; ours if it does not say, or says nonsense.
-fn interval(stats: &ClusterStats) -> Duration {
-    let said = stats.load_report_interval.as_ref();
-    said.and_then(|said| {
-        Some(Duration::new(
-            u64::try_from(said.seconds).ok()?,
-            u32::try_from(said.nanos).ok().filter(|n| *n < 1_000_000_000)?,
-        ))
-    })
-    .filter(|said| !said.is_zero())
-    .unwrap_or(INTERVAL)
+/// The client of one stream.
+struct Client {
+    place: Place,
+    reporter: Reporter,
+    caller: Option<Caller>,
 }
 
-fn key(
-    stats: &ClusterStats,
-    upstream: &UpstreamLocalityStats,
-    source: &Locality,
-    topology: &Topology,
-) -> Option<LoadKey> {
-    let name: ResourceName = stats.cluster_name.parse().ok()?;
-    let upstream = locality(upstream.locality.as_ref()?, topology)?;
-    Some(LoadKey { service: name.service, source: source.clone(), upstream, endpoint: None })
+/// The time that a report covers: the requested interval if it does not say, `None` if that is not positive.
+fn interval(stats: &ClusterStats) -> Option<Duration> {
+    let Some(reported) = &stats.load_report_interval else { return Some(INTERVAL) };
+    let nanos = u32::try_from(reported.nanos).ok().filter(|nanos| *nanos < 1_000_000_000)?;
+    Some(Duration::new(u64::try_from(reported.seconds).ok()?, nanos))
+        .filter(|interval| !interval.is_zero() && *interval <= MAX_INTERVAL)
 }
 
-fn of_locality(stats: &UpstreamLocalityStats) -> Report {
-    // gRPC tells a server's plain figures in fields of their own.
+fn is_possible(calls: u64, interval: Duration) -> bool {
+    calls as f64 <= MAX_RATE * interval.as_secs_f64()
+}
+
+/// Whether a real client could have measured `stats`.
+fn is_valid(stats: &UpstreamLocalityStats, interval: Duration) -> bool {
+    let counts = [stats.total_issued_requests, stats.total_successful_requests, stats.total_error_requests];
+    let mut utilizations = plain(stats).chain(named(&stats.load_metric_stats)).filter(|it| UTILIZATION.contains(&it.0));
+    counts.into_iter().all(|calls| is_possible(calls, interval))
+        && is_possible(stats.total_requests_in_progress, INTERVAL)
+        && utilizations.all(|(_, requests, total)| (0.0..=MAX_UTILIZATION * requests as f64).contains(&total))
+}
+
+/// The server metrics that gRPC reports in fields of their own.
+fn plain(stats: &UpstreamLocalityStats) -> impl Iterator<Item = (&str, u64, f64)> {
     let plain = [
         ("cpu_utilization", &stats.cpu_utilization),
         ("mem_utilization", &stats.mem_utilization),
         ("application_utilization", &stats.application_utilization),
     ];
-    let plain = plain.into_iter().filter_map(|(name, stats)| {
+    plain.into_iter().filter_map(|(name, stats)| {
         let UnnamedEndpointLoadMetricStats { num_requests_finished_with_metric, total_metric_value } =
             stats.as_ref()?;
         Some((name, *num_requests_finished_with_metric, *total_metric_value))
-    });
+    })
+}
+
+fn of_locality(stats: &UpstreamLocalityStats) -> Report {
     let repeated = named(&stats.load_metric_stats).find(|(name, ..)| *name == REPEATS);
     let servers = named(&stats.load_metric_stats).filter(|(name, ..)| *name != REPEATS);
     Report {
@@ -140,7 +206,7 @@ fn of_locality(stats: &UpstreamLocalityStats) -> Report {
         succeeded: stats.total_successful_requests,
         failed: stats.total_error_requests,
         in_progress: stats.total_requests_in_progress,
-        metrics: metrics(plain.chain(servers)),
+        metrics: metrics(plain(stats).chain(servers)),
     }
 }
 
@@ -193,9 +259,9 @@ impl LoadReportingService for LoadReports {
         // One response, after the request that says who it is; from then on the stream only listens.
         let begin = stream::once(async move { begin(reports, requests).await });
         let responses = begin.flat_map(|begun| match begun {
-            Ok((reports, place, reporter, requests)) => {
+            Ok((reports, client, requests)) => {
                 let first = stream::once(std::future::ready(Ok(settings())));
-                first.chain(listen(reports, place, reporter, requests)).boxed()
+                first.chain(listen(reports, client, requests)).boxed()
             }
             Err(end) => stream::iter(end.map(Err)).boxed(),
         });
@@ -215,7 +281,7 @@ fn settings() -> LoadStatsResponse {
     }
 }
 
-type Begun = (LoadReports, Place, Reporter, Streaming<LoadStatsRequest>);
+type Begun = (LoadReports, Client, Streaming<LoadStatsRequest>);
 
 /// Waits for the first request, which says who the client is. It is empty but for an Envoy that reported on an earlier stream:
 /// that one tells at once what it has counted since, and forgets it. A stream that does not begin ends with a status, unless
@@ -224,25 +290,24 @@ async fn begin(reports: LoadReports, mut requests: Streaming<LoadStatsRequest>) 
     let counters = &reports.counters;
     let first = timeout(ANONYMOUS, requests.message()).await.map_err(|_| Some(counters.refuse_silent()))?;
     let first = first?.ok_or(None)?;
-    let place = Place::of(first.node.as_ref().ok_or_else(|| Some(counters.refuse_nameless()))?);
-    let mut reporter = reports.store.reporter();
-    reports.take(&place, &mut reporter, &first);
-    Ok((reports, place, reporter, requests))
+    let mut client = reports.client(first.node.as_ref().ok_or_else(|| Some(counters.refuse_nameless()))?);
+    reports.take(&mut client, Some(&first));
+    Ok((reports, client, requests))
 }
 
 /// Takes reports until the client goes. Sends nothing, but ends with the status of a frame that is no report.
 fn listen(
     reports: LoadReports,
-    place: Place,
-    mut reporter: Reporter,
+    mut client: Client,
     mut requests: Streaming<LoadStatsRequest>,
 ) -> impl Stream<Item = Result<LoadStatsResponse, Status>> + Send {
     stream::once(async move {
         loop {
-            match requests.message().await {
-                Ok(Some(request)) => reports.take(&place, &mut reporter, &request),
-                Ok(None) => return None,
-                Err(status) => return Some(Err(status)),
+            match timeout(QUIET, requests.message()).await {
+                Ok(Ok(Some(request))) => reports.take(&mut client, Some(&request)),
+                Ok(Ok(None)) => return None,
+                Ok(Err(status)) => return Some(Err(status)),
+                Err(_) => reports.take(&mut client, None),
             }
         }
     })
@@ -252,8 +317,6 @@ fn listen(
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
-
-    use envoy_types::pb::envoy::config::core::v3::Node;
 
     use super::super::known::IsKnown;
     use super::*;
@@ -278,7 +341,7 @@ mod tests {
         };
         let cluster_stats = vec![of_service("made-up.shop"), of_service("another.shop")];
         let request = LoadStatsRequest { node: None, cluster_stats };
-        reports.take(&Place::of(&Node::default()), &mut reports.store.reporter(), &request);
+        reports.take(&mut reports.client(&Node::default()), Some(&request));
         assert_eq!((reports.store.dropped(), looks.load(Ordering::Relaxed)), (2, 1));
     }
 }

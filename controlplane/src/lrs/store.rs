@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::window::{WINDOW, Window};
 
 /// How often clients report.
-pub const INTERVAL: Duration = Duration::from_secs(2);
+pub const INTERVAL: Duration = Duration::from_secs(1);
 /// How many (service, source, upstream, endpoint) are kept; more are dropped and counted.
 pub const MAX_SERIES: usize = 100_000;
 /// How many of them one stream may begin: enough for an Envoy in front of ten thousand endpoints. Those that others
@@ -144,6 +144,7 @@ pub struct LoadStore {
     series: Mutex<BTreeMap<LoadKey, Series>>,
     reports: AtomicU64,
     dropped: AtomicU64,
+    invalid: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -175,6 +176,7 @@ impl Default for LoadStore {
             series: Mutex::default(),
             reports: AtomicU64::default(),
             dropped: AtomicU64::default(),
+            invalid: AtomicU64::default(),
         }
     }
 }
@@ -201,6 +203,15 @@ impl LoadStore {
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
+    }
+
+    /// How many were ignored because their figures are impossible.
+    pub(crate) fn invalid(&self) -> u64 {
+        self.invalid.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn count_invalid(&self) {
+        self.invalid.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn drop_one(&self) {
@@ -261,7 +272,7 @@ impl Reporter {
         let mut open: BTreeMap<LoadKey, u64> = BTreeMap::new();
         for (key, report, interval) in reports {
             let in_progress = report.in_progress;
-            if self.store.add(&self.begun, &key, report, interval) {
+            if self.store.add(&self.begun, &key, report, interval) && in_progress > 0 {
                 // Several clusters of a client may be one service: two of its ports, say.
                 let sum = open.entry(key).or_default();
                 *sum = sum.saturating_add(in_progress);
@@ -411,8 +422,8 @@ mod tests {
         let store = Arc::new(LoadStore::default());
         let mut client = store.reporter();
         for round in 0..20 {
-            advance(EVERY).await;
-            client.report([(key("a", "b"), issued(200), EVERY)]);
+            advance(INTERVAL).await;
+            client.report([(key("a", "b"), issued(100), INTERVAL)]);
             let load = &store.snapshot().loads[&key("a", "b")];
             assert!((load.issued_per_second - 100.0).abs() < 1e-9, "round {round}: {load:?}");
         }
@@ -426,11 +437,11 @@ mod tests {
             let mut client = store.reporter();
             advance(phase).await;
             for round in 0..20 {
-                client.report([(key("a", "b"), issued(200), EVERY)]);
+                client.report([(key("a", "b"), issued(100), INTERVAL)]);
                 for _ in 0..20 {
                     let load = &store.snapshot().loads[&key("a", "b")];
                     assert!((load.issued_per_second - 100.0).abs() < 1e-9, "{phase:?}, round {round}: {load:?}");
-                    advance(EVERY / 20).await;
+                    advance(INTERVAL / 20).await;
                 }
             }
         }
@@ -442,8 +453,8 @@ mod tests {
             let store = Arc::new(LoadStore::default());
             let mut client = store.reporter();
             for _ in 0..10 {
-                advance(EVERY).await;
-                client.report([(key("a", "b"), issued(200), EVERY)]);
+                advance(INTERVAL).await;
+                client.report([(key("a", "b"), issued(100), INTERVAL)]);
             }
             let covered = Duration::from_secs(silence);
             advance(covered).await;
@@ -452,9 +463,9 @@ mod tests {
                 for _ in 0..20 {
                     let load = &store.snapshot().loads[&key("a", "b")];
                     assert!((load.issued_per_second - 100.0).abs() < 1e-9, "{silence} s, round {round}: {load:?}");
-                    advance(EVERY / 20).await;
+                    advance(INTERVAL / 20).await;
                 }
-                client.report([(key("a", "b"), issued(200), EVERY)]);
+                client.report([(key("a", "b"), issued(100), INTERVAL)]);
             }
         }
     }

@@ -123,6 +123,7 @@ impl Running {
     pub async fn stop(self) {
         self.shutdown.cancel();
         let _ = self.pipeline.catalog_task.await;
+        let _ = self.pipeline.feedback_task.await;
         let servers = async {
             for server in self.servers {
                 let _ = server.await;
@@ -167,16 +168,17 @@ pub async fn start(config: Config, net: Arc<dyn Net>, disk: Arc<dyn Disk>, rng: 
 /// Like [`start`], with `options`.
 pub async fn start_with(
     config: Config,
-    _options: Options,
+    options: Options,
     net: Arc<dyn Net>,
     disk: Arc<dyn Disk>,
     rng: StdRng,
 ) -> Result<Running, StartError> {
-    Tasks::default().scope(Box::pin(start_stages(config, net, disk, rng))).await
+    Tasks::default().scope(Box::pin(start_stages(config, options, net, disk, rng))).await
 }
 
 async fn start_stages(
     config: Config,
+    options: Options,
     net: Arc<dyn Net>,
     disk: Arc<dyn Disk>,
     mut rng: StdRng,
@@ -214,7 +216,7 @@ async fn start_stages(
     let federation = Arc::new(portolan_federation::start(federation, net.clone(), disk.clone(), rng).await?);
     let shutdown = CancellationToken::new();
     let overrides = Overrides::start(cluster.clone(), federation.clone(), disk.clone(), overrides_rng).await;
-    let pipeline = Pipeline::start(cluster, node, inputs, federation, overrides, net, disk, &shutdown);
+    let pipeline = Pipeline::start(cluster, node, &options, inputs, federation, overrides, net, disk, &shutdown);
 
     let addresses = listeners.addresses(pipeline.federation.peer_addr());
     let servers = servers::start(listeners, &pipeline, &credentials, started, &shutdown).await?;

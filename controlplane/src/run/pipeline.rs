@@ -19,9 +19,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::StartError;
-use crate::catalog::{Demand, LiveCatalog, Streams};
-use crate::config::{SourceFrom, TopologyFrom};
+use crate::catalog::{LiveCatalog, Streams};
+use crate::config::{Options, SourceFrom, TopologyFrom};
 use crate::exports::Exports;
+use crate::feedback::{self, Feedback};
 use crate::gateway::{self, live::Gateways};
 use crate::kube::api::Notes;
 use crate::kube::api::config::KubeConfig;
@@ -30,7 +31,7 @@ use crate::kube::controllers::mcs::exports;
 use crate::kube::controllers::{Context, Controllers};
 use crate::liveness::Liveness;
 use crate::local_state;
-use crate::lrs::demand;
+use crate::lrs::evidence;
 use crate::lrs::store::LoadStore;
 use crate::overrides::Overrides;
 use crate::policy::PolicyService;
@@ -106,6 +107,8 @@ pub(super) struct Pipeline {
     pub(super) readiness: Readiness,
     pub(super) catalog: Arc<LiveCatalog>,
     pub(super) catalog_task: AbortOnDropHandle<()>,
+    pub(super) feedback: Feedback,
+    pub(super) feedback_task: AbortOnDropHandle<()>,
     pub(super) policy: PolicyService,
     pub(super) gateways: Gateways,
     pub(super) xds: XdsServer,
@@ -121,6 +124,7 @@ impl Pipeline {
     pub(super) fn start(
         cluster: ClusterName,
         node: NodeName,
+        options: &Options,
         inputs: Inputs,
         federation: Arc<Federation>,
         overrides: Overrides,
@@ -130,10 +134,9 @@ impl Pipeline {
     ) -> Self {
         let Inputs { topology, source, .. } = &inputs;
         let loads = Arc::new(LoadStore::default());
-        let (demand_slot, own_demand) = watch::channel(Arc::<Demand>::default());
         let (hanging_slot, hanging) = watch::channel(BTreeSet::new());
         federation.heed(hanging);
-        tasks::spawn("demand", demand::run(cluster.clone(), loads.clone(), demand_slot, hanging_slot)).detach();
+        tasks::spawn("hanging calls", evidence::run(loads.clone(), hanging_slot)).detach();
         let streams = Streams {
             topology: topology.clone(),
             local: source.services.clone(),
@@ -146,20 +149,33 @@ impl Pipeline {
             Some((kube, _)) => exports::follow(&kube.client, kube.exporting, &forbidden),
             None => watch::channel(Arc::new(Exports::everything())).1,
         };
-        let catalog = LiveCatalog::new(cluster.clone(), &streams, disk, Timestamp::now);
+        let catalog = LiveCatalog::new(cluster.clone(), &streams, disk.clone(), Timestamp::now);
         let (imported, imports) = watch::channel(BTreeSet::new());
         federation.want(both(catalog.wanted(), imports));
-        let catalog_task = tasks::spawn("catalog", catalog.clone().run(streams, net, shutdown.clone()));
+        let catalog_task = tasks::spawn("catalog", catalog.clone().run(streams, net.clone(), shutdown.clone()));
         let readiness = Readiness::new();
         synced(source.services.clone(), &readiness);
 
         let xds = XdsServer::new(catalog.clone(), topology.clone(), cluster.clone());
+        let feedback = feedback::Inputs {
+            cluster: cluster.clone(),
+            node: node.clone(),
+            topology: topology.clone(),
+            catalog: catalog.clone(),
+            federation: federation.clone(),
+            subscribers: xds.subscribers().clone(),
+            defaults: options.modes,
+            overrides: overrides.active(),
+            net,
+            disk,
+        };
+        let (feedback, feedback_task) = feedback::start(feedback, shutdown.clone());
         let (nacked_slot, nacked) = watch::channel(0);
         tasks::spawn("NACK counter", local_state::count_nacked(xds.clients().clone(), nacked_slot)).detach();
         federation.publish(local_state::start(local_state::Inputs {
             services: source.services.clone(),
             exports: exports.clone(),
-            demand: own_demand,
+            demand: feedback.demand.clone(),
             nacked,
             topology: topology.clone(),
             policy: federation.policy().standing(),
@@ -188,6 +204,8 @@ impl Pipeline {
             readiness,
             catalog,
             catalog_task,
+            feedback,
+            feedback_task,
             policy,
             gateways,
             xds,

@@ -55,13 +55,14 @@ pub(super) async fn start(
         federation: pipeline.federation.clone(),
         xds: xds.clone(),
         loads: loads.clone(),
+        feedback: pipeline.feedback.clone(),
         xds_refusals: refusals.clone(),
     });
     let (known, counters) = (known::to(catalog.clone()), xds.counters().clone());
     let load_reports = LoadReports::new(loads.clone(), known, counters, inputs.topology.clone(), cluster.clone());
     let xds_services = xds
         .port()
-        .with(load_reports.service())
+        .with(load_reports.feeding(pipeline.feedback.feed.clone()).service())
         .with(grpc_health::follow(readiness.clone()).await)
         .with(grpc_reflection::service()?)
         .with(grpc_reflection::old_service()?);

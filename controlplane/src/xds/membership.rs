@@ -11,9 +11,7 @@ use crate::gateway::objects::ObjectName;
 use crate::resources::gateway::GatewayResources;
 use crate::resources::gateway::book::{GatewayBook, GatewayWatch, GatewayWatcher};
 use crate::resources::{Kind, Lookup};
-
-/// The key in a node's metadata by which an Envoy names its gateway, `NAMESPACE/NAME`.
-pub(crate) const GATEWAY: &str = "portolan.dev/gateway";
+pub(crate) use crate::xds_common::GATEWAY;
 
 /// What a client says of its gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]

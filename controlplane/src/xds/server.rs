@@ -31,6 +31,7 @@ use crate::resources::Kind;
 use crate::resources::cache::ResourceCache;
 use crate::resources::gateway::book::GatewayBook;
 use crate::tasks;
+use crate::xds_common::subscribers::Subscribers;
 
 /// The header that says how messages are compressed.
 const ENCODING: &str = "grpc-encoding";
@@ -47,6 +48,7 @@ pub(super) struct Shared {
     pub(super) cache: ResourceCache,
     pub(super) gateways: Arc<GatewayBook>,
     pub(super) clients: Arc<ClientsRegistry>,
+    pub(super) subscribers: Arc<Subscribers>,
     pub(super) counters: Arc<Counters>,
 }
 
@@ -67,6 +69,7 @@ impl XdsServer {
             cache: ResourceCache::new(catalog),
             gateways: Arc::default(),
             clients: Arc::default(),
+            subscribers: Arc::default(),
             counters: Arc::default(),
         };
         let shared = Arc::new(shared);
@@ -87,6 +90,11 @@ impl XdsServer {
     #[must_use]
     pub fn clients(&self) -> &Arc<ClientsRegistry> {
         &self.shared.clients
+    }
+
+    /// The endpoint assignments that each client subscribes to.
+    pub(crate) fn subscribers(&self) -> &Arc<Subscribers> {
+        &self.shared.subscribers
     }
 
     /// What the client of a stream has of each resource, by the stream's number. `None`: there is no such stream.

@@ -30,6 +30,7 @@ use crate::resources::gateway::is_own;
 use crate::resources::{Kind, Lookup};
 use crate::xds_common::misuse::ANONYMOUS;
 use crate::xds_common::place::Place;
+use crate::xds_common::subscribers::{ClientId, Subscribed};
 
 /// Changes that come within this time of the last response wait for its end, and go together.
 const BATCH: Duration = Duration::from_millis(20);
@@ -76,13 +77,14 @@ struct State<V: Wire> {
     standings: Standings,
     only: Option<Kind>,
     place: Place,
+    client: ClientId,
     identity: Identity,
     inbox: Arc<Inbox>,
     watcher: Arc<dyn Watcher>,
     protocol: Protocol<V>,
     /// The gateway whose Envoy it is.
     membership: Option<Joined>,
-    watches: HashMap<(Kind, Arc<str>), Watch>,
+    watches: HashMap<(Kind, Arc<str>), (Watch, Option<Subscribed>)>,
     /// Responses of one flush that the transport has not taken. Nothing newer is flushed before they went.
     waiting: vec::IntoIter<Response>,
     flush_at: Option<Instant>,
@@ -138,6 +140,7 @@ impl<V: Wire> ClientStream<V> {
             standings: Standings::default(),
             only: self.only,
             place,
+            client: ClientId::of(node),
             identity,
             watcher: inbox.clone(),
             inbox,
@@ -318,7 +321,8 @@ impl<V: Wire> State<V> {
             let (lookup, watch) = self.shared.cache.watch(wanted, &self.watcher);
             self.protocol.update(kind, &name, lookup);
             if let Some(watch) = watch {
-                self.watches.insert((kind, name), watch);
+                let subscribed = (kind == Kind::Eds).then(|| self.shared.subscribers.add(self.client, name.clone()));
+                self.watches.insert((kind, name), (watch, subscribed));
             }
         }
     }

@@ -3,3 +3,7 @@
 pub mod counters;
 pub(crate) mod misuse;
 pub(crate) mod place;
+pub(crate) mod subscribers;
+
+/// The key in a node's metadata by which an Envoy names its gateway, `NAMESPACE/NAME`.
+pub(crate) const GATEWAY: &str = "portolan.dev/gateway";

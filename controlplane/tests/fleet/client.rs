@@ -41,7 +41,10 @@ pub struct Assignment {
 pub type Told = Arc<Mutex<Vec<Assignment>>>;
 
 /// Who asks whom for what.
+#[derive(Clone)]
 pub struct Client {
+    /// Its `node.id`.
+    pub id: String,
     pub credentials: Arc<Credentials>,
     pub cluster: &'static str,
     /// The control plane's host.
@@ -59,15 +62,8 @@ impl Client {
     pub async fn run(self) -> turmoil::Result {
         let mut client = AggregatedDiscoveryServiceClient::new(self.connect().await?);
         let (requests, outgoing) = mpsc::channel(16);
-        let locality = Locality { zone: self.zone.to_owned(), ..Locality::default() };
         let mut request = DiscoveryRequest {
-            node: Some(Node {
-                id: "watching".to_owned(),
-                cluster: self.cluster.to_owned(),
-                user_agent_name: "gRPC Go".to_owned(),
-                locality: Some(locality),
-                ..Node::default()
-            }),
+            node: Some(self.node()),
             type_url: TYPE_URL.to_owned(),
             resource_names: vec![self.service.to_owned()],
             ..DiscoveryRequest::default()
@@ -92,8 +88,18 @@ impl Client {
         Err("the control plane ended the stream".into())
     }
 
+    pub fn node(&self) -> Node {
+        Node {
+            id: self.id.clone(),
+            cluster: self.cluster.to_owned(),
+            user_agent_name: "gRPC Go".to_owned(),
+            locality: Some(Locality { zone: self.zone.to_owned(), ..Locality::default() }),
+            ..Node::default()
+        }
+    }
+
     /// Tries until the control plane's port is open.
-    async fn connect(&self) -> Result<Channel, Box<dyn std::error::Error>> {
+    pub async fn connect(&self) -> Result<Channel, Box<dyn std::error::Error>> {
         let trust_domain = self.credentials.id().trust_domain();
         let expected = format!("spiffe://{trust_domain}/cluster/{}", self.cluster).parse()?;
         let config = self.credentials.client(expected)?;

@@ -8,7 +8,9 @@
 #![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
 #![allow(unreachable_pub, reason = "modules of a test")]
 
+mod caller;
 mod client;
+mod feedback;
 mod lease;
 mod net;
 mod nodes;

@@ -12,7 +12,7 @@ use crate::POLICY;
 use crate::world::{Fleet, host_of};
 
 /// The nodes of cluster `a`; the first holds its seat in the policy group.
-const NODES: [&str; 3] = ["a", "a-1", "a-2"];
+pub const NODES: [&str; 3] = ["a", "a-1", "a-2"];
 
 /// The epoch that cluster `b` knows of `a`, once it knows everything of that epoch.
 fn epoch(fleet: &Fleet) -> Option<u64> {
@@ -21,13 +21,13 @@ fn epoch(fleet: &Fleet) -> Option<u64> {
 }
 
 /// The node that publishes.
-fn publisher(fleet: &Fleet) -> &'static str {
+pub fn publisher(fleet: &Fleet) -> &'static str {
     let publishers = fleet.publishers();
     assert_eq!(publishers.len(), 1, "{publishers:?}");
     publishers[0]
 }
 
-fn others(than: &str) -> Vec<&'static str> {
+pub fn others(than: &str) -> Vec<&'static str> {
     NODES.into_iter().filter(|node| *node != than).collect()
 }
 

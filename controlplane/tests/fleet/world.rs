@@ -20,14 +20,16 @@ use portolan_federation::tls::{ClientCertificates, Credentials};
 use portolan_federation::{Federation, PeerPort, certs};
 use portolan_topology::names::{ClusterName, NodeName, ServiceId, ZoneName};
 use portolan_topology::policy::{PolicySet, document};
-use portolan_topology::service::{Endpoint, Health, LocalService, LocalServices, Port};
+use portolan_topology::service::{Endpoint, EndpointsByZone, Health, LocalService, LocalServices, Port};
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot, watch};
 use turmoil::Sim;
 
+use crate::caller::{Caller, Calls};
 use crate::client::{Assignment, Client, Told};
 use crate::lease::SimLease;
 use crate::net::SimNet;
@@ -51,7 +53,8 @@ spec:
 const SERVICE: (&str, &str) = ("address: plane-a,", "address: service-a,");
 
 /// Cluster, region, zone, and how many endpoints `checkout.shop` has there.
-const CLUSTERS: [(&str, &str, &str, u16); 3] = [("a", "us", "us-1", 3), ("b", "eu", "eu-1", 4), ("c", "ap", "ap-1", 2)];
+pub const CLUSTERS: [(&str, &str, &str, u16); 3] =
+    [("a", "us", "us-1", 3), ("b", "eu", "eu-1", 4), ("c", "ap", "ap-1", 2)];
 const FIRST_BACKEND: u16 = 9000;
 const TICK: Duration = Duration::from_millis(10);
 
@@ -112,7 +115,7 @@ impl Plane {
             peers: PeerPort::At(at(7443)),
             xds: XdsPort { address: at(7444), tls: Some(ClientCertificates::Required) },
             plaintext: None,
-            admin: SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 7480),
+            admin: at(7480),
             metrics: at(7481),
         };
         let seed = self.seed + 1000 * life;
@@ -144,13 +147,16 @@ pub struct Fleet {
     pub endpoints: BTreeMap<String, BTreeSet<SocketAddr>>,
     /// What everybody runs at first.
     pub topology: Arc<Topology>,
+    /// The client certificate.
+    credentials: Arc<Credentials>,
+    /// How many clients were added.
+    clients: usize,
     _certificates: tempfile::TempDir,
 }
 
 impl Fleet {
-    /// Everything starts at once; each client asks for `checkout.shop` in `us-1` at one of `nodes`, the control planes of
-    /// cluster `a`.
-    pub fn new(seed: u64, nodes: &[&'static str]) -> Self {
+    /// Everything starts at once; `nodes` are the control planes of cluster `a`.
+    fn without_clients(seed: u64, nodes: &[&'static str]) -> Self {
         let several = nodes.len() > 1;
         let text = if several { TOPOLOGY.replacen(SERVICE.0, SERVICE.1, 1) } else { TOPOLOGY.to_owned() };
         let topology = Arc::new(Topology::parse("topology.yaml", &text).unwrap().0);
@@ -165,7 +171,7 @@ impl Fleet {
             .tcp_capacity(1024)
             .build();
         let lease = Arc::new(SimLease::default());
-        let (mut planes, mut endpoints, mut told) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let (mut planes, mut endpoints, told) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         for (n, (name, region, zone, backends)) in (0..).zip(CLUSTERS) {
             let host = format!("backends-{name}");
             let addresses = (0..backends).map(|n| SocketAddr::new(sim.lookup(host.as_str()), FIRST_BACKEND + n));
@@ -197,25 +203,91 @@ impl Fleet {
         }
         let credentials = Credentials::from_files(&certs::client_files(certificates.path())).unwrap();
         let (credentials, refuses) = (Arc::new(credentials), Arc::new(AtomicBool::default()));
+        Self {
+            sim,
+            planes,
+            told,
+            refuses,
+            lease,
+            endpoints,
+            topology,
+            credentials,
+            clients: 0,
+            _certificates: certificates,
+        }
+    }
+
+    /// The same, with a client at each of `nodes` that watches `checkout.shop`.
+    pub fn new(seed: u64, nodes: &[&'static str]) -> Self {
+        let (mut fleet, several) = (Self::without_clients(seed, nodes), nodes.len() > 1);
         for node in nodes {
-            let slot = Told::default();
-            let client = Client {
-                credentials: credentials.clone(),
-                cluster: "a",
-                host: host_of(node),
-                zone: "us-1",
-                service: "checkout.shop:8080",
-                told: slot.clone(),
-                refuses: refuses.clone(),
-            };
-            told.insert(*node, slot);
+            let client = fleet.client(node, "checkout.shop:8080");
+            fleet.told.insert(*node, client.told.clone());
             // The client of a control plane that dies is not asked how it liked that.
-            sim.client(format!("client-{node}"), async move {
+            fleet.sim.client(client.id.clone(), async move {
                 let ended = client.run().await;
                 if several { Ok(()) } else { ended }
             });
         }
-        Self { sim, planes, told, refuses, lease, endpoints, topology, _certificates: certificates }
+        fleet
+    }
+
+    /// A new client in `us-1` that subscribes to `service` at the control plane `at`.
+    fn client(&mut self, at: &str, service: &'static str) -> Client {
+        self.clients += 1;
+        Client {
+            id: format!("client-{}", self.clients),
+            credentials: self.credentials.clone(),
+            cluster: "a",
+            host: host_of(at),
+            zone: "us-1",
+            service,
+            told: Told::default(),
+            refuses: self.refuses.clone(),
+        }
+    }
+
+    /// A whole fleet without clients.
+    pub fn unwatched(seed: u64, nodes: &[&'static str]) -> Self {
+        let mut fleet = Self::without_clients(seed, nodes);
+        fleet.until("the fleet is whole", Self::is_whole);
+        fleet
+    }
+
+    /// Starts a client of the control plane `at` that reports 200 successful calls a second to `service`.
+    pub fn call(&mut self, at: &str, service: &'static str) -> Caller {
+        let (client, calls) = (self.client(at, service), Calls { per_second: 200.0, ..Calls::default() });
+        let caller = Caller { told: client.told.clone(), calls: Arc::new(Mutex::new(calls)) };
+        self.sim.client(client.id.clone(), caller.clone().run(client));
+        caller
+    }
+
+    /// Reads from the admin API of the control plane `at`.
+    pub fn get(&mut self, at: &str, path: &str) -> serde_json::Value {
+        self.request(at, "GET", path, "")
+    }
+
+    /// Sends a request that must succeed to the admin API of the control plane `at`.
+    pub fn request(&mut self, at: &str, method: &str, path: &str, body: &str) -> serde_json::Value {
+        let (host, length) = (host_of(at), body.len());
+        let request = format!(
+            "{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-type: application/json\r\n\
+             content-length: {length}\r\n\r\n{body}"
+        );
+        let response = Arc::new(Mutex::new(None));
+        let slot = response.clone();
+        self.clients += 1;
+        self.sim.client(format!("client-{}", self.clients), async move {
+            let (mut stream, mut text) = (turmoil::net::TcpStream::connect((host, 7480)).await?, String::new());
+            stream.write_all(request.as_bytes()).await?;
+            stream.read_to_string(&mut text).await?;
+            *slot.lock() = Some(text);
+            Ok(())
+        });
+        self.until("the admin API answers", |_| response.lock().is_some());
+        let response = response.lock().take().unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
     }
 
     /// A fleet whose clusters all know each other, with a policy group, whose client has everything.
@@ -396,6 +468,13 @@ impl Fleet {
         self.sim.bounce(host_of(of));
     }
 
+    /// Kills the control plane of `of`, and starts it again two seconds later.
+    pub fn restart(&mut self, of: &str) {
+        self.crash(of);
+        self.pass(Duration::from_secs(2));
+        self.bounce(of);
+    }
+
     /// The control plane of `of` knows of these nodes of its cluster from its next start on.
     pub fn list(&self, of: &str, nodes: &[&str]) {
         *self.planes[of].0.nodes.lock() = listed(nodes);
@@ -449,7 +528,7 @@ fn node_of(plane: &str) -> NodeName {
     NodeName::new(plane).unwrap()
 }
 
-/// `checkout.shop` with port 8080 and ready endpoints at `addresses`.
+/// `checkout.shop` with the ports 8080 and 9090, and ready endpoints at `addresses`.
 fn checkout(zone: &str, addresses: &BTreeSet<SocketAddr>) -> Arc<LocalServices> {
     let id = ServiceId::new("checkout", "shop").unwrap();
     let endpoint = |address: &SocketAddr| Endpoint {
@@ -458,11 +537,15 @@ fn checkout(zone: &str, addresses: &BTreeSet<SocketAddr>) -> Arc<LocalServices> 
         health: Health::Ready,
         shard: None,
     };
-    let listed = addresses.iter().map(endpoint).collect();
+    let zones: EndpointsByZone =
+        [(Some(ZoneName::new(zone).unwrap()), addresses.iter().map(endpoint).collect())].into();
     let service = LocalService {
         id: id.clone(),
-        ports: vec![Port { number: 8080, name: Some("grpc".into()) }],
-        endpoints: [(8080, [(Some(ZoneName::new(zone).unwrap()), listed)].into())].into(),
+        ports: vec![
+            Port { number: 8080, name: Some("grpc".into()) },
+            Port { number: 9090, name: Some("admin".into()) },
+        ],
+        endpoints: [(8080, zones.clone()), (9090, zones)].into(),
         capacity: None,
         warmup: None,
     };

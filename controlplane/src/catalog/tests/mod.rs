@@ -1,7 +1,7 @@
 mod live;
 mod properties;
 mod warmup;
-mod world;
+pub(super) mod world;
 
 use std::time::Duration;
 

@@ -7,6 +7,7 @@ use portolan_topology::plan::{Omitted, OmittedBecause, Route};
 use serde_json::json;
 
 use super::*;
+use crate::feedback::paths::tests::degraded;
 
 fn cluster(name: &str, region: &str, own: bool) -> ClusterShown {
     ClusterShown {
@@ -30,6 +31,14 @@ fn cluster(name: &str, region: &str, own: bool) -> ClusterShown {
 /// The table for a response without extension fields, which is what the first release sends.
 fn status(base: &Status, wide: bool) -> String {
     super::status(&serde_json::from_value(json!(base)).unwrap(), wide)
+}
+
+fn explain(base: &Explained, wide: bool) -> String {
+    super::explain(&serde_json::from_value(json!(base)).unwrap(), wide)
+}
+
+fn services(base: &Services, wide: bool) -> String {
+    super::services(&serde_json::from_value(json!(base)).unwrap(), wide)
 }
 
 fn a_status() -> Status {
@@ -288,6 +297,55 @@ failover 70%  us-west-2a/usw2-a  40/40  –        0%     region has spare capac
 }
 
 #[test]
+fn explain_shows_demand_capacity_and_limited_paths() {
+    let mut base = explained();
+    let [near, other, far] = [0, 1, 2].map(|n| base.plan.by_tier()[n].locality.clone());
+    base.plan.priorities[0][0].because = Reason::Nearest;
+    base.plan.priorities[1][0].share = -0.0;
+    let mut path = degraded(8080, "a", "a");
+    (path.status.source, path.status.destination) = (near.clone(), near.clone());
+    let extension = serde_json::from_value(json!({
+        "modes": {"unreachable": "Enforce", "degraded": "Enforce", "capacity": "Observe"},
+        "demand": 1000.0,
+        "paths": [path],
+        "limits": [{"destination": near, "state": "degraded", "share": 0.005}, {"destination": far, "state": "unreachable"}],
+        "loads": [
+            {"locality": near, "requestsPerSecond": 5.0, "sources": [], "capacity": 1000.0, "capacitySource": "learned",
+             "utilization": 0.005, "constraint": "pathLimit"},
+            {"locality": other, "requestsPerSecond": -0.0, "sources": []},
+        ],
+    }));
+    assert_eq!(
+        super::explain(&Extended { base, extension: extension.unwrap() }, false),
+        format!(
+            "\
+TIER          LOCALITY           READY  CARRIES  SHARE  BECAUSE
+zone          us-east-1a/use1-a  10/10  800 rps  80%    degraded: 31% errors against 0.1% elsewhere
+region        us-east-1b/use1-a  5/10   400 rps  20%    overflow from the zone tier
+failover 70%  us-west-2a/usw2-a  40/40  –        0%     unreachable, according to the client's cluster
+
+Demand from this zone: 1000 rps. Planned load from all zones:
+LOCALITY           LOAD   CAPACITY  SOURCE              UTIL  CONSTRAINT
+us-east-1a/use1-a  5 rps  1000 rps  learned under load  0.5%  {}
+us-east-1b/use1-a  0 rps  unknown   –                   –     –
+! {path}
+! reported, but they shift no traffic (Observe): capacity estimates
+",
+            portolan_topology::plan::Constraint::PathLimit
+        )
+    );
+}
+
+#[test]
+fn status_lists_unhealthy_paths_up_to_a_limit() {
+    let paths = (1..=23).map(|port| degraded(port, "a", "b")).collect();
+    let shown = Extended { base: a_status(), extension: Extension { paths, ..Extension::default() } };
+    let listed = |wide| super::status(&shown, wide).matches("a → b/use1-a is degraded: 31% errors").count();
+    assert_eq!([false, true].map(listed), [20, 23]);
+    assert!(super::status(&shown, false).contains("! 3 more paths are not healthy. Next: portolan status -o wide\n"));
+}
+
+#[test]
 fn explain_tells_of_what_is_not_served() {
     let mut explained = explained();
     explained.watched = false;
@@ -436,11 +494,15 @@ fn services_and_endpoints() {
     assert_eq!(
         services(&shown, false),
         "\
-SERVICE        PORTS                   READY  CLUSTERS        DEMAND    WATCHED
-cart.shop      80                      2/3    use1-a          –         no
-checkout.shop  grpc:8080,metrics:9100  49/50  use1-a, usw2-a  1000 rps  yes
+SERVICE        PORTS                   READY  CLUSTERS        DEMAND    UTIL  WATCHED
+cart.shop      80                      2/3    use1-a          –         –     no
+checkout.shop  grpc:8080,metrics:9100  49/50  use1-a, usw2-a  1000 rps  –     yes
 "
     );
+    let extension =
+        serde_json::from_value(json!({"totals": {"checkout.shop": {"demand": 1320.0, "capacity": 4900.0}}}));
+    let totals = super::services(&Extended { base: shown.clone(), extension: extension.unwrap() }, false);
+    assert!(totals.ends_with("use1-a, usw2-a  1320 rps  27%   yes\n"), "{totals}");
     assert!(services(&shown, true).contains("use1-a 10/10, usw2-a 39/40"));
     let here = json!({"region": "us-east", "zone": "us-east-1a", "cluster": "use1-a"});
     let there = json!({"region": "us-west", "zone": "us-west-2a", "cluster": "usw2-a"});

@@ -23,6 +23,7 @@ use tonic::{Status, Streaming};
 use tower::service_fn;
 
 use super::SHOP;
+use crate::lrs::feed::Feed;
 use crate::lrs::known::IsKnown;
 use crate::lrs::service::LoadReports;
 use crate::lrs::store::LoadStore;
@@ -39,6 +40,7 @@ pub(super) struct Plane {
     pub(super) topology: watch::Sender<Arc<Topology>>,
     pub(super) server: XdsServer,
     pub(super) loads: Arc<LoadStore>,
+    pub(super) feed: Arc<Feed>,
     /// The services that load reports may be of: `checkout.shop`.
     pub(super) known: Arc<Mutex<BTreeSet<ServiceId>>>,
     pub(super) channel: Channel,
@@ -67,6 +69,8 @@ impl Plane {
         let counters = server.counters().clone();
         let reports =
             LoadReports::new(loads.clone(), is_known, counters, topology.subscribe(), cluster.parse().unwrap());
+        let feed = Arc::new(Feed::new(cluster.parse().unwrap(), server.subscribers().clone(), false, 0));
+        let reports = reports.feeding(feed.clone());
         let (dialled, connections) = mpsc::channel::<std::io::Result<DuplexStream>>(16);
         let port = server.port().with(reports.service()).with(grpc_reflection::service().unwrap());
         tokio::spawn(port.serve(ReceiverStream::new(connections), CancellationToken::new()));
@@ -81,7 +85,7 @@ impl Plane {
         let channel = Endpoint::from_static("http://plane")
             .initial_stream_window_size(STREAM_WINDOW)
             .connect_with_connector_lazy(dial);
-        Self { catalog, topology, server, loads, known, channel }
+        Self { catalog, topology, server, loads, feed, known, channel }
     }
 
     /// One that serves `checkout.shop` at 10.0.0.1, and a client that has just taken its resource of this kind.

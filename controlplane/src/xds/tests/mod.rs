@@ -3,6 +3,7 @@
 mod bad_input;
 mod compressed;
 mod delta;
+mod feed;
 mod gateway;
 mod harness;
 mod reports;

@@ -17,7 +17,7 @@ use super::harness::{Plane, node, until};
 use crate::lrs::store::MetricSum;
 use crate::resources::fixtures::place;
 
-fn stats(cluster: &str, zone: &str, issued: u64) -> ClusterStats {
+pub(super) fn stats(cluster: &str, zone: &str, issued: u64) -> ClusterStats {
     let locality = ProtoLocality { region: "us-east".into(), zone: zone.into(), sub_zone: "use1-a".into() };
     ClusterStats {
         cluster_name: cluster.to_owned(),
@@ -42,7 +42,7 @@ async fn reports_become_demand_by_service_and_source_zone() {
     let mut settings = client.stream_load_stats(ReceiverStream::new(outgoing)).await.unwrap().into_inner();
     let first = settings.message().await.unwrap().unwrap();
     assert!(first.send_all_clusters && first.report_endpoint_granularity);
-    assert_eq!(first.load_reporting_interval.unwrap().seconds, 2);
+    assert_eq!(first.load_reporting_interval.unwrap().seconds, 1);
     let report = LoadStatsRequest {
         cluster_stats: vec![
             stats("checkout.shop:8080", "a", 60),

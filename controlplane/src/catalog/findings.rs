@@ -1,0 +1,207 @@
+//! What each cluster's calls have shown about a service, and how that becomes the planner's [`Feedback`]. Pure.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use portolan_topology::feedback::{Estimate, Feedback, Limit, Mode, Modes};
+use portolan_topology::names::{ClusterName, Locality, ServiceId, ZoneName};
+use portolan_topology::policy::{Extended, ModeDefaults, PolicySet};
+use portolan_topology::view::Liveness;
+use serde::{Deserialize, Serialize};
+
+use super::core::PlanKey;
+use super::inputs::Inputs;
+use super::served::NameScope;
+use crate::overrides::Active;
+
+/// What one cluster has found out about one service. Clusters gossip it as JSON.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Findings {
+    /// For each port that its clients have called.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) ports: Vec<PortFindings>,
+    /// First attempts per second to the service's cluster-local name, by source zone. They cannot leave the cluster, and are
+    /// not part of [`Inputs::demand`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) local_demand: Vec<(Option<ZoneName>, f64)>,
+}
+
+/// What one cluster has found out about one port.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PortFindings {
+    pub(crate) port: u16,
+    pub(crate) scope: NameScope,
+    /// Whether the cluster's plans follow capacity estimates.
+    pub(crate) follows_estimates: bool,
+    /// The enforced limits, by source and destination.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) limits: Vec<(Locality, Vec<(Locality, Limit)>)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) estimates: Vec<(Locality, Estimate)>,
+}
+
+/// What decides the [`Modes`] and the local drains of a service.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Controls {
+    pub(crate) policy: Arc<Extended<PolicySet>>,
+    pub(crate) defaults: ModeDefaults,
+    /// Whether some cluster is known to be too old for the policy fields that set the modes.
+    pub(crate) old_cluster: bool,
+    pub(crate) overrides: Arc<Active>,
+}
+
+impl Controls {
+    pub(super) fn modes(&self, service: &ServiceId, port: Option<&str>, sharded: bool) -> Modes {
+        self.overrides.modes(service, self.policy.modes(service, port, self.defaults, self.old_cluster, sharded))
+    }
+
+    /// Whether both give the same modes and drains. A policy change that sets no mode arrives through [`Inputs::policy`].
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.policy, &other.policy)
+            && (self.old_cluster, &self.overrides) == (other.old_cluster, &other.overrides)
+    }
+}
+
+/// The findings of all clusters, including this one.
+#[derive(Debug, Default)]
+pub(crate) struct AllFindings(BTreeMap<ServiceId, BTreeMap<ClusterName, Findings>>);
+
+impl AllFindings {
+    /// Replaces a cluster's findings, and returns whether they differ.
+    pub(super) fn set(&mut self, cluster: ClusterName, service: &ServiceId, findings: Findings) -> bool {
+        let clusters = self.0.entry(service.clone()).or_default();
+        let before = clusters.remove(&cluster).unwrap_or_default();
+        let differs = before != findings;
+        if findings != Findings::default() {
+            clusters.insert(cluster, findings);
+        } else if clusters.is_empty() {
+            self.0.remove(service);
+        }
+        differs
+    }
+
+    pub(super) fn services(&self) -> impl Iterator<Item = &ServiceId> {
+        self.0.keys()
+    }
+
+    /// The findings of every cluster that has not failed.
+    fn current<'a>(
+        &'a self,
+        inputs: &'a Inputs,
+        service: &ServiceId,
+    ) -> impl Iterator<Item = (&'a ClusterName, &'a Findings)> + use<'a> {
+        let failed = |name| inputs.remote.clusters.get(name).is_some_and(|it| it.liveness == Liveness::Failed);
+        self.0.get(service).into_iter().flatten().filter(move |(name, _)| **name == inputs.cluster || !failed(*name))
+    }
+
+    /// The demand for the cluster-local name of `service`, by source.
+    pub(super) fn local_demand(&self, inputs: &Inputs, service: &ServiceId) -> BTreeMap<Locality, f64> {
+        let mut demand = BTreeMap::new();
+        for (cluster, findings) in self.current(inputs, service) {
+            for (zone, rate) in &findings.local_demand {
+                if let Some(source) = inputs.topology.locality(cluster, zone.as_ref()) {
+                    *demand.entry(source).or_default() += rate;
+                }
+            }
+        }
+        demand
+    }
+
+    /// For each locality, the estimate from the most trusted source, and of those the lowest. Every control plane therefore
+    /// chooses the same one. Without a `port`, all ports count.
+    pub(super) fn estimates(
+        &self,
+        inputs: &Inputs,
+        service: &ServiceId,
+        port: Option<u16>,
+    ) -> BTreeMap<Locality, Estimate> {
+        let ports = self.current(inputs, service).flat_map(|(_, findings)| &findings.ports);
+        let mut chosen: BTreeMap<Locality, Estimate> = BTreeMap::new();
+        for (locality, estimate) in
+            ports.filter(|it| port.is_none_or(|port| it.port == port)).flat_map(|it| &it.estimates)
+        {
+            let best = chosen.entry(locality.clone()).or_insert(*estimate);
+            if (estimate.source, estimate.per_endpoint) < (best.source, best.per_endpoint) {
+                *best = *estimate;
+            }
+        }
+        chosen
+    }
+
+    /// The planner's input for `key`, as far as `modes` enforce it.
+    pub(super) fn feedback(&self, inputs: &Inputs, key: &PlanKey, modes: Modes) -> Feedback {
+        let mut feedback = Feedback::default();
+        let others = inputs.topology.clusters().map(|cluster| &cluster.name).filter(|name| **name != inputs.cluster);
+        feedback.fixed = others.filter(|name| **name != key.client.cluster).cloned().collect();
+        let enforced = |limit: &Limit| match limit {
+            Limit::Unreachable => modes.unreachable == Mode::Enforce,
+            _ => modes.degraded == Mode::Enforce,
+        };
+        for (cluster, findings) in self.current(inputs, &key.service) {
+            let Some(port) = findings.ports.iter().find(|it| (it.port, it.scope) == (key.port, key.scope)) else {
+                continue;
+            };
+            if port.follows_estimates {
+                feedback.fixed.remove(cluster);
+            }
+            for (source, limits) in &port.limits {
+                // This control plane judges the paths of the clients that it serves, which may be in a sibling cluster.
+                if *cluster == inputs.cluster {
+                    feedback
+                        .limits
+                        .insert(source.clone(), limits.iter().filter(|(_, it)| enforced(it)).cloned().collect());
+                } else if *cluster == source.cluster {
+                    feedback.limits.entry(source.clone()).or_insert_with(|| limits.iter().cloned().collect());
+                }
+            }
+        }
+        feedback.limits.retain(|_, limits| !limits.is_empty());
+        if modes.capacity == Mode::Enforce {
+            feedback.estimates = self.estimates(inputs, &key.service, Some(key.port));
+        }
+        feedback
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use portolan_topology::feedback::CapacitySource::{Learned, Reported};
+
+    use super::*;
+    use crate::catalog::tests::world::{World, cluster, place, service};
+
+    fn findings(source: &str, estimate: Estimate, follows_estimates: bool) -> Findings {
+        let limits = vec![(place(source), vec![(place("e2/east-a"), Limit::Degraded { share: 0.5 })])];
+        let estimates = vec![(place("e1/east-a"), estimate)];
+        let port = PortFindings { port: 80, scope: NameScope::Federation, follows_estimates, limits, estimates };
+        Findings { ports: vec![port], local_demand: Vec::new() }
+    }
+
+    #[test]
+    fn the_findings_of_all_live_clusters_are_merged() {
+        let (mut inputs, mut all, id) = (World::new().inputs, AllFindings::default(), service("checkout.shop"));
+        all.set(cluster("east-a"), &id, findings("e1/east-a", Estimate::new(50.0, Reported), true));
+        all.set(cluster("west-a"), &id, findings("w1/west-a", Estimate::new(90.0, Learned), true));
+        // It also claims a limit for clients that are not its own.
+        all.set(cluster("east-b"), &id, findings("e2/east-a", Estimate::new(120.0, Learned), false));
+        let key = PlanKey { service: id, port: 80, scope: NameScope::Federation, client: place("e1/east-a") };
+        let feedback = all.feedback(&inputs, &key, Modes::default());
+        assert_eq!(feedback.estimates[&place("e1/east-a")], Estimate::new(90.0, Learned));
+        assert_eq!(Vec::from_iter(feedback.limits.into_keys()), [place("e1/east-a"), place("w1/west-a")]);
+        assert_eq!(feedback.fixed, [cluster("east-b"), cluster("far-a")].into());
+
+        let other_port = all.feedback(&inputs, &PlanKey { port: 90, ..key.clone() }, Modes::default());
+        assert!(other_port.limits.is_empty() && other_port.estimates.is_empty());
+
+        let west = Arc::make_mut(&mut inputs.remote).clusters.get_mut(&cluster("west-a")).unwrap();
+        Arc::make_mut(west).liveness = Liveness::Failed;
+        assert_eq!(all.feedback(&inputs, &key, Modes::default()).estimates[&place("e1/east-a")].per_endpoint, 120.0);
+
+        let mut modes = Modes::default();
+        (modes.degraded, modes.capacity) = (Mode::Observe, Mode::Observe);
+        let observed = all.feedback(&inputs, &key, modes);
+        assert!(observed.limits.is_empty() && observed.estimates.is_empty());
+    }
+}

@@ -1,0 +1,71 @@
+//! Demand and capacity by cluster, for `status` and `services`. Pure.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use portolan_topology::names::{ClusterName, ServiceId};
+use portolan_topology::policy::Capacity;
+use portolan_topology::service::EndpointCounts;
+use portolan_topology::view::Liveness;
+
+use super::findings::AllFindings;
+use super::inputs::Inputs;
+use super::resolve::others;
+
+/// One service in one cluster, in requests per second.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(crate) struct Usage {
+    /// The first attempts of the cluster's clients, if they report any.
+    pub(crate) demand: Option<f64>,
+    /// What its ready endpoints can serve, if that is configured or estimated.
+    pub(crate) capacity: Option<f64>,
+}
+
+/// The usage of every service that some cluster's clients call.
+pub(crate) type Usages = BTreeMap<ServiceId, BTreeMap<ClusterName, Usage>>;
+
+pub(crate) fn usages(inputs: &Inputs, findings: &AllFindings, now: Timestamp) -> Usages {
+    let mut usages = Usages::new();
+    let mut add_demand = |service: &ServiceId, cluster: &ClusterName, rate: f64| {
+        *usages.entry(service.clone()).or_default().entry(cluster.clone()).or_default().demand.get_or_insert(0.0) +=
+            rate;
+    };
+    let alive = others(inputs).filter(|cluster| cluster.liveness != Liveness::Failed);
+    for (cluster, demand) in alive.map(|it| (&it.name, &it.demand)).chain([(&inputs.cluster, &*inputs.demand)]) {
+        demand.iter().for_each(|((service, _), rate)| add_demand(service, cluster, *rate));
+    }
+    for service in findings.services() {
+        findings
+            .local_demand(inputs, service)
+            .iter()
+            .for_each(|(from, rate)| add_demand(service, &from.cluster, *rate));
+    }
+    for (id, clusters) in &mut usages {
+        let configured = inputs.policy.as_ref().and_then(|policy| policy.effective(id, None, now).capacity);
+        let configured = configured.and_then(|capacity| match capacity {
+            Capacity::RequestsPerSecond(rate) => Some(rate),
+            Capacity::ConcurrentRequests(_) => None,
+        });
+        let estimates = findings.estimates(inputs, id, None);
+        let local = inputs.local.services.get(id).into_iter().flat_map(|service| {
+            service.of_first_port().into_iter().flatten().map(|(zone, endpoints)| {
+                let counts = EndpointCounts::of(endpoints);
+                (&inputs.cluster, zone, counts, service.capacity_of(counts))
+            })
+        });
+        let remote = others(inputs).flat_map(|cluster| {
+            let zones = cluster.services.get(id).into_iter().flat_map(|service| &service.zones);
+            zones.map(|(zone, fact)| (&cluster.name, zone, fact.endpoints, fact.capacity))
+        });
+        // A locality without a figure of its own takes the lowest of the others.
+        let inferred = estimates.values().map(|estimate| estimate.per_endpoint).reduce(f64::min);
+        for (cluster, zone, counts, annotated) in local.chain(remote) {
+            let estimate = || estimates.get(&inputs.topology.locality(cluster, zone.as_ref())?);
+            let per_endpoint = configured.or_else(|| estimate().map(|estimate| estimate.per_endpoint)).or(inferred);
+            if let Some(capacity) = annotated.or(per_endpoint.map(|rate| rate * counts.ready_weight as f64)) {
+                *clusters.entry(cluster.clone()).or_default().capacity.get_or_insert(0.0) += capacity;
+            }
+        }
+    }
+    usages
+}

@@ -1,0 +1,66 @@
+//! The feedback stage: turns load reports and probes into demand, path health and capacity estimates for the catalog.
+//!
+//! One replica of a cluster, the publisher, runs the estimators on the reports of all. The others serve its results, and
+//! run the estimators themselves while they cannot reach it.
+
+mod gossip;
+pub(crate) mod paths;
+mod port;
+mod probes;
+mod records;
+mod replicas;
+mod stage;
+
+use std::sync::Arc;
+
+use portolan_federation::Federation;
+use portolan_federation::disk::Disk;
+use portolan_federation::net::Net;
+use portolan_topology::names::{ClusterName, NodeName};
+use portolan_topology::policy::ModeDefaults;
+use portolan_topology::topology::Topology;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use xxhash_rust::xxh3::xxh3_64;
+
+use self::paths::PathShown;
+use self::stage::Stage;
+use crate::catalog::{Demand, LiveCatalog};
+use crate::lrs::feed::Feed;
+use crate::overrides::Active;
+use crate::tasks;
+use crate::xds_common::subscribers::Subscribers;
+
+/// What the stage is connected to.
+pub(crate) struct Inputs {
+    pub(crate) cluster: ClusterName,
+    pub(crate) node: NodeName,
+    pub(crate) topology: watch::Receiver<Arc<Topology>>,
+    pub(crate) catalog: Arc<LiveCatalog>,
+    pub(crate) federation: Arc<Federation>,
+    pub(crate) subscribers: Arc<Subscribers>,
+    pub(crate) defaults: ModeDefaults,
+    pub(crate) overrides: watch::Receiver<Arc<Active>>,
+    pub(crate) net: Arc<dyn Net>,
+    pub(crate) disk: Arc<dyn Disk>,
+}
+
+/// The outputs of the running stage, and its intake.
+#[derive(Clone)]
+pub(crate) struct Feedback {
+    pub(crate) feed: Arc<Feed>,
+    /// The demand of this replica's clients that may leave the cluster.
+    pub(crate) demand: watch::Receiver<Arc<Demand>>,
+    /// The paths of this cluster's clients that are not healthy.
+    pub(crate) paths: watch::Receiver<Arc<Vec<PathShown>>>,
+}
+
+/// Restores the saved state into the catalog, then runs the stage until `shutdown`. The state is on disk when the task ends.
+pub(crate) fn start(inputs: Inputs, shutdown: CancellationToken) -> (Feedback, AbortOnDropHandle<()>) {
+    let replicated = inputs.federation.nodes().len() > 1;
+    let first_caller = xxh3_64(inputs.node.as_str().as_bytes());
+    let feed = Arc::new(Feed::new(inputs.cluster.clone(), inputs.subscribers.clone(), replicated, first_caller));
+    let (stage, feedback) = Stage::new(inputs, feed, replicated);
+    (feedback, tasks::spawn("feedback", stage.run(shutdown)))
+}

@@ -1,0 +1,345 @@
+//! The estimator of one service port, with the plans, endpoints and probe results that it needs. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use portolan_topology::estimate::{Context, Destination, Destinations, Estimator, Outcome, PathStatus, Probe, Source};
+use portolan_topology::feedback::{Estimate, Mode, Modes};
+use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use portolan_topology::plan::Route;
+use portolan_topology::service::{Endpoint, Health};
+use portolan_topology::topology::Topology;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::catalog::findings::PortFindings;
+use crate::catalog::served::{NameScope, PortRef, ServedService};
+use crate::catalog::{PlanKey, Subscription};
+use crate::lrs::feed::Batch;
+use crate::resources::name::ResourceName;
+
+/// A port without samples for this long, and without unhealthy paths, is idle.
+const IDLE_AFTER: Duration = Duration::from_secs(30);
+/// How often an idle port is stepped.
+const IDLE_STEP: Duration = Duration::from_secs(2);
+/// How long a source counts as silent after a report stream last said so. Streams say so at least every 2.5 s.
+const SILENT_FOR: Duration = Duration::from_secs(3);
+/// The shortest time between two computations of the other clusters' load.
+const REMOTE_LOAD_EVERY: Duration = Duration::from_secs(1);
+/// The time constant of the request rate to each destination.
+const RATE_OVER: Duration = Duration::from_secs(5);
+/// How long the state of a port without subscribers is kept.
+const KEEP_UNSUBSCRIBED: Duration = Duration::from_secs(600);
+
+/// A service port under one of its two names. Their plans differ, so each has its own estimator.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct PortKey {
+    pub(super) service: ServiceId,
+    pub(super) port: u16,
+    pub(super) scope: NameScope,
+}
+
+impl PortKey {
+    pub(super) fn name(&self) -> ResourceName {
+        let port = PortRef::Number(self.port);
+        ResourceName { service: self.service.clone(), port, scope: self.scope, authority: None, http1: false }
+    }
+
+    /// The inverse of [`PortKey::name`].
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        let ResourceName { service, port: PortRef::Number(port), scope, .. } = name.parse().ok()? else { return None };
+        Some(Self { service, port, scope })
+    }
+
+    /// The keys of all ports of `service`.
+    pub(super) fn all_of(service: &ServiceId) -> std::ops::RangeInclusive<Self> {
+        let key = |port, scope| Self { service: service.clone(), port, scope };
+        key(u16::MIN, NameScope::Federation)..=key(u16::MAX, NameScope::Cluster)
+    }
+}
+
+/// What is saved on disk and shared with the other replicas.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct State {
+    estimator: Estimator,
+    /// The clusters in which this port has answered a probe. A NetworkPolicy selects the pods and ports of a service within
+    /// a cluster. One answer therefore holds for that cluster's other zones, but not for other ports or clusters.
+    answering: BTreeSet<ClusterName>,
+    /// `None` until a client has used the port.
+    pub(super) findings: Option<PortFindings>,
+}
+
+/// One service port.
+#[derive(Debug)]
+pub(super) struct Port {
+    pub(super) state: State,
+    pub(super) paths: Vec<PathStatus>,
+    /// Whether this replica has changed the limits since it last adopted the publisher's state.
+    pub(super) judged_here: bool,
+    modes: Modes,
+    /// By source.
+    served: BTreeMap<Locality, Arc<ServedService>>,
+    silent_until: BTreeMap<Locality, Duration>,
+    destinations: Destinations,
+    endpoints: BTreeMap<Locality, Arc<Vec<Endpoint>>>,
+    remote_loads: BTreeMap<Locality, f64>,
+    /// When `remote_loads` was computed, and whether the service was planned again since.
+    remote_loads_at: (Duration, bool),
+    /// This cluster's requests per second to each destination, as of the last sample.
+    rates: BTreeMap<Locality, f64>,
+    last_sample: Option<Duration>,
+    next_step: Duration,
+    /// When it last had a subscriber.
+    used: Duration,
+}
+
+impl Port {
+    pub(super) fn new(now: Duration) -> Self {
+        Self {
+            state: State::default(),
+            paths: Vec::new(),
+            judged_here: false,
+            modes: Modes::default(),
+            served: BTreeMap::new(),
+            silent_until: BTreeMap::new(),
+            destinations: Destinations::new(),
+            endpoints: BTreeMap::new(),
+            remote_loads: BTreeMap::new(),
+            remote_loads_at: (Duration::ZERO, true),
+            rates: BTreeMap::new(),
+            last_sample: None,
+            next_step: now,
+            used: now,
+        }
+    }
+
+    /// Continues from a state that was saved, or that the publisher shares. `None` forgets everything.
+    pub(super) fn adopt(&mut self, state: Option<State>, now: Duration) {
+        self.state = state.map(|state| State { estimator: state.estimator.resumed(now), ..state }).unwrap_or_default();
+        self.paths = self.state.estimator.paths(now);
+        self.judged_here = false;
+    }
+
+    /// Adds the unhealthy paths that another replica found while it judged alone.
+    pub(super) fn absorb(&mut self, key: &PortKey, other: State, now: Duration) {
+        self.state.estimator.absorb(other.estimator.resumed(now));
+        self.state.answering.extend(other.answering);
+        self.conclude(key, now);
+    }
+
+    /// Takes the port's current subscriptions.
+    pub(super) fn serve<'a>(&mut self, subscriptions: impl Iterator<Item = &'a Subscription>, now: Duration) {
+        if !self.served.is_empty() {
+            self.used = now;
+        }
+        self.served.clear();
+        for Subscription { query, served, modes } in subscriptions {
+            self.served.insert(query.client.clone(), served.clone());
+            self.modes = *modes;
+        }
+        let mut before = (std::mem::take(&mut self.destinations), std::mem::take(&mut self.endpoints));
+        for served in self.served.values() {
+            for planned in served.plan.priorities.iter().flatten() {
+                let locality = &planned.locality;
+                let listed = served.endpoints.get(locality).filter(|_| !self.endpoints.contains_key(locality));
+                let Some(endpoints) = listed else { continue };
+                let mut destination = before.0.remove(locality).unwrap_or_default();
+                if !before.1.get(locality).is_some_and(|before| Arc::ptr_eq(before, endpoints)) {
+                    describe(&mut destination, endpoints, planned.route);
+                }
+                self.destinations.insert(locality.clone(), destination);
+                self.endpoints.insert(locality.clone(), endpoints.clone());
+            }
+        }
+        self.silent_until.retain(|source, _| self.served.contains_key(source));
+        self.rates.retain(|destination, _| self.endpoints.contains_key(destination));
+        (self.remote_loads_at.1, self.next_step) = (true, now);
+    }
+
+    /// Takes the reports of the clients at `source`. They count only if a client there subscribes to the port.
+    pub(super) fn record(&mut self, source: &Locality, batch: Batch, now: Duration) {
+        if self.is_off() || !self.served.contains_key(source) {
+            return;
+        }
+        if batch.silent && self.silent_until.insert(source.clone(), now + SILENT_FOR).is_none_or(|until| until < now) {
+            self.next_step = now;
+        }
+        if batch.samples.is_empty() {
+            return;
+        }
+        let decay = self.decay(now);
+        self.rates.values_mut().for_each(|rate| *rate *= decay);
+        (self.last_sample, self.next_step) = (Some(now), now);
+        for (destination, samples) in batch.samples.into_iter().filter(|(it, _)| self.endpoints.contains_key(it)) {
+            let issued: f64 = samples.iter().map(|sample| sample.issued as f64).sum();
+            samples.into_iter().for_each(|sample| self.state.estimator.record(source, &destination, sample));
+            *self.rates.entry(destination).or_default() += issued / RATE_OVER.as_secs_f64();
+        }
+    }
+
+    /// This cluster's requests per second to each destination.
+    pub(super) fn rates(&self, now: Duration) -> impl Iterator<Item = (&Locality, f64)> {
+        let decay = self.decay(now);
+        self.rates.iter().map(move |(destination, rate)| (destination, rate * decay))
+    }
+
+    fn decay(&self, now: Duration) -> f64 {
+        self.last_sample.map_or(0.0, |at| (-now.saturating_sub(at).div_duration_f64(RATE_OVER)).exp())
+    }
+
+    pub(super) fn is_due(&self, now: Duration) -> bool {
+        !self.served.is_empty() && now >= self.next_step
+    }
+
+    pub(super) fn has_traffic(&self, now: Duration) -> bool {
+        self.last_sample.is_some_and(|at| now < at + IDLE_AFTER)
+    }
+
+    pub(super) fn has_expired(&self, now: Duration) -> bool {
+        self.served.is_empty() && now >= self.used + KEEP_UNSUBSCRIBED
+    }
+
+    fn is_off(&self) -> bool {
+        !self.is_probed() && self.modes.capacity == Mode::Off
+    }
+
+    fn is_probed(&self) -> bool {
+        self.modes.unreachable != Mode::Off || self.modes.degraded != Mode::Off
+    }
+
+    /// Updates the other clusters' load with `compute`, if it is needed and may have changed.
+    pub(super) fn update_remote_loads(
+        &mut self,
+        key: &PortKey,
+        now: Duration,
+        compute: impl FnOnce(&PlanKey) -> BTreeMap<Locality, f64>,
+    ) {
+        let (at, outdated) = self.remote_loads_at;
+        if let Some(client) = self.served.keys().next().cloned()
+            && outdated
+            && now >= at + REMOTE_LOAD_EVERY
+            && self.has_traffic(now)
+        {
+            self.remote_loads =
+                compute(&PlanKey { service: key.service.clone(), port: key.port, scope: key.scope, client });
+            self.remote_loads_at = (now, false);
+        }
+    }
+
+    /// Steps the estimator. `other_ports` is this cluster's load on the same endpoints through the service's other ports and
+    /// names. The outcome's `changed` says whether [`Port::state`] has changed.
+    pub(super) fn step(
+        &mut self,
+        key: &PortKey,
+        topology: &Topology,
+        other_ports: &BTreeMap<Locality, f64>,
+        now: Duration,
+    ) -> Outcome {
+        let mut outcome = Outcome::default();
+        self.next_step = now + IDLE_STEP;
+        let Some(first) = self.served.values().next().filter(|_| !self.is_off()) else {
+            outcome.changed = std::mem::take(&mut self.state) != State::default();
+            (self.paths, self.last_sample) = (Vec::new(), None);
+            return outcome;
+        };
+        for (locality, destination) in &mut self.destinations {
+            destination.remote_load =
+                [&self.remote_loads, other_ports].iter().filter_map(|it| it.get(locality)).fold(0.0, |a, b| a + b);
+            if let Some(probe) = &mut destination.probe {
+                probe.answered_before = self.state.answering.contains(&locality.cluster);
+            }
+        }
+        let sources = self.served.iter().map(|(locality, served)| {
+            let mut source = Source::new(&served.plan);
+            source.silent = self.silent_until.get(locality).is_some_and(|until| now < *until);
+            source
+        });
+        let sources: Vec<Source<'_>> = sources.collect();
+        let mut context = Context::new(topology, &first.policy, &sources, &self.destinations);
+        context.modes = self.modes;
+        outcome = self.state.estimator.step(&context, now);
+        outcome.changed |= !outcome.transitions.is_empty()
+            || match &self.state.findings {
+                Some(findings) => findings.follows_estimates != (self.modes.capacity == Mode::Enforce),
+                None => self.last_sample.is_some(),
+            };
+        if outcome.changed {
+            self.conclude(key, now);
+        } else if !self.paths.is_empty() {
+            self.paths = self.state.estimator.paths(now);
+        }
+        if self.has_traffic(now) || !self.paths.is_empty() {
+            self.next_step = now;
+        }
+        outcome
+    }
+
+    /// Reads the estimator's results.
+    fn conclude(&mut self, key: &PortKey, now: Duration) {
+        let estimator = &self.state.estimator;
+        let limits: Vec<_> = estimator.limits().into_iter().map(|(source, it)| (source, Vec::from_iter(it))).collect();
+        let before = self.state.findings.as_ref().map(|findings| &findings.limits);
+        self.judged_here = !limits.is_empty() && (self.judged_here || before != Some(&limits));
+        self.paths = estimator.paths(now);
+        self.state.findings = Some(PortFindings {
+            port: key.port,
+            scope: key.scope,
+            follows_estimates: self.modes.capacity == Mode::Enforce,
+            limits,
+            estimates: estimator.estimates().into_iter().map(|(locality, it)| (locality, rounded(it))).collect(),
+        });
+    }
+
+    /// The destinations that can be probed, each with its newest probe.
+    pub(super) fn probes(&self) -> impl Iterator<Item = (&Locality, Option<Probe>)> {
+        let ready = self.destinations.iter().filter(|(_, it)| self.is_probed() && !it.endpoints.is_empty());
+        ready.map(|(locality, destination)| (locality, destination.probe))
+    }
+
+    pub(super) fn ready_addresses(&self, destination: &Locality) -> Vec<SocketAddr> {
+        let listed = self.endpoints.get(destination).filter(|_| self.is_probed());
+        listed.into_iter().flat_map(|endpoints| ready(endpoints)).map(|endpoint| endpoint.address).collect()
+    }
+
+    /// Takes the result of a probe.
+    pub(super) fn probed(&mut self, locality: &Locality, started: Duration, answered: bool) -> Probed {
+        let answered_before = self.state.answering.contains(&locality.cluster);
+        let Some(destination) = self.destinations.get_mut(locality) else { return Probed::NoNews };
+        let before = destination.probe.replace(Probe::new(started, answered, answered_before));
+        self.next_step = started;
+        if answered && self.state.answering.insert(locality.cluster.clone()) {
+            Probed::FirstAnswer
+        } else if !answered && before.is_some_and(|probe| probe.answered) {
+            Probed::StoppedAnswering
+        } else {
+            Probed::NoNews
+        }
+    }
+}
+
+/// What a probe has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Probed {
+    /// The port answered in this cluster for the first time, which changes [`Port::state`].
+    FirstAnswer,
+    StoppedAnswering,
+    NoNews,
+}
+
+fn ready(endpoints: &[Endpoint]) -> impl Iterator<Item = &Endpoint> {
+    endpoints.iter().filter(|endpoint| endpoint.health == Health::Ready)
+}
+
+fn describe(destination: &mut Destination, endpoints: &[Endpoint], route: Route) {
+    destination.endpoints = ready(endpoints).map(|endpoint| xxh3_64(endpoint.address.to_string().as_bytes())).collect();
+    let weights = ready(endpoints).filter(|_| route == Route::Direct).map(|endpoint| f64::from(endpoint.weight.get()));
+    destination.weight = weights.fold(0.0, |sum, weight| sum + weight);
+}
+
+/// Three significant digits are short in gossip, and read back as the same number in every cluster.
+fn rounded(estimate: Estimate) -> Estimate {
+    Estimate::new(format!("{:.2e}", estimate.per_endpoint).parse().unwrap_or(estimate.per_endpoint), estimate.source)
+}

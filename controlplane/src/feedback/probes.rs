@@ -1,0 +1,247 @@
+//! Probes: TCP connections from the control plane to a few ready endpoints of a destination.
+//!
+//! A result counts only for the port that was probed, because a NetworkPolicy may block one service and admit another.
+//! Services share the routine probes instead: they take turns, and when a destination stops answering one, all probe it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::future::pending;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use portolan_federation::net::Net;
+use portolan_topology::names::Locality;
+use tokio::time::{sleep, timeout};
+
+use super::port::{Port, PortKey};
+
+/// How long a probe waits for a connection.
+const TIMEOUT: Duration = Duration::from_millis(700);
+/// How many endpoints a probe tries, and how long it waits for one before it also tries the next.
+const ENDPOINTS: u32 = 4;
+const STAGGER: Duration = Duration::from_millis(50);
+/// How often each destination is probed without a reason.
+const ROUTINE_EVERY: Duration = Duration::from_secs(30);
+/// A port that has probed a destination this recently does not repeat it for another port's failure.
+const RECENT: Duration = Duration::from_secs(2);
+/// The most probes that run at once, and how many of them may be routine.
+const MAX_RUNNING: usize = 128;
+const MAX_ROUTINE: usize = 32;
+
+type Target = (PortKey, Locality);
+
+/// A finished probe.
+pub(super) struct Finished {
+    pub(super) key: PortKey,
+    pub(super) destination: Locality,
+    pub(super) started: Duration,
+    pub(super) answered: bool,
+}
+
+/// The probes that are waiting or running.
+pub(super) struct Probes {
+    net: Arc<dyn Net>,
+    urgent: VecDeque<Target>,
+    routine: BTreeSet<Target>,
+    running: FuturesUnordered<BoxFuture<'static, Finished>>,
+    /// The targets that are urgent or running.
+    busy: BTreeSet<Target>,
+    next_routine: Duration,
+    /// Varies the endpoints that are tried.
+    turn: usize,
+}
+
+impl Probes {
+    pub(super) fn new(net: Arc<dyn Net>, now: Duration) -> Self {
+        Self {
+            net,
+            urgent: VecDeque::new(),
+            routine: BTreeSet::new(),
+            running: FuturesUnordered::new(),
+            busy: BTreeSet::new(),
+            next_routine: now + ROUTINE_EVERY,
+            turn: 0,
+        }
+    }
+
+    /// Queues the probes that a port's estimator has `asked` for, and those of destinations that the port has never probed.
+    pub(super) fn request(&mut self, key: &PortKey, port: &Port, asked: BTreeSet<Locality>) {
+        asked.into_iter().for_each(|destination| self.hurry((key.clone(), destination)));
+        let new = port.probes().filter(|(_, probe)| probe.is_none()).map(|(it, _)| (key.clone(), it.clone()));
+        self.routine.extend(new.filter(|target| !self.busy.contains(target)));
+    }
+
+    /// `destination` has stopped answering one port. Queues a probe for every other port that it has answered.
+    pub(super) fn suspect(&mut self, destination: &Locality, ports: &BTreeMap<PortKey, Port>, now: Duration) {
+        for (key, port) in ports {
+            let newest = port.probes().find(|(locality, _)| *locality == destination).and_then(|(_, probe)| probe);
+            if newest.is_some_and(|probe| probe.answered && now >= probe.started + RECENT) {
+                self.routine.insert((key.clone(), destination.clone()));
+            }
+        }
+    }
+
+    fn hurry(&mut self, target: Target) {
+        self.routine.remove(&target);
+        if self.busy.insert(target.clone()) {
+            self.urgent.push_back(target);
+        }
+    }
+
+    /// Queues the routine probes if they are due. Each destination gets up to two: by the port that it answered longest ago,
+    /// and by the port that it left unanswered longest ago.
+    pub(super) fn schedule(&mut self, ports: &BTreeMap<PortKey, Port>, now: Duration) {
+        if now < self.next_routine {
+            return;
+        }
+        self.next_routine = now + ROUTINE_EVERY;
+        let mut oldest = BTreeMap::new();
+        for (key, port) in ports {
+            for (destination, probe) in port.probes().filter_map(|(it, probe)| Some((it, probe?))) {
+                let first = oldest.entry((destination, probe.answered)).or_insert((probe.started, key));
+                *first = (probe.started, key).min(*first);
+            }
+        }
+        self.routine.extend(oldest.into_iter().map(|((destination, _), (_, key))| (key.clone(), destination.clone())));
+    }
+
+    /// Starts as many waiting probes as may run.
+    pub(super) fn start(&mut self, ports: &BTreeMap<PortKey, Port>, now: Duration) {
+        while self.running.len() < MAX_RUNNING {
+            if self.urgent.is_empty() && self.running.len() < MAX_ROUTINE {
+                let Some(target) = self.routine.pop_first() else { return };
+                self.hurry(target);
+                continue;
+            }
+            let Some(target) = self.urgent.pop_front() else { return };
+            let mut addresses = ports.get(&target.0).map(|port| port.ready_addresses(&target.1)).unwrap_or_default();
+            if addresses.is_empty() {
+                self.busy.remove(&target);
+                continue;
+            }
+            self.turn = self.turn.wrapping_add(1);
+            let first = self.turn % addresses.len();
+            addresses.rotate_left(first);
+            // Neighboring addresses are often on one node.
+            let stride = (addresses.len() / ENDPOINTS as usize).max(1);
+            let answers = any_answers(self.net.clone(), addresses.into_iter().step_by(stride).collect());
+            let (key, destination) = target;
+            self.running
+                .push(answers.map(move |answered| Finished { key, destination, started: now, answered }).boxed());
+        }
+    }
+
+    /// Waits for a probe to finish.
+    pub(super) async fn next(&mut self) -> Finished {
+        let Some(finished) = self.running.next().await else { return pending().await };
+        self.busy.remove(&(finished.key.clone(), finished.destination.clone()));
+        finished
+    }
+}
+
+/// Whether one of the first few `addresses` accepts a connection in time.
+async fn any_answers(net: Arc<dyn Net>, addresses: Vec<SocketAddr>) -> bool {
+    let attempts = FuturesUnordered::new();
+    for (position, address) in (0..ENDPOINTS).zip(addresses) {
+        let net = net.clone();
+        attempts.push(async move {
+            sleep(STAGGER * position).await;
+            net.dial(&address.to_string()).await.is_ok()
+        });
+    }
+    timeout(TIMEOUT, attempts.any(std::future::ready)).await.unwrap_or(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use async_trait::async_trait;
+    use parking_lot::Mutex;
+    use portolan_federation::net::{BoxStream, Listener};
+    use portolan_topology::feedback::Modes;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::catalog::Subscription;
+    use crate::catalog::served::{NameScope, Served};
+    use crate::feedback::port::Probed;
+    use crate::resources::fixtures::{place, served};
+
+    /// Accepts connections to the `open` addresses, and drops all other packets.
+    struct Fake {
+        open: Mutex<Vec<String>>,
+        dialed: Mutex<Vec<String>>,
+    }
+
+    fn fake(open: &[&str]) -> Arc<Fake> {
+        Arc::new(Fake { open: Mutex::new(open.iter().map(ToString::to_string).collect()), dialed: Mutex::default() })
+    }
+
+    #[async_trait]
+    impl Net for Fake {
+        async fn dial(&self, address: &str) -> io::Result<BoxStream> {
+            self.dialed.lock().push(address.to_owned());
+            let is_open = self.open.lock().iter().any(|open| open == address);
+            if is_open { Ok(Box::new(tokio::io::duplex(1).0)) } else { pending().await }
+        }
+
+        async fn listen(&self, _: SocketAddr) -> io::Result<Box<dyn Listener>> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+
+        async fn resolve(&self, _: &str) -> io::Result<Vec<SocketAddr>> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_probe_ends_with_the_first_connection_or_the_timeout() {
+        let addresses: Vec<SocketAddr> = (1..=9).map(|last| ([10, 0, 0, last], 80).into()).collect();
+        for (open, expected) in [("10.0.0.2:80", (true, STAGGER, 2)), ("10.0.0.9:80", (false, TIMEOUT, 4))] {
+            let (net, start) = (fake(&[open]), Instant::now());
+            let answered = any_answers(net.clone(), addresses.clone()).await;
+            assert_eq!((answered, start.elapsed(), net.dialed.lock().len()), expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ports_take_turns_and_all_probe_a_destination_that_stops_answering() {
+        let addresses = ["10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80", "10.0.0.4:80"];
+        let net = fake(&addresses[..3]);
+        let (mut probes, mut ports) = (Probes::new(net.clone(), Duration::ZERO), BTreeMap::new());
+        for (port, address) in (1..).zip(addresses) {
+            let key = PortKey { service: "checkout.shop".parse().unwrap(), port, scope: NameScope::Federation };
+            let Served::Present(served) = served(&[address]) else { panic!("it has an endpoint") };
+            let subscription = Subscription { query: key.name().query(place("a")), served, modes: Modes::default() };
+            let mut port = Port::new(Duration::ZERO);
+            port.serve([&subscription].into_iter(), Duration::ZERO);
+            probes.request(&key, &port, BTreeSet::new());
+            ports.insert(key, port);
+        }
+        // The ports that probe in a round, and whether each has ever been answered.
+        let mut round = async |number| {
+            let (now, mut probed) = (ROUTINE_EVERY * number, BTreeMap::new());
+            probes.schedule(&ports, now);
+            probes.start(&ports, now);
+            while !probes.running.is_empty() {
+                let Finished { key, destination, started, answered } = probes.next().await;
+                if ports.get_mut(&key).unwrap().probed(&destination, started, answered) == Probed::StoppedAnswering {
+                    probes.suspect(&destination, &ports, now);
+                }
+                probed.insert(key.port, answered || ports[&key].probes().any(|(_, it)| it.unwrap().answered_before));
+                probes.start(&ports, now);
+            }
+            Vec::from_iter(probed)
+        };
+        let all = [(1, true), (2, true), (3, true), (4, false)];
+        assert_eq!(round(0).await, all);
+        assert_eq!(round(1).await, [(1, true), (4, false)]);
+        assert_eq!(round(2).await, [(2, true), (4, false)]);
+        net.open.lock().clear();
+        assert_eq!(round(3).await, all);
+    }
+}

@@ -1,0 +1,208 @@
+//! What the feedback stages of a cluster's replicas send each other, as JSON.
+//!
+//! Every replica shares its clients' subscriptions. A follower forwards its samples, and the publisher shares the state and
+//! the unhealthy paths of every port. A replica that judged alone shares the ports that it limited, for the publisher to absorb.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use portolan_federation::exchange::{Entries, Exchange, Message, Role, Snapshot};
+use portolan_topology::estimate::PathStatus;
+use portolan_topology::names::{NodeName, ServiceId, ZoneName};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, watch};
+
+use super::port::{PortKey, State};
+use crate::catalog::served::Query;
+use crate::lrs::feed::Batch;
+
+const SAMPLES: &str = "feedback-samples";
+const CLIENTS: &str = "feedback-clients";
+const STATES: &str = "feedback-states";
+const PATHS: &str = "feedback-paths";
+
+/// A message is sent once it has this many samples. Each takes under 200 bytes.
+const SAMPLES_PER_MESSAGE: usize = 4000;
+/// How long a follower keeps the samples that it forwarded: longer than it takes to notice that the publisher is gone.
+const KEEP_FORWARDED: Duration = Duration::from_secs(3);
+/// How long a new follower keeps serving its own limits, while the publisher absorbs them.
+const HANDOVER: Duration = Duration::from_secs(2);
+
+/// One replica's clients of one service.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Clients {
+    pub(super) queries: BTreeSet<Query>,
+    /// Requests per second to the cluster-local name, by source zone.
+    pub(super) local_demand: Vec<(Option<ZoneName>, f64)>,
+}
+
+/// What has changed at the other replicas.
+#[derive(Default)]
+pub(super) struct Changes {
+    /// The services whose [`Replicas::clients`] differ.
+    pub(super) clients: BTreeSet<ServiceId>,
+    /// On a follower: all states that follow replace what this replica has.
+    pub(super) resynchronized: bool,
+    /// On a follower, the publisher's states; `None` where it has dropped one.
+    pub(super) adopted: Vec<(PortKey, Option<State>)>,
+    /// On a follower, the publisher's unhealthy paths, whenever any state or path has changed.
+    pub(super) paths: Option<BTreeMap<PortKey, Vec<PathStatus>>>,
+    /// On the publisher, the states that other replicas hand over.
+    pub(super) handed_over: Vec<(PortKey, State)>,
+    /// Whether this replica's role has changed, and with it what it shares.
+    pub(super) new_role: bool,
+}
+
+pub(super) struct Replicas {
+    exchange: Exchange,
+    roles: watch::Receiver<Role>,
+    role: Role,
+    shared: watch::Receiver<Arc<Snapshot<NodeName>>>,
+    seen: Arc<Snapshot<NodeName>>,
+    samples: mpsc::Receiver<Message>,
+    forwarded: VecDeque<(Duration, Vec<(Query, Batch)>)>,
+    /// When a new follower adopts the publisher's state.
+    adopt_at: Option<Duration>,
+    own_clients: Entries,
+}
+
+impl Replicas {
+    pub(super) fn new(exchange: Exchange) -> Self {
+        Self {
+            roles: exchange.role(),
+            role: Role::Unconnected,
+            shared: exchange.shared(),
+            seen: Arc::default(),
+            samples: exchange.receive(SAMPLES),
+            forwarded: VecDeque::new(),
+            adopt_at: None,
+            own_clients: Entries::new(),
+            exchange,
+        }
+    }
+
+    /// Whether this replica runs the estimators.
+    pub(super) fn judges(&self) -> bool {
+        !matches!(self.role, Role::Follower(_))
+    }
+
+    pub(super) fn publishes(&self) -> bool {
+        self.role == Role::Publisher
+    }
+
+    /// Reads the role and the other replicas' state. `hands_over` says whether this replica has limits of its own finding.
+    pub(super) fn take_changes(&mut self, hands_over: impl FnOnce() -> bool, now: Duration) -> Changes {
+        let role = self.roles.borrow().clone();
+        let mut changes = Changes { new_role: role != self.role, ..Changes::default() };
+        let before = std::mem::replace(&mut self.seen, self.shared.borrow().clone());
+        if changes.new_role {
+            self.role = role;
+            self.adopt_at = (!self.judges()).then(|| if hands_over() { now + HANDOVER } else { now });
+        }
+        changes.resynchronized = self.adopt_at.take_if(|at| now >= *at).is_some();
+        let (seen, nothing) = (&self.seen, Snapshot::default());
+        let whole = changes.new_role || changes.resynchronized;
+        if !whole && Arc::ptr_eq(&before, seen) {
+            return changes;
+        }
+        let clients = seen.changes(&before, CLIENTS).into_iter();
+        let all_clients = whole.then(|| seen.changes(&nothing, CLIENTS)).into_iter().flatten();
+        changes.clients = clients.chain(all_clients).filter_map(|(_, service, _)| service.parse().ok()).collect();
+        let states = seen.changes(if whole { &nothing } else { &before }, STATES).into_iter();
+        let read = |(_, name, state): (_, &str, Option<&bytes::Bytes>)| {
+            Some((PortKey::parse(name)?, state.and_then(|state| decode(state))))
+        };
+        match &self.role {
+            Role::Publisher => {
+                changes.handed_over = states.filter_map(read).filter_map(|(key, state)| Some((key, state?))).collect();
+            }
+            Role::Follower(publisher) if self.adopt_at.is_none() => {
+                // A publisher that has just disconnected has not dropped its states. The role changes next.
+                let Some(paths) = seen.get(publisher, PATHS) else {
+                    self.adopt_at = Some(now);
+                    return Changes { resynchronized: false, ..changes };
+                };
+                changes.adopted = states.filter(|(node, ..)| *node == publisher).filter_map(read).collect();
+                let paths = paths.iter().filter_map(|(name, paths)| Some((PortKey::parse(name)?, decode(paths)?)));
+                changes.paths = Some(paths.collect());
+            }
+            _ => {}
+        }
+        changes
+    }
+
+    /// The clients of `service` at the other replicas.
+    pub(super) fn clients(&self, service: &ServiceId) -> Vec<Clients> {
+        let name = service.to_string();
+        self.seen.topic(CLIENTS).filter_map(|(_, services)| decode(services.get(&name)?)).collect()
+    }
+
+    /// Returns the reports that this replica must judge, given its `own`. A follower forwards them instead.
+    pub(super) fn route(&mut self, own: Vec<(Query, Batch)>, now: Duration) -> Vec<(Query, Batch)> {
+        let received = std::iter::from_fn(|| self.samples.try_recv().ok());
+        let received: Vec<Vec<(Query, Batch)>> = received.filter_map(|message| decode(&message.payload)).collect();
+        while self.forwarded.pop_front_if(|(at, _)| now > *at + KEEP_FORWARDED).is_some() {}
+        if self.judges() {
+            return received.into_iter().flatten().chain(own).collect();
+        }
+        let mut size = 0;
+        let is_full = |(_, batch): &(Query, Batch)| {
+            size += 2 + batch.samples.iter().map(|(_, samples)| samples.len()).sum::<usize>();
+            size >= SAMPLES_PER_MESSAGE && std::mem::take(&mut size) > 0
+        };
+        for payload in own.split_inclusive(is_full).filter_map(|batches| serde_json::to_vec(batches).ok()) {
+            // A lost message is a missing report, which is no evidence.
+            self.exchange.send_to_publisher(SAMPLES, payload.into());
+        }
+        self.forwarded.push_back((now, own));
+        Vec::new()
+    }
+
+    /// The last reports for a publisher that has since been lost. They are the first evidence of the outage that took it.
+    pub(super) fn take_unheard(&mut self) -> Vec<(Query, Batch)> {
+        let unheard = if self.judges() { std::mem::take(&mut self.forwarded) } else { VecDeque::new() };
+        unheard.into_iter().flat_map(|(_, batches)| batches).collect()
+    }
+
+    pub(super) fn share_clients(&mut self, clients: impl Iterator<Item = (ServiceId, Clients)>) {
+        let mut changed = false;
+        for (service, clients) in clients {
+            let payload = serde_json::to_vec(&clients).ok().filter(|_| clients != Clients::default());
+            changed |= put(&mut self.own_clients, service.to_string(), payload);
+        }
+        if changed {
+            self.exchange.share(CLIENTS, self.own_clients.clone());
+        }
+    }
+
+    pub(super) fn share_states(&self, states: Entries) {
+        self.exchange.share(STATES, states);
+    }
+
+    /// The entry with the empty name is always there. It tells followers that this replica's states have arrived.
+    pub(super) fn share_paths<'a>(&self, paths: impl Iterator<Item = (&'a PortKey, &'a Vec<PathStatus>)>) {
+        let entry =
+            |(key, paths): (&PortKey, _)| Some((key.name().to_string(), serde_json::to_vec(paths).ok()?.into()));
+        let entries = paths.filter_map(entry).chain([(String::new(), "[]".into())]);
+        self.exchange.share(PATHS, entries.filter(|_| self.publishes()).collect());
+    }
+}
+
+/// Sets or removes an entry, and returns whether that changed it.
+pub(super) fn put(entries: &mut Entries, key: String, payload: Option<Vec<u8>>) -> bool {
+    let differs = entries.get(&key).map(AsRef::as_ref) != payload.as_deref();
+    match payload {
+        Some(payload) if differs => drop(entries.insert(key, payload.into())),
+        Some(_) => {}
+        None => drop(entries.remove(&key)),
+    }
+    differs
+}
+
+fn decode<T: DeserializeOwned>(payload: &[u8]) -> Option<T> {
+    let decoded = serde_json::from_slice(payload);
+    decoded.inspect_err(|error| tracing::debug!(%error, "ignoring feedback from another replica")).ok()
+}

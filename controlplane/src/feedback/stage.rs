@@ -1,0 +1,370 @@
+//! The stage's loop. Each step reads the catalog, the other replicas and the load reports, steps the estimators that are due,
+//! and passes on what has changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use portolan_federation::exchange::Entries;
+use portolan_federation::fleet::POLICY_FEEDBACK_FIELDS;
+use portolan_topology::estimate::{PathState, PathStatus, STEP};
+use portolan_topology::names::{Locality, ServiceId, ZoneName};
+use tokio::sync::watch;
+use tokio::time::{Instant, MissedTickBehavior};
+use tokio_util::sync::CancellationToken;
+
+use super::gossip::Gossip;
+use super::paths::PathShown;
+use super::port::{Port, PortKey, Probed, State};
+use super::probes::{Finished, Probes};
+use super::records::Records;
+use super::replicas::{Changes, Clients, Replicas, put};
+use super::{Feedback, Inputs};
+use crate::catalog::Demand;
+use crate::catalog::findings::{Controls, Findings};
+use crate::catalog::served::{Catalog as _, NameScope, PortRef, Query, Served};
+use crate::lrs::demand::{Meter, Rates};
+use crate::lrs::feed::{Batch, Feed};
+use crate::lrs::store::INTERVAL;
+use crate::slots::changed;
+
+/// The stage's clock starts here, so that times before the start can be expressed.
+const ORIGIN: Duration = Duration::from_secs(366 * 24 * 3600);
+/// How often the baselines of ports with traffic are saved and shared, and unused ports are dropped.
+const CHECKPOINT_EVERY: Duration = Duration::from_secs(30);
+/// How often the figures of unhealthy paths are updated for `status`.
+const SHOW_EVERY: Duration = Duration::from_secs(1);
+
+type LocalDemand = BTreeMap<ServiceId, Vec<(Option<ZoneName>, f64)>>;
+
+pub(super) struct Stage {
+    inputs: Inputs,
+    started: Instant,
+    feed: Arc<Feed>,
+    meter: Meter,
+    /// The demand of this replica's clients for cluster-local names.
+    local_demand: LocalDemand,
+    ports: BTreeMap<PortKey, Port>,
+    /// The state of each port, as JSON.
+    states: Entries,
+    /// What this replica's catalog is asked.
+    queries: BTreeMap<ServiceId, BTreeSet<Query>>,
+    /// On the publisher, the other replicas' subscriptions. They make the catalog plan for those clients too.
+    held: BTreeMap<ServiceId, Vec<watch::Receiver<Served>>>,
+    probes: Probes,
+    replicas: Replicas,
+    gossip: Gossip,
+    records: Records,
+    dirty: Dirty,
+    next_checkpoint: Duration,
+    next_show: Duration,
+    demand: watch::Sender<Arc<Demand>>,
+    paths: watch::Sender<Arc<Vec<PathShown>>>,
+}
+
+/// What has changed in this step.
+#[derive(Default)]
+struct Dirty {
+    ports: BTreeSet<PortKey>,
+    /// The services whose subscriptions or cluster-local demand have changed, here or at another replica.
+    services: BTreeSet<ServiceId>,
+    /// What this replica shares has changed, whether or not a port has.
+    shared: bool,
+}
+
+impl Stage {
+    pub(super) fn new(inputs: Inputs, feed: Arc<Feed>, replicated: bool) -> (Self, Feedback) {
+        let (exchange, records) = (inputs.federation.exchange().clone(), Records::new(inputs.disk.clone()));
+        // With several replicas, this one's clients have moved to the others, which count their demand.
+        let demand = if replicated { Rates::new() } else { records.load_demand() };
+        let mut stage = Self {
+            started: Instant::now(),
+            feed: feed.clone(),
+            meter: Meter::new(demand, ORIGIN),
+            local_demand: LocalDemand::new(),
+            ports: BTreeMap::new(),
+            states: Entries::new(),
+            queries: BTreeMap::new(),
+            held: BTreeMap::new(),
+            probes: Probes::new(inputs.net.clone(), ORIGIN),
+            replicas: Replicas::new(exchange.clone()),
+            gossip: Gossip::new(exchange),
+            records,
+            dirty: Dirty::default(),
+            next_checkpoint: ORIGIN + CHECKPOINT_EVERY,
+            next_show: ORIGIN,
+            demand: watch::Sender::default(),
+            paths: watch::Sender::default(),
+            inputs,
+        };
+        for (key, state) in stage.records.load_ports() {
+            stage.change(key, ORIGIN).adopt(Some(state), ORIGIN);
+        }
+        stage.update_controls();
+        stage.publish_demand();
+        stage.publish(ORIGIN);
+        (stage.records.ports_changed, stage.records.demand) = (false, None);
+        let feedback = Feedback { feed, demand: stage.demand.subscribe(), paths: stage.paths.subscribe() };
+        (stage, feedback)
+    }
+
+    pub(super) async fn run(mut self, shutdown: CancellationToken) {
+        let mut steps = tokio::time::interval(STEP);
+        steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut policy, mut fleet) = (self.inputs.federation.policy().extended_set(), self.inputs.federation.fleet());
+        let mut overrides = self.inputs.overrides.clone();
+        self.update_controls();
+        loop {
+            tokio::select! {
+                () = shutdown.cancelled() => break,
+                _ = steps.tick() => self.step(self.now()),
+                finished = self.probes.next() => self.probed(finished, self.now()),
+                () = changed(&mut policy) => self.update_controls(),
+                () = changed(&mut fleet) => self.update_controls(),
+                () = changed(&mut overrides) => self.update_controls(),
+            }
+        }
+        self.records.close(&self.states).await;
+    }
+
+    fn now(&self) -> Duration {
+        ORIGIN + self.started.elapsed()
+    }
+
+    fn update_controls(&self) {
+        let Inputs { catalog, federation, defaults, overrides, .. } = &self.inputs;
+        let fleet = federation.fleet().borrow().clone();
+        let mut builds = fleet.clusters.values().filter_map(|cluster| cluster.build.as_ref());
+        let old_cluster = builds.any(|build| !build.features.contains(POLICY_FEEDBACK_FIELDS));
+        let (policy, overrides) = (federation.policy().extended_set().borrow().clone(), overrides.borrow().clone());
+        catalog.set_controls(Controls { policy, defaults: *defaults, old_cluster, overrides });
+    }
+
+    fn step(&mut self, now: Duration) {
+        if self.meter.update(self.feed.rates(), now) {
+            self.publish_demand();
+        }
+        self.follow_replicas(now);
+        self.follow_catalog(now);
+        let batches = self.replicas.route(self.feed.take(), now);
+        self.report_successes(&batches);
+        for (query, batch) in self.replicas.take_unheard().into_iter().chain(batches) {
+            let port = match query.port {
+                PortRef::Number(port) => Some(port),
+                _ => self.inputs.catalog.port_of(&query),
+            };
+            let key = port.map(|port| PortKey { service: query.service, port, scope: query.scope });
+            if let Some(port) = key.and_then(|key| self.ports.get_mut(&key)) {
+                port.record(&query.client, batch, now);
+            }
+        }
+        if self.replicas.judges() {
+            self.judge(now);
+        }
+        if now >= self.next_checkpoint {
+            self.checkpoint(now);
+        }
+        self.publish(now);
+        self.records.save(&self.states, now);
+    }
+
+    /// Keeps the federation from marking a silent cluster as failed while calls to it succeed.
+    fn report_successes(&self, batches: &[(Query, Batch)]) {
+        let own = batches.iter().filter(|(query, _)| query.client.cluster == self.inputs.cluster);
+        let answering = own.flat_map(|(_, batch)| &batch.samples).filter(|(destination, samples)| {
+            destination.cluster != self.inputs.cluster
+                && samples.iter().any(|sample| sample.succeeded > 0 && sample.interval <= 2 * INTERVAL)
+        });
+        let clusters: BTreeSet<_> = answering.map(|(destination, _)| destination.cluster.clone()).collect();
+        if !clusters.is_empty() {
+            self.inputs.federation.calls_succeeded(clusters);
+        }
+    }
+
+    /// The port of `key`, whose state is about to change.
+    fn change(&mut self, key: PortKey, now: Duration) -> &mut Port {
+        self.dirty.ports.insert(key.clone());
+        self.ports.entry(key).or_insert_with(|| Port::new(now))
+    }
+
+    fn publish_demand(&mut self) {
+        let (mut demand, mut local) = (Demand::new(), LocalDemand::new());
+        for ((service, zone, scope), rate) in self.meter.demand() {
+            match scope {
+                NameScope::Federation => drop(demand.insert((service.clone(), zone.clone()), rate)),
+                NameScope::Cluster => local.entry(service.clone()).or_default().push((zone.clone(), rate)),
+            }
+        }
+        let changes = portolan_topology::changes::changes(&self.local_demand, &local, PartialEq::eq);
+        self.dirty.services.extend(changes.map(|change| change.key.clone()));
+        self.local_demand = local;
+        if **self.demand.borrow() != demand {
+            self.demand.send_replace(Arc::new(demand));
+        }
+        self.records.demand = Some(self.meter.demand().map(|(key, rate)| (key.clone(), rate)).collect());
+    }
+
+    fn follow_replicas(&mut self, now: Duration) {
+        let hands_over = || self.ports.values().any(|port| port.judged_here);
+        let Changes { clients, resynchronized, adopted, paths, handed_over, new_role } =
+            self.replicas.take_changes(hands_over, now);
+        self.dirty.shared |= new_role || resynchronized;
+        for service in clients {
+            let others = self.replicas.clients(&service).into_iter().filter(|_| self.replicas.publishes());
+            let queries: BTreeSet<Query> = others.flat_map(|clients| clients.queries).collect();
+            let held: Vec<_> = queries.into_iter().map(|query| self.inputs.catalog.watch(query)).collect();
+            drop(if held.is_empty() { self.held.remove(&service) } else { self.held.insert(service.clone(), held) });
+            self.dirty.services.insert(service);
+        }
+        let replaced: Vec<_> =
+            self.ports.keys().take_while(|_| resynchronized).map(|key| (key.clone(), None)).collect();
+        for (key, state) in replaced.into_iter().chain(adopted) {
+            self.change(key, now).adopt(state, now);
+        }
+        if let Some(mut paths) = paths {
+            self.ports.iter_mut().for_each(|(key, port)| port.paths = paths.remove(key).unwrap_or_default());
+            self.next_show = now;
+        }
+        for (key, state) in handed_over {
+            self.change(key.clone(), now).absorb(&key, state, now);
+        }
+    }
+
+    fn follow_catalog(&mut self, now: Duration) {
+        for (service, subscriptions) in self.inputs.catalog.take_planned() {
+            for subscription in &subscriptions {
+                let (port, scope) = (subscription.served.port, subscription.query.scope);
+                self.ports.entry(PortKey { service: service.clone(), port, scope }).or_insert_with(|| Port::new(now));
+            }
+            for (key, port) in self.ports.range_mut(PortKey::all_of(&service)) {
+                port.serve(
+                    subscriptions.iter().filter(|it| (it.served.port, it.query.scope) == (key.port, key.scope)),
+                    now,
+                );
+            }
+            let queries: BTreeSet<Query> = subscriptions.into_iter().map(|subscription| subscription.query).collect();
+            if self.queries.remove(&service).unwrap_or_default() != queries {
+                self.dirty.services.insert(service.clone());
+            }
+            if !queries.is_empty() {
+                self.queries.insert(service, queries);
+            }
+        }
+    }
+
+    /// Steps the estimators that are due, and starts the probes that they need.
+    fn judge(&mut self, now: Duration) {
+        let topology = self.inputs.topology.borrow().clone();
+        let due: Vec<PortKey> =
+            self.ports.iter().filter(|(_, port)| port.is_due(now)).map(|(key, _)| key.clone()).collect();
+        for key in due {
+            let mut other_ports: BTreeMap<Locality, f64> = BTreeMap::new();
+            let siblings = self.ports.range(PortKey::all_of(&key.service)).filter(|(other, _)| **other != key);
+            for (destination, rate) in siblings.flat_map(|(_, port)| port.rates(now)) {
+                *other_ports.entry(destination.clone()).or_default() += rate;
+            }
+            let Some(port) = self.ports.get_mut(&key) else { continue };
+            port.update_remote_loads(&key, now, |key| self.inputs.catalog.remote_loads(key));
+            let outcome = port.step(&key, &topology, &other_ports, now);
+            outcome.transitions.into_iter().for_each(|status| log(&shown(&key, status)));
+            self.probes.request(&key, port, outcome.probe);
+            if outcome.changed {
+                self.dirty.ports.insert(key);
+            }
+        }
+        self.probes.schedule(&self.ports, now);
+        self.probes.start(&self.ports, now);
+    }
+
+    fn probed(&mut self, Finished { key, destination, started, answered }: Finished, now: Duration) {
+        tracing::debug!(port = %key.name(), %destination, answered, "probed a destination");
+        if !self.replicas.judges() {
+            return;
+        }
+        match self.ports.get_mut(&key).map(|port| port.probed(&destination, started, answered)) {
+            Some(Probed::FirstAnswer) => drop(self.dirty.ports.insert(key)),
+            Some(Probed::StoppedAnswering) => self.probes.suspect(&destination, &self.ports, now),
+            Some(Probed::NoNews) | None => {}
+        }
+        self.probes.start(&self.ports, now);
+    }
+
+    fn checkpoint(&mut self, now: Duration) {
+        self.next_checkpoint = now + CHECKPOINT_EVERY;
+        let judges = self.replicas.judges();
+        // A follower keeps the publisher's states, for clients that may come to it.
+        let expired = |port: &Port| port.has_expired(now) && (judges || port.state == State::default());
+        self.dirty.ports.extend(self.ports.extract_if(.., |_, port| expired(port)).map(|(key, _)| key));
+        let busy = self.ports.iter().filter(|(_, port)| judges && port.has_traffic(now));
+        self.dirty.ports.extend(busy.map(|(key, _)| key.clone()));
+    }
+
+    /// Passes what has changed to the catalog, the other clusters, the other replicas and the admin API.
+    fn publish(&mut self, now: Duration) {
+        let Dirty { ports, mut services, mut shared } = std::mem::take(&mut self.dirty);
+        let clients = services.iter().map(|service| {
+            let queries = self.queries.get(service).cloned().unwrap_or_default();
+            let local_demand = self.local_demand.get(service).cloned().unwrap_or_default();
+            (service.clone(), Clients { queries, local_demand })
+        });
+        self.replicas.share_clients(clients);
+        for key in ports {
+            let state = self.ports.get(&key).map(|port| &port.state).filter(|state| **state != State::default());
+            if put(&mut self.states, key.name().to_string(), state.and_then(|state| serde_json::to_vec(state).ok())) {
+                (shared, self.records.ports_changed) = (true, true);
+            }
+            services.insert(key.service);
+        }
+        let own: Vec<_> = services.into_iter().map(|service| (self.findings(&service), service)).collect();
+        self.gossip.publish(own.iter().map(|(findings, service)| (service, findings)));
+        let mut findings = self.gossip.take_changes();
+        findings.extend(own.into_iter().map(|(findings, service)| (self.inputs.cluster.clone(), service, findings)));
+        if !findings.is_empty() {
+            self.inputs.catalog.set_findings(findings);
+        }
+        if shared {
+            self.replicas.share_states(self.states_to_share());
+        }
+        if shared || now >= self.next_show {
+            self.next_show = now + SHOW_EVERY;
+            let unhealthy =
+                self.ports.iter().map(|(key, port)| (key, &port.paths)).filter(|(_, paths)| !paths.is_empty());
+            self.replicas.share_paths(unhealthy.clone());
+            let paths = unhealthy.flat_map(|(key, paths)| paths.iter().map(|status| shown(key, status.clone())));
+            self.paths.send_replace(Arc::new(paths.collect()));
+        }
+    }
+
+    /// What this cluster has found out about `service`.
+    fn findings(&self, service: &ServiceId) -> Findings {
+        let ports = self.ports.range(PortKey::all_of(service)).filter_map(|(_, port)| port.state.findings.clone());
+        let others = self.replicas.clients(service).into_iter().flat_map(|clients| clients.local_demand);
+        let mut local_demand: BTreeMap<Option<ZoneName>, f64> = BTreeMap::new();
+        for (zone, rate) in others.chain(self.local_demand.get(service).into_iter().flatten().cloned()) {
+            *local_demand.entry(zone).or_default() += rate;
+        }
+        let local_demand = local_demand.into_iter().map(|(zone, rate)| (zone, (10.0 * rate).round() / 10.0));
+        Findings { ports: ports.collect(), local_demand: local_demand.collect() }
+    }
+
+    fn states_to_share(&self) -> Entries {
+        if self.replicas.publishes() {
+            return self.states.clone();
+        }
+        let names = self.ports.iter().filter(|(_, port)| port.judged_here).map(|(key, _)| key.name().to_string());
+        names.filter_map(|name| self.states.get(&name).cloned().map(|state| (name, state))).collect()
+    }
+}
+
+fn shown(key: &PortKey, status: PathStatus) -> PathShown {
+    PathShown { service: key.service.clone(), port: key.port, scope: key.scope, status }
+}
+
+fn log(path: &PathShown) {
+    match path.status.state {
+        PathState::Degraded | PathState::Unreachable => {
+            tracing::warn!(service = %path.service, state = path.state(), "{path}")
+        }
+        _ => tracing::info!(service = %path.service, state = path.state(), "{path}"),
+    }
+}

@@ -1,0 +1,252 @@
+//! Turns the load reports of subscribed clients into the feedback stage's input: samples for the estimators, and request
+//! rates for demand.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use envoy_types::pb::envoy::config::core::v3::Node;
+use parking_lot::Mutex;
+use portolan_topology::estimate::{ClientKind, Sample};
+use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use portolan_topology::topology::Topology;
+use serde::{Deserialize, Serialize};
+
+use super::demand::{DemandKey, Rates};
+use super::store::{INTERVAL, Report};
+use crate::catalog::served::{NameScope, PortRef, Query};
+use crate::resources::class::ClientClass;
+use crate::resources::name::ResourceName;
+use crate::xds_common::GATEWAY;
+use crate::xds_common::subscribers::{ClientId, Subscribers};
+
+/// The most samples that wait for the next step.
+const MAX_WAITING: usize = 200_000;
+/// A report that covers more than this says little about the present, and gives no sample.
+const MAX_SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+/// Rates are summed as whole thousandths, so that removing a client's rate leaves no remainder.
+const PER_REQUEST: f64 = 1000.0;
+
+/// What the clients in one locality reported about one service port since the last step.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Batch {
+    /// Whether one of them has never reported a call to the port.
+    pub(crate) silent: bool,
+    /// By destination.
+    pub(crate) samples: Vec<(Locality, Vec<Sample>)>,
+}
+
+impl Batch {
+    fn push(&mut self, destination: Locality, sample: Sample) {
+        match self.samples.iter_mut().find(|(known, _)| *known == destination) {
+            Some((_, samples)) => samples.push(sample),
+            None => self.samples.push((destination, vec![sample])),
+        }
+    }
+}
+
+/// One client's report for one xDS cluster.
+#[derive(Debug)]
+pub(super) struct Calls {
+    pub(super) name: ResourceName,
+    pub(super) interval: Duration,
+    /// Calls that the client dropped without sending them.
+    pub(super) dropped: u64,
+    /// First attempts that were sent.
+    pub(super) first_attempts: u64,
+    pub(super) samples: Vec<(Locality, Sample)>,
+}
+
+impl Calls {
+    pub(super) fn add(&mut self, destination: Locality, report: &Report) {
+        self.first_attempts = self.first_attempts.saturating_add(report.issued.saturating_sub(report.repeated));
+        let mut sample = Sample::default();
+        (sample.interval, sample.issued, sample.in_progress) = (self.interval, report.issued, report.in_progress);
+        (sample.succeeded, sample.failed, sample.utilization) = (report.succeeded, report.failed, utilization(report));
+        self.samples.push((destination, sample));
+    }
+}
+
+/// The ORCA metrics that measure utilization, preferred first, as in gRPC's weighted round robin.
+pub(super) const UTILIZATION: [&str; 2] = ["application_utilization", "cpu_utilization"];
+
+/// Clients report 0 for a metric that the server does not set.
+fn utilization(report: &Report) -> Option<f64> {
+    UTILIZATION.iter().find_map(|wanted| {
+        let (_, sum) = report.metrics.iter().find(|(name, sum)| name == wanted && sum.total > 0.0)?;
+        Some(sum.total / sum.requests as f64)
+    })
+}
+
+/// Collects from all load report streams of one replica.
+#[derive(Debug)]
+pub(crate) struct Feed {
+    cluster: ClusterName,
+    subscribers: Arc<Subscribers>,
+    /// Whether the cluster has other replicas, at which a client may have its xDS stream.
+    replicated: bool,
+    next_caller: AtomicU64,
+    unsubscribed: AtomicU64,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    batches: HashMap<Query, Batch>,
+    waiting: usize,
+    /// The sum of each open stream's newest rate.
+    rates: HashMap<DemandKey, u128>,
+}
+
+impl Feed {
+    /// Streams are numbered from `first_caller`, which must be far from that of any other replica.
+    pub(crate) fn new(
+        cluster: ClusterName,
+        subscribers: Arc<Subscribers>,
+        replicated: bool,
+        first_caller: u64,
+    ) -> Self {
+        let (next_caller, unsubscribed) = (AtomicU64::new(first_caller), AtomicU64::default());
+        Self { cluster, subscribers, replicated, next_caller, unsubscribed, state: Mutex::default() }
+    }
+
+    /// Removes and returns what has arrived since the last call.
+    pub(crate) fn take(&self) -> Vec<(Query, Batch)> {
+        let mut state = self.state.lock();
+        state.waiting = 0;
+        state.batches.drain().collect()
+    }
+
+    /// First attempts per second of this cluster's clients, according to the newest report of each.
+    pub(crate) fn rates(&self) -> Rates {
+        self.state.lock().rates.iter().map(|(key, rate)| (key.clone(), *rate as f64 / PER_REQUEST)).collect()
+    }
+
+    /// How many reports were for a service that their client does not subscribe to.
+    pub(crate) fn unsubscribed(&self) -> u64 {
+        self.unsubscribed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn caller(self: &Arc<Self>, node: &Node) -> Caller {
+        let kind = match ClientClass::of(node) {
+            ClientClass::Envoy => ClientKind::Envoy,
+            ClientClass::Portolan => ClientKind::Portolan,
+            _ => ClientKind::Grpc,
+        };
+        Caller {
+            feed: self.clone(),
+            number: self.next_caller.fetch_add(1, Ordering::Relaxed),
+            kind,
+            client: ClientId::of(node),
+            is_gateway: node.metadata.as_ref().is_some_and(|metadata| metadata.fields.contains_key(GATEWAY)),
+            version: 0,
+            subscriptions: BTreeMap::new(),
+            rates: Vec::new(),
+        }
+    }
+}
+
+/// One load report stream. Its rates count until its next report, or until it is dropped.
+#[derive(Debug)]
+pub(super) struct Caller {
+    feed: Arc<Feed>,
+    number: u64,
+    kind: ClientKind,
+    client: ClientId,
+    is_gateway: bool,
+    version: u64,
+    subscriptions: BTreeMap<ServiceId, Vec<Subscription>>,
+    rates: Vec<(DemandKey, u128)>,
+}
+
+#[derive(Debug)]
+struct Subscription {
+    name: ResourceName,
+    called: bool,
+}
+
+impl Caller {
+    /// Takes one report of the client at `source`. An empty one means that it made no calls.
+    pub(super) fn report(&mut self, source: &Locality, topology: &Topology, report: Vec<Calls>) {
+        self.follow_subscriptions();
+        let counted: Vec<Calls> = report.into_iter().filter(|calls| self.counts(calls)).collect();
+        let has_gateways = || topology.cluster(&source.cluster).is_some_and(|cluster| !cluster.gateways.is_empty());
+        // A gateway forwards the calls of other networks to the local service. Their clients have reported them already.
+        let forwards = self.is_gateway && has_gateways();
+        let is_demand = |calls: &&Calls| {
+            source.cluster == self.feed.cluster && !(forwards && calls.name.scope == NameScope::Cluster)
+        };
+        let rate = |calls: &Calls| {
+            let key = (calls.name.service.clone(), source.zone.clone(), calls.name.scope);
+            // A first report may cover only an instant.
+            let seconds = calls.interval.max(INTERVAL / 2).as_secs_f64();
+            (key, (PER_REQUEST * calls.first_attempts.saturating_add(calls.dropped) as f64 / seconds) as u128)
+        };
+        let rates = counted.iter().filter(is_demand).map(rate).filter(|(_, rate)| *rate > 0).collect();
+
+        let state = &mut *self.feed.state.lock();
+        state.replace_rates(&mut self.rates, rates);
+        for calls in counted.into_iter().filter(|calls| calls.interval <= MAX_SAMPLE_INTERVAL) {
+            if calls.samples.is_empty() || state.waiting >= MAX_WAITING {
+                continue;
+            }
+            state.waiting += calls.samples.len();
+            let batch = state.batches.entry(calls.name.query(source.clone())).or_default();
+            for (destination, mut sample) in calls.samples {
+                (sample.caller, sample.kind) = (self.number, self.kind);
+                batch.push(destination, sample);
+            }
+        }
+        for subscription in self.subscriptions.values().flatten().filter(|subscription| !subscription.called) {
+            state.batches.entry(subscription.name.query(source.clone())).or_default().silent = true;
+        }
+    }
+
+    /// Whether the client subscribes to the service of `calls`. If so, the port is marked as called.
+    fn counts(&mut self, calls: &Calls) -> bool {
+        let Some(subscriptions) = self.subscriptions.get_mut(&calls.name.service) else {
+            let subscribes_elsewhere = self.feed.replicated && self.subscriptions.is_empty();
+            self.feed.unsubscribed.fetch_add(u64::from(!subscribes_elsewhere), Ordering::Relaxed);
+            return subscribes_elsewhere;
+        };
+        let any = calls.samples.iter().any(|(_, it)| it.issued | it.succeeded | it.failed | it.in_progress > 0);
+        for Subscription { name, called } in subscriptions {
+            let other_port =
+                matches!((&name.port, &calls.name.port), (PortRef::Number(a), PortRef::Number(b)) if a != b);
+            *called |= any && !other_port && name.scope == calls.name.scope;
+        }
+        true
+    }
+
+    fn follow_subscriptions(&mut self) {
+        let Some(names) = self.feed.subscribers.changed(self.client, &mut self.version) else { return };
+        let before = std::mem::take(&mut self.subscriptions);
+        for name in names.iter().filter_map(|name| name.parse::<ResourceName>().ok()) {
+            let called = before.get(&name.service).into_iter().flatten().any(|it| it.called && it.name == name);
+            self.subscriptions.entry(name.service.clone()).or_default().push(Subscription { name, called });
+        }
+    }
+}
+
+impl Drop for Caller {
+    fn drop(&mut self) {
+        self.feed.state.lock().replace_rates(&mut self.rates, Vec::new());
+    }
+}
+
+impl State {
+    fn replace_rates(&mut self, held: &mut Vec<(DemandKey, u128)>, new: Vec<(DemandKey, u128)>) {
+        for (key, rate) in &new {
+            *self.rates.entry(key.clone()).or_default() += rate;
+        }
+        for (key, rate) in std::mem::replace(held, new) {
+            let Some(sum) = self.rates.get_mut(&key) else { continue };
+            *sum -= rate;
+            if *sum == 0 {
+                self.rates.remove(&key);
+            }
+        }
+    }
+}

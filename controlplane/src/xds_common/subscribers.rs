@@ -1,0 +1,101 @@
+//! The endpoint assignments that each client subscribes to. xDS streams write them, and load report streams read them.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use envoy_types::pb::envoy::config::core::v3::Node;
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Links a client's xDS stream to its load report stream. Clients with the same `node.id` count as one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct ClientId(u64);
+
+impl ClientId {
+    pub(crate) fn of(node: &Node) -> Self {
+        Self(xxh3_64(node.id.as_bytes()))
+    }
+}
+
+/// The EDS subscriptions of the clients of one replica.
+#[derive(Debug, Default)]
+pub(crate) struct Subscribers(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    changes: u64,
+    clients: HashMap<ClientId, Names>,
+}
+
+#[derive(Debug, Default)]
+struct Names {
+    /// Changes whenever the set of names does. Never 0.
+    version: u64,
+    streams: BTreeMap<Arc<str>, usize>,
+}
+
+/// One subscription. It ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Subscribed {
+    subscribers: Arc<Subscribers>,
+    client: ClientId,
+    name: Arc<str>,
+}
+
+impl Subscribers {
+    pub(crate) fn add(self: &Arc<Self>, client: ClientId, name: Arc<str>) -> Subscribed {
+        let State { changes, clients } = &mut *self.0.lock();
+        let names = clients.entry(client).or_default();
+        let streams = names.streams.entry(name.clone()).or_default();
+        *streams += 1;
+        if *streams == 1 {
+            *changes += 1;
+            names.version = *changes;
+        }
+        Subscribed { subscribers: self.clone(), client, name }
+    }
+
+    /// The names that `client` subscribes to, if they have changed since `version`, which is then updated. Start with 0.
+    pub(crate) fn changed(&self, client: ClientId, version: &mut u64) -> Option<Vec<Arc<str>>> {
+        let state = self.0.lock();
+        let names = state.clients.get(&client);
+        let current = names.map_or(0, |names| names.version);
+        (std::mem::replace(version, current) != current)
+            .then(|| names.into_iter().flat_map(|names| names.streams.keys().cloned()).collect())
+    }
+}
+
+impl Drop for Subscribed {
+    fn drop(&mut self) {
+        let State { changes, clients } = &mut *self.subscribers.0.lock();
+        let Some(names) = clients.get_mut(&self.client) else { return };
+        let Some(streams) = names.streams.get_mut(&self.name) else { return };
+        *streams -= 1;
+        if *streams == 0 {
+            names.streams.remove(&self.name);
+            *changes += 1;
+            names.version = *changes;
+        }
+        if names.streams.is_empty() {
+            clients.remove(&self.client);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_subscribed_to_until_the_last_stream_of_its_client_drops_it() {
+        let (subscribers, client, mut version) = (Arc::new(Subscribers::default()), ClientId(1), 0);
+        let _other = subscribers.add(ClientId(2), "cart.shop".into());
+        assert_eq!(subscribers.changed(client, &mut version), None);
+        let [first, second] = [(); 2].map(|()| subscribers.add(client, "checkout.shop".into()));
+        assert_eq!(subscribers.changed(client, &mut version), Some(vec!["checkout.shop".into()]));
+        drop(first);
+        assert_eq!(subscribers.changed(client, &mut version), None);
+        drop(second);
+        assert_eq!(subscribers.changed(client, &mut version), Some(Vec::new()));
+    }
+}

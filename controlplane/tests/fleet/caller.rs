@@ -1,0 +1,123 @@
+//! A client that follows its assignment and reports the calls that it would have made. It reconnects when its streams break.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use envoy_types::pb::envoy::config::core::v3::Locality;
+use envoy_types::pb::envoy::config::endpoint::v3::{
+    ClusterStats, UnnamedEndpointLoadMetricStats, UpstreamLocalityStats,
+};
+use envoy_types::pb::envoy::service::load_stats::v3::LoadStatsRequest;
+use envoy_types::pb::envoy::service::load_stats::v3::load_reporting_service_client::LoadReportingServiceClient;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::client::{Assignment, Client, Told};
+use crate::world::CLUSTERS;
+
+/// What becomes of a caller's calls.
+#[derive(Debug, Clone, Default)]
+pub struct Calls {
+    pub per_second: f64,
+    /// The fraction that fails, by region.
+    pub failing: BTreeMap<&'static str, f64>,
+    /// The requests per second that saturate one endpoint, if servers report their utilization.
+    pub saturation: Option<f64>,
+}
+
+/// A running caller.
+#[derive(Clone)]
+pub struct Caller {
+    pub told: Told,
+    pub calls: Arc<Mutex<Calls>>,
+}
+
+impl Caller {
+    /// The fraction of its calls that go to `region` now.
+    pub fn share(&self, region: &str) -> f64 {
+        self.told.lock().last().map_or(0.0, |assignment| share(assignment, region))
+    }
+
+    /// The number of assignments so far.
+    pub fn seen(&self) -> usize {
+        self.told.lock().len()
+    }
+
+    /// The share of `region` when it had `seen` assignments, and in each one since.
+    pub fn shares_since(&self, seen: usize, region: &str) -> Vec<f64> {
+        self.told.lock()[seen - 1..].iter().map(|assignment| share(assignment, region)).collect()
+    }
+
+    /// From now on, this fraction of its calls to `region` fails.
+    pub fn fail(&self, region: &'static str, fraction: f64) {
+        self.calls.lock().failing.insert(region, fraction);
+    }
+
+    pub async fn run(self, client: Client) -> turmoil::Result {
+        loop {
+            tokio::select! {
+                _ = client.clone().run() => {}
+                _ = self.report(&client) => {}
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    async fn report(&self, client: &Client) -> turmoil::Result {
+        let (requests, outgoing) = mpsc::channel(16);
+        requests.send(LoadStatsRequest { node: Some(client.node()), cluster_stats: Vec::new() }).await?;
+        let mut service = LoadReportingServiceClient::new(client.connect().await?);
+        let mut responses = service.stream_load_stats(ReceiverStream::new(outgoing)).await?.into_inner();
+        let interval =
+            responses.message().await?.and_then(|first| first.load_reporting_interval).ok_or("no interval")?;
+        // The calls and failures of each region so far, in fractions of a call.
+        let mut totals = [(0.0_f64, 0.0_f64); CLUSTERS.len()];
+        loop {
+            sleep(Duration::from_secs(interval.seconds.unsigned_abs())).await;
+            let calls = self.calls.lock().clone();
+            let stats = CLUSTERS.iter().zip(&mut totals).filter_map(|((cluster, region, zone, endpoints), total)| {
+                let rate = calls.per_second * self.share(region);
+                let issued = add(&mut total.0, rate * interval.seconds as f64);
+                let failed = add(&mut total.1, issued as f64 * calls.failing.get(region).unwrap_or(&0.0)).min(issued);
+                let utilization = calls.saturation.map(|saturation| UnnamedEndpointLoadMetricStats {
+                    num_requests_finished_with_metric: issued,
+                    total_metric_value: issued as f64 * rate / (saturation * f64::from(*endpoints)),
+                });
+                (issued > 0).then(|| UpstreamLocalityStats {
+                    locality: Some(Locality {
+                        region: (*region).into(),
+                        zone: (*zone).into(),
+                        sub_zone: (*cluster).into(),
+                    }),
+                    total_issued_requests: issued,
+                    total_successful_requests: issued - failed,
+                    total_error_requests: failed,
+                    cpu_utilization: utilization,
+                    ..UpstreamLocalityStats::default()
+                })
+            });
+            let stats = ClusterStats {
+                cluster_name: client.service.to_owned(),
+                load_report_interval: Some(interval),
+                upstream_locality_stats: stats.collect(),
+                ..ClusterStats::default()
+            };
+            requests.send(LoadStatsRequest { node: None, cluster_stats: vec![stats] }).await?;
+        }
+    }
+}
+
+/// Adds to `total`, and returns by how many whole calls it has grown.
+fn add(total: &mut f64, more: f64) -> u64 {
+    let before = total.floor();
+    *total += more;
+    (total.floor() - before) as u64
+}
+
+fn share(assignment: &Assignment, region: &str) -> f64 {
+    let Some(first) = assignment.priorities.get(&0) else { return 0.0 };
+    f64::from(first.get(region).copied().unwrap_or(0)) / f64::from(first.values().sum::<u32>())
+}

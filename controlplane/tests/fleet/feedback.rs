@@ -1,0 +1,298 @@
+//! Plans follow what calls experience: path health, capacity estimates and demand.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::caller::Caller;
+use crate::nodes::{NODES, others, publisher};
+use crate::world::{Fleet, host_of};
+
+const PORT: &str = "checkout.shop:8080";
+const EXPLAIN: &str = "/api/v1/explain/checkout.shop?from=us-1";
+
+fn seconds(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+/// A fleet with one replica in `a`, and a caller there whose calls have succeeded for a while.
+fn healthy(seed: u64) -> (Fleet, Caller) {
+    let mut fleet = Fleet::unwatched(seed, &["a"]);
+    let caller = fleet.call("a", PORT);
+    fleet.pass(seconds(15));
+    assert_eq!(caller.share("us"), 1.0);
+    (fleet, caller)
+}
+
+/// Lets time pass until the caller has nearly left its own region, and returns how long that took.
+fn leaves(fleet: &mut Fleet, caller: &Caller) -> Duration {
+    let start = fleet.elapsed();
+    fleet.until("the caller leaves its region", |_| caller.share("us") < 0.05);
+    fleet.elapsed() - start
+}
+
+#[track_caller]
+fn stayed_since(seen: usize, caller: &Caller) {
+    let shares = caller.shares_since(seen, "us");
+    assert!(shares.iter().all(|share| *share == 1.0), "{shares:?}");
+}
+
+#[track_caller]
+fn stayed_away_since(seen: usize, caller: &Caller) {
+    let shares = caller.shares_since(seen, "us");
+    assert!(shares.iter().all(|share| *share < 0.05), "{shares:?}");
+}
+
+/// The port, destination zone and state of each path that `status` shows at `at`.
+fn paths(fleet: &mut Fleet, at: &str) -> Value {
+    let status = fleet.get(at, "/api/v1/status");
+    let paths = status["paths"].as_array().unwrap().iter();
+    paths.map(|path| json!([path["port"], path["destination"]["zone"], path["state"]])).collect()
+}
+
+/// Applies a TrafficPolicy with these fields to `checkout.shop`.
+fn apply(fleet: &mut Fleet, fields: &str) {
+    let policy = format!(
+        "apiVersion: portolan.dev/v1alpha1\nkind: TrafficPolicy\nmetadata: {{name: checkout, namespace: shop}}\n\
+         spec: {{targetRefs: [{{group: '', kind: Service, name: checkout}}], {fields}}}\n"
+    );
+    fleet.request("a", "PUT", "/api/v1/policies", &policy);
+}
+
+/// Drops all packets to the pods of `a`.
+fn lose_pods(fleet: &Fleet, nodes: &[&str], caller: &Caller) {
+    nodes.iter().for_each(|node| fleet.partition(&host_of(node), &["backends-a"]));
+    caller.fail("us", 1.0);
+}
+
+#[test]
+fn failing_calls_move_the_plan_of_their_port_alone_and_status_says_why() {
+    let mut fleet = Fleet::unwatched(31, &["a"]);
+    let (broken, other) = (fleet.call("a", PORT), fleet.call("a", "checkout.shop:9090"));
+    fleet.pass(seconds(15));
+    let seen = other.seen();
+    broken.fail("us", 1.0);
+    assert!(leaves(&mut fleet, &broken) < seconds(5));
+    fleet.pass(seconds(10));
+    assert!((broken.share("eu") - 0.7).abs() < 0.02, "failover weights hold: {}", broken.share("eu"));
+    stayed_since(seen, &other);
+
+    assert_eq!(paths(&mut fleet, "a"), json!([[8080, "us-1", "degraded"]]));
+    let explained = fleet.get("a", EXPLAIN);
+    let path = &explained["paths"][0];
+    assert_eq!((&path["evidence"]["kind"], &path["shareBefore"]), (&json!("errors"), &json!(1.0)), "{explained:#}");
+    assert!(path["evidence"]["ratio"].as_f64().unwrap() > 0.5, "{path}");
+    assert_eq!(explained["demand"], 400.0, "both ports");
+    assert_eq!(fleet.get("b", EXPLAIN)["limits"][0]["state"], "degraded", "other clusters know where the load goes");
+
+    broken.fail("us", 0.0);
+    for _ in 0..30 {
+        if broken.share("us") < 1.0 {
+            fleet.pass(seconds(10));
+        }
+    }
+    assert_eq!(broken.share("us"), 1.0, "it returns within five minutes");
+    fleet.pass(seconds(10));
+    assert_eq!(paths(&mut fleet, "a"), json!([]));
+}
+
+#[test]
+fn an_unreachable_path_stays_avoided_over_a_restart() {
+    let (mut fleet, caller) = healthy(32);
+    lose_pods(&fleet, &["a"], &caller);
+    assert!(leaves(&mut fleet, &caller) < seconds(5));
+    fleet.pass(seconds(8));
+    assert_eq!(paths(&mut fleet, "a"), json!([[8080, "us-1", "unreachable"]]));
+    let seen = caller.seen();
+    fleet.restart("a");
+    fleet.pass(seconds(20));
+    assert!(caller.seen() > seen, "the caller has reconnected");
+    stayed_away_since(seen, &caller);
+    assert_eq!(paths(&mut fleet, "a"), json!([[8080, "us-1", "unreachable"]]));
+}
+
+#[test]
+fn a_client_that_starts_during_an_outage_is_moved_without_a_report() {
+    let (mut fleet, caller) = healthy(33);
+    caller.calls.lock().per_second = 0.0;
+    fleet.pass(seconds(12));
+    fleet.crash("a");
+    lose_pods(&fleet, &["a"], &caller);
+    fleet.bounce("a");
+    assert!(leaves(&mut fleet, &caller) < seconds(8));
+    assert_eq!(paths(&mut fleet, "a"), json!([[8080, "us-1", "unreachable"]]));
+}
+
+#[test]
+fn blocked_probes_and_a_restart_move_nothing() {
+    let mut fleet = Fleet::unwatched(34, &["a"]);
+    fleet.partition("plane-a", &["backends-a"]);
+    let (busy, idle) = (fleet.call("a", PORT), fleet.call("a", "checkout.shop:9090"));
+    idle.calls.lock().per_second = 0.0;
+    fleet.pass(seconds(35));
+    fleet.restart("a");
+    fleet.pass(seconds(35));
+    [busy, idle].iter().for_each(|caller| stayed_since(1, caller));
+    assert_eq!(paths(&mut fleet, "a"), json!([]));
+}
+
+#[test]
+fn a_cluster_that_blocks_probes_keeps_its_share_while_its_control_plane_is_down() {
+    let mut fleet = Fleet::unwatched(42, &["a"]);
+    fleet.partition("plane-a", &["backends-b"]);
+    apply(&mut fleet, "capacity: {requestsPerSecond: 50}");
+    let caller = fleet.call("a", PORT);
+    fleet.pass(seconds(20));
+    let (seen, share) = (caller.seen(), caller.share("eu"));
+    fleet.crash("b");
+    fleet.pass(seconds(20));
+    let shares = caller.shares_since(seen, "eu");
+    assert!(share > 0.2 && shares.iter().all(|it| *it == share), "{shares:?}");
+}
+
+#[test]
+fn cut_links_between_control_planes_move_nothing() {
+    let (mut fleet, caller) = healthy(35);
+    caller.fail("us", 1.0);
+    leaves(&mut fleet, &caller);
+    fleet.pass(seconds(10));
+    let (seen, local) = (caller.seen(), fleet.call("a", "checkout.shop:9090"));
+    fleet.pass(seconds(2));
+    fleet.partition("plane-a", &["plane-b", "plane-c"]);
+    fleet.pass(crate::LONGER_THAN_STALE_AFTER);
+    stayed_since(1, &local);
+    let shares = caller.shares_since(seen, "eu");
+    assert!(shares.iter().all(|share| (share - 0.7).abs() < 0.05), "{shares:?}");
+}
+
+#[test]
+fn observe_reports_without_shifting_and_off_forgets() {
+    let (mut fleet, caller) = healthy(36);
+    apply(&mut fleet, "pathHealth: Observe");
+    let seen = caller.seen();
+    lose_pods(&fleet, &["a"], &caller);
+    fleet.pass(seconds(10));
+    stayed_since(seen, &caller);
+    assert_eq!(paths(&mut fleet, "a"), json!([[8080, "us-1", "unreachable"]]));
+    assert_eq!(fleet.get("a", EXPLAIN)["paths"][0]["enforced"], false);
+
+    apply(&mut fleet, "pathHealth: Enforce");
+    leaves(&mut fleet, &caller);
+    apply(&mut fleet, "pathHealth: 'Off'");
+    fleet.until("the caller is back", |_| caller.share("us") == 1.0);
+    fleet.pass(seconds(2));
+    assert_eq!(paths(&mut fleet, "a"), json!([]));
+}
+
+#[test]
+fn local_overrides_drain_and_clear_what_was_learned() {
+    let (mut fleet, caller) = healthy(43);
+    caller.fail("us", 1.0);
+    leaves(&mut fleet, &caller);
+    fleet.request("a", "POST", "/api/v1/overrides/suspensions/path-health", "{}");
+    fleet.until("the caller is back", |_| caller.share("us") == 1.0);
+    caller.fail("us", 0.0);
+    fleet.pass(seconds(3));
+    let seen = caller.seen();
+    fleet.request("a", "DELETE", "/api/v1/overrides/suspensions/path-health", "");
+    fleet.pass(seconds(5));
+    stayed_since(seen, &caller);
+
+    fleet.request("a", "POST", "/api/v1/overrides/drains", r#"{"scope": {"region": "us"}}"#);
+    assert!(leaves(&mut fleet, &caller) < seconds(2));
+    fleet.pass(seconds(5));
+    for at in ["a", "b"] {
+        assert_eq!(fleet.get(at, "/api/v1/status")["overrides"][0]["cluster"], "a", "{at}");
+    }
+}
+
+#[test]
+fn a_step_of_demand_spills_at_once_and_a_restart_moves_nothing() {
+    let (mut fleet, caller) = healthy(37);
+    apply(&mut fleet, "capacity: {requestsPerSecond: 133}");
+    fleet.pass(seconds(3));
+    assert_eq!(caller.share("us"), 1.0, "half of the capacity is used");
+    let start = fleet.elapsed();
+    caller.calls.lock().per_second = 640.0;
+    fleet.until("the region is not overloaded", |_| 640.0 * caller.share("us") < 399.0);
+    assert!(fleet.elapsed() - start < seconds(3));
+    fleet.pass(seconds(10));
+    assert_eq!(
+        fleet.get("b", "/api/v1/services")["totals"]["checkout.shop"],
+        json!({"demand": 640.0, "capacity": 1197.0})
+    );
+    assert_eq!(fleet.get("a", "/api/v1/status")["clusters"][0]["utilizationPercent"], 160);
+
+    let (seen, share) = (caller.seen(), caller.share("us"));
+    fleet.restart("a");
+    fleet.pass(seconds(40));
+    let shares = caller.shares_since(seen, "us");
+    assert!(shares.len() > 1 && shares.iter().all(|it| (it - share).abs() < 0.01), "{share}, then {shares:?}");
+}
+
+#[test]
+fn reported_utilization_becomes_a_capacity_in_every_cluster() {
+    let mut fleet = Fleet::unwatched(38, &["a"]);
+    let caller = fleet.call("a", PORT);
+    caller.calls.lock().per_second = 420.0;
+    caller.calls.lock().saturation = Some(100.0);
+    fleet.pass(seconds(15));
+    assert!(420.0 * caller.share("us") < 300.0, "{}", caller.share("us"));
+    for at in ["a", "b"] {
+        let explained = fleet.get(at, EXPLAIN);
+        let load =
+            explained["loads"].as_array().unwrap().iter().find(|load| load["locality"]["region"] == "us").unwrap();
+        assert_eq!(load["capacitySource"], "reported", "{at}: {explained:#}");
+        assert!((load["capacity"].as_f64().unwrap() - 300.0).abs() < 45.0, "{at}: {load}");
+    }
+}
+
+#[test]
+fn cluster_local_calls_stay_and_take_room_from_the_others() {
+    let (mut fleet, caller) = healthy(39);
+    apply(&mut fleet, "capacity: {requestsPerSecond: 100}");
+    let local = fleet.call("a", "checkout.shop.svc.cluster.local:8080");
+    fleet.pass(seconds(10));
+    stayed_since(1, &local);
+    assert!((caller.share("us") - 0.2).abs() < 0.06, "240 fit, and 200 cannot move: {}", caller.share("us"));
+    assert_eq!(fleet.get("b", "/api/v1/services")["totals"]["checkout.shop"]["demand"], 400.0);
+}
+
+#[test]
+fn reports_at_one_replica_move_the_clients_of_all() {
+    let mut fleet = Fleet::unwatched(40, &NODES);
+    let followers = others(publisher(&fleet));
+    let (caller, idle) = (fleet.call(followers[0], PORT), fleet.call(followers[1], PORT));
+    idle.calls.lock().per_second = 0.0;
+    fleet.pass(seconds(15));
+    caller.fail("us", 1.0);
+    assert!(leaves(&mut fleet, &idle) < seconds(5));
+    fleet.pass(seconds(10));
+    stayed_away_since(caller.seen(), &caller);
+    for node in NODES {
+        assert_eq!(paths(&mut fleet, node), json!([[8080, "us-1", "degraded"]]), "{node}");
+    }
+}
+
+#[test]
+fn a_replica_that_loses_the_publisher_with_the_pods_judges_alone_and_hands_over() {
+    // One of the followers becomes the next publisher, and the other hands over to it.
+    for follower in [0, 1] {
+        let mut fleet = Fleet::unwatched(41, &NODES);
+        let lost = publisher(&fleet);
+        let rest = others(lost);
+        let caller = fleet.call(rest[follower], PORT);
+        fleet.pass(seconds(15));
+        fleet.lease.cut.lock().insert(lost);
+        fleet.partition(&host_of(lost), &[&host_of(rest[0]), &host_of(rest[1]), "plane-b", "plane-c"]);
+        lose_pods(&fleet, &NODES, &caller);
+        assert!(leaves(&mut fleet, &caller) < seconds(5));
+        let seen = caller.seen();
+        fleet.until("another replica publishes", |fleet| fleet.publishers().iter().any(|node| *node != lost));
+        fleet.pass(seconds(10));
+        stayed_away_since(seen, &caller);
+        for node in rest {
+            assert_eq!(paths(&mut fleet, node), json!([[8080, "us-1", "unreachable"]]), "{node}");
+        }
+    }
+}
