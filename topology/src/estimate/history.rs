@@ -124,10 +124,10 @@ impl History {
         }
     }
 
-    /// Empties the window. All but its last `unusual` seconds go into the baseline.
-    pub(super) fn restart(&mut self, unusual: usize) {
+    /// Empties the window, into the baseline as far as it was `usual_until` then.
+    pub(super) fn restart(&mut self, usual_until: Duration) {
         let window = std::mem::take(&mut self.window);
-        window.iter().take(window.len().saturating_sub(unusual)).for_each(|(_, calls)| self.learn(calls));
+        window.iter().filter(|(second, _)| *second < usual_until.as_secs()).for_each(|(_, calls)| self.learn(calls));
     }
 
     /// The calls of the last `seconds` that had reports.

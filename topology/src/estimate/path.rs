@@ -13,6 +13,8 @@ use super::tally::{Counts, Signal, Tally};
 
 /// For how long calls are measured to replace a baseline.
 const LEARNING: Duration = Duration::from_secs(6);
+/// For how long after a suspicion calls are kept out of the baseline.
+const LAPSE: Duration = Duration::from_secs(30);
 /// Calls count as failed once none has finished for this many times the usual latency.
 const STALL: f64 = 10.0;
 /// The time constant of the call rate, in seconds.
@@ -53,6 +55,9 @@ pub(super) struct Path {
     /// A moving average of its calls per second, and when that was updated.
     #[serde(skip)]
     issued: (f64, Duration),
+    /// When its suspect calls began, and when it was last suspect.
+    #[serde(skip)]
+    unusual: Option<(Duration, Duration)>,
     /// Until then, reports describe the time before its share was reduced.
     #[serde(skip)]
     settling: Option<Duration>,
@@ -66,8 +71,6 @@ pub(super) struct Path {
 pub(super) struct Suspect {
     pub(super) found: Suspicion,
     pub(super) since: Duration,
-    /// When the calls that first raised it began.
-    onset: Duration,
     /// Its share at that time.
     pub(super) share: f64,
 }
@@ -75,8 +78,7 @@ pub(super) struct Suspect {
 impl Path {
     /// Takes in the pending reports, and returns their calls. `usual_latency` is in seconds, if it was ever measured.
     pub(super) fn absorb(&mut self, usual_latency: Option<f64>, now: Duration) -> Option<Tally> {
-        let onset = self.suspect.as_ref().map_or(now, |suspect| suspect.onset);
-        self.history.age(if self.avoided.is_some() { Duration::ZERO } else { onset }, now);
+        self.history.age(self.usual_until(now), now);
         if self.learning.take_if(|until| now >= *until).is_some() {
             self.history.adopt();
         }
@@ -114,20 +116,25 @@ impl Path {
             Some(earlier) => Suspect { found, ..earlier },
             None => {
                 self.reach.reset_backoff();
-                let onset = now.saturating_sub(Duration::from_secs(found.seconds as u64 + 1));
-                Suspect { found, since: now, onset, share: self.share }
+                Suspect { found, since: now, share: self.share }
             }
         });
+        if let Some(Suspect { found, .. }) = &self.suspect {
+            let onset = now.saturating_sub(Duration::from_secs(found.seconds as u64 + 1));
+            self.unusual = Some((onset.min(self.usual_until(now)), now));
+        }
+    }
+
+    /// The time up to which its calls belong in the baseline. A suspicion may lapse while a trial reduces the load.
+    fn usual_until(&self, now: Duration) -> Duration {
+        let onset = self.unusual.filter(|(_, last)| now < *last + LAPSE).map_or(now, |(onset, _)| onset);
+        if self.avoided.is_some() { Duration::ZERO } else { onset }
     }
 
     /// Starts measuring anew after its share changed.
     pub(super) fn restart(&mut self, reduced: bool, now: Duration) {
-        let unusual = match &self.suspect.take() {
-            _ if self.avoided.is_some() => usize::MAX,
-            Some(suspect) => suspect.found.seconds + 1,
-            None => 2,
-        };
-        self.history.restart(unusual);
+        self.history.restart(self.usual_until(now).min(now.saturating_sub(REPORTED)));
+        (self.suspect, self.unusual) = (None, None);
         self.run = Tally::default();
         self.settling = reduced.then_some(now + REPORTED);
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::endpoints::Generation;
+use super::history::CLEARLY;
 use super::model::{Evidence, PathState};
 use super::reach::REPORTED;
 use super::tally::{Counts, ERROR_GAP, LATENCY_RATIO, Signal, Tally, sequential};
@@ -180,7 +181,8 @@ impl Avoided {
         let gap = match self.evidence {
             Evidence::Latency { seconds, .. } => {
                 let good = elsewhere(Signal::Latency).max(seconds / 20.0);
-                return (Signal::Latency, good, seconds.max(LATENCY_RATIO * good));
+                // The sample that raised the suspicion was probably a high one.
+                return (Signal::Latency, good, (0.7 * seconds).max(LATENCY_RATIO * good));
             }
             Evidence::Errors { ratio, reference } => {
                 ((ratio - reference) / (1.0 - reference)).clamp(ERROR_GAP, WORST_GAP)
@@ -282,6 +284,14 @@ impl Avoided {
             _ => (self.floor, self.overloaded_at) = (self.least, None),
         }
         self.postpone(due, now);
+    }
+
+    /// Replaces an error ratio with that of a newer `run`. The first one may have covered only the fault's first moments.
+    pub(super) fn update_evidence(&mut self, run: &Tally, elsewhere: &Tally) {
+        let compared = run.against(elsewhere, Signal::Errors);
+        if matches!(self.evidence, Evidence::Errors { .. }) && compared.calls >= 5.0 && compared.is_worse(CLEARLY) {
+            self.evidence = compared.evidence();
+        }
     }
 
     /// Ends a test that got too few calls to tell.

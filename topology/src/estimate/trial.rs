@@ -36,9 +36,10 @@ pub(super) struct Trial {
     pub(super) capped: BTreeMap<Locality, Capped>,
     /// The path whose suspicion started it.
     first: Locality,
-    /// The calls of the last seconds before the trial: on all paths, and on the first.
+    /// The calls of the last `seconds` before the trial: on all paths, and on the first.
     before: Tally,
     slowest: Tally,
+    seconds: usize,
     shares_before: BTreeMap<Locality, f64>,
     /// The first path's calls per second.
     rate: f64,
@@ -84,11 +85,14 @@ impl Trial {
         repeated: bool,
         now: Duration,
     ) -> Self {
-        let slowest = paths.get(destination).map(|path| path.history.last(PERSISTENT)).unwrap_or_default();
+        // The first slow second is only partly slow. Leave it out unless its calls are needed as a sample.
+        let last = |seconds| paths.get(destination).map(|path| path.history.last(seconds)).unwrap_or_default();
+        let seconds = if last(PERSISTENT - 1).total().open >= 15.0 { PERSISTENT - 1 } else { PERSISTENT };
+        let slowest = last(seconds);
         let others = paths.iter().filter(|(to, _)| *to != destination);
         let mut before = slowest;
         others.for_each(|(_, path)| {
-            before += &path.history.since(now.saturating_sub(Duration::from_secs(PERSISTENT as u64 - 1)))
+            before += &path.history.since(now.saturating_sub(Duration::from_secs(seconds as u64 - 1)))
         });
         let shares_before: BTreeMap<_, _> = paths.iter().map(|(to, path)| (to.clone(), path.share)).collect();
         let share = shares_before.get(destination).copied().unwrap_or_default();
@@ -100,6 +104,7 @@ impl Trial {
             first: destination.clone(),
             before,
             slowest,
+            seconds,
             shares_before,
             moved: 0.0,
             repeated,
@@ -265,7 +270,7 @@ impl Trial {
         }
         let strength = -sequential(Signal::Latency, level, calls, before - hoped, before);
         // The number of calls started is noisy, but the number of streams is not.
-        let open = paths.get(&self.first).map_or(0.0, |path| path.history.last(PERSISTENT).total().open);
-        if open <= self.slowest.total().open * (1.0 - self.moved / 2.0) { strength } else { strength.min(0.0) }
+        let open = paths.get(&self.first).map_or(0.0, |path| path.history.last(self.seconds).total().open);
+        if open <= self.slowest.total().open * (1.0 - 0.7 * self.moved) { strength } else { strength.min(0.0) }
     }
 }

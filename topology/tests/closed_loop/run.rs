@@ -155,7 +155,7 @@ impl Run {
             let mut context = Context::new(&world.topology, &self.policy, &sources, &plane.destinations);
             context.modes = self.modes;
             let outcome = plane.estimator.step(&context, now);
-            let periodic = now.as_millis() % PROBE_EVERY.as_millis() == 0;
+            let periodic = now.as_millis().is_multiple_of(PROBE_EVERY.as_millis());
             for (index, zone) in world.zones.iter().enumerate() {
                 if periodic || outcome.probe.contains(&zone.locality) {
                     plane.probing.entry(index).or_insert(now);

@@ -207,7 +207,7 @@ impl World {
                     flow.sample.in_progress -= succeeded + failed;
                 }
                 let Sample { issued, succeeded, failed, in_progress, .. } = flow.sample;
-                if (step + index as u64) % REPORT_EVERY == 0 && issued + succeeded + failed + in_progress > 0 {
+                if (step + index as u64).is_multiple_of(REPORT_EVERY) && issued + succeeded + failed + in_progress > 0 {
                     let mut sample = std::mem::take(&mut flow.sample);
                     flow.sample.in_progress = in_progress;
                     (sample.caller, sample.interval) = (index as u64, Duration::from_secs(1));

@@ -23,7 +23,7 @@ use crate::names::Locality;
 use crate::plan::{PlannedLocality, Route};
 
 /// The fraction of a source's calls that may test its sick paths. It leaves a margin below 0.5%.
-const TEST_BUDGET: f64 = 0.004;
+const TEST_BUDGET: f64 = 0.0035;
 /// The round trip that is assumed between regions that the topology does not link.
 const UNKNOWN_ROUND_TRIP: Duration = Duration::from_millis(150);
 /// The seconds over which rates and references are taken.

@@ -86,7 +86,12 @@ impl Retest<'_> {
         let refused = avoided.is_unreachable() && destination.and_then(|it| it.probe).is_none_or(|it| !it.answered);
         let due = now >= avoided.due + if refused { UNCONFIRMED } else { Duration::ZERO };
         let share = avoided.first_share(self.rate, self.reference(avoided.signal()));
-        let cost = share * self.rate * 2.0 * REPORTED.as_secs_f64();
+        // Errors show in the first reports. Slowness shows only in the calls that a report finds in progress.
+        let cost: f64 = match avoided.signal() {
+            Signal::Errors => 0.0,
+            Signal::Latency => avoided.sample(self.reference(Signal::Latency)) / 2.0,
+        };
+        let cost = cost.max(share * self.rate * 2.0 * REPORTED.as_secs_f64());
         let affordable = avoided.cap() > 0.0 || budget.is_some_and(|budget| budget >= cost);
         let urgent = avoided.rested_for(now) >= DRAINING && self.is_urgent(path, avoided);
         if !(replaced || urgent || (due && affordable)) {
@@ -171,6 +176,7 @@ impl Retest<'_> {
             // Overload shows the capacity only if it lasts.
             Finding::Bad if pressed && step.after_pass && measured < SHORTEST_STEP + REPORTED / 2 => {}
             Finding::Bad => {
+                avoided.update_evidence(&path.run, &self.elsewhere);
                 avoided.fail(now, now);
                 if !step.after_trial {
                     path.strike();

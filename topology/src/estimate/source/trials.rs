@@ -44,7 +44,8 @@ impl Lost {
     /// Whether `comparison` may show the same fault.
     fn covers(&self, comparison: &Comparison) -> bool {
         match (self.comparison.signal, comparison.signal) {
-            (_, Signal::Latency) => true,
+            (Signal::Errors, Signal::Latency) => true,
+            (Signal::Latency, Signal::Latency) => comparison.level < 4.0 * self.comparison.level,
             (Signal::Latency, Signal::Errors) => false,
             (Signal::Errors, Signal::Errors) => comparison.level < (self.comparison.level + 0.25).max(SEVERE / 2.0),
         }
@@ -89,6 +90,10 @@ impl Paths {
             if !compared.is_worse(0.0) {
                 continue;
             }
+            // A short trial may catch no fast call in progress at all.
+            let reference =
+                if compared.reference > 0.0 { compared.reference } else { trial.found.comparison.reference };
+            let compared = Comparison { reference, ..compared };
             let mut least = 0.0;
             if errors.level < MOSTLY_FAILING {
                 least = capped.share_before.max(path.share) * (1.0 - removable / ready(to)).clamp(0.0, 1.0);
@@ -158,7 +163,9 @@ impl Paths {
         let Some((to, suspect)) = worst.map(|(to, suspect)| (to.clone(), suspect.clone())) else {
             self.lost.take_if(|lost| now > lost.suspected + ACCEPTED);
             // A fault everywhere that has ended does not delay the trial of the next one, unless that happens often.
-            if let Some(lost) = self.lost.as_mut().filter(|lost| lost.count > 0 && now > lost.suspected + RECENT) {
+            // The number of streams drifts, so latency that was tried in vain comes and goes.
+            let ended = |lost: &&mut Lost| lost.comparison.signal == Signal::Errors && now > lost.suspected + RECENT;
+            if let Some(lost) = self.lost.as_mut().filter(ended).filter(|lost| lost.count > 0) {
                 lost.until = lost.until.min(if lost.recurs { now + 2 * RETRIAL } else { now });
                 (lost.count, lost.recurs) = (0, true);
             }
