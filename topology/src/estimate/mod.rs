@@ -79,6 +79,9 @@ pub struct Estimator {
     #[serde(with = "pairs")]
     capacities: BTreeMap<Locality, Capacity>,
     modes: Modes,
+    /// Whether it was resumed since the last step. Trials and tests are not stored, so their limits have changed.
+    #[serde(skip)]
+    resumed: bool,
 }
 
 impl Estimator {
@@ -110,7 +113,7 @@ impl Estimator {
         self.sources.retain(|_, source| now < source.seen + REMEMBERED);
         self.sources.values_mut().filter(|source| source.seen != now).for_each(Paths::pause);
         self.estimate_capacity(context, service.level(Signal::Errors), &findings, now);
-        let changed = before != (self.limits(), self.estimates());
+        let changed = std::mem::take(&mut self.resumed) || before != (self.limits(), self.estimates());
         Outcome { changed, probe: findings.probe, transitions: self.transitions(now) }
     }
 
@@ -200,6 +203,6 @@ impl Estimator {
     pub fn resumed(mut self, now: Duration) -> Self {
         self.sources.values_mut().for_each(|source| source.resume(now));
         self.capacities.values_mut().for_each(|capacity| capacity.resume(now));
-        self
+        Self { resumed: true, ..self }
     }
 }

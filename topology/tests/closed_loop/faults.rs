@@ -198,6 +198,19 @@ fn a_restart_keeps_a_path_avoided() {
 }
 
 #[test]
+fn a_restart_ends_a_trial() {
+    each_seed(|seed| {
+        let mut run = warm(World::standard(25.0, seed));
+        run.world.zones[0].fault = failing(0.3);
+        while run.run(DT).log.last().unwrap().shares[0] == 1.0 {}
+        run.world.zones[0].fault = Fault::default();
+        run.restart();
+        expect!(run, run.run(1.0).log.last().unwrap().shares[0], == 1.0);
+        Ok(())
+    });
+}
+
+#[test]
 fn observe_reports_and_moves_nothing() {
     for (fault, state) in [(DROPPED, PathState::Unreachable), (failing(0.3), PathState::Suspect)] {
         each_seed(|seed| {
