@@ -56,7 +56,7 @@ impl fmt::Display for Kind {
 }
 
 /// The folder of the user's cache for installed clients.
-pub fn cache() -> Result<PathBuf, String> {
+pub(crate) fn cache() -> Result<PathBuf, String> {
     let given = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let cache = given("XDG_CACHE_HOME").or_else(|| Some(given("HOME")?.join(".cache")));
     cache.map(|cache| cache.join("portolan-interop")).ok_or_else(|| {

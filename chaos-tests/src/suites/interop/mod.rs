@@ -35,7 +35,6 @@ use outcome::{Outcome, Summary};
 use player::Player;
 use subject::Subject;
 
-pub use crate::clients::cache;
 use crate::clients::install::{InstallError, install};
 use crate::clients::recipe::{self, Recipe};
 use crate::runner::folder::{RunFolder, keep_logs};
@@ -70,6 +69,11 @@ pub fn subjects(only: &[String]) -> Result<Subjects, String> {
     }
     let wanted = |subject: &&Subject| only.is_empty() || only.iter().any(|name| subject.client.starts_with(name));
     Ok(Subjects(subject::ALL.iter().filter(wanted).collect()))
+}
+
+/// The folder of the user's cache for installed clients.
+pub fn cache() -> Result<PathBuf, String> {
+    crate::clients::cache()
 }
 
 /// Runs the suite; whether every check of each client held. Says what was found, however it went.
