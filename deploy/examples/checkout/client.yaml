@@ -11,7 +11,7 @@ data:
         "server_uri": "portolan.portolan.svc:7444",
         "channel_creds": [{"type": "tls", "config": {
           "ca_certificate_file": "/certs/ca.crt", "certificate_file": "/certs/tls.crt", "private_key_file": "/certs/tls.key"}}],
-        "server_features": ["xds_v3"]
+        "server_features": ["xds_v3", "portolan_accepts_pings"]
       }],
       "node": {"id": "POD", "cluster": "CLUSTER", "locality": {"region": "REGION", "zone": "ZONE"}}
     }
