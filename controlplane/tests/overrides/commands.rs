@@ -1,8 +1,13 @@
 //! The commands as an operator runs them, against control planes on loopback.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use portolan_controlplane::Running;
+use portolan_controlplane::{Running, start};
+use portolan_federation::disk::MemoryDisk;
+use portolan_federation::net::TokioNet;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -59,8 +64,11 @@ async fn east() -> (Site, Operator) {
 async fn the_command_that_a_refused_drain_prints_works_without_a_quorum() {
     let (mut site, east) = east().await;
     site.write("west-a", &[("w1", "127.0.0.4", true)]);
-    let west = Operator(site.start("west-a").await);
+    // `Site::start` uses one seed for all, which would give both clusters the same Raft member ID.
+    let (disk, rng) = (Arc::new(MemoryDisk::default()), StdRng::seed_from_u64(8));
+    let west = Operator(start(site.config("west-a"), Arc::new(TokioNet), disk, rng).await.unwrap());
     west.until("/api/v1/status", |it| it["policy"]["leader"] == "east-a").await;
+    west.until("/api/v1/services", |it| it["services"][0]["service"] == "a.shop").await;
     east.0.stop().await;
 
     let address = west.0.addresses().admin;
@@ -71,6 +79,8 @@ async fn the_command_that_a_refused_drain_prints_works_without_a_quorum() {
     assert_eq!((status, suggested), (1, format!("portolan drain region=east --local {flags}").as_str()), "{refusal}");
     let line = "cluster west-a: drain 40% of region=east (a.shop) by ada, expires in 1h: it's $down\n";
     assert_eq!(west.ok(suggested).await, format!("created in {line}"));
+    let status = west.ok("portolan status").await;
+    assert!(status.contains("local override in cluster west-a: drain 40% of region=east (a.shop) by ada"), "{status}");
 
     let (status, _, refusal) = west.run("portolan undrain region=east").await;
     assert!(status == 1 && refusal.ends_with("end it with `portolan undrain region=east --local`\n"), "{refusal}");
