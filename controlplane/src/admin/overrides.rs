@@ -37,7 +37,6 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 struct BeginOptions {
     dry_run: bool,
-    #[serde(rename = "for")]
     duration: Option<String>,
 }
 
@@ -210,7 +209,7 @@ fn parse_mechanism(text: &str) -> Result<Mechanism, Refusal> {
 
 fn parse_duration(text: Option<&str>) -> Result<Duration, Refusal> {
     let Some(text) = text else { return Ok(DEFAULT_DURATION) };
-    let DurationText(duration) = text.parse().map_err(|error| Refusal::invalid(format!("`for`: {error}")))?;
+    let DurationText(duration) = text.parse().map_err(|error| Refusal::invalid(format!("`duration`: {error}")))?;
     if !(Duration::from_secs(1)..=MAX_DURATION).contains(&duration) {
         let longest = DurationText(MAX_DURATION);
         return Err(Refusal::invalid(format!("a local override lasts from 1s to {longest}, not {text}")));

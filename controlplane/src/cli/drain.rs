@@ -13,6 +13,8 @@ use super::policy::written;
 
 /// Move traffic away from a region, cluster or zone
 #[derive(Debug, Args)]
+#[command(override_usage = "portolan drain [OPTIONS] --reason <TEXT> <SCOPE>
+       portolan drain [OPTIONS] --local <SCOPE>")]
 pub(super) struct Drain {
     /// The scope: region=NAME, cluster=NAME or zone=NAME
     #[arg(value_name = "SCOPE")]
@@ -26,7 +28,7 @@ pub(super) struct Drain {
     /// How long a local drain lasts, at most 168h [default: 1h]
     #[arg(long = "for", value_name = "DURATION", requires = "local", conflicts_with_all = ["start_time", "end_time"])]
     duration: Option<DurationText>,
-    /// How long traffic takes to move away [default: 5m, or 0s with --local]
+    /// How long traffic takes to move away [default: 5m] [default with --local: 0s]
     #[arg(long, value_name = "DURATION")]
     over: Option<DurationText>,
     /// How long traffic takes to return after the drain ends [default: 10m]

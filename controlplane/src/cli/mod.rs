@@ -198,6 +198,8 @@ mod tests {
             introduction,
             1,
         );
+        // The generator repeats the program's name in a custom usage, and keeps its line breaks.
+        let page = page.replace("`portolan portolan ", "`portolan ").replace("\n       portolan ", "` or `portolan ");
         let page = format!("{}\n", page.trim_end());
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
         if std::env::var_os("UPDATE_DOCS").is_some() {

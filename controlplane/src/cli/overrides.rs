@@ -60,7 +60,7 @@ impl Write {
 
     /// Starts the override at `path`, below `/api/v1/overrides`.
     pub(super) fn begin(&self, path: &str, duration: Option<DurationText>, body: &Value) -> Result<(), Failure> {
-        let parameters = self.parameters().with("for", duration);
+        let parameters = self.parameters().with("duration", duration);
         self.print(&self.at.post(&format!("/api/v1/overrides/{path}"), parameters, body.to_string())?)
     }
 

@@ -38,7 +38,7 @@ fn without_a_quorum_a_local_drain_moves_the_clients_of_every_replica_and_writes_
 fn another_cluster_lists_an_override_but_does_not_apply_it() {
     let mut it = Simulation::start();
     it.ok("a1", "POST", DRAINS, r#"{"scope": {"zone": "b-1"}}"#);
-    it.ok("b0", "POST", "/api/v1/overrides/suspensions/path-health?for=30s", "");
+    it.ok("b0", "POST", "/api/v1/overrides/suspensions/path-health?duration=30s", "");
     it.pass(3);
     assert_eq!(names(&mut it, "b0"), ["b local/path-health", "a local/zone-b-1"]);
     assert_eq!(names(&mut it, "a1"), ["a local/zone-b-1", "b local/path-health"]);
@@ -92,7 +92,7 @@ fn a_replica_that_missed_the_undrain_never_serves_or_spreads_the_drain() {
 fn a_drain_expires_on_time_on_a_replica_that_restarted() {
     let mut it = Simulation::start();
     let begun = it.seconds();
-    it.ok("a0", "POST", &format!("{DRAINS}?for=50s"), A_1);
+    it.ok("a0", "POST", &format!("{DRAINS}?duration=50s"), A_1);
     it.pass(20);
     // Its wall clock does not show the simulated time that has passed, so it must take the other replica's count.
     it.restart("a1");

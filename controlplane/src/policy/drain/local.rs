@@ -27,7 +27,7 @@ impl PolicyService {
         let reason = spec["reason"].as_str().unwrap_or_default().trim().to_owned();
         if let Some(fields) = spec.as_object_mut() {
             if let Some(field) = ["startTime", "endTime"].into_iter().find(|field| fields.contains_key(*field)) {
-                let error = format!("a local drain has no `{field}`: it starts at once, and `for` sets its duration");
+                let error = format!("a local drain has no `{field}`: it starts at once, and ends after `duration`");
                 return Err(Refusal::invalid(error));
             }
             // Unlike a Drain, it needs no reason and has no ramp by default: it is for emergencies.
