@@ -64,8 +64,10 @@ impl Paths {
 
 impl Retest<'_> {
     /// Of its baseline and the other paths, the one with the higher level: a path that is no worse than either is healthy.
+    /// Distance explains a higher latency, but nothing excuses clearly more errors.
     fn reference(&self, signal: Signal) -> &Tally {
-        if self.usual.level(signal) > self.elsewhere.level(signal) { &self.usual } else { &self.elsewhere }
+        let excused = signal == Signal::Latency || !self.usual.against(&self.elsewhere, signal).is_worse(CLEARLY);
+        if excused && self.usual.level(signal) > self.elsewhere.level(signal) { &self.usual } else { &self.elsewhere }
     }
 
     /// Whether the calls that were moved away now fail more than they would here.
