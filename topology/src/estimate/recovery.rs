@@ -276,12 +276,13 @@ impl Avoided {
         (self.step, self.due) = (None, due);
     }
 
-    /// Goes back to the last share that did well, or to the least if that is the one that failed.
-    pub(super) fn fail(&mut self, due: Duration, now: Duration) {
-        self.stepped_back = self.step.is_some_and(|step| step.after_pass);
-        match self.step.take() {
-            Some(step) if step.after_pass => self.overloaded_at = Some(step.cap),
-            _ => (self.floor, self.overloaded_at) = (self.least, None),
+    /// Goes back to the last share that did well, or to the least if that is the one that failed. Unless the destination is
+    /// `pressed`, a small share more likely passed by luck than because the load was lower.
+    pub(super) fn fail(&mut self, pressed: bool, due: Duration, now: Duration) {
+        let step = self.step.filter(|step| step.after_pass && (pressed || self.floor > FIRST_SHARE.1));
+        (self.overloaded_at, self.stepped_back) = (step.map(|step| step.cap), step.is_some());
+        if step.is_none() {
+            self.floor = self.least;
         }
         self.postpone(due, now);
     }

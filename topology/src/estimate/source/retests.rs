@@ -147,7 +147,7 @@ impl Retest<'_> {
             // It is used in spite of its limit, and works.
             Finding::Good if avoided.is_unreachable() && avoided.cap() == 0.0 => path.release(now),
             Finding::Bad if avoided.cap() > avoided.least => {
-                avoided.fail(now + backoff, now);
+                avoided.fail(false, now + backoff, now);
                 path.restart(true, now);
             }
             Finding::Good | Finding::Bad => {
@@ -179,7 +179,7 @@ impl Retest<'_> {
             Finding::Bad if pressed && step.after_pass && measured < SHORTEST_STEP + REPORTED / 2 => {}
             Finding::Bad => {
                 avoided.update_evidence(&path.run, &self.elsewhere);
-                avoided.fail(now, now);
+                avoided.fail(pressed, now, now);
                 if !step.after_trial {
                     path.strike();
                 }

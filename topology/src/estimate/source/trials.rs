@@ -91,8 +91,8 @@ impl Paths {
                 continue;
             }
             // A short trial may catch no fast call in progress at all.
-            let reference =
-                if compared.reference > 0.0 { compared.reference } else { trial.found.comparison.reference };
+            let unmeasured = compared.signal == Signal::Latency && compared.reference == 0.0;
+            let reference = if unmeasured { trial.found.comparison.reference } else { compared.reference };
             let compared = Comparison { reference, ..compared };
             let mut least = 0.0;
             if errors.level < MOSTLY_FAILING {
