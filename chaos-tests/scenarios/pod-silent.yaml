@@ -1,4 +1,5 @@
-# One backend among a zone's ten drops all packets. Clients avoid it and stay in the zone.
+# One backend among a zone's ten drops all packets. Clients avoid it and stay in the zone. They try it again for about 2 s after
+# each ejection, which costs up to 1% of the calls in a window of 20 s.
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
 metadata: {name: pod-silent}
@@ -18,5 +19,5 @@ spec:
     - {name: fault, at: 8s, partition: {scope: $zone, what: [backends], count: 1}}
   duration: 44s
   expect:
-    - {name: recovers, after: fault, perKind: true, successPercent: {min: 99, within: 15s, minCalls: 6000}}
+    - {name: recovers, after: fault, perKind: true, successPercent: {min: 98, within: 15s, minCalls: 6000}}
     - {name: stays, after: fault, perKind: true, inZoneSharePercent: {min: 95}}

@@ -14,6 +14,8 @@ use crate::names::Locality;
 const UNCONFIRMED: Duration = Duration::from_secs(120);
 /// A test ends without a verdict when this many calls were due and none came, or this many times its sample.
 const UNUSED: f64 = 8.0;
+/// The calls that a test of a path that is still slow usually takes.
+const SLOW_TEST: f64 = 12.0;
 
 /// One avoided path, with what it is compared to.
 struct Retest<'a> {
@@ -91,7 +93,7 @@ impl Retest<'_> {
         // Errors show in the first reports. Slowness shows only in the calls that a report finds in progress.
         let cost: f64 = match avoided.signal() {
             Signal::Errors => 0.0,
-            Signal::Latency => avoided.sample(self.reference(Signal::Latency)) / 2.0,
+            Signal::Latency => SLOW_TEST,
         };
         let cost = cost.max(share * self.rate * 2.0 * REPORTED.as_secs_f64());
         let affordable = avoided.cap() > 0.0 || budget.is_some_and(|budget| budget >= cost);
