@@ -30,7 +30,8 @@ impl Play<'_> {
 
     /// `backends` are by their players' places.
     async fn try_out(&mut self, trial: &Trial, backends: &BTreeMap<usize, Faulty>) -> anyhow::Result<()> {
-        let taken = self.give_policy(&trial.policy).await?;
+        // Path health would move calls out of the zone before the client's own settings could act.
+        let taken = self.give_policy(&format!("{}  pathHealth: Off\n", trial.policy)).await?;
         // A client acknowledges a policy a moment before its calls go by it.
         let taken_at = self.mark();
         self.until_since(&taken_at, FOLLOWS_WITHIN, |since| since.answers() >= FEW_CALLS).await?;
