@@ -271,8 +271,10 @@ fn short_scenarios(scenarios: &[(&str, &str)]) -> tempfile::TempDir {
 
 #[test]
 fn several_scenarios_share_an_index_and_one_that_cannot_be_staged_fails() {
+    // Calls that are slowed or paused may end with another error, so the injected errors get some time alone.
     let faults = "[{name: errors, at: 0s, errors: {scope: $lost, percent: 50}}, \
-                  {name: slow, at: 0s, slow: {scope: all, latency: 1s}}, {name: pause, at: 0s, pause: {scope: $lost}}, \
+                  {name: slow, at: 700ms, slow: {scope: all, latency: 1s}}, \
+                  {name: pause, at: 700ms, pause: {scope: $lost}}, \
                   {name: heal, at: 1s, heal: {}}]";
     let folder = short_scenarios(&[("cut", "[{name: cut, at: 1s, partition: {scope: $lost}}]"), ("sick", faults)]);
     // Without a PATH there is no `unshare`.
