@@ -140,10 +140,12 @@ impl State {
             let mut files = BTreeMap::new();
             let plane = self.site.control_planes.iter().find(|plane| plane.cluster == *cluster);
             for service in &self.scenario.services {
-                let Some((pods, plane)) = services.get(&service.id).zip(plane) else { continue };
+                let Some(pods) = services.get(&service.id) else { continue };
                 let capacity = self.scenario.capacity(&service.id);
-                let declared = capacity.filter(|it| it.declared_in.iter().any(|scope| scope.contains(&plane.locality)));
-                let declared = declared.map(|capacity| capacity.calls_per_second);
+                let declared = capacity
+                    .zip(plane)
+                    .filter(|(it, plane)| it.declared_in.iter().any(|scope| scope.contains(&plane.locality)));
+                let declared = declared.map(|(capacity, _)| capacity.calls_per_second);
                 files.extend(manifests::with_capacity(&service.id, service.port, declared, pods));
             }
             let written = self.written.entry(cluster.clone()).or_default();
