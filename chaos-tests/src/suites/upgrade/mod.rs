@@ -75,12 +75,13 @@ async fn roll(lab: Lab, old: Portolan) -> anyhow::Result<()> {
     let (calls, _, errors) = load.log().take(Duration::MAX);
     let site = &rollout.planes.site;
     let region = &site.control_planes[DRAINED].locality.region;
-    let served = calls.iter().filter_map(|call| site.backends.get(usize::from(call.backend?.0)));
-    let undrained = served.filter(|backend| backend.locality.region == *region).count();
+    let served = calls.iter().filter_map(|call| Some((call.start, site.backends.get(usize::from(call.backend?.0))?)));
+    let undrained: Vec<_> = served.filter(|(_, to)| to.locality.region == *region).map(|(start, _)| start).collect();
     let failed = calls.iter().filter(|call| !call.ok).count();
-    report(&format!("{} calls, {failed} failed, {undrained} sent to the drained region", calls.len()));
+    report(&format!("{} calls, {failed} failed, {} sent to the drained region", calls.len(), undrained.len()));
     ensure!(failed == 0, "calls failed: {errors:?}");
-    ensure!(undrained == 0, "the drain was not in effect throughout");
+    let (first, last) = (undrained.iter().min(), undrained.iter().max());
+    ensure!(undrained.is_empty(), "the drain was not in effect from {first:.3?} to {last:.3?} after the load began");
     ensure!(calls.len() >= FEWEST_CALLS, "there were too few calls to judge");
     Ok(())
 }
