@@ -4,10 +4,15 @@ topology: {existingConfigMap: topology, trustDomain: production}
 tls:
   certManager: {enabled: true, issuerRef: {name: portolan-ca}}
   caConfigMap: portolan-cas
+  clientCa: {configMap: workload-cas, key: bundle.pem}
   extraDnsNames: [portolan.usw2.example.com]
 image: {repository: registry.example.com/portolan, tag: "9.9", pullPolicy: Always}
 imagePullSecrets: [{name: pull}]
 replicas: 3
+clusterDomain: usw2.internal
+injection: {ca: "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----"}
+podSecurityContext: {runAsUser: null, runAsGroup: null, fsGroup: null}
+extraArgs: [--admin-allowed-host=admin.example.com]
 source: {watchPods: true, watchGateways: true, export: declared, writeImports: true}
 pathHealth: Observe
 capacityEstimate: Off
@@ -17,6 +22,9 @@ ipFamilies: [IPv6, IPv4]
 persistence: {storageClassName: fast, size: 5Gi}
 xds:
   clientCertificates: optional
+  clientStatus: namespace
+  loadReports: bounded
+  trustedReporters: [spiffe://production/ns/edge/sa/gateway]
   service: {type: LoadBalancer, annotations: {example.com/internal: "true"}, externalTrafficPolicy: Local}
   plaintext: {enabled: true, from: [10.0.0.0/8, "fd00::/8"]}
 peers:

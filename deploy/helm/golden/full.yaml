@@ -76,6 +76,25 @@ metadata:
     example.com/role: portolan
 
 ---
+# Source: portolan/templates/injection.yaml
+# What `portolan inject` reads.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: portolan-injection
+  namespace: portolan
+  labels:
+    app.kubernetes.io/name: portolan
+    app.kubernetes.io/instance: portolan
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: portolan-0.1.0
+    app.kubernetes.io/component: injection
+data:
+  server: portolan.portolan.svc:7444
+  ca.crt: "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n"
+
+---
 # Source: portolan/templates/crds.yaml
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -928,6 +947,12 @@ rules:
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch]
+  # Verify the service account tokens of xDS clients.
+  - apiGroups: [authentication.k8s.io]
+    resources: [tokenreviews]
+    verbs: [create]
+  - nonResourceURLs: [/openid/v1/jwks]
+    verbs: [get]
   # Policy objects, their status, and Events.
   - apiGroups: [portolan.dev]
     resources: [trafficpolicies, drains]
@@ -1056,6 +1081,15 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]
+  # Mark a silent replica as not ready.
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames: ["portolan-0","portolan-1","portolan-2"]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [pods/status]
+    resourceNames: ["portolan-0","portolan-1","portolan-2"]
+    verbs: [patch]
 
 ---
 # Source: portolan/templates/rbac.yaml
@@ -1095,17 +1129,19 @@ spec:
   ipFamilyPolicy: PreferDualStack
   ipFamilies: ["IPv6","IPv4"]
   externalTrafficPolicy: Local
+  trafficDistribution: PreferSameZone
   selector:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
   ports:
-    - {name: grpc-xds, port: 7444, targetPort: xds}
-    - {name: grpc-plain, port: 7445, targetPort: xds-plaintext}
+    # A mesh sidecar reads appProtocol before the name, which would mean plaintext gRPC.
+    - {name: grpc-xds, port: 7444, targetPort: xds, appProtocol: tls}
+    - {name: grpc-plain, port: 7445, targetPort: xds-plaintext, appProtocol: grpc}
 
 ---
 # Source: portolan/templates/services.yaml
-# For other clusters' control planes. Any replica relays a request to the right one. Unready replicas are included,
-# because the Raft group must form before they become ready.
+# For other clusters' control planes. Any replica relays a request to the right one. It selects only ready
+# replicas; readiness waits for neither Raft nor another cluster.
 apiVersion: v1
 kind: Service
 metadata:
@@ -1127,7 +1163,6 @@ spec:
   loadBalancerClass: example.com/l4
   loadBalancerSourceRanges:
     - 192.0.2.0/24
-  publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
@@ -1135,6 +1170,7 @@ spec:
     - name: grpc-peers
       port: 8443
       targetPort: peers
+      appProtocol: tls
 
 ---
 # Source: portolan/templates/services.yaml
@@ -1160,8 +1196,8 @@ spec:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
   ports:
-    - {name: grpc-peers, port: 7443, targetPort: peers}
-    - {name: http-metrics, port: 7481, targetPort: metrics}
+    - {name: grpc-peers, port: 7443, targetPort: peers, appProtocol: tls}
+    - {name: http-metrics, port: 7481, targetPort: metrics, appProtocol: http}
 
 ---
 # Source: portolan/templates/statefulset.yaml
@@ -1203,12 +1239,9 @@ spec:
       terminationGracePeriodSeconds: 30
       enableServiceLinks: false
       securityContext:
+        fsGroupChangePolicy: "OnRootMismatch"
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        seccompProfile: {"type":"RuntimeDefault"}
       containers:
         - name: portolan
           image: registry.example.com/portolan:9.9
@@ -1220,6 +1253,7 @@ spec:
             # Set even for one replica, so that replicas added later can find the publisher.
             - --nodes=portolan-0=portolan-0.portolan-nodes.portolan.svc:7443,portolan-1=portolan-1.portolan-nodes.portolan.svc:7443,portolan-2=portolan-2.portolan-nodes.portolan.svc:7443
             - --publisher-lease=portolan-publisher
+            - --mark-silent-replicas
             - --source=kube
             - --watch-pods
             - --watch-gateways
@@ -1237,9 +1271,15 @@ spec:
             - --tls-key=/etc/portolan/tls/tls.key
             - --tls-ca=/etc/portolan/ca/ca.crt
             - --xds-client-certs=optional
+            - --xds-client-ca=/etc/portolan/client-ca/ca.crt
+            - --xds-client-status=namespace
+            - --xds-load-reports=bounded
+            - --xds-trusted-reporters=spiffe://production/ns/edge/sa/gateway
+            - --xds-token-audience=portolan
             - --xds-plaintext-addr=[::]:7445
             - --xds-plaintext-from=10.0.0.0/8,fd00::/8
             - --log=text
+            - "--admin-allowed-host=admin.example.com"
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -1281,6 +1321,7 @@ spec:
             - {name: topology, mountPath: /etc/portolan/topology, readOnly: true}
             - {name: tls, mountPath: /etc/portolan/tls, readOnly: true}
             - {name: ca, mountPath: /etc/portolan/ca, readOnly: true}
+            - {name: client-ca, mountPath: /etc/portolan/client-ca, readOnly: true}
             - {name: data, mountPath: /var/lib/portolan}
       volumes:
         - name: topology
@@ -1289,6 +1330,8 @@ spec:
           secret: {secretName: portolan-tls, defaultMode: 0440}
         - name: ca
           configMap: {name: portolan-cas}
+        - name: client-ca
+          configMap: {name: workload-cas, items: [{"key":"bundle.pem","path":"ca.crt"}]}
       nodeSelector:
         kubernetes.io/os: linux
       tolerations:
@@ -1344,7 +1387,7 @@ spec:
     - portolan
     - portolan.portolan
     - portolan.portolan.svc
-    - portolan.portolan.svc.cluster.local
+    - portolan.portolan.svc.usw2.internal
     - "portolan.usw2.example.com"
   issuerRef:
     name: portolan-ca

@@ -1,4 +1,26 @@
 ---
+# Source: portolan/templates/poddisruptionbudget.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: portolan
+  namespace: portolan
+  labels:
+    app.kubernetes.io/name: portolan
+    app.kubernetes.io/instance: portolan
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: portolan-0.1.0
+spec:
+  maxUnavailable: 1
+  # A replica that is not ready can always be evicted.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: portolan
+      app.kubernetes.io/instance: portolan
+
+---
 # Source: portolan/templates/rbac.yaml
 apiVersion: v1
 kind: ServiceAccount
@@ -912,6 +934,12 @@ rules:
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch]
+  # Verify the service account tokens of xDS clients.
+  - apiGroups: [authentication.k8s.io]
+    resources: [tokenreviews]
+    verbs: [create]
+  - nonResourceURLs: [/openid/v1/jwks]
+    verbs: [get]
   # Policy objects, their status, and Events.
   - apiGroups: [portolan.dev]
     resources: [trafficpolicies, drains]
@@ -1017,6 +1045,15 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]
+  # Mark a silent replica as not ready.
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames: ["portolan-0","portolan-1"]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [pods/status]
+    resourceNames: ["portolan-0","portolan-1"]
+    verbs: [patch]
 
 ---
 # Source: portolan/templates/rbac.yaml
@@ -1051,16 +1088,18 @@ metadata:
     helm.sh/chart: portolan-0.1.0
 spec:
   type: ClusterIP
+  trafficDistribution: PreferSameZone
   selector:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
   ports:
-    - {name: grpc-xds, port: 7444, targetPort: xds}
+    # A mesh sidecar reads appProtocol before the name, which would mean plaintext gRPC.
+    - {name: grpc-xds, port: 7444, targetPort: xds, appProtocol: tls}
 
 ---
 # Source: portolan/templates/services.yaml
-# For other clusters' control planes. Any replica relays a request to the right one. Unready replicas are included,
-# because the Raft group must form before they become ready.
+# For other clusters' control planes. Any replica relays a request to the right one. It selects only ready
+# replicas; readiness waits for neither Raft nor another cluster.
 apiVersion: v1
 kind: Service
 metadata:
@@ -1074,7 +1113,6 @@ metadata:
     helm.sh/chart: portolan-0.1.0
 spec:
   type: LoadBalancer
-  publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
@@ -1082,6 +1120,7 @@ spec:
     - name: grpc-peers
       port: 7443
       targetPort: peers
+      appProtocol: tls
 
 ---
 # Source: portolan/templates/services.yaml
@@ -1105,8 +1144,8 @@ spec:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
   ports:
-    - {name: grpc-peers, port: 7443, targetPort: peers}
-    - {name: http-metrics, port: 7481, targetPort: metrics}
+    - {name: grpc-peers, port: 7443, targetPort: peers, appProtocol: tls}
+    - {name: http-metrics, port: 7481, targetPort: metrics, appProtocol: http}
 
 ---
 # Source: portolan/templates/statefulset.yaml
@@ -1122,7 +1161,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: portolan-0.1.0
 spec:
-  replicas: 1
+  replicas: 2
   serviceName: portolan-nodes
   # Start replicas in parallel, so that one that cannot start does not block the others.
   podManagementPolicy: Parallel
@@ -1143,12 +1182,12 @@ spec:
       terminationGracePeriodSeconds: 30
       enableServiceLinks: false
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: "OnRootMismatch"
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        seccompProfile: {"type":"RuntimeDefault"}
       containers:
         - name: portolan
           image: portolan:0.1.0
@@ -1158,8 +1197,9 @@ spec:
             - --cluster=use1
             - --node=$(POD_NAME)
             # Set even for one replica, so that replicas added later can find the publisher.
-            - --nodes=portolan-0=portolan-0.portolan-nodes.portolan.svc:7443
+            - --nodes=portolan-0=portolan-0.portolan-nodes.portolan.svc:7443,portolan-1=portolan-1.portolan-nodes.portolan.svc:7443
             - --publisher-lease=portolan-publisher
+            - --mark-silent-replicas
             - --source=kube
             - --writer-lease=portolan
             - --topology=/etc/portolan/topology/topology.yaml
@@ -1168,6 +1208,7 @@ spec:
             - --tls-key=/etc/portolan/tls/tls.key
             - --tls-ca=/etc/portolan/tls/ca.crt
             - --xds-client-certs=required
+            - --xds-token-audience=portolan
             - --log=json
           env:
             - name: POD_NAME
@@ -1210,6 +1251,24 @@ spec:
           configMap: {name: portolan-topology}
         - name: tls
           secret: {secretName: portolan-tls, defaultMode: 0440}
+      affinity:
+        # A preference, because a requirement would leave a Pod Pending where its volume or all free nodes are in one zone.
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: portolan
+                    app.kubernetes.io/instance: portolan
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: portolan
+                    app.kubernetes.io/instance: portolan
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1

@@ -4,6 +4,9 @@
 # This cluster's name in the topology.
 cluster: ""
 
+# The cluster's DNS domain.
+clusterDomain: cluster.local
+
 # The topology file, identical in every cluster. Replicas reload it without a restart.
 topology:
   # The file's content: --set-file topology.content=topology.yaml
@@ -18,6 +21,15 @@ tls:
   # An existing Secret with tls.crt, tls.key and ca.crt. The certificate needs the URI SAN
   # spiffe://TOPOLOGY-NAME/cluster/CLUSTER, and a DNS SAN for each name that clients use for the xDS Service.
   existingSecret: ""
+  # Or the PEM files, from which the chart makes that Secret: --set-file tls.cert=FILE,tls.key=FILE,tls.ca=FILE. The key
+  # is then also stored in the Helm release.
+  cert: ""
+  key: ""
+  ca: ""
+  # Or a CSI driver that provides those three files, such as csi.cert-manager.io.
+  csi:
+    driver: ""
+    volumeAttributes: {}
   # Or let cert-manager issue the certificate. Every cluster's issuer must chain to the same CA.
   certManager:
     enabled: false
@@ -28,6 +40,9 @@ tls:
   # An existing ConfigMap in the release's namespace whose key ca.crt is the bundle of trusted CAs. It replaces the
   # Secret's ca.crt. During a CA rotation, include both CAs. Replicas reload it without a restart.
   caConfigMap: ""
+  # A separate CA for the certificates of xDS clients, so that a workload can never become a peer: an existing ConfigMap
+  # or Secret in the release's namespace, and its key.
+  clientCa: {configMap: "", secret: "", key: ca.crt}
   # Additional DNS names for the cert-manager certificate, such as the host of this control plane's address in the
   # topology.
   extraDnsNames: []
@@ -45,8 +60,19 @@ imagePullSecrets: []
 # is the cluster's Raft member. Changing this value causes a rolling restart, because each replica has the list of all.
 # Scaling down also stops the surplus replicas at once, so scaling to 1 leaves none running until replica 0 has
 # restarted. As in any restart of a single replica, connected clients keep their endpoints and new clients wait. To
-# avoid that wait, keep at least 2.
-replicas: 1
+# avoid that wait, keep at least 2. Defaults to 2 for an install, and to the current number for an upgrade.
+replicas: null
+# Let a replica mark another as not ready when its node goes silent, so that the Services stop using it within seconds.
+markSilentReplicas: true
+
+# Give Pods a bootstrap, the CA and a token if they or their namespace are labeled portolan.dev/inject=true. This needs
+# xds.serviceAccountTokens, and MutatingAdmissionPolicy in the cluster. Without the latter, use `portolan inject`.
+injection:
+  enabled: true
+  # The PEM bundle that clients verify the control plane with: --set-file injection.ca=ca.pem. Defaults to the CA of
+  # `tls` at the time of the install or upgrade. Set it with tls.certManager, tls.csi or `helm template`, where the
+  # chart cannot read that.
+  ca: ""
 
 # The data directory. Replica 0 stores the Raft log there, so the volume must outlive the Pod.
 persistence:
@@ -93,10 +119,21 @@ ipFamilies: []
 
 # The Service for xDS clients.
 xds:
-  # required, or optional to also accept clients that cannot present a certificate (grpc-java).
+  # required, or optional to also accept clients with neither a certificate nor a token.
   clientCertificates: required
+  # Accept a service account token with the audience `portolan` instead of a certificate. Any Pod of the cluster can get
+  # one. Defaults to true for an install, and to the current setting for an upgrade.
+  serviceAccountTokens: null
+  # The clients that a caller of CSDS sees: all, or namespace for those of its own namespace.
+  clientStatus: all
+  # trusted, or bounded to limit how much traffic the load reports of one identity can move.
+  loadReports: trusted
+  # With bounded, the SPIFFE IDs that are exempt because they send most of a service's traffic.
+  trustedReporters: []
   service:
     type: ClusterIP
+    # Send clients to a ready replica in their own zone, if there is one. Kubernetes 1.30 ignores it by default.
+    preferSameZone: true
     annotations: {}
     # For type LoadBalancer or NodePort: Cluster (the Kubernetes default) or Local. Only Local preserves the source
     # address of external clients, which plaintext.from and networkPolicy.xdsFrom match on. Otherwise the source is a
@@ -160,7 +197,17 @@ log:
   # A filter in RUST_LOG syntax. Empty uses the program's default.
   filter: ""
 
-# Additional environment variables for the container.
+# On OpenShift, which assigns the IDs itself, set runAsUser, runAsGroup and fsGroup to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+# Additional flags of `portolan serve`, and environment variables.
+extraArgs: []
 extraEnv: []
 priorityClassName: ""
 terminationGracePeriodSeconds: 30
@@ -168,6 +215,7 @@ podAnnotations: {}
 podLabels: {}
 nodeSelector: {}
 tolerations: []
+# Without a podAntiAffinity, replicas prefer a zone and a node without another replica.
 affinity: {}
 # Defaults to spreading over zones, then over nodes.
 topologySpreadConstraints: []

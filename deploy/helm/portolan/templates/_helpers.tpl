@@ -40,11 +40,62 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 {{- end -}}
 
+{{- /* The spec of the StatefulSet that an upgrade replaces, as JSON. */ -}}
+{{- define "portolan.running" -}}
+{{- (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "portolan.fullname" .)).spec | default dict | toJson -}}
+{{- end -}}
+
+{{- /* An upgrade adds no replica by itself: the cluster may have no room or no volume for it. */ -}}
+{{- define "portolan.replicas" -}}
+{{- if .Values.replicas -}}
+{{- int .Values.replicas -}}
+{{- else if .Release.IsUpgrade -}}
+{{- (include "portolan.running" . | fromJson).replicas | default 1 | int -}}
+{{- else -}}
+2
+{{- end -}}
+{{- end -}}
+
+{{- /* Not empty if clients may use service account tokens. An upgrade does not admit more clients by itself. */ -}}
+{{- define "portolan.tokens" -}}
+{{- if kindIs "bool" .Values.xds.serviceAccountTokens -}}
+{{- if .Values.xds.serviceAccountTokens }}true{{ end -}}
+{{- else if or (not .Release.IsUpgrade) (contains "--xds-token-audience=" (include "portolan.running" .)) -}}
+true
+{{- end -}}
+{{- end -}}
+
+{{- /* The CA that injected clients trust. Empty if injection is off or the CA is unknown. */ -}}
+{{- define "portolan.injectedCa" -}}
+{{- $injection := .Values.injection | default dict -}}
+{{- $tls := .Values.tls -}}
+{{- if and (ne $injection.enabled false) (include "portolan.tokens" .) -}}
+{{- if $injection.ca -}}
+{{- trim $injection.ca -}}
+{{- else if $tls.caConfigMap -}}
+{{- lookup "v1" "ConfigMap" .Release.Namespace $tls.caConfigMap | dig "data" "ca.crt" "" | trim -}}
+{{- else if $tls.ca -}}
+{{- trim $tls.ca -}}
+{{- else if not ($tls.csi).driver -}}
+{{- lookup "v1" "Secret" .Release.Namespace (include "portolan.tlsSecret" .) | dig "data" "ca.crt" "" | b64dec | trim -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- /* The newest API version of MutatingAdmissionPolicy that the cluster serves, if any. */ -}}
+{{- define "portolan.admissionApi" -}}
+{{- if .Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy" -}}
+admissionregistration.k8s.io/v1
+{{- else if .Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1beta1/MutatingAdmissionPolicy" -}}
+admissionregistration.k8s.io/v1beta1
+{{- end -}}
+{{- end -}}
+
 {{- /* All replicas with their peer addresses. Every replica gets the same list; replica 0 is the Raft member. */ -}}
 {{- define "portolan.nodes" -}}
 {{- $name := include "portolan.fullname" . -}}
 {{- $nodes := list -}}
-{{- range $ordinal := until (int .Values.replicas) -}}
+{{- range $ordinal := until (include "portolan.replicas" . | int) -}}
 {{- $nodes = append $nodes (printf "%s-%d=%s-%d.%s-nodes.%s.svc:7443" $name $ordinal $name $ordinal $name $.Release.Namespace) -}}
 {{- end -}}
 {{- join "," $nodes -}}
@@ -113,8 +164,27 @@ ipFamilies: {{ toJson . }}
 {{- if and .Values.tls.existingSecret .Values.tls.certManager.enabled -}}
 {{- fail "tls: set existingSecret or certManager.enabled, not both" -}}
 {{- end -}}
-{{- if not (or .Values.tls.existingSecret .Values.tls.certManager.enabled) -}}
-{{- fail "tls: set existingSecret, or certManager.enabled with its issuerRef.name" -}}
+{{- $tls := .Values.tls -}}
+{{- $sources := compact (list $tls.existingSecret $tls.certManager.enabled (or $tls.cert $tls.key) ($tls.csi).driver) -}}
+{{- if not $sources -}}
+{{- fail "tls: set existingSecret, or certManager.enabled with its issuerRef.name, or cert, key and ca, or csi.driver" -}}
+{{- end -}}
+{{- if gt (len $sources) 1 -}}
+{{- fail "tls: set only one of existingSecret, certManager.enabled, cert and csi.driver" -}}
+{{- end -}}
+{{- if and (or $tls.cert $tls.key $tls.ca) (not (and $tls.cert $tls.key (or $tls.ca $tls.caConfigMap))) -}}
+{{- fail "tls: set cert, key and ca together, with --set-file tls.cert=FILE,tls.key=FILE,tls.ca=FILE" -}}
+{{- end -}}
+{{- if and ($tls.clientCa).configMap ($tls.clientCa).secret -}}
+{{- fail "tls.clientCa: set configMap or secret, not both" -}}
+{{- end -}}
+{{- range $value, $pem := dict "tls.cert" $tls.cert "tls.key" $tls.key "tls.ca" $tls.ca "injection.ca" (.Values.injection).ca -}}
+{{- if and $pem (not (contains "-----BEGIN " $pem)) -}}
+{{- fail (printf "%s: expected the content of a PEM file; use --set-file %s=FILE" $value $value) -}}
+{{- end -}}
+{{- end -}}
+{{- if contains "PRIVATE KEY" (include "portolan.injectedCa" .) -}}
+{{- fail "the CA contains a private key, which injection would copy to every Pod; give only certificates" -}}
 {{- end -}}
 {{- if and .Values.tls.certManager.enabled (not .Values.tls.certManager.issuerRef.name) -}}
 {{- fail "tls.certManager.issuerRef.name: set it to the issuer of this federation's certificates" -}}

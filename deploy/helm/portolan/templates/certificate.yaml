@@ -20,7 +20,7 @@ spec:
     - {{ $name }}
     - {{ $name }}.{{ .Release.Namespace }}
     - {{ $name }}.{{ .Release.Namespace }}.svc
-    - {{ $name }}.{{ .Release.Namespace }}.svc.cluster.local
+    - {{ $name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain | default "cluster.local" }}
     {{- range .Values.tls.extraDnsNames }}
     - {{ . | quote }}
     {{- end }}
@@ -28,4 +28,17 @@ spec:
     name: {{ .Values.tls.certManager.issuerRef.name }}
     kind: {{ .Values.tls.certManager.issuerRef.kind }}
     group: {{ .Values.tls.certManager.issuerRef.group }}
+{{- else if .Values.tls.cert }}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "portolan.tlsSecret" . }}
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "portolan.labels" . | nindent 4 }}
+data:
+  tls.crt: {{ b64enc .Values.tls.cert }}
+  tls.key: {{ b64enc .Values.tls.key }}
+  {{- with .Values.tls.ca }}
+  ca.crt: {{ b64enc . }}
+  {{- end }}
 {{- end }}

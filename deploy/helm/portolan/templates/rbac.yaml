@@ -25,6 +25,14 @@ rules:
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch]
+  {{- if include "portolan.tokens" . }}
+  # Verify the service account tokens of xDS clients.
+  - apiGroups: [authentication.k8s.io]
+    resources: [tokenreviews]
+    verbs: [create]
+  - nonResourceURLs: [/openid/v1/jwks]
+    verbs: [get]
+  {{- end }}
   # Policy objects, their status, and Events.
   - apiGroups: [portolan.dev]
     resources: [trafficpolicies, drains]
@@ -102,6 +110,21 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]
+  {{- $pods := list }}
+  {{- range until (include "portolan.replicas" . | int) }}
+  {{- $pods = append $pods (printf "%s-%d" $name .) }}
+  {{- end }}
+  {{- if and (gt (len $pods) 1) (ne .Values.markSilentReplicas false) }}
+  # Mark a silent replica as not ready.
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames: {{ toJson $pods }}
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [pods/status]
+    resourceNames: {{ toJson $pods }}
+    verbs: [patch]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

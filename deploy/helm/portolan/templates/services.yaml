@@ -17,15 +17,19 @@ spec:
   {{- if and (ne .Values.xds.service.type "ClusterIP") .Values.xds.service.externalTrafficPolicy }}
   externalTrafficPolicy: {{ .Values.xds.service.externalTrafficPolicy }}
   {{- end }}
+  {{- if ne .Values.xds.service.preferSameZone false }}
+  trafficDistribution: {{ semverCompare ">=1.35.0-0" .Capabilities.KubeVersion.Version | ternary "PreferSameZone" "PreferClose" }}
+  {{- end }}
   selector: {{- include "portolan.selectorLabels" . | nindent 4 }}
   ports:
-    - {name: grpc-xds, port: 7444, targetPort: xds}
+    # A mesh sidecar reads appProtocol before the name, which would mean plaintext gRPC.
+    - {name: grpc-xds, port: 7444, targetPort: xds, appProtocol: tls}
     {{- if .Values.xds.plaintext.enabled }}
-    - {name: grpc-plain, port: 7445, targetPort: xds-plaintext}
+    - {name: grpc-plain, port: 7445, targetPort: xds-plaintext, appProtocol: grpc}
     {{- end }}
 ---
-# For other clusters' control planes. Any replica relays a request to the right one. Unready replicas are included,
-# because the Raft group must form before they become ready.
+# For other clusters' control planes. Any replica relays a request to the right one. It selects only ready
+# replicas; readiness waits for neither Raft nor another cluster.
 apiVersion: v1
 kind: Service
 metadata:
@@ -51,12 +55,12 @@ spec:
   loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
   {{- end }}
   {{- end }}
-  publishNotReadyAddresses: true
   selector: {{- include "portolan.selectorLabels" . | nindent 4 }}
   ports:
     - name: grpc-peers
       port: {{ .Values.peers.service.port }}
       targetPort: peers
+      appProtocol: tls
       {{- with .Values.peers.service.nodePort }}
       nodePort: {{ . }}
       {{- end }}
@@ -78,5 +82,5 @@ spec:
   publishNotReadyAddresses: true
   selector: {{- include "portolan.selectorLabels" . | nindent 4 }}
   ports:
-    - {name: grpc-peers, port: 7443, targetPort: peers}
-    - {name: http-metrics, port: 7481, targetPort: metrics}
+    - {name: grpc-peers, port: 7443, targetPort: peers, appProtocol: tls}
+    - {name: http-metrics, port: 7481, targetPort: metrics, appProtocol: http}

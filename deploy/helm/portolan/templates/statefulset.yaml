@@ -1,4 +1,6 @@
 {{- $name := include "portolan.fullname" . }}
+{{- $replicas := include "portolan.replicas" . | int }}
+{{- $clientCa := .Values.tls.clientCa | default dict }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -6,7 +8,7 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels: {{- include "portolan.labels" . | nindent 4 }}
 spec:
-  replicas: {{ .Values.replicas }}
+  replicas: {{ $replicas }}
   serviceName: {{ $name }}-nodes
   # Start replicas in parallel, so that one that cannot start does not block the others.
   podManagementPolicy: Parallel
@@ -36,12 +38,19 @@ spec:
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       enableServiceLinks: false
       securityContext:
+        {{- range $key, $value := .Values.podSecurityContext }}
+        {{- if not (kindIs "invalid" $value) }}
+        {{ $key }}: {{ toJson $value }}
+        {{- end }}
+        {{- else }}
+        {{- /* With --reuse-values from an older chart, the value is missing. */}}
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+        {{- end }}
       containers:
         - name: portolan
           image: {{ include "portolan.image" . }}
@@ -53,6 +62,9 @@ spec:
             # Set even for one replica, so that replicas added later can find the publisher.
             - --nodes={{ include "portolan.nodes" . }}
             - --publisher-lease={{ $name }}-publisher
+            {{- if and (gt $replicas 1) (ne .Values.markSilentReplicas false) }}
+            - --mark-silent-replicas
+            {{- end }}
             - --source=kube
             {{- if .Values.source.watchPods }}
             - --watch-pods
@@ -84,11 +96,29 @@ spec:
             - --tls-key=/etc/portolan/tls/tls.key
             - --tls-ca=/etc/portolan/{{ if .Values.tls.caConfigMap }}ca{{ else }}tls{{ end }}/ca.crt
             - --xds-client-certs={{ .Values.xds.clientCertificates }}
+            {{- if or $clientCa.configMap $clientCa.secret }}
+            - --xds-client-ca=/etc/portolan/client-ca/ca.crt
+            {{- end }}
+            {{- if eq .Values.xds.clientStatus "namespace" }}
+            - --xds-client-status=namespace
+            {{- end }}
+            {{- if eq .Values.xds.loadReports "bounded" }}
+            - --xds-load-reports=bounded
+            {{- with .Values.xds.trustedReporters }}
+            - --xds-trusted-reporters={{ join "," . }}
+            {{- end }}
+            {{- end }}
+            {{- if include "portolan.tokens" . }}
+            - --xds-token-audience=portolan
+            {{- end }}
             {{- if .Values.xds.plaintext.enabled }}
             - --xds-plaintext-addr={{ include "portolan.listen" . }}:7445
             - --xds-plaintext-from={{ join "," .Values.xds.plaintext.from }}
             {{- end }}
             - --log={{ .Values.log.format }}
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -132,15 +162,31 @@ spec:
             {{- if .Values.tls.caConfigMap }}
             - {name: ca, mountPath: /etc/portolan/ca, readOnly: true}
             {{- end }}
+            {{- if or $clientCa.configMap $clientCa.secret }}
+            - {name: client-ca, mountPath: /etc/portolan/client-ca, readOnly: true}
+            {{- end }}
             - {name: data, mountPath: /var/lib/portolan}
       volumes:
         - name: topology
           configMap: {name: {{ include "portolan.topologyConfigMap" . }}}
         - name: tls
+          {{- if (.Values.tls.csi).driver }}
+          csi: {{- merge (dict "readOnly" true) .Values.tls.csi | toYaml | nindent 12 }}
+          {{- else }}
           secret: {secretName: {{ include "portolan.tlsSecret" . }}, defaultMode: 0440}
+          {{- end }}
         {{- with .Values.tls.caConfigMap }}
         - name: ca
           configMap: {name: {{ . }}}
+        {{- end }}
+        {{- $items := list (dict "key" ($clientCa.key | default "ca.crt") "path" "ca.crt") | toJson }}
+        {{- with $clientCa.configMap }}
+        - name: client-ca
+          configMap: {name: {{ . }}, items: {{ $items }}}
+        {{- end }}
+        {{- with $clientCa.secret }}
+        - name: client-ca
+          secret: {secretName: {{ . }}, items: {{ $items }}}
         {{- end }}
         {{- if not .Values.persistence.enabled }}
         - name: data
@@ -152,9 +198,22 @@ spec:
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.affinity }}
-      affinity: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      affinity:
+        {{- with .Values.affinity }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+        {{- if not (.Values.affinity).podAntiAffinity }}
+        # A preference, because a requirement would leave a Pod Pending where its volume or all free nodes are in one zone.
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: {{ . }}
+                labelSelector:
+                  matchLabels: {{- include "portolan.selectorLabels" $ | nindent 20 }}
+            {{- end }}
+        {{- end }}
       topologySpreadConstraints:
         {{- with .Values.topologySpreadConstraints }}
         {{- toYaml . | nindent 8 }}
