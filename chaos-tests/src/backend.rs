@@ -16,6 +16,7 @@ use anyhow::Context;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Code, Request, Response, Status};
@@ -71,6 +72,9 @@ pub(crate) struct Limits {
     /// Report utilization in ORCA trailers.
     #[arg(long)]
     orca: bool,
+    /// Work on this many calls at a time, each for a random time whose mean is the latency. The others wait.
+    #[arg(long)]
+    workers: Option<usize>,
 }
 
 /// What the runner can change while a backend runs.
@@ -89,6 +93,7 @@ struct Backend {
     random: Mutex<StdRng>,
     queue: Option<Mutex<Queue>>,
     orca: bool,
+    workers: Option<Semaphore>,
     callee: Option<Caller>,
     /// Each open call holds one more of it.
     open: Arc<()>,
@@ -106,8 +111,15 @@ impl Echo for Backend {
             start = queue.lock().admit(start).ok_or_else(|| Status::resource_exhausted("the queue is full"))?;
         }
         let behavior = *self.behavior.lock();
-        // Instead of work: the deadline is the caller's to keep.
-        tokio::time::sleep_until(start + behavior.latency).await;
+        if let Some(workers) = &self.workers {
+            let _worker = workers.acquire().await;
+            // The mean of two draws has a long tail, but few calls that take no time.
+            let work: f64 = (0..2).map(|_| exponential(&mut self.random.lock()) / 2.0).sum();
+            tokio::time::sleep(behavior.latency.mul_f64(work)).await;
+        } else {
+            // Instead of work: the deadline is the caller's to keep.
+            tokio::time::sleep_until(start + behavior.latency).await;
+        }
         if probe.unwrap_or_else(|| self.random.lock().random()) < behavior.errors {
             return Err(Status::new(Code::from(behavior.code), "injected error"));
         }
@@ -123,6 +135,11 @@ impl Echo for Backend {
         response.extensions_mut().insert(report);
         Ok(response)
     }
+}
+
+/// A draw from the exponential distribution with a mean of 1.
+pub(crate) fn exponential(random: &mut StdRng) -> f64 {
+    -(1.0 - random.random::<f64>()).ln()
 }
 
 /// Serves until standard input ends (at once) or says to finish (in good order).
@@ -155,6 +172,7 @@ pub(crate) async fn run_with(options: Options, limits: Limits) -> anyhow::Result
         random: Mutex::new(StdRng::seed_from_u64(crate::program::seed())),
         queue: limits.capacity.map(|capacity| Mutex::new(Queue::new(capacity, limits.queue))),
         orca: limits.orca,
+        workers: limits.workers.map(Semaphore::new),
         callee,
         open: Arc::default(),
     };

@@ -45,6 +45,11 @@ impl Caller {
         Ok(Self { client: EchoClient::new(channel) })
     }
 
+    /// Like [`Caller::connect`], with the bootstrap that the environment provides.
+    pub(crate) fn from_environment(target: &str) -> anyhow::Result<Self> {
+        Ok(Self { client: EchoClient::new(Channel::builder(target).build()?) })
+    }
+
     /// One call.
     pub(crate) async fn call(&self, timeout: Duration) -> Result<CallReply, Status> {
         self.send(Request::new(CallRequest {}), timeout).await

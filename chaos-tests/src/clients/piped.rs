@@ -89,9 +89,9 @@ impl Piped {
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Options {
     /// The xDS target to call with the Rust client.
-    #[arg(long, requires = "bootstrap", required_unless_present = "proxy")]
+    #[arg(long, required_unless_present = "proxy")]
     target: Option<String>,
-    /// The xDS bootstrap file.
+    /// The xDS bootstrap file. Default: the bootstrap from the environment.
     #[arg(long)]
     bootstrap: Option<PathBuf>,
     /// Send the calls to this Envoy listener instead.
@@ -110,8 +110,10 @@ enum Route {
 
 impl Route {
     fn new(options: &Options) -> anyhow::Result<Self> {
-        if let (Some(target), Some(bootstrap)) = (&options.target, &options.bootstrap) {
-            return Caller::connect(target, bootstrap).map(Self::Xds);
+        match (&options.target, &options.bootstrap) {
+            (Some(target), Some(bootstrap)) => return Caller::connect(target, bootstrap).map(Self::Xds),
+            (Some(target), None) => return Caller::from_environment(target).map(Self::Xds),
+            (None, _) => {}
         }
         let proxy = options.proxy.context("neither --target nor --proxy is set")?;
         Ok(Self::Proxy(EchoClient::new(Endpoint::from_shared(format!("http://{proxy}"))?.connect_lazy())))

@@ -25,7 +25,7 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 /// The directory of each installed kind of client.
 pub(crate) type Installed = BTreeMap<Kind, PathBuf>;
 
-pub(super) struct Callers<'a> {
+pub(crate) struct Callers<'a> {
     pub scenario: &'a Experiment,
     pub layout: &'a Layout,
     pub installed: &'a Installed,
@@ -35,7 +35,7 @@ pub(super) struct Callers<'a> {
 }
 
 /// One client, ready to call.
-pub(super) struct Started {
+pub(crate) struct Started {
     pub client: Client,
     pub process: Option<Process>,
     /// Its Envoy, to be started at the client's start time: unlike a gRPC channel, it connects before the first call.
@@ -43,7 +43,7 @@ pub(super) struct Started {
 }
 
 impl Callers<'_> {
-    pub(super) async fn start(&self) -> anyhow::Result<Vec<Started>> {
+    pub(crate) async fn start(&self) -> anyhow::Result<Vec<Started>> {
         try_join_all((0..self.layout.clients.len()).map(|index| self.one(index))).await
     }
 

@@ -15,14 +15,14 @@ use crate::clients::Kind;
 use crate::scenario::{Effect, Experiment, Fault, Impairment, Part, Scenario};
 
 #[derive(Debug)]
-pub(super) struct Layout {
+pub(crate) struct Layout {
     pub site: Arc<Site>,
     /// One for each of the site's clients.
     pub clients: Vec<ClientHost>,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ClientHost {
+pub(crate) struct ClientHost {
     pub kind: Kind,
     pub start: Duration,
     /// Multiplies its rates.
@@ -55,7 +55,7 @@ pub(super) struct Host<'a> {
 }
 
 impl Layout {
-    pub(super) fn new(scenario: &Experiment, topology: &Topology, addresses: &mut Addresses) -> io::Result<Self> {
+    pub(crate) fn new(scenario: &Experiment, topology: &Topology, addresses: &mut Addresses) -> io::Result<Self> {
         let mut site = Site::of(scenario, topology, addresses)?;
         let mut hosts = Vec::new();
         for (_, group, kind) in clients(scenario, topology) {

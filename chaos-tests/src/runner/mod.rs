@@ -2,12 +2,12 @@
 
 pub(crate) mod addresses;
 pub(crate) mod bootstrap;
-mod callers;
+pub(crate) mod callers;
 mod faults;
 pub(crate) mod fleet;
 pub(crate) mod folder;
 mod kubelet;
-mod layout;
+pub(crate) mod layout;
 mod leases;
 mod live;
 pub mod load;

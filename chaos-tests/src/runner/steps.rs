@@ -70,6 +70,8 @@ impl Stage<'_> {
             Change::Fault(_) => self.set_faults(index, &[index], true).await,
             Change::Flap { fault, .. } => self.set_faults(index, &[*fault], false).await,
             Change::Heal { faults } => self.set_faults(index, faults, false).await,
+            #[cfg(feature = "suites")]
+            Change::External(_) => String::new(),
             Change::Demand(demand) => {
                 self.load.set(demand);
                 String::new()

@@ -98,6 +98,9 @@ pub(crate) enum Change {
         scope: Scope,
         count: u16,
     },
+    /// The description of a step that a suite performs itself.
+    #[cfg(feature = "suites")]
+    External(String),
 }
 
 /// A new rate for some clients.
@@ -319,6 +322,8 @@ impl fmt::Display for Change {
             Self::Fault(fault) => fault.fmt(f),
             Self::Flap { every, .. } => write!(f, "flap every {}", crate::verdict::spoken(*every)),
             Self::Heal { .. } => f.write_str("heal"),
+            #[cfg(feature = "suites")]
+            Self::External(description) => f.write_str(description),
             Self::Demand(Demand { clients_in, rate, .. }) => {
                 let clients = clients_in.as_ref().map_or("all zones".to_owned(), spoken);
                 write!(f, "set the rate of clients in {clients} to {rate} calls a second")

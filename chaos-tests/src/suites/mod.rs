@@ -3,6 +3,7 @@
 
 mod admin;
 mod ads;
+mod balancers;
 mod checks;
 mod durability;
 pub mod interop;
@@ -32,6 +33,9 @@ pub(crate) enum Command {
     Durability(durability::Arguments),
     /// Test a rolling upgrade from an older build and back, under load. Needs Linux. Exits with 0 if every check passes.
     Upgrade(upgrade::Arguments),
+    /// Measure how many backends each load balancer needs for one latency objective. Exits with 0 if the Rust client's
+    /// default meets its targets.
+    Balancers(balancers::Arguments),
 }
 
 #[derive(Debug, clap::Args)]
@@ -59,6 +63,7 @@ impl Command {
             }
             Self::Durability(arguments) => Ok(verdict(durability::run(arguments, seed(), &Terminal::plain()))),
             Self::Upgrade(arguments) => Ok(verdict(upgrade::run(arguments, seed(), &Terminal::plain()))),
+            Self::Balancers(arguments) => Ok(verdict(balancers::run(arguments, seed(), &Terminal::plain()))),
         }
     }
 }

@@ -54,7 +54,7 @@ impl Directory {
 
 /// What makes a client's calls.
 #[derive(Debug, Clone)]
-pub(super) enum Source {
+pub(crate) enum Source {
     Local(Caller),
     Piped(Piped),
 }
@@ -66,7 +66,7 @@ impl Source {
     }
 
     /// One call, and its attempts if the client reports them.
-    async fn call(&self, timeout: Duration) -> (Result<CallReply, String>, Vec<Sent>) {
+    pub(crate) async fn call(&self, timeout: Duration) -> (Result<CallReply, String>, Vec<Sent>) {
         match self {
             Self::Local(caller) => {
                 let (result, attempts) = caller.call_observed(timeout).await;
@@ -78,7 +78,7 @@ impl Source {
 }
 
 #[derive(Debug)]
-pub(super) struct Client {
+pub(crate) struct Client {
     pub site: ClientSite,
     pub source: Source,
     /// When it makes its first call. With zero, it is connected before time 0.

@@ -1,0 +1,242 @@
+//! One control plane, a fleet of backends and the clients of one strategy.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use futures::future::try_join_all;
+use portolan_topology::topology::Topology;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use serde::Serialize;
+use serde_json::json;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use super::{SIZES, Speeds, Strategy};
+use crate::backend::{LISTENING, exponential};
+use crate::clients::piped::Piped;
+use crate::measure::percentile;
+use crate::runner::addresses::Addresses;
+use crate::runner::callers::Callers;
+use crate::runner::fleet::Fleet;
+use crate::runner::folder::{RunFolder, keep_logs};
+use crate::runner::layout::Layout;
+use crate::runner::load::Source;
+use crate::runner::manifests::{self, Pod, Readiness};
+use crate::runner::policy::PolicyWriter;
+use crate::runner::portolan::Portolan;
+use crate::runner::process::{Launch, Process};
+use crate::runner::{Installed, RunPaths, Site};
+use crate::scenario::{API_VERSION, Experiment};
+use crate::suites::checks::eventually;
+use crate::suites::planes::{PATIENCE, PORT};
+
+const CLIENTS: usize = 24;
+/// The calls per second of all clients together.
+const DEMAND: f64 = 480.0;
+/// A backend works on this many calls at a time, each for `WORK` on average: 80 calls a second.
+const WORKERS: u32 = 8;
+const WORK: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// The start of each measurement that is not counted.
+const SETTLING: Duration = Duration::from_secs(2);
+
+/// The result at one fleet size.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Point {
+    pub backends: usize,
+    /// Infinite, and `null` in JSON, if more than 1% of the calls failed.
+    pub p99_ms: f64,
+    /// The successful calls of the busiest backend, relative to the mean.
+    pub max_over_mean: f64,
+    pub calls: usize,
+}
+
+pub(super) struct Rig {
+    strategy: Strategy,
+    scenario: Arc<Experiment>,
+    site: Arc<Site>,
+    portolan: Portolan,
+    paths: RunPaths,
+    /// The control plane and the xDS clients.
+    fleet: Fleet,
+    clients: Vec<Source>,
+    backends: Vec<(Pod, Process)>,
+    written: BTreeMap<String, String>,
+    report: PathBuf,
+    seed: u64,
+    folder: RunFolder,
+}
+
+impl Rig {
+    pub(super) async fn start(
+        strategy: Strategy,
+        speeds: Speeds,
+        installed: &Installed,
+        report: &Path,
+        seed: u64,
+    ) -> anyhow::Result<Self> {
+        let (topology, folder) = (topology()?, RunFolder::create(&std::env::temp_dir())?);
+        let (scenario, mut addresses) = (Arc::new(scenario(strategy, &topology)?), Addresses::new(seed));
+        let layout = Layout::new(&scenario, &topology, &mut addresses)?;
+        let (portolan, paths) = (Portolan::new(None)?, RunPaths(folder.path().to_owned()));
+        // The backends need options that scenarios do not have, so they are started here.
+        let site = Arc::new(Site { backends: Vec::new(), ..Site::clone(&layout.site) });
+        site.prepare(&topology, &portolan, &paths).await?;
+        let mut fleet = Fleet::new(Arc::clone(&site), Arc::clone(&scenario), portolan.clone(), paths.clone(), None);
+        fleet.start().await?;
+        let writer = PolicyWriter { site: Arc::clone(&site), portolan: portolan.clone(), paths: paths.clone() };
+        for document in &scenario.policies {
+            writer.apply_by(Instant::now() + PATIENCE, "strategy", document, &[0]).await?;
+        }
+        let mut backends = Vec::new();
+        for (index, backend) in layout.site.backends.iter().enumerate() {
+            let work = if speeds == Speeds::SomeSlow && index % 4 == 3 { 2 * WORK } else { WORK };
+            let (name, address, work) = (backend.name.clone(), backend.address, work.as_millis());
+            let line = format!("backend --name={name} --listen={address} --latency-ms={work} --workers={WORKERS}");
+            let (process, _) = launch(&portolan, &paths, &line).start_until(|line| line == LISTENING, PATIENCE).await?;
+            let zone = backend.locality.zone.clone().context("the backend has no zone")?;
+            backends.push((Pod { name, address, zone, readiness: Readiness::Ready }, process));
+        }
+        let report = report.join(format!("{strategy:?}-{speeds:?}"));
+        let (clients, written) = Default::default();
+        let mut rig =
+            Self { strategy, scenario, site, portolan, paths, fleet, clients, backends, written, report, seed, folder };
+        rig.publish(SIZES[0])?;
+        if strategy != Strategy::PerConnection {
+            let Self { scenario, portolan, paths, .. } = &rig;
+            for started in
+                (Callers { scenario, layout: &layout, installed, network: None, portolan, paths }).start().await?
+            {
+                let envoy = started.envoy.map(Launch::start).transpose()?;
+                envoy.into_iter().chain(started.process).for_each(|process| rig.fleet.adopt(process));
+                rig.clients.push(started.client.source);
+            }
+            connected(&rig.clients).await?;
+        }
+        Ok(rig)
+    }
+
+    /// Shrinks the fleet to `size`, and measures calls that arrive at random for `duration`.
+    pub(super) async fn measure(&mut self, size: usize, duration: Duration) -> anyhow::Result<Point> {
+        self.publish(size)?;
+        let mut direct = Vec::new();
+        if self.strategy == Strategy::PerConnection {
+            let chosen = median_assignment(size, &mut StdRng::seed_from_u64(self.seed));
+            let connect = |backend: usize| self.connect_to(self.backends[backend].0.address);
+            (self.clients, direct) = try_join_all(chosen.into_iter().map(connect)).await?.into_iter().unzip();
+            connected(&self.clients).await?;
+        }
+        // Every strategy gets the same arrivals.
+        let mut random = StdRng::seed_from_u64(self.seed);
+        let (began, mut at, mut calls) = (Instant::now(), Duration::ZERO, JoinSet::new());
+        while at < SETTLING + duration {
+            at += Duration::from_secs_f64(exponential(&mut random) / DEMAND);
+            let client = self.clients[random.random_range(0..CLIENTS)].clone();
+            sleep_until(began + at).await;
+            calls.spawn(async move {
+                let backend = client.call(TIMEOUT).await.0.ok().map(|reply| reply.backend);
+                let latency = if backend.is_some() { (began + at).elapsed() } else { Duration::MAX };
+                (at >= SETTLING).then_some((latency, backend))
+            });
+        }
+        let (mut latencies, served): (Vec<_>, Vec<_>) = calls.join_all().await.into_iter().flatten().unzip();
+        self.fleet.check()?;
+        direct.iter_mut().chain(self.backends.iter_mut().map(|(_, process)| process)).try_for_each(Process::check)?;
+        let of = |(pod, _): &(Pod, _)| served.iter().flatten().filter(|name| **name == pod.name).count();
+        let busiest = self.backends.iter().map(of).max().unwrap_or_default();
+        let p99 = percentile(&mut latencies, 99).filter(|p99| *p99 < Duration::MAX);
+        Ok(Point {
+            backends: size,
+            p99_ms: p99.map_or(f64::INFINITY, |p99| p99.as_secs_f64() * 1000.0),
+            max_over_mean: (busiest * size) as f64 / served.iter().flatten().count().max(1) as f64,
+            calls: served.len(),
+        })
+    }
+
+    /// Ends the processes and keeps their logs.
+    pub(super) async fn stop(mut self) {
+        self.fleet.end().await;
+        // The measurements stand without the logs.
+        drop(keep_logs(&self.folder.path().join("log"), &self.report));
+    }
+
+    fn publish(&mut self, size: usize) -> anyhow::Result<()> {
+        let pods: Vec<Pod> = self.backends[..size].iter().map(|(pod, _)| pod.clone()).collect();
+        let files = manifests::of_service(&self.scenario.services[0].id, PORT, &pods);
+        Ok(manifests::write(&self.paths.manifests(&self.site.control_planes[0].cluster), files, &mut self.written)?)
+    }
+
+    /// A client with one connection, to `backend`.
+    async fn connect_to(&self, backend: SocketAddr) -> anyhow::Result<(Source, Process)> {
+        let line = format!("call --proxy={backend} --timeout-ms={}", TIMEOUT.as_millis());
+        let client = launch(&self.portolan, &self.paths, &line);
+        let (mut process, _, lines) = client.start_reading_after(|line| line.starts_with('{'), PATIENCE).await?;
+        let input = process.take_input().context("the client has no standard input")?;
+        Ok((Source::Piped(Piped::new(input, lines)), process))
+    }
+}
+
+fn launch(portolan: &Portolan, paths: &RunPaths, line: &str) -> Launch {
+    let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
+    let log = paths.log(&arguments[0]);
+    Launch::new(line.to_owned(), portolan.ours().to_owned(), arguments, log)
+}
+
+async fn connected(clients: &[Source]) -> anyhow::Result<()> {
+    let first_call = async |client: &Source| {
+        let call = || async { client.call(TIMEOUT).await.0.map(Some).map_err(anyhow::Error::msg) };
+        eventually("a client's first call succeeds", PATIENCE, call).await
+    };
+    try_join_all(clients.iter().map(first_call)).await.map(drop)
+}
+
+/// A random backend for each client, as kube-proxy chooses. Luck decides much, so this is the median of many draws by the
+/// number of clients on the busiest backends.
+fn median_assignment(backends: usize, random: &mut StdRng) -> Vec<usize> {
+    const DRAWS: usize = 101;
+    let draw = |_| (0..CLIENTS).map(|_| random.random_range(0..backends)).collect();
+    let mut draws: Vec<Vec<usize>> = (0..DRAWS).map(draw).collect();
+    draws.sort_by_cached_key(|draw| {
+        let mut clients = vec![0; backends];
+        draw.iter().for_each(|backend| clients[*backend] += 1);
+        clients.sort_by_key(|count| std::cmp::Reverse(*count));
+        clients
+    });
+    draws.swap_remove(DRAWS / 2)
+}
+
+fn topology() -> anyhow::Result<Topology> {
+    let cluster = json!({"name": "east", "controlPlane": {"address": "east.example.com", "voter": true}});
+    let document = json!({
+        "apiVersion": API_VERSION, "kind": "Topology", "metadata": {"name": "balancers"},
+        "spec": {"regions": [{"name": "east", "zones": ["east-a"], "clusters": [cluster]}]},
+    });
+    Ok(Topology::parse("topology.yaml", &document.to_string())?.0)
+}
+
+/// Describes the processes and the policy. Its schedule and expectation are not used.
+fn scenario(strategy: Strategy, topology: &Topology) -> anyhow::Result<Experiment> {
+    let document = json!({
+        "apiVersion": API_VERSION, "kind": "Scenario", "metadata": {"name": "balancers"},
+        "spec": {
+            "services": [{"name": "checkout.shop", "port": PORT, "backendsPerZone": SIZES[0]}],
+            // A start time gives Rust clients processes of their own too.
+            "clients": [{
+                "service": "checkout.shop", "kinds": [strategy.kind()], "perZone": CLIENTS, "startAt": "1ms",
+                "rate": DEMAND / CLIENTS as f64, "timeout": format!("{}s", TIMEOUT.as_secs()),
+            }],
+            "policies": [{
+                "targetRefs": [{"group": "", "kind": "Service", "name": "checkout"}], "loadBalancer": strategy.policy(),
+            }],
+            "duration": "1m",
+            "expect": [{"name": "calls", "failed": {"max": 0}}],
+        },
+    });
+    Ok(Experiment::parse("balancers.yaml", &document.to_string(), topology)?)
+}
