@@ -166,6 +166,24 @@ fn cut_links_between_control_planes_move_nothing() {
 }
 
 #[test]
+fn calls_leave_sick_pods_for_clusters_whose_control_planes_are_stale() {
+    for unreachable in [false, true] {
+        let (mut fleet, caller) = healthy(44);
+        fleet.partition("plane-a", &["plane-b", "plane-c"]);
+        fleet.pass(crate::LONGER_THAN_STALE_AFTER);
+        if unreachable {
+            lose_pods(&fleet, &["a"], &caller);
+        } else {
+            caller.fail("us", 1.0);
+        }
+        assert!(leaves(&mut fleet, &caller) < seconds(5), "unreachable: {unreachable}");
+        let seen = caller.seen();
+        fleet.pass(seconds(10));
+        stayed_away_since(seen, &caller);
+    }
+}
+
+#[test]
 fn observe_reports_without_shifting_and_off_forgets() {
     let (mut fleet, caller) = healthy(36);
     apply(&mut fleet, "pathHealth: Observe");
