@@ -1,6 +1,8 @@
 # The control plane's image: `docker build -t portolan .`. The example's backend and client, for a trial:
 # `docker build --target example -t portolan-example .`.
 #
+# `cargo clusters` builds both on stand-ins for the base images: see chaos-tests/clusters/images.sh.
+#
 # One Debian release builds and runs, so that the C library is the one that was linked against: the tests run on that
 # library, its resolver and its allocator, which a static musl build would not have.
 FROM rust:1.95-slim-trixie AS build

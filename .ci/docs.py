@@ -4,6 +4,7 @@ A fenced block `sh` is run by bash and must succeed. What may stand after `sh`:
   background       runs until its page ends; the next block starts once its output shows the text of `until="…"`
   fails            must fail
   needs="kubelet"  is not run: it needs what the marker names
+  clusters="guide" is run by `cargo clusters` instead
 Blocks whose whole text is in PORTOLAN_DOCS_ALREADY (lines) were run by another step.
 """
 
@@ -61,7 +62,7 @@ def run_page(page, scratch, already):
             if "needs" in words:
                 print(f"{where}: not run, it needs a {words['needs']}")
                 continue
-            if body.strip() in already:
+            if "clusters" in words or body.strip() in already:
                 continue
             print(f"{where}: {body.strip()}", flush=True)
             path = scratch / f"{page.stem}-{number}.log"

@@ -1,11 +1,15 @@
-# helm install portolan deploy/helm/portolan --kube-context usw2 -n portolan --create-namespace \
-#   -f deploy/examples/usw2.yaml --set-file topology.content=deploy/examples/topology.yaml
+# Apply issuers.yaml first, then:
+#   helm install portolan deploy/helm/portolan --kube-context usw2 -n portolan -f deploy/examples/usw2.yaml \
+#     --set-file topology.content=deploy/examples/topology.yaml,injection.ca=control-planes-ca.pem
 cluster: usw2
 image: {repository: registry.example.com/portolan}
 tls:
-  # Every cluster's issuer must use the same CA.
-  certManager: {enabled: true, issuerRef: {name: portolan-ca}}
+  certManager: {enabled: true, issuerRef: {name: portolan-control-planes, kind: Issuer}}
+  clientCa: {configMap: portolan-workloads-ca}
   extraDnsNames: [portolan.usw2.example.com]
+xds:
+  clientStatus: namespace
+  loadReports: bounded
 peers:
   service:
     annotations: {external-dns.alpha.kubernetes.io/hostname: portolan.usw2.example.com}

@@ -5,6 +5,7 @@ mod admin;
 mod ads;
 mod balancers;
 mod checks;
+mod clusters;
 mod durability;
 pub mod interop;
 pub mod kube;
@@ -28,6 +29,9 @@ pub(crate) enum Command {
     /// Continue `kube` inside its network namespace.
     #[command(hide = true)]
     KubeInside(kube::Inside),
+    /// Test the Kubernetes guide and failures of nodes on two real clusters. Needs Linux and root. Exits with 0 if every
+    /// check passes.
+    Clusters(clusters::Arguments),
     /// Test that policy survives power cuts, full disks, slow links and quorum loss. Needs Linux and root. Exits with 0 if
     /// every check passes.
     Durability(durability::Arguments),
@@ -61,6 +65,7 @@ impl Command {
                 let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
                 runtime.block_on(kube::inside(inside, &Terminal::new()))
             }
+            Self::Clusters(arguments) => Ok(verdict(clusters::run(arguments, &Terminal::plain()))),
             Self::Durability(arguments) => Ok(verdict(durability::run(arguments, seed(), &Terminal::plain()))),
             Self::Upgrade(arguments) => Ok(verdict(upgrade::run(arguments, seed(), &Terminal::plain()))),
             Self::Balancers(arguments) => Ok(verdict(balancers::run(arguments, seed(), &Terminal::plain()))),

@@ -1,4 +1,5 @@
-# Requests the client's certificate from cert-manager. The issuer must use the CA that the control planes trust.
+# Only for a client that cannot send a service account token: requests its certificate from the workloads' issuer in
+# ../issuers.yaml. The Secret's ca.crt is then not the CA to verify the control plane with.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata: {name: checkout-client, namespace: shop}
@@ -8,4 +9,4 @@ spec:
   usages: [digital signature, client auth]
   # The trust domain is the topology's name.
   uris: [spiffe://production/client/checkout]
-  issuerRef: {name: portolan-ca, kind: ClusterIssuer, group: cert-manager.io}
+  issuerRef: {name: portolan-workloads, kind: ClusterIssuer, group: cert-manager.io}
