@@ -28,6 +28,8 @@ pub(super) const PERSISTENT: usize = 3;
 /// The least rise of the calls in progress. A client that calls at a fixed period can have one in progress at every
 /// report, or at none.
 const IN_PROGRESS_GAP: f64 = 1.5;
+/// The largest part of two seconds' calls in progress that the later one has, once a fault has set in.
+const STEADY: f64 = 0.85;
 /// A higher mean time in progress, in seconds, means streams.
 const LONGEST_CALL: f64 = 20.0;
 /// In a locality with fewer endpoints, one bad endpoint cannot be told from a bad locality.
@@ -225,7 +227,9 @@ impl History {
             let expected = usually_open.max(issued * found.comparison.reference);
             open >= LATENCY_RATIO * expected && open >= expected + IN_PROGRESS_GAP
         });
-        if ongoing { slow.any(|slow| slow) } else { slow.all(|slow| slow) }
+        // A trial compares with the last seconds, so they must not be from before the slowness began.
+        let steady = || self.last(1).total().open <= STEADY * self.last(2).total().open;
+        if ongoing { slow.any(|slow| slow) } else { slow.all(|slow| slow) && steady() }
     }
 }
 

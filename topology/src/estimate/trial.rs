@@ -13,6 +13,8 @@ use crate::names::Locality;
 
 /// The strength with which other paths must be worse than usual, to look further.
 const AS_BAD: f64 = 5.0;
+/// Reports catch fewer calls in progress than this by chance, on a fast path too.
+const FEWEST_IN_PROGRESS: f64 = 6.0;
 /// From this error ratio on, nearly all calls are moved.
 pub(super) const SEVERE: f64 = 0.8;
 /// The calls per second that then stay, to see whether the path recovers.
@@ -166,7 +168,10 @@ impl Trial {
         let receivers = paths.iter().filter(|(to, path)| {
             !self.capped.contains_key(*to) && path.avoided.is_none() && path.run.total().issued > 0.0
         });
-        let (mut bad, mut good): (Vec<_>, Vec<_>) = receivers.partition(|(_, path)| self.is_as_bad(&path.run));
+        let (mut bad, mut good): (Vec<_>, Vec<_>) = receivers.partition(|(_, path)| {
+            let suspect = path.suspect.as_ref().filter(|suspect| suspect.found.comparison.signal == self.signal());
+            self.is_as_bad(&path.run) || suspect.is_some_and(|suspect| self.is_halfway(&suspect.found.bad))
+        });
         // Several receivers may show together what none has the calls to show alone.
         if self.is_as_bad(&good.iter().map(|(_, path)| &path.run).sum()) {
             bad.extend(good.extract_if(.., |(_, path)| self.is_halfway(&path.run)));
@@ -210,7 +215,10 @@ impl Trial {
         };
         let run = *run;
         let comparison = run.against(&self.found.good, Signal::Errors);
-        if comparison.level >= SEVERE && comparison.is_worse(2.0 * CLEARLY) {
+        // A few failures in a row are no news on a path that already fails many calls.
+        let worsened = self.found.comparison.signal == Signal::Latency
+            || run.against(&self.found.bad, Signal::Errors).is_worse(AS_BAD);
+        if worsened && comparison.level >= SEVERE && comparison.is_worse(2.0 * CLEARLY) {
             capped.bad = run;
             self.found = Suspicion { bad: run, comparison, ..self.found.clone() };
             self.resize();
@@ -236,7 +244,10 @@ impl Trial {
         let halfway = compared.is_worse(AS_BAD) && self.is_halfway(calls);
         match self.signal() {
             Signal::Errors => halfway && compared.calls >= self.sample() / 2.0,
-            Signal::Latency => halfway || calls.against(&self.found.bad, Signal::Errors).is_worse(AS_BAD),
+            Signal::Latency => {
+                (halfway && calls.total().open >= FEWEST_IN_PROGRESS)
+                    || calls.against(&self.found.bad, Signal::Errors).is_worse(AS_BAD)
+            }
         }
     }
 
@@ -249,8 +260,8 @@ impl Trial {
             .filter(|run| run.level(self.signal()) >= 0.7 * self.found.comparison.level)
             .for_each(|run| bad += run);
         let compared = bad.against(elsewhere, self.signal());
-        // Among several tiers and trials, some sample is lucky.
-        let tries = f64::from(self.stage + u32::from(self.repeated));
+        // Among several tiers and trials, some sample is lucky. Without a baseline, nothing shows that the path has changed.
+        let tries = f64::from(self.stage + u32::from(self.repeated) + u32::from(!self.found.established));
         compared.is_worse(CLEARLY + 2.0 * (tries - 1.0)) && compared.excess() >= self.found.comparison.excess() / 2.0
     }
 

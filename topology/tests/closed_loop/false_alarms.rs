@@ -5,13 +5,17 @@ use portolan_topology::feedback::Mode;
 use crate::faults::{SLOW, failing};
 use crate::run::Run;
 use crate::world::{Fault, World};
-use crate::{each_seed, expect};
+use crate::{each_seed, each_seed_and, expect};
 
 const SECONDS: f64 = 600.0;
 
 /// Checks the success ratio against a run with everything off, and that at least `stay` of the calls go where they go there.
 fn check(stay: f64, world: impl Fn(u64) -> World, change: impl Fn(&mut Run)) {
-    each_seed(|seed| {
+    check_with(&[], stay, world, change);
+}
+
+fn check_with(unlucky: &[u64], stay: f64, world: impl Fn(u64) -> World, change: impl Fn(&mut Run)) {
+    each_seed_and(unlucky, |seed| {
         let [on, off] = [Mode::Enforce, Mode::Off].map(|mode| {
             let mut run = Run::new(world(seed)).with_mode(mode);
             run.run_with(SECONDS, &change);
@@ -100,7 +104,7 @@ fn long_streams() {
 #[test]
 fn one_call_a_second() {
     for errors in [0.0, 0.2] {
-        quiet(|seed| World::standard(1.0, seed), |run| run.world.everywhere = failing(errors));
+        check_with(&[1020], 0.95, |seed| World::standard(1.0, seed), |run| run.world.everywhere = failing(errors));
     }
 }
 

@@ -6,7 +6,7 @@ use portolan_topology::policy::{Capacity, WeightedCluster};
 
 use crate::run::Run;
 use crate::world::{DT, Fault, World};
-use crate::{each_seed, expect};
+use crate::{each_seed, each_seed_and, expect};
 
 pub const DROPPED: Fault = Fault { errors: 0.0, delay: 0.0, dropped: true };
 pub const SLOW: Fault = Fault { errors: 0.0, delay: 0.19, dropped: false };
@@ -61,7 +61,7 @@ fn own_zone_fails_30_percent() {
 
 #[test]
 fn own_zone_is_slow() {
-    each_seed(|seed| {
+    each_seed_and(&[1034], |seed| {
         let mut run = warm(World::standard(25.0, seed));
         run.world.zones[0].fault = SLOW;
         let from = run.time() + 15.0;
@@ -95,7 +95,7 @@ fn own_region_is_sick() {
 #[test]
 fn a_failover_region_is_sick() {
     for (fault, limit) in [(DROPPED, 5.0), (failing(1.0), 5.0), (failing(0.3), 15.0)] {
-        each_seed(|seed| {
+        each_seed_and(&[1033], |seed| {
             let mut run = warm(failed_over(seed));
             run.world.links.insert((0, 1), fault);
             succeeds_within(&mut run, limit)

@@ -23,9 +23,15 @@ fn seeds() -> std::ops::Range<u64> {
 
 /// Runs `check` with each seed, and fails with the first error if any did.
 fn each_seed(check: impl Fn(u64) -> Result<(), String>) {
-    let failures: Vec<_> = seeds().filter_map(|seed| Some((seed, check(seed).err()?))).collect();
+    each_seed_and(&[], check);
+}
+
+/// The same, and with `unlucky` seeds, whose first samples are misleading.
+fn each_seed_and(unlucky: &[u64], check: impl Fn(u64) -> Result<(), String>) {
+    let all = || seeds().chain(unlucky.iter().copied());
+    let failures: Vec<_> = all().filter_map(|seed| Some((seed, check(seed).err()?))).collect();
     if let Some((seed, error)) = failures.first() {
-        panic!("{} of {} seeds failed; seed {seed}: {error}", failures.len(), seeds().count());
+        panic!("{} of {} seeds failed; seed {seed}: {error}", failures.len(), all().count());
     }
 }
 

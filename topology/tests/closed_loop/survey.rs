@@ -34,7 +34,8 @@ fn percentile(sorted: &[f64], fraction: f64) -> f64 {
 fn detection_time() {
     let mut times: BTreeMap<(&str, &str), Vec<f64>> = BTreeMap::new();
     let mut late = Vec::new();
-    for seed in seeds() {
+    // In the last one, chance makes the seconds before a fault look slow too.
+    for seed in seeds().chain([1856]) {
         let (world, rate) = random_world(seed);
         let slow = Fault { delay: (20.0 * world.latency).max(0.2), ..Fault::default() };
         let kinds =

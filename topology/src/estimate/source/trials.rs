@@ -109,7 +109,9 @@ impl Paths {
     fn lose(&mut self, trial: &Trial, now: Duration) {
         let comparison = trial.found.comparison;
         let (count, recurs) = self.lost.as_ref().map_or((1, false), |lost| (lost.count + 1, lost.recurs));
-        let wait = (RETRIAL * (1 << (count - 1).min(2))).max(Duration::from_secs_f64(trial.cost * TRIAL_BUDGET));
+        // The first may have been lost by chance, so the second does not wait for the budget.
+        let affordable = Duration::from_secs_f64(if count > 1 || recurs { trial.cost * TRIAL_BUDGET } else { 0.0 });
+        let wait = (RETRIAL * (1 << (count - 1).min(2))).max(affordable);
         self.lost = Some(Lost { comparison, count, until: now + wait, suspected: now, recurs });
         let accept = !is_mostly_failing(&comparison) && (!trial.found.established || count >= TRIALS);
         for (to, path) in self.paths.iter_mut().filter(|(_, path)| path.avoided.is_none()) {
