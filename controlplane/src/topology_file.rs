@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_topology::diagnostic::{Diagnostics, Warning, nearest, one_of};
+use portolan_topology::document;
 use portolan_topology::names::ClusterName;
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::{Extension, Topology};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -73,6 +74,7 @@ pub struct TopologyStatus {
 #[derive(Debug)]
 pub struct TopologyFile {
     topology: watch::Receiver<Arc<Topology>>,
+    extension: watch::Receiver<Arc<Extension>>,
     status: watch::Receiver<Arc<TopologyStatus>>,
     _task: AbortOnDropHandle<()>,
 }
@@ -82,7 +84,8 @@ impl TopologyFile {
     pub fn start(file: PathBuf, cluster: ClusterName) -> Result<Self, TopologyError> {
         let name = file.display().to_string();
         let mut text = read(&file)?;
-        let (topology, warnings) = check(&name, &text, &cluster)?;
+        let (topology, extension, warnings) = check_extended(&name, &text, &cluster)?;
+        let (extension_slot, extension) = watch::channel(Arc::new(extension));
         let status = status(&name, None, &warnings);
         let (topology_slot, topology) = watch::channel(Arc::new(topology));
         let (status_slot, status) = watch::channel(Arc::new(status));
@@ -92,19 +95,20 @@ impl TopologyFile {
                 tokio::time::sleep(LOOK).await;
                 let looked = match read(&file) {
                     Ok(new) if new == text && refused.is_none() => continue,
-                    Ok(new) => check(&name, &new, &cluster).and_then(|(topology, warnings)| {
+                    Ok(new) => check_extended(&name, &new, &cluster).and_then(|(topology, extension, warnings)| {
                         keeps_name(&name, &topology, &topology_slot.borrow())?;
-                        Ok((new, (topology, warnings)))
+                        Ok((new, (topology, extension, warnings)))
                     }),
                     Err(error) => Err(error),
                 };
                 match looked {
-                    Ok((new, (topology, warnings))) => {
+                    Ok((new, (topology, extension, warnings))) => {
                         text = new;
                         refused = None;
                         status_slot.send_replace(Arc::new(self::status(&name, None, &warnings)));
                         if **topology_slot.borrow() != topology {
                             tracing::info!(hash = topology.short_hash(), "topology reloaded");
+                            extension_slot.send_replace(Arc::new(extension));
                             topology_slot.send_replace(Arc::new(topology));
                         }
                     }
@@ -121,13 +125,19 @@ impl TopologyFile {
                 }
             }
         });
-        Ok(Self { topology, status, _task: task })
+        Ok(Self { topology, extension, status, _task: task })
     }
 
     /// The topology in force.
     #[must_use]
     pub fn topology(&self) -> watch::Receiver<Arc<Topology>> {
         self.topology.clone()
+    }
+
+    /// The additional fields of the current topology.
+    #[must_use]
+    pub fn extension(&self) -> watch::Receiver<Arc<Extension>> {
+        self.extension.clone()
     }
 
     /// How the file is.
@@ -139,7 +149,15 @@ impl TopologyFile {
 
 /// Reads and checks a topology file. `cluster` must be in it.
 pub fn check(file: &str, text: &str, cluster: &ClusterName) -> Result<(Topology, Vec<Warning>), TopologyError> {
-    let (topology, warnings) = Topology::parse(file, text)?;
+    check_extended(file, text, cluster).map(|(topology, _, warnings)| (topology, warnings))
+}
+
+fn check_extended(
+    file: &str,
+    text: &str,
+    cluster: &ClusterName,
+) -> Result<(Topology, Extension, Vec<Warning>), TopologyError> {
+    let (topology, extension, warnings) = Topology::parse_extended(file, text)?;
     if topology.cluster(cluster).is_none() {
         let names = || topology.clusters().map(|cluster| cluster.name.as_str());
         let mut known = one_of(names());
@@ -148,7 +166,7 @@ pub fn check(file: &str, text: &str, cluster: &ClusterName) -> Result<(Topology,
         }
         return Err(TopologyError::NotOurs { file: file.to_owned(), cluster: cluster.clone(), known });
     }
-    Ok((topology, warnings))
+    Ok((topology, extension, warnings))
 }
 
 /// Certificates and gossip go by the topology's name: it cannot change under those who run.
@@ -162,7 +180,8 @@ fn keeps_name(file: &str, new: &Topology, in_force: &Topology) -> Result<(), Top
 
 /// The file's text.
 pub fn read(file: &Path) -> Result<String, TopologyError> {
-    std::fs::read_to_string(file).map_err(|source| TopologyError::Unreadable { file: file.to_owned(), source })
+    let bytes = std::fs::read(file).map_err(|source| TopologyError::Unreadable { file: file.to_owned(), source })?;
+    Ok(document::decode(&file.display().to_string(), &bytes)?.into_owned())
 }
 
 fn status(file: &str, error: Option<String>, warnings: &[Warning]) -> TopologyStatus {
@@ -197,5 +216,17 @@ spec:
         status.wait_for(|status| status.error.is_none()).await.unwrap();
         let mut topology = watched.topology();
         topology.wait_for(|topology| topology.regions[0].zones[0].as_str() == "us-2").await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_utf16_file_is_read_and_a_change_of_the_policy_writers_is_applied() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("topology.yaml");
+        let windows = format!("\u{feff}{}", TOPOLOGY.replace('\n', "\r\n"));
+        std::fs::write(&file, windows.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
+        let watched = TopologyFile::start(file.clone(), "a".parse().unwrap()).unwrap();
+        assert_eq!(**watched.topology().borrow(), Topology::parse("t", TOPOLOGY).unwrap().0);
+        std::fs::write(&file, TOPOLOGY.replace("voter:", "writer: true, voter:")).unwrap();
+        watched.extension().wait_for(|extension| !extension.may_write_policy(&"b".parse().unwrap())).await.unwrap();
     }
 }

@@ -198,15 +198,36 @@ impl Source {
     fn quote(&self, diagnostics: &mut [Diagnostic]) {
         diagnostics.sort_by_key(|diagnostic| diagnostic.span);
         let mut lines = (1u32..).zip(self.text.lines());
-        let mut current = lines.next();
+        let (mut previous, mut current) = (None, lines.next());
         for diagnostic in diagnostics {
             while current.is_some_and(|(number, _)| number < diagnostic.span.line) {
-                current = lines.next();
+                previous = std::mem::replace(&mut current, lines.next());
+            }
+            // A syntax error is often detected on the line after its cause.
+            let nearby = [current, previous].into_iter().flatten().filter(|_| diagnostic.span.line > 0);
+            if let Some((number, cause)) = nearby.filter_map(|(number, line)| Some((number, pasted(line)?))).next() {
+                let _ = write!(diagnostic.message, " (line {number} {cause})");
             }
             diagnostic.excerpt = current
                 .filter(|(number, line)| *number == diagnostic.span.line && !line.trim().is_empty())
                 .map(|(_, line)| excerpt(diagnostic.span, line));
         }
+    }
+}
+
+/// The cause and the fix, if a line shows damage from an editor or from copying.
+fn pasted(line: &str) -> Option<&'static str> {
+    let code = line.split('#').next().unwrap_or_default();
+    if code.starts_with("```") {
+        Some("is a Markdown code fence: remove it")
+    } else if code.chars().any(|c| c.is_whitespace() && !c.is_ascii()) {
+        Some("has a no-break or other special space: replace it with a plain space")
+    } else if code.contains(['\u{200b}', '\u{feff}']) {
+        Some("has an invisible character: retype the line")
+    } else if [": “", ": ‘", "“:", "”:", "[“", "[‘"].iter().any(|quote| code.contains(quote)) {
+        Some("has typographic quotes: replace them with plain quotes")
+    } else {
+        None
     }
 }
 
@@ -265,6 +286,8 @@ impl Report {
     pub fn finish(mut self) -> Result<Vec<Warning>, Diagnostics> {
         self.source.quote(&mut self.mistakes);
         self.source.quote(&mut self.warnings);
+        // A document may be read more than once.
+        self.warnings.dedup();
         let mut mistakes = self.mistakes.into_iter();
         match mistakes.next() {
             Some(first) => Err(Diagnostics { first: Box::new(first), rest: mistakes.collect(), omitted: self.omitted }),

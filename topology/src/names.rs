@@ -7,6 +7,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Why a text is not a name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -46,6 +47,22 @@ pub(crate) fn check_label(kind: &'static str, text: &str) -> Result<(), NameErro
     Ok(())
 }
 
+/// Checks a non-empty Kubernetes label value.
+fn check_label_value(kind: &'static str, text: &str) -> Result<(), NameError> {
+    let why = if text.is_empty() {
+        "it is empty"
+    } else if text.len() > 63 {
+        "it is longer than 63 characters"
+    } else if !text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b)) {
+        "only letters, digits, `-`, `_` and `.` are allowed"
+    } else if text.trim_matches(['-', '_', '.']) != text {
+        "it must begin and end with a letter or digit"
+    } else {
+        return Ok(());
+    };
+    Err(NameError::Malformed { kind, text: text.to_owned(), why })
+}
+
 /// Checks a name of labels with dots between them, such as `shop.example`.
 pub(crate) fn check_subdomain(kind: &'static str, text: &str) -> Result<(), NameError> {
     if text.len() > 253 {
@@ -56,15 +73,18 @@ pub(crate) fn check_subdomain(kind: &'static str, text: &str) -> Result<(), Name
 
 macro_rules! label {
     ($(#[$doc:meta])* $name:ident, $kind:literal) => {
+        label!($(#[$doc])* $name, $kind, check_label, "Checks `text` as a DNS label.");
+    };
+    ($(#[$doc:meta])* $name:ident, $kind:literal, $check:ident, $rule:literal) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(try_from = "String", into = "String")]
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// Checks `text` as a DNS label.
+            #[doc = $rule]
             pub fn new(text: impl AsRef<str>) -> Result<Self, NameError> {
-                check_label($kind, text.as_ref())?;
+                $check($kind, text.as_ref())?;
                 Ok(Self(Arc::from(text.as_ref())))
             }
 
@@ -114,8 +134,8 @@ label!(
     RegionName, "region"
 );
 label!(
-    /// A zone, unique in the whole topology, such as `us-east-1a`.
-    ZoneName, "zone"
+    /// A zone, unique in its region, such as `us-east-1a`.
+    ZoneName, "zone", check_label_value, "Checks `text` as a non-empty Kubernetes label value."
 );
 label!(
     /// A Kubernetes cluster, such as `use1-a`.
@@ -129,6 +149,40 @@ label!(
     /// A control-plane process of a cluster, such as `portolan-0`.
     NodeName, "node"
 );
+
+impl ZoneName {
+    /// Parses a reference to a zone: `ZONE`, or `REGION:ZONE` for a name that several regions have. Only a
+    /// [`Scope`](crate::policy::Scope) holds the second form.
+    pub(crate) fn reference(text: &str) -> Result<Self, NameError> {
+        let Some((region, zone)) = text.split_once(':') else { return Self::new(text) };
+        check_label("region", region)?;
+        check_label_value("zone", zone)?;
+        Ok(Self(text.into()))
+    }
+
+    /// Whether `reference`, which is `ZONE` or `REGION:ZONE`, matches this zone of `region`.
+    pub(crate) fn matches(&self, region: &RegionName, reference: &str) -> bool {
+        self.as_str() == reference || reference.split_once(':') == Some((region.as_str(), self.as_str()))
+    }
+
+    /// Whether the name is a DNS label. Release 0.1.0 accepts no other zone names.
+    #[must_use]
+    pub fn is_dns_label(&self) -> bool {
+        check_label("zone", &self.0).is_ok()
+    }
+
+    /// The name itself if it is a DNS label, or else a DNS label that is derived from it. Clusters send this form to each
+    /// other, and [`Topology::locality`](crate::topology::Topology::locality) resolves it.
+    #[must_use]
+    pub fn to_dns_label(&self) -> Self {
+        if self.is_dns_label() {
+            return self.clone();
+        }
+        let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
+        let prefix: String = self.0.chars().take(54).map(plain).collect();
+        Self(format!("{prefix}-{:08x}", xxh3_64(self.0.as_bytes()) >> 32).into())
+    }
+}
 
 impl NetworkName {
     /// The network of clusters that name none.
@@ -268,5 +322,17 @@ mod tests {
         let mut services = ["a.shop-eu", "b.shop", "a-b.shop", "a.shop"].map(parse);
         services.sort();
         assert_eq!(services.map(|service| service.to_string()), ["a.shop", "a-b.shop", "b.shop", "a.shop-eu"]);
+    }
+
+    #[test]
+    fn any_label_value_is_a_zone_and_has_its_own_dns_label() {
+        let long = "Z".repeat(63);
+        let zones = ["0", "ad-1", "AD-1", "ad_1", "ad.1", &long].map(|text| ZoneName::new(text).unwrap());
+        let labels: std::collections::BTreeSet<_> = zones.iter().map(ZoneName::to_dns_label).collect();
+        assert_eq!(labels.len(), zones.len());
+        assert!(labels.iter().all(ZoneName::is_dns_label) && labels.contains(&zones[1]));
+        for invalid in ["", "a b", "_a", "a.", "a/b", "east:0", &format!("{long}Z")] {
+            assert!(ZoneName::new(invalid).is_err(), "{invalid}");
+        }
     }
 }

@@ -1,9 +1,11 @@
 //! The validated topology: regions, zones, clusters, links and failover targets. Every reference in it resolves.
 
 mod check;
+mod extension;
 mod file;
 mod write;
 
+pub use extension::Extension;
 pub use file::API_VERSION;
 
 use std::cmp::Ordering;
@@ -180,21 +182,41 @@ impl Topology {
         self.clusters().find(|cluster| cluster.name == *name)
     }
 
-    /// The region that a zone is in.
+    /// The zones that `reference` matches, with their regions. It is `REGION:ZONE`, or `ZONE`, which may match several.
+    pub fn find_zones<'a>(&'a self, reference: &'a str) -> impl Iterator<Item = (&'a Region, &'a ZoneName)> {
+        self.zones().filter(move |(region, zone)| zone.matches(&region.name, reference))
+    }
+
+    /// The shortest unambiguous reference to each zone.
+    #[must_use]
+    pub fn zone_references(&self) -> Vec<String> {
+        let reference = |(region, zone): (&Region, &ZoneName)| match self.find_zones(zone.as_str()).count() {
+            1 => zone.to_string(),
+            _ => format!("{}:{zone}", region.name),
+        };
+        self.zones().map(reference).collect()
+    }
+
+    fn zones(&self) -> impl Iterator<Item = (&Region, &ZoneName)> {
+        self.regions.iter().flat_map(|region| region.zones.iter().map(move |zone| (region, zone)))
+    }
+
+    /// The first region that has a zone of this name.
     #[must_use]
     pub fn region_of_zone(&self, zone: &ZoneName) -> Option<&Region> {
         self.regions.iter().find(|region| region.zones.contains(zone))
     }
 
-    /// The locality of `zone` in `cluster`; the zone falls away if the cluster does not span it.
+    /// The locality of `zone` in `cluster`; the zone falls away if the cluster does not span it. It may be given
+    /// in the form of [`ZoneName::to_dns_label`].
     #[must_use]
     pub fn locality(&self, cluster: &ClusterName, zone: Option<&ZoneName>) -> Option<Locality> {
         let cluster = self.cluster(cluster)?;
-        Some(Locality {
-            region: cluster.region.clone(),
-            zone: zone.filter(|zone| cluster.zones.contains(zone)).cloned(),
-            cluster: cluster.name.clone(),
-        })
+        let spanned = |zone: &ZoneName| {
+            let by_label = || cluster.zones.iter().find(|own| own.to_dns_label() == *zone);
+            cluster.zones.iter().find(|own| *own == zone).or_else(by_label).cloned()
+        };
+        Some(Locality { region: cluster.region.clone(), zone: zone.and_then(spanned), cluster: cluster.name.clone() })
     }
 
     /// The link from one region to another, if the file has one for that direction.

@@ -24,7 +24,7 @@ spec:
           zones: [east-a]
           network: private
           gateways: ['gateway.example.com:443']
-          controlPlane: {address: e1.example.com, voter: true, config: true}
+          controlPlane: {address: e1.example.com, voter: true, config: true, writer: true}
     - {name: west, zones: [west-a], clusters: [{name: w1, controlPlane: {address: w1.example.com, voter: true}}]}
     - {name: north, zones: [north-a], clusters: [{name: n1, controlPlane: {address: n1.example.com, voter: true}}]}
   links: [{between: [east, west], rtt: 60ms, cost: 2, symmetric: false}]
@@ -110,7 +110,8 @@ fn parse_policy(text: &str) -> Result<Extended<Vec<PolicyObject>>, Diagnostics> 
 
 #[test]
 fn the_topology_schema_matches_the_parser() {
-    let parse = |text: &str| Topology::parse("sample", text).map(|(topology, _warnings)| topology);
+    let parse =
+        |text: &str| Topology::parse_extended("sample", text).map(|(topology, extension, _)| (topology, extension));
     Schema::at(&schema("topology"), "").assert_matches(&documents(TOPOLOGY), parse);
 }
 

@@ -150,6 +150,11 @@ impl<'a> NodeReader<'a> {
     }
 }
 
+/// The lower-case letters and digits of a key. A key includes its value if the space after the colon is missing.
+fn letters(key: &str) -> impl Iterator<Item = char> {
+    key.chars().take_while(|c| *c != ':').filter(|c| c.is_alphanumeric()).map(|c| c.to_ascii_lowercase())
+}
+
 enum Integer {
     Signed(i64),
     Unsigned(u64),
@@ -277,12 +282,15 @@ impl<'de> Deserializer<'de> for NodeReader<'_> {
             return visitor.visit_seq(SpannedParts { value: Some(self), place: [line, column, length].into_iter() });
         }
         let entries = self.entries(|| format!("a mapping with the fields {}", one_of(known.iter().copied())))?;
-        if self.reading.strict {
-            for (key, _) in entries.iter().filter(|(key, _)| !known.contains(&key.name())) {
+        for (key, _) in entries.iter().filter(|(key, _)| !known.contains(&key.name())) {
+            if self.reading.strict {
                 let unknown = Mistake::new(format!("unknown field `{}`", key.name()));
                 let expected = Some(one_of(known.iter().copied()));
                 let suggestion = nearest(key.name(), known.iter().copied()).map(str::to_owned);
                 self.reading.tell(Mistake { expected, suggestion, ..unknown }.at(key.span()));
+            } else if let Some(meant) = known.iter().find(|known| letters(known).eq(letters(key.name()))) {
+                let message = format!("unknown field `{}` is ignored", key.name());
+                self.reading.report.borrow_mut().warning(key.span(), message).suggestion = Some((*meant).to_owned());
             }
         }
         visitor

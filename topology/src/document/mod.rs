@@ -36,14 +36,17 @@
 //! ```
 
 mod de;
+mod encoding;
 mod node;
 mod spanned;
 
 use std::cell::RefCell;
 
 use serde::de::DeserializeOwned;
+use serde_saphyr::budget::BudgetBreach;
 use serde_saphyr::{MessageFormatter, UserMessageFormatter};
 
+pub use self::encoding::decode;
 pub use self::spanned::{List, Spanned};
 use crate::diagnostic::{Diagnostics, Report, Source, Span};
 
@@ -52,6 +55,12 @@ use self::node::{Node, Value};
 
 /// The longest text that is read: 32 MiB.
 pub const MAX_BYTES: usize = 32 << 20;
+/// The deepest nesting of mappings and lists that is read.
+pub const MAX_DEPTH: usize = 200;
+/// The nesting that is parsed on the caller's stack, which may have only 2 MB.
+const SHALLOW: usize = 24;
+/// The parser recurses, and needs 40 KB for each level in a debug build.
+const STACK_PER_LEVEL: usize = 128 << 10;
 
 /// What to do with fields that the type does not have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,6 +68,7 @@ pub enum Fields {
     /// Each is a mistake: for our own objects.
     Known,
     /// They are ignored, and a field that is `null` counts as absent: for Kubernetes' objects, as `kubectl` prints them.
+    /// A field that differs from a known one only in case, spaces or punctuation gets a warning.
     Any,
     /// As [`Fields::Any`], but within the field of this name each is a mistake: for Kubernetes' objects that people write.
     KnownWithin(&'static str),
@@ -75,8 +85,24 @@ pub struct Document {
 pub fn parse(file: &str, text: &str) -> Result<Vec<Document>, Diagnostics> {
     let source = Source::new(file, text);
     if text.len() > MAX_BYTES {
-        return Err(source.refuse(Span::default(), format!("the file is larger than {} MiB", MAX_BYTES >> 20)));
+        return Err(
+            source.refuse(Span::default(), format!("the file is larger than {} MiB; split it", MAX_BYTES >> 20))
+        );
     }
+    let roots = match parse_nodes(text, SHALLOW) {
+        Err(error) if is_too_deep(&error) => std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().stack_size(MAX_DEPTH * STACK_PER_LEVEL);
+            let parsing = thread.spawn_scoped(scope, || parse_nodes(text, MAX_DEPTH).map_err(describe));
+            let parsed = parsing.ok().and_then(|parsing| parsing.join().ok());
+            parsed.unwrap_or_else(|| Err((Span::default(), "cannot start a thread to parse the file".to_owned())))
+        }),
+        parsed => parsed.map_err(describe),
+    };
+    let roots = roots.map_err(|(span, message)| source.refuse(span, message))?;
+    Ok(roots.into_iter().map(|root| Document { source: source.clone(), root }).collect())
+}
+
+fn parse_nodes(text: &str, max_depth: usize) -> Result<Vec<Node>, serde_saphyr::Error> {
     let options = serde_saphyr::options! {
         with_snippet: false,
         // `no` is a country to people who write YAML 1.2, and to Kubernetes' printer a text in quotes.
@@ -84,18 +110,27 @@ pub fn parse(file: &str, text: &str) -> Result<Vec<Document>, Diagnostics> {
         // An anchor may be used often, but what its copies add up to stays small.
         alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: 100_000 },
         budget: serde_saphyr::budget! {
-            // The parser recurses, in a debug build with 40 KB a level, and a thread's stack may be 2 MB.
-            max_depth: 24,
+            max_depth: max_depth,
             max_documents: 100_000,
             max_events: 8_000_000,
             max_nodes: 4_000_000,
         },
     };
-    let roots: Vec<Node> = serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
-        let span = error.location().map(node::span_of).unwrap_or_default();
-        source.refuse(span, UserMessageFormatter.format_message(error.without_snippet()))
-    })?;
-    Ok(roots.into_iter().map(|root| Document { source: source.clone(), root }).collect())
+    serde_saphyr::from_multiple_with_options(text, options)
+}
+
+fn is_too_deep(error: &serde_saphyr::Error) -> bool {
+    matches!(error.without_snippet(), serde_saphyr::Error::Budget { breach: BudgetBreach::Depth { .. }, .. })
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn describe(error: serde_saphyr::Error) -> (Span, String) {
+    let message = if is_too_deep(&error) {
+        format!("the document is nested more than {MAX_DEPTH} levels deep")
+    } else {
+        UserMessageFormatter.format_message(error.without_snippet()).into_owned()
+    };
+    (error.location().map(node::span_of).unwrap_or_default(), message)
 }
 
 /// Reads a text that holds exactly one document.

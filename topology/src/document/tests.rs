@@ -104,6 +104,42 @@ fn lenient_reading_ignores_unknown_fields_and_nulls() {
 }
 
 #[test]
+fn lenient_reading_warns_of_a_misspelled_known_field() {
+    for key in ["Cargo", "'cargo '", "\u{a0}cargo"] {
+        let document = parse_one("a", &format!("name: Pinta\nmastCount: 3\nnames: x\n{key}: []\n")).unwrap();
+        let mut report = document.report();
+        document.read_into::<Ship>(Fields::Any, &mut report).unwrap();
+        let [warning] = report.finish().unwrap().try_into().unwrap();
+        let warning = warning.0.headline();
+        assert!(warning.starts_with("a:4:1: ") && warning.ends_with("did you mean `cargo`?"), "{warning}");
+    }
+}
+
+#[test]
+fn damage_from_copying_is_named_with_its_fix() {
+    for (text, cause) in [
+        ("name:\u{a0}Pinta\nmastCount: 3\n", "line 1 has a no-break"),
+        ("```yaml\nname: Pinta\nmastCount: 3\n```\n", "line 1 is a Markdown code fence"),
+        ("name: Pinta\nmastCount: 3\nrig: “Square”\n", "line 3 has typographic quotes"),
+        ("name: Pinta\nmastCount: 3\u{200b}\n", "line 2 has an invisible character"),
+    ] {
+        let errors = read_one::<Ship>("a", text, Fields::Known).unwrap_err().to_string();
+        assert!(errors.contains(cause), "{errors}");
+    }
+}
+
+#[test]
+fn nesting_is_read_up_to_the_stated_limit() {
+    let block = |depth: usize| (0..depth).map(|level| format!("{}a:\n", " ".repeat(level))).collect::<String>();
+    let flow = |depth: usize| format!("{}{}", "[".repeat(depth), "]".repeat(depth));
+    for nested in [block, flow] {
+        read_one::<serde_json::Value>("a", &nested(MAX_DEPTH), Fields::Any).unwrap();
+        let error = parse("a", &nested(MAX_DEPTH + 1)).unwrap_err().first().headline();
+        assert!(error.ends_with("nested more than 200 levels deep"), "{error}");
+    }
+}
+
+#[test]
 fn the_items_of_a_list_are_documents_with_places_of_their_own() {
     let text = "kind: List\nitems:\n- {kind: A}\n- {kind: B}\n---\nkind: C\n";
     let documents: Vec<_> = parse("a", text).unwrap().into_iter().flat_map(Document::items).collect();

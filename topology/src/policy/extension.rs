@@ -34,6 +34,18 @@ impl Extension {
     }
 }
 
+/// Who made a change, as far as that was authenticated. The change's `by` is only a claim.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Verified {
+    /// The cluster whose certificate sent the change to the Raft leader.
+    pub cluster: String,
+    /// The name of the admin API token that this cluster accepted, if it requires tokens.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+}
+
 /// A value that contains policy objects, and their extensions. It serializes like the value, with the additional key
 /// `extensions` if there are any.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -45,6 +57,9 @@ pub struct Extended<T> {
     /// The extensions by [`PolicyObject::key`]. Objects that set no additional field are left out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub extensions: BTreeMap<String, Extension>,
+    /// The authenticated author, if the value is a change. Version 0.1.0 neither records nor keeps it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified: Option<Box<Verified>>,
 }
 
 impl<T> Extended<T> {
@@ -65,7 +80,7 @@ impl<T> Extended<T> {
 
     /// Converts the value and keeps the extensions.
     pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Extended<U> {
-        Extended { base: convert(self.base), extensions: self.extensions }
+        Extended { base: convert(self.base), extensions: self.extensions, verified: self.verified }
     }
 
     /// One of the value's objects, with its extension.
@@ -79,7 +94,7 @@ impl<T> Extended<T> {
 
 impl<T> From<T> for Extended<T> {
     fn from(base: T) -> Self {
-        Self { base, extensions: BTreeMap::new() }
+        Self { base, extensions: BTreeMap::new(), verified: None }
     }
 }
 

@@ -11,7 +11,7 @@ mod traffic;
 
 pub use drain::{Drain, DrainSpec};
 pub use effective::{ActiveDrain, EffectivePolicy};
-pub use extension::{Extended, Extension};
+pub use extension::{Extended, Extension, Verified};
 pub use modes::ModeDefaults;
 pub use scope::{Scope, ScopeError};
 pub use set::{Conflict, Owner, PolicyObject, PolicySet, StoredPolicy, conflicts};

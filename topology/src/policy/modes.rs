@@ -117,7 +117,7 @@ mod tests {
                 "{{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {{name: p{created}, namespace: shop}}, \
                  spec: {{targetRefs: [{target}], {spec}}}}}"
             );
-            let Extended { base: mut objects, extensions } = parse_extended("test", &text, None).unwrap();
+            let Extended { base: mut objects, extensions, .. } = parse_extended("test", &text, None).unwrap();
             let (object, by, at) = (objects.remove(0), String::new(), Timestamp::UNIX_EPOCH);
             let stored = StoredPolicy { object, owner: Owner::Admin, created, revision: created, by, at };
             set.base.objects.insert(stored.object.key(), stored);

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 use crate::names::{ClusterName, Locality, NameError, RegionName, ZoneName};
 
@@ -15,8 +15,12 @@ pub enum Scope {
     Region(RegionName),
     /// A whole cluster.
     Cluster(ClusterName),
-    /// A zone, in every cluster that spans it.
-    Zone(ZoneName),
+    /// A zone, in every cluster that spans it. A parsed scope may qualify the name as `REGION:ZONE`.
+    Zone(#[serde(deserialize_with = "zone_reference")] ZoneName),
+}
+
+pub(super) fn zone_reference<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ZoneName, D::Error> {
+    ZoneName::reference(&String::deserialize(deserializer)?).map_err(de::Error::custom)
 }
 
 /// Why a text is not a scope.
@@ -37,7 +41,7 @@ impl Scope {
         match self {
             Self::Region(region) => locality.region == *region,
             Self::Cluster(cluster) => locality.cluster == *cluster,
-            Self::Zone(zone) => locality.zone.as_ref() == Some(zone),
+            Self::Zone(zone) => locality.zone.as_ref().is_some_and(|own| own.matches(&locality.region, zone.as_str())),
         }
     }
 }
@@ -58,7 +62,7 @@ impl FromStr for Scope {
         match text.split_once('=') {
             Some(("region", name)) => Ok(Self::Region(name.parse()?)),
             Some(("cluster", name)) => Ok(Self::Cluster(name.parse()?)),
-            Some(("zone", name)) => Ok(Self::Zone(name.parse()?)),
+            Some(("zone", name)) => Ok(Self::Zone(ZoneName::reference(name)?)),
             _ => Err(ScopeError::NotAScope(text.to_owned())),
         }
     }

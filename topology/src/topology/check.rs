@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::file::{API_VERSION, ClusterEntry, ControlPlaneEntry, FailoverEntry, File, LinkEntry, RegionEntry};
-use super::{Cluster, ControlPlane, DEFAULT_PEER_PORT, Link, Region, Topology, WeightedRegion};
+use super::{Cluster, ControlPlane, DEFAULT_PEER_PORT, Extension, Link, Region, Topology, WeightedRegion};
 use crate::address::HostPort;
 use crate::diagnostic::{Report, Span, one_of};
 use crate::document::{List, Spanned};
@@ -13,9 +13,10 @@ use crate::names::{ClusterName, NetworkName, RegionName, ZoneName, check_subdoma
 pub(super) struct Checks<'a> {
     report: &'a mut Report,
     regions: HashMap<RegionName, Span>,
-    zones: HashMap<ZoneName, (RegionName, Span)>,
+    zones: BTreeMap<(RegionName, ZoneName), Span>,
     clusters: HashMap<ClusterName, Span>,
     addresses: HashMap<(String, u16), Span>,
+    writers: Vec<ClusterName>,
 }
 
 impl<'a> Checks<'a> {
@@ -23,13 +24,14 @@ impl<'a> Checks<'a> {
         Self {
             report,
             regions: HashMap::new(),
-            zones: HashMap::new(),
+            zones: BTreeMap::new(),
             clusters: HashMap::new(),
             addresses: HashMap::new(),
+            writers: Vec::new(),
         }
     }
 
-    pub(super) fn topology(mut self, file: File) -> Topology {
+    pub(super) fn topology(mut self, file: File) -> (Topology, Extension) {
         for (field, given, known) in [("apiVersion", &file.api_version, API_VERSION), ("kind", &file.kind, "Topology")]
         {
             if given.value != known {
@@ -47,10 +49,13 @@ impl<'a> Checks<'a> {
         let links = self.links(&regions, file.spec.links);
         let failover = self.failover(&regions, file.spec.failover);
         let mut topology = Topology { name: file.metadata.name.value, regions, links, failover, hash: 0 };
-        topology.hash = topology.content_hash();
+        let config = topology.config_clusters().map(|cluster| &cluster.name);
+        let policy_writers = (!self.writers.is_empty()).then(|| self.writers.iter().chain(config).cloned().collect());
+        let extension = Extension { policy_writers };
+        topology.hash = topology.extended_hash(&extension);
         self.voters(&topology, place);
         self.advice(&topology);
-        topology
+        (topology, extension)
     }
 
     fn regions(&mut self, entries: Spanned<List<RegionEntry>>) -> Vec<Region> {
@@ -78,18 +83,9 @@ impl<'a> Checks<'a> {
     }
 
     fn zone(&mut self, region: &RegionName, zone: &Spanned<ZoneName>) {
-        match self.zones.get(&zone.value).cloned() {
-            None => {
-                self.zones.insert(zone.value.clone(), (region.clone(), zone.span));
-            }
-            Some((other, first)) if other == *region => self.twice("zone", zone.as_str(), zone.span, first),
-            Some((other, first)) => {
-                let message = format!(
-                    "zone `{}` is already in region `{other}` (line {}): a zone belongs to only one region",
-                    zone.value, first.line
-                );
-                self.report.error(zone.span, message);
-            }
+        let first = *self.zones.entry((region.clone(), zone.value.clone())).or_insert(zone.span);
+        if first != zone.span {
+            self.twice("zone", zone.as_str(), zone.span, first);
         }
     }
 
@@ -104,6 +100,7 @@ impl<'a> Checks<'a> {
         if let Some(first) = self.clusters.insert(entry.name.value.clone(), entry.name.span) {
             self.twice("cluster", entry.name.as_str(), entry.name.span, first);
         }
+        self.writers.extend(entry.control_plane.writer.then(|| entry.name.value.clone()));
         let zones = match entry.zones {
             None => region.zones.clone(),
             Some(zones) => self.cluster_zones(region, zones),
@@ -128,7 +125,7 @@ impl<'a> Checks<'a> {
     }
 
     fn control_plane(&mut self, entry: &ControlPlaneEntry) -> ControlPlane {
-        let ControlPlaneEntry { address, voter, config } = entry;
+        let ControlPlaneEntry { address, voter, config, .. } = entry;
         let (voter, config) = (*voter, *config);
         match HostPort::parse(address, Some(DEFAULT_PEER_PORT)) {
             Ok(HostPort { host, port }) => {
@@ -157,7 +154,7 @@ impl<'a> Checks<'a> {
                 }
                 Some(zone) => zones.push(zone.clone()),
                 None => {
-                    let home = self.zones.iter().find(|(zone, _)| zone.as_str() == entry.value).map(|(_, home)| home);
+                    let home = self.zones.keys().find(|(_, zone)| zone.as_str() == entry.value);
                     let message = match home {
                         Some((home, _)) => {
                             format!(

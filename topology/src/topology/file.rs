@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use super::Topology;
 use super::check::Checks;
+use super::{Extension, Topology};
 use crate::diagnostic::{Diagnostics, Warning};
 use crate::document::{self, Fields, List, Spanned};
 use crate::duration::DurationText;
@@ -63,6 +63,8 @@ pub(super) struct ControlPlaneEntry {
     pub(super) voter: bool,
     #[serde(default)]
     pub(super) config: bool,
+    #[serde(default)]
+    pub(super) writer: bool,
 }
 
 #[derive(Deserialize)]
@@ -82,13 +84,18 @@ pub(super) struct FailoverEntry {
 impl Topology {
     /// Reads and checks a topology file, YAML or JSON. `file` is its name in messages.
     pub fn parse(file: &str, text: &str) -> Result<(Self, Vec<Warning>), Diagnostics> {
+        Self::parse_extended(file, text).map(|(topology, _, warnings)| (topology, warnings))
+    }
+
+    /// Like [`Topology::parse`], and also returns the fields that a `Topology` cannot hold.
+    pub fn parse_extended(file: &str, text: &str) -> Result<(Self, Extension, Vec<Warning>), Diagnostics> {
         let document = document::parse_one(file, text)?;
         let mut report = document.report();
         let topology =
             document.read_into(Fields::Known, &mut report).map(|file: File| Checks::new(&mut report).topology(file));
         let warnings = report.finish()?;
         match topology {
-            Some(topology) => Ok((topology, warnings)),
+            Some((topology, extension)) => Ok((topology, extension, warnings)),
             None => Err(document.refuse("the topology could not be read")),
         }
     }

@@ -116,6 +116,61 @@ fn wrong_heads() {
     );
 }
 
+const REPEATED_ZONES: &str = "
+apiVersion: portolan.dev/v1alpha1
+kind: Topology
+metadata: {name: t}
+spec:
+  regions:
+  - {name: north, zones: ['0', AD_1], clusters: [{name: n1, controlPlane: {address: n1, voter: true, config: true}}]}
+  - {name: south, zones: ['0'], clusters: [{name: s1, controlPlane: {address: s1}}]}
+";
+
+#[test]
+fn a_zone_is_any_label_value_and_may_repeat_across_regions() {
+    let (topology, _) = Topology::parse("t", REPEATED_ZONES).unwrap();
+    assert_eq!(topology.zone_references(), ["north:0", "AD_1", "south:0"]);
+    assert_eq!(Topology::parse("t", &topology.to_yaml()).unwrap().0, topology);
+    let zone: ZoneName = "AD_1".parse().unwrap();
+    for given in [zone.clone(), zone.to_dns_label()] {
+        assert_eq!(topology.locality(&"n1".parse().unwrap(), Some(&given)).unwrap().zone.as_ref(), Some(&zone));
+    }
+}
+
+#[test]
+fn a_drain_of_a_repeated_zone_names_its_region() {
+    use crate::policy::{PolicyObject, document};
+
+    let (topology, _) = Topology::parse("t", REPEATED_ZONES).unwrap();
+    let drain = |zone: &str| {
+        let spec = format!("{{scope: {{zone: '{zone}'}}, reason: r}}");
+        let text = format!("{{apiVersion: {API_VERSION}, kind: Drain, metadata: {{name: d}}, spec: {spec}}}");
+        document::parse("d", &text, Some(&topology)).map_err(|errors| errors.first().headline())
+    };
+    assert!(drain("0").unwrap_err().ends_with("zone `0` is in several regions; expected `north:0` or `south:0`"));
+    assert!(drain("south:AD_1").unwrap_err().contains("unknown zone `south:AD_1`"));
+    let object = drain("south:0").unwrap().remove(0);
+    assert_eq!(serde_json::from_value::<PolicyObject>(serde_json::to_value(&object).unwrap()).unwrap(), object);
+    document::check_against(&object, &topology).unwrap();
+    let PolicyObject::Drain(drain) = object else { panic!("{object:?}") };
+    assert_eq!(drain.spec.scope, "zone=south:0".parse().unwrap());
+    let locality = |cluster: &str| topology.locality(&cluster.parse().unwrap(), "0".parse().ok().as_ref()).unwrap();
+    assert_eq!(["n1", "s1"].map(|cluster| drain.spec.scope.contains(&locality(cluster))), [false, true]);
+}
+
+#[test]
+fn writers_limit_the_clusters_that_write_policy_and_change_the_hash() {
+    let parse = |writer: &str| {
+        let text = REPEATED_ZONES.replace(&format!("address: {writer}"), &format!("writer: true, address: {writer}"));
+        let (topology, extension, _) = Topology::parse_extended("t", &text).unwrap();
+        let allowed = ["n1", "s1", "other"].map(|name| extension.may_write_policy(&name.parse().unwrap()));
+        (allowed, topology.hash == topology.content_hash())
+    };
+    assert_eq!(parse("none"), ([true, true, true], true));
+    assert_eq!(parse("n1"), ([true, false, false], false));
+    assert_eq!(parse("s1"), ([true, true, false], false), "a config cluster is a writer");
+}
+
 #[test]
 fn wrong_regions_and_zones() {
     check(
@@ -129,11 +184,6 @@ fn wrong_regions_and_zones() {
         ],
     );
     check(
-        "zones: [us-west-2a]",
-        "zones: [us-east-1b]",
-        &["16:15: zone `us-east-1b` is already in region `us-east` (line 7): a zone belongs to only one region"],
-    );
-    check(
         "[us-east-1a, us-east-1b]",
         "[us-east-1a, us-east-1b, us-east-1a]",
         &["7:39: duplicate zone `us-east-1a`; first defined on line 7"],
@@ -141,8 +191,8 @@ fn wrong_regions_and_zones() {
     check("[us-west-2a]", "[]", &["16:14: region `us-west` has no zones; expected at least one"]);
     check(
         "[us-west-2a]",
-        "[US_WEST]",
-        &["16:15: `US_WEST` is not a valid zone name: only lower-case letters, digits and `-` are allowed"],
+        "[US WEST]",
+        &["16:15: `US WEST` is not a valid zone name: only letters, digits, `-`, `_` and `.` are allowed"],
     );
     check(
         "        - name: usw2-a\n          controlPlane: {address: '[fd00::1]', voter: true}\n",

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Cluster, Link, Region, Topology, WeightedRegion};
+use super::{Cluster, Extension, Link, Region, Topology, WeightedRegion};
 use crate::address::HostPort;
 use crate::duration::DurationText;
 use crate::names::{ClusterName, NetworkName, RegionName, ZoneName};
@@ -112,7 +112,7 @@ impl<'a> File<'a> {
 }
 
 impl Topology {
-    /// The topology as a file, every default spelled out; [`Topology::parse`] reads an equal topology from it.
+    /// The topology as a file, every default spelled out and without an [`Extension`].
     #[must_use]
     pub fn to_yaml(&self) -> String {
         // Writing plain structs to a string has no way to fail; an empty file is one that nobody takes.
@@ -123,5 +123,13 @@ impl Topology {
     #[must_use]
     pub fn content_hash(&self) -> u64 {
         xxh3_64(&serde_json::to_vec(&File::of(self)).unwrap_or_default())
+    }
+
+    /// The content hash, combined with `extension` if that sets a field.
+    pub(super) fn extended_hash(&self, extension: &Extension) -> u64 {
+        if *extension == Extension::default() {
+            return self.content_hash();
+        }
+        xxh3_64(&serde_json::to_vec(&(File::of(self), extension)).unwrap_or_default())
     }
 }

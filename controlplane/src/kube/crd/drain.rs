@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Condition, DURATION, LABEL};
 
+/// A label value, optionally after a region and a colon.
+const ZONE: &str = "^([a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?:)?[A-Za-z0-9]([-_.A-Za-z0-9]{0,61}[A-Za-z0-9])?$";
+
 /// Takes a region, cluster or zone out of service, and restores it afterwards.
 #[derive(Debug, Clone, PartialEq, CustomResource, KubeSchema, Serialize, Deserialize)]
 #[kube(
@@ -81,9 +84,9 @@ pub struct Scope {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = LABEL), length(max = 63))]
     pub cluster: Option<String>,
-    /// A zone, in every cluster that spans it.
+    /// A zone, in every cluster that spans it. Write `REGION:ZONE` if several regions have a zone of that name.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = LABEL), length(max = 63))]
+    #[schemars(regex(pattern = ZONE), length(max = 127))]
     pub zone: Option<String>,
 }
 

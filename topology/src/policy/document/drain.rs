@@ -9,6 +9,7 @@ use super::Checks;
 use crate::document::{List, Spanned};
 use crate::duration::DurationText;
 use crate::names::{ClusterName, RegionName, ServiceId, ZoneName};
+use crate::policy::scope::zone_reference;
 use crate::policy::{Drain, DrainSpec, Scope};
 
 /// How long the way out takes unless the Drain says otherwise.
@@ -34,8 +35,11 @@ pub(super) struct Spec {
 struct ScopeEntry {
     region: Option<Spanned<RegionName>>,
     cluster: Option<Spanned<ClusterName>>,
-    zone: Option<Spanned<ZoneName>>,
+    zone: Option<Spanned<ZoneReference>>,
 }
+
+#[derive(Deserialize)]
+struct ZoneReference(#[serde(deserialize_with = "zone_reference")] ZoneName);
 
 impl Checks<'_> {
     pub(super) fn drain(&mut self, name: String, spec: Spec) -> Option<Drain> {
@@ -77,7 +81,7 @@ impl Checks<'_> {
         let scopes: Vec<Scope> = [
             region.as_ref().map(|region| Scope::Region(region.value.clone())),
             cluster.as_ref().map(|cluster| Scope::Cluster(cluster.value.clone())),
-            zone.as_ref().map(|zone| Scope::Zone(zone.value.clone())),
+            zone.as_ref().map(|zone| Scope::Zone(zone.0.clone())),
         ]
         .into_iter()
         .flatten()
@@ -93,7 +97,7 @@ impl Checks<'_> {
             self.known_cluster(cluster.as_str(), cluster.span);
         }
         if let Some(zone) = zone {
-            self.known_zone(zone.as_str(), zone.span);
+            self.known_zone(zone.0.as_str(), zone.span);
         }
         scopes.into_iter().next()
     }

@@ -239,9 +239,15 @@ impl Checks<'_> {
     }
 
     fn known_zone(&mut self, given: &str, place: Span) {
-        self.known("zone", given, place, |topology| {
-            topology.regions.iter().flat_map(|region| &region.zones).map(ToString::to_string).collect()
-        });
+        let Some(topology) = self.topology else { return };
+        let found: Vec<_> =
+            topology.find_zones(given).map(|(region, zone)| format!("{}:{zone}", region.name)).collect();
+        if found.is_empty() {
+            self.known("zone", given, place, Topology::zone_references);
+        } else if found.len() > 1 {
+            let message = format!("zone `{given}` is in several regions");
+            self.report.error(place, message).expected(one_of(found.iter().map(String::as_str)));
+        }
     }
 }
 
