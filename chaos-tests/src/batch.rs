@@ -195,5 +195,6 @@ fn load(given: &str, arguments: &Arguments) -> Result<(Experiment, Topology), Re
 }
 
 fn read(path: &Path) -> anyhow::Result<String> {
-    std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+    let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    Ok(portolan_topology::document::decode(&path.display().to_string(), &bytes)?.into_owned())
 }

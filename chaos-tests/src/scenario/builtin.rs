@@ -42,6 +42,7 @@ const MORE: &[Builtin] = builtin![
     "zone-slow",
     "zone-heals",
     "late-clients",
+    "drained-late-clients",
     "region-failing",
     "region-isolated",
     "failover-unreachable",

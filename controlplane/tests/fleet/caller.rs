@@ -26,6 +26,8 @@ pub struct Calls {
     pub failing: BTreeMap<&'static str, f64>,
     /// The requests per second that saturate one endpoint, if servers report their utilization.
     pub saturation: Option<f64>,
+    /// A region that is reached through its gateways, and so has no zone.
+    pub behind_gateways: Option<&'static str>,
 }
 
 /// A running caller.
@@ -89,7 +91,7 @@ impl Caller {
                 (issued > 0).then(|| UpstreamLocalityStats {
                     locality: Some(Locality {
                         region: (*region).into(),
-                        zone: (*zone).into(),
+                        zone: if calls.behind_gateways == Some(*region) { "" } else { zone }.into(),
                         sub_zone: (*cluster).into(),
                     }),
                     total_issued_requests: issued,

@@ -1,5 +1,6 @@
 //! Plans follow what calls experience: path health, capacity estimates and demand.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -181,6 +182,28 @@ fn calls_leave_sick_pods_for_clusters_whose_control_planes_are_stale() {
         fleet.pass(seconds(10));
         stayed_away_since(seen, &caller);
     }
+}
+
+#[test]
+fn an_unreachable_gateway_loses_its_share() {
+    let mut fleet = Fleet::unwatched(45, &["a"]);
+    let mut topology = (*fleet.topology).clone();
+    let eu = &mut topology.regions[1].clusters[0];
+    (eu.network, eu.gateways) = ("other".parse().unwrap(), vec!["backends-b:9000".to_owned()]);
+    let topology = Arc::new(topology);
+    ["a", "b", "c"].iter().for_each(|plane| fleet.reload(plane, topology.clone()));
+    let caller = fleet.call("a", PORT);
+    caller.calls.lock().behind_gateways = Some("eu");
+    fleet.request("a", "POST", "/api/v1/overrides/drains", r#"{"scope": {"region": "us"}}"#);
+    fleet.pass(seconds(15));
+    assert!((caller.share("eu") - 0.7).abs() < 0.02, "{}", caller.share("eu"));
+
+    let start = fleet.elapsed();
+    fleet.partition("plane-a", &["backends-b"]);
+    caller.fail("eu", 1.0);
+    fleet.until("the caller leaves the gateway", |_| caller.share("eu") == 0.0);
+    assert!(fleet.elapsed() - start < seconds(5));
+    assert_eq!(paths(&mut fleet, "a"), json!([[8080, null, "unreachable"]]));
 }
 
 #[test]

@@ -58,6 +58,10 @@ async fn roll(lab: Lab, old: Portolan) -> anyhow::Result<()> {
     let mut fleet = Fleet::new(backends, scenario, lab.portolan.clone(), planes.paths.clone(), None);
     fleet.start().await?;
     drain(&planes).await?;
+    // 0.1.0 gives a service's first subscriber only local endpoints, even drained ones, until it has fetched the others.
+    let (drained, service) = (&planes.site.control_planes[DRAINED], &planes.scenario.services[0].id);
+    let remote = planes.site.backends.iter().filter(|backend| backend.locality.cluster != drained.cluster);
+    try_join_all(remote.map(|it| ads::serves_endpoint(drained, service, it.address))).await?;
     bootstrap::write_all(&planes.site, &planes.paths)?;
     let load = Clients::connect(&planes.site, &planes.paths).await?.start(Instant::now());
 
