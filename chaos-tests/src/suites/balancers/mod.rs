@@ -17,6 +17,7 @@ use self::rig::{Point, Rig};
 use crate::clients::install::install;
 use crate::clients::{Kind, cache};
 use crate::runner::Installed;
+use crate::runner::folder::RunFolder;
 use crate::runner::run::{Interrupted, Interrupts};
 use crate::terminal::Terminal;
 
@@ -33,7 +34,7 @@ pub(crate) struct Arguments {
     /// How long each fleet size is measured.
     #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
-    /// Directory for the plot and the processes' logs.
+    /// Directory for the plot.
     #[arg(long, value_name = "DIR", default_value = "report/balancers")]
     report: PathBuf,
 }
@@ -127,6 +128,8 @@ impl Series {
 
 /// Runs the benchmark; returns whether the targets are met.
 pub(crate) async fn run(arguments: Arguments, seed: u64, terminal: &Terminal) -> anyhow::Result<bool> {
+    let report = &arguments.report;
+    std::fs::create_dir_all(report).with_context(|| format!("cannot create {}", report.display()))?;
     let mut interrupts = Interrupts::new()?;
     let all = tokio::select! {
         all = measure(&arguments, seed, terminal) => all?,
@@ -142,7 +145,7 @@ pub(crate) async fn run(arguments: Arguments, seed: u64, terminal: &Terminal) ->
             terminal.say(&format!("  {:<34}{figures}", series.strategy));
         }
     }
-    let plot = arguments.report.join("balancers.svg");
+    let plot = report.join("balancers.svg");
     std::fs::write(&plot, plot::draw(&all)).with_context(|| format!("cannot write {}", plot.display()))?;
     let missed = missed(&all);
     missed.iter().for_each(|miss| terminal.say(&format!("target missed: {miss}")));
@@ -156,10 +159,10 @@ async fn measure(arguments: &Arguments, seed: u64, terminal: &Terminal) -> anyho
     for (kind, recipe) in Strategy::ALL.iter().filter_map(|it| Some((it.kind(), it.kind().recipe()?))) {
         installed.insert(kind, install(recipe, &cache).await.with_context(|| format!("cannot install {kind}"))?);
     }
-    let (installed, mut all) = (&installed, Vec::new());
+    let (installed, folder, mut all) = (&installed, RunFolder::create(&std::env::temp_dir())?, Vec::new());
     for strategy in Strategy::ALL {
         // Both start before either is measured, because starting takes most of the CPU.
-        let start = |(speeds, seed)| Rig::start(strategy, speeds, installed, &arguments.report, seed);
+        let start = |(speeds, seed)| Rig::start(strategy, speeds, installed, folder.path(), seed);
         let rigs = try_join_all(Speeds::ALL.into_iter().zip([seed, seed.wrapping_add(1)]).map(start)).await?;
         let sweep = async |(mut rig, speeds): (Rig, Speeds)| {
             let mut points = Vec::new();

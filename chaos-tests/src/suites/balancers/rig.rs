@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +23,6 @@ use crate::measure::percentile;
 use crate::runner::addresses::Addresses;
 use crate::runner::callers::Callers;
 use crate::runner::fleet::Fleet;
-use crate::runner::folder::{RunFolder, keep_logs};
 use crate::runner::layout::Layout;
 use crate::runner::load::Source;
 use crate::runner::manifests::{self, Pod, Readiness};
@@ -68,9 +67,7 @@ pub(super) struct Rig {
     clients: Vec<Source>,
     backends: Vec<(Pod, Process)>,
     written: BTreeMap<String, String>,
-    report: PathBuf,
     seed: u64,
-    folder: RunFolder,
 }
 
 impl Rig {
@@ -78,13 +75,13 @@ impl Rig {
         strategy: Strategy,
         speeds: Speeds,
         installed: &Installed,
-        report: &Path,
+        folder: &Path,
         seed: u64,
     ) -> anyhow::Result<Self> {
-        let (topology, folder) = (topology()?, RunFolder::create(&std::env::temp_dir())?);
+        let (topology, folder) = (topology()?, folder.join(format!("{strategy:?}-{speeds:?}")));
         let (scenario, mut addresses) = (Arc::new(scenario(strategy, &topology)?), Addresses::new(seed));
         let layout = Layout::new(&scenario, &topology, &mut addresses)?;
-        let (portolan, paths) = (Portolan::new(None)?, RunPaths(folder.path().to_owned()));
+        let (portolan, paths) = (Portolan::new(None)?, RunPaths(folder));
         // The backends need options that scenarios do not have, so they are started here.
         let site = Arc::new(Site { backends: Vec::new(), ..Site::clone(&layout.site) });
         site.prepare(&topology, &portolan, &paths).await?;
@@ -103,10 +100,8 @@ impl Rig {
             let zone = backend.locality.zone.clone().context("the backend has no zone")?;
             backends.push((Pod { name, address, zone, readiness: Readiness::Ready }, process));
         }
-        let report = report.join(format!("{strategy:?}-{speeds:?}"));
         let (clients, written) = Default::default();
-        let mut rig =
-            Self { strategy, scenario, site, portolan, paths, fleet, clients, backends, written, report, seed, folder };
+        let mut rig = Self { strategy, scenario, site, portolan, paths, fleet, clients, backends, written, seed };
         rig.publish(SIZES[0])?;
         if strategy != Strategy::PerConnection {
             let Self { scenario, portolan, paths, .. } = &rig;
@@ -159,11 +154,8 @@ impl Rig {
         })
     }
 
-    /// Ends the processes and keeps their logs.
     pub(super) async fn stop(mut self) {
         self.fleet.end().await;
-        // The measurements stand without the logs.
-        drop(keep_logs(&self.folder.path().join("log"), &self.report));
     }
 
     fn publish(&mut self, size: usize) -> anyhow::Result<()> {
