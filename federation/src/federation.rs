@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_server::AggregatedDiscoveryServiceServer;
+use futures::StreamExt;
 use portolan_topology::names::{ClusterName, NodeName, ServicePort};
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::{Extension, Topology};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::{mpsc, watch};
@@ -25,6 +26,7 @@ use crate::lists::serve::ListService;
 use crate::model::{Local, NodeShown, Remote, Unreachable};
 use crate::net::{Listener, Net};
 use crate::nodes::{self, Demand, NodeService, Nodes, RelayLayer, SeatCourier, place_of};
+use crate::peers::budget::{Budget, GOSSIP_FRAME};
 use crate::peers::{self, Links, PeerCourier, PeerService, PolicyService, Shared};
 use crate::policy::{self, Policy};
 use crate::proto::node_server::NodeServer;
@@ -33,7 +35,7 @@ use crate::proto::policy_group_server::PolicyGroupServer;
 use crate::replicas::Replicas;
 use crate::store::Records;
 use crate::supervisor::{Progress, Supervisor, TaskFailure};
-use crate::tls::{ClientCertificates, Credentials, Incoming, KEEPALIVE, KEEPALIVE_TIMEOUT, Refusals, Rule};
+use crate::tls::{Accepted, Credentials, Incoming, KEEPALIVE, KEEPALIVE_TIMEOUT, Refusals, Rule};
 
 /// Where the peer port is.
 pub enum PeerPort {
@@ -59,6 +61,20 @@ pub struct Config {
     pub nodes: Nodes,
 }
 
+/// The settings that have defaults. It extends [`Config`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Options {
+    /// The fields of the topology that [`Topology`] does not hold. They limit which clusters may write policy.
+    pub topology: watch::Receiver<Arc<Extension>>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self { topology: watch::Sender::default().subscribe() }
+    }
+}
+
 /// A running federation. Dropping it ends it.
 pub struct Federation {
     commands: mpsc::UnboundedSender<Command>,
@@ -68,6 +84,8 @@ pub struct Federation {
     policy: Policy,
     demand: watch::Receiver<Arc<Demand>>,
     nacked: watch::Receiver<u32>,
+    caught_up: watch::Receiver<bool>,
+    options: Options,
     progress: Progress,
     shared: Arc<Shared>,
     _stop: DropGuard,
@@ -136,6 +154,23 @@ impl Federation {
         self.shared.links.unreachable()
     }
 
+    /// The current value of [`Options::topology`].
+    #[must_use]
+    pub fn topology_extension(&self) -> Arc<Extension> {
+        self.options.topology.borrow().clone()
+    }
+
+    /// Resolves once this replica is the publisher, or has replaced what it read from disk with the publisher's state and
+    /// the publisher has reached it at its own address.
+    pub fn caught_up(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut caught_up = self.caught_up.clone();
+        async move {
+            if caught_up.wait_for(|caught_up| *caught_up).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
     /// Returns once this node does not publish for its cluster.
     pub async fn stepped_down(&self) {
         self.shared.nodes.deposed().await;
@@ -185,6 +220,17 @@ pub async fn start(
     config: Config,
     net: Arc<dyn Net>,
     disk: Arc<dyn Disk>,
+    rng: StdRng,
+) -> Result<Federation, StartError> {
+    start_with(config, Options::default(), net, disk, rng).await
+}
+
+/// Like [`start`], with `options`.
+pub async fn start_with(
+    config: Config,
+    options: Options,
+    net: Arc<dyn Net>,
+    disk: Arc<dyn Disk>,
     mut rng: StdRng,
 ) -> Result<Federation, StartError> {
     let Config { cluster, node, topology, credentials, port, nodes } = config;
@@ -205,8 +251,7 @@ pub async fn start(
     };
     let peer_addr = listener.local_addr().map_err(StartError::Address)?;
     let refusals = Arc::new(Refusals::new("peer"));
-    let rule =
-        Rule::Peers { tls: credentials.server(ClientCertificates::Required)?, trust_domain: trust_domain.into() };
+    let rule = Rule::Peers { tls: credentials.peer_server()?, trust_domain: trust_domain.into() };
     let incoming = Incoming::new(listener, rule, refusals.clone());
 
     let (events, peer_events) = mpsc::channel(256);
@@ -222,6 +267,7 @@ pub async fn start(
         events,
         gossip,
         refusals: refusals.clone(),
+        usage: Arc::default(),
         remembered: memory.lookup(),
         stop: stop.clone(),
         fleet: watch::Sender::default(),
@@ -234,7 +280,7 @@ pub async fn start(
             heartbeat_floor: policy::HEARTBEAT_FLOOR,
         };
         let courier = Arc::new(PeerCourier::new(shared.clone()));
-        Policy::Seat(policy::Seat::start(seat, &*disk, courier, &mut rng).await?)
+        Policy::Seat(policy::Seat::start_with(seat, options.topology.clone(), &*disk, courier, &mut rng).await?)
     } else {
         let way = Arc::new(SeatCourier::new(shared.clone()));
         let copy = policy::Copy::open(shared.nodes.seat().clone(), way, disk.clone());
@@ -252,14 +298,23 @@ pub async fn start(
         election: nodes.election,
     };
     let (demand, nacked, needs) = (coordinator.demand(), coordinator.nacked(), coordinator.needs());
+    let caught_up = coordinator.caught_up();
     let place = place_of(&topology.borrow(), &shared.cluster);
     let lists = ListService::new(shared.clone(), coordinator.published(), place);
 
+    let accounts = shared.clone();
+    let incoming = incoming.filter_map(move |accepted| {
+        let charged = |accepted: Accepted| {
+            let charge = accounts.charge(accepted.peer(), Budget::Connections, 1).ok()?;
+            Some(accepted.holding(charge))
+        };
+        std::future::ready(accepted.map(charged).transpose())
+    });
     let server = Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .layer(RelayLayer::new(shared.clone()))
-        .add_service(PeerServer::new(PeerService::new(shared.clone())))
+        .add_service(PeerServer::new(PeerService::new(shared.clone())).max_decoding_message_size(GOSSIP_FRAME))
         .add_service(PolicyGroupServer::new(PolicyService::new(policy.clone())))
         .add_service(
             NodeServer::new(NodeService::new(shared.clone(), policy.clone(), node_events.clone()))
@@ -291,6 +346,8 @@ pub async fn start(
         policy,
         demand,
         nacked,
+        caught_up,
+        options,
         progress,
         shared,
         _stop,

@@ -18,12 +18,15 @@ pub const POLICY_CHUNKED_APPEND: &str = "policy-chunked-append";
 pub const POLICY_RESTORE: &str = "policy-restore";
 /// A policy that sets `pathHealth` or `capacityEstimate` can be read.
 pub const POLICY_FEEDBACK_FIELDS: &str = "policy-feedback-fields";
+/// A Drain of a zone whose name is not a DNS label, or is qualified by its region, can be read.
+pub const POLICY_ZONE_NAMES: &str = "policy-zone-names";
 /// Replicas exchange messages and state by topic, and read the records that other clusters gossip.
 pub const EXCHANGE: &str = "exchange";
 /// Plans follow path health and capacity estimates, where these are enforced.
 pub const FEEDBACK: &str = "feedback";
 /// The features that this control plane advertises.
-pub const FEATURES: &[&str] = &[POLICY_CHUNKED_APPEND, POLICY_RESTORE, POLICY_FEEDBACK_FIELDS, EXCHANGE, FEEDBACK];
+pub const FEATURES: &[&str] =
+    &[POLICY_CHUNKED_APPEND, POLICY_RESTORE, POLICY_FEEDBACK_FIELDS, EXCHANGE, FEEDBACK, POLICY_ZONE_NAMES];
 
 /// The only release that does not advertise its version.
 const FIRST_RELEASE: &str = "0.1.0";

@@ -13,6 +13,9 @@ mod federation;
 #[cfg(test)]
 mod fixtures;
 pub mod fleet;
+#[cfg(any(test, feature = "fuzz"))]
+#[doc(hidden)]
+pub mod fuzz;
 mod gossip;
 pub mod identity;
 mod lists;
@@ -35,4 +38,4 @@ pub mod tls;
 
 pub use coordinator::simulated::{GossipMessage, SimulatedMember};
 pub use error::StartError;
-pub use federation::{Config, Federation, PeerPort, start};
+pub use federation::{Config, Federation, Options, PeerPort, start, start_with};

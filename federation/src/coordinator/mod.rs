@@ -5,6 +5,8 @@
 
 mod evidence;
 mod followers;
+#[cfg(any(test, feature = "fuzz"))]
+pub(crate) mod fuzz;
 mod nodes;
 mod save;
 pub(crate) mod simulated;
@@ -143,6 +145,7 @@ pub(crate) struct Coordinator {
     replica_builds: BTreeMap<NodeName, Build>,
     /// The combined build of this cluster's replicas.
     build: Build,
+    caught_up: watch::Sender<bool>,
     progress: Progress,
 }
 
@@ -198,6 +201,7 @@ impl Coordinator {
             lags: BTreeMap::new(),
             replica_builds: BTreeMap::new(),
             build: Build::default(),
+            caught_up: watch::Sender::default(),
             progress: Progress::default(),
         };
         coordinator.follow_topology();
@@ -224,6 +228,7 @@ impl Coordinator {
             self.progress.record();
             if self.changed.is_empty() && !self.lists.has_changed() {
                 hand_out_at = None;
+                self.check_caught_up();
             } else {
                 hand_out_at.get_or_insert_with(|| Instant::now() + BATCH);
             }
@@ -531,6 +536,11 @@ impl Coordinator {
     /// What our own clients need of the publisher, for the streams to the other nodes.
     pub(crate) fn needs(&self) -> NeedsSlot {
         self.needs.subscribe()
+    }
+
+    /// Turns true once, see [`crate::Federation::caught_up`].
+    pub(crate) fn caught_up(&self) -> watch::Receiver<bool> {
+        self.caught_up.subscribe()
     }
 
     /// When the loop of [`Coordinator::run`] last completed an iteration.

@@ -139,7 +139,7 @@ impl Coordinator {
     }
 
     /// Takes over what the publisher says.
-    fn take(&mut self, told: Told, now: Instant) {
+    pub(super) fn take(&mut self, told: Told, now: Instant) {
         match told {
             Told::Facts(FactsOf { cluster, facts, whole }) => {
                 if !self.states.contains_key(&cluster) {
@@ -181,6 +181,20 @@ impl Coordinator {
         }
     }
 
+    /// Call it when everything received has been handed out.
+    pub(super) fn check_caught_up(&self) {
+        let follows = || {
+            // The totals of clients end the publisher's first batch.
+            let has_state = self.followed.clients.is_some();
+            let reached = self.shared.nodes.publisher().is_some_and(|(node, _)| self.followers.names().contains(&node));
+            let is_fresh = |cluster| self.states.get(cluster) == Some(&Liveness::Fresh);
+            has_state && reached && !self.lists.only_from_disk().any(is_fresh)
+        };
+        if !*self.caught_up.borrow() && (self.publisher.is_some() || follows()) {
+            self.caught_up.send_replace(true);
+        }
+    }
+
     /// Everything that a node which follows us from now on must know.
     fn tell_everything(&mut self, node: &NodeName, now: Instant) {
         let facts = self.facts.iter().filter(|(cluster, _)| self.states.contains_key(*cluster));
@@ -215,7 +229,7 @@ impl Coordinator {
         }
     }
 
-    fn states_frame(&self, now: Instant) -> Frame {
+    pub(super) fn states_frame(&self, now: Instant) -> Frame {
         let states = self.states.iter().map(|(cluster, liveness)| StateOf {
             lagging: self.lagging_since(cluster).map(|since| now.duration_since(since)),
             ..self.monitor.state_of(cluster, *liveness, now)

@@ -43,14 +43,14 @@ pub struct GossipMessage {
     pub to: ClusterName,
     /// The bytes that it would take of a connection.
     pub size: usize,
-    bytes: Bytes,
+    pub(super) bytes: Bytes,
 }
 
 /// The only node of a cluster, as far as it gossips. Needs a runtime of one thread.
 pub struct SimulatedMember {
     shared: Arc<Shared>,
     others: Vec<ClusterName>,
-    coordinator: Coordinator,
+    pub(super) coordinator: Coordinator,
     node: Node,
     /// What gossip sends.
     outbox: mpsc::Receiver<Bytes>,
@@ -67,27 +67,11 @@ impl SimulatedMember {
     pub async fn start(cluster: ClusterName, topology: Arc<Topology>, rng: StdRng) -> anyhow::Result<Self> {
         let names = topology.clusters().map(|cluster| cluster.name.clone());
         let others: Vec<_> = names.filter(|name| *name != cluster).collect();
-        let node = NodeName::new("0")?;
-        let memory = Memory::default();
         // One message at a time, see `take`.
         let (gossip, messages) = mpsc::channel(1);
-        let shared = Arc::new(Shared {
-            cluster,
-            nodes: Replicas::new(node.clone(), Vec::new())?,
-            node,
-            topology: watch::channel(topology).1,
-            links: Links::default(),
-            events: mpsc::channel(1).0,
-            gossip,
-            refusals: Arc::new(Refusals::new("peer")),
-            remembered: memory.lookup(),
-            stop: CancellationToken::new(),
-            fleet: watch::Sender::default(),
-            supervisor: Supervisor::default(),
-        });
+        let (mut coordinator, remote) = unconnected(cluster, topology, MemoryDisk::default(), gossip, rng)?;
+        let shared = coordinator.shared.clone();
         let mut outbox = shared.links.gather(&others);
-        let records = Records::new(Arc::new(MemoryDisk::default()));
-        let (mut coordinator, remote) = Coordinator::new(shared.clone(), Arc::new(TokioNet), records, memory, rng)?;
         let (mut ground, changes) = Ground::new(shared.clone(), messages);
         ground.round = NEVER;
         coordinator.elected(Election::Us { until: None });
@@ -154,6 +138,33 @@ impl SimulatedMember {
         let size = on_the_wire(&self.shared.frame(Frame::Gossip(bytes.clone())));
         GossipMessage { from: self.shared.cluster.clone(), to, size, bytes }
     }
+}
+
+/// The coordinator of a single replica that has no connections.
+pub(super) fn unconnected(
+    cluster: ClusterName,
+    topology: Arc<Topology>,
+    disk: MemoryDisk,
+    gossip: mpsc::Sender<(ClusterName, Bytes)>,
+    rng: StdRng,
+) -> anyhow::Result<(Coordinator, watch::Receiver<Arc<Remote>>)> {
+    let (node, memory) = (NodeName::new("0")?, Memory::default());
+    let shared = Arc::new(Shared {
+        cluster,
+        nodes: Replicas::new(node.clone(), Vec::new())?,
+        node,
+        topology: watch::channel(topology).1,
+        links: Links::default(),
+        events: mpsc::channel(1).0,
+        gossip,
+        refusals: Arc::new(Refusals::new("peer")),
+        usage: Arc::default(),
+        remembered: memory.lookup(),
+        stop: CancellationToken::new(),
+        fleet: watch::Sender::default(),
+        supervisor: Supervisor::default(),
+    });
+    Ok(Coordinator::new(shared, Arc::new(TokioNet), Records::new(Arc::new(disk)), memory, rng)?)
 }
 
 /// The bytes of a frame on its connection, without TCP's headers: gRPC puts 5 before it, and HTTP/2 and TLS 9 and 22 around

@@ -163,6 +163,7 @@ impl Simulation {
             events,
             gossip,
             refusals: Arc::new(Refusals::new("peer")),
+            usage: Arc::default(),
             remembered: memory.lookup(),
             stop: CancellationToken::new(),
             fleet: watch::Sender::default(),

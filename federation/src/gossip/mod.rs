@@ -11,3 +11,6 @@ pub(crate) mod node;
 pub(crate) mod publish;
 mod transport;
 pub(crate) mod value;
+
+#[cfg(any(test, feature = "fuzz"))]
+pub(crate) use transport::fuzz_message;

@@ -75,7 +75,8 @@ impl Socket for PeerTransport {
         let mut inbox = self.inbox.clone().lock_owned().await;
         loop {
             let (cluster, bytes) = inbox.recv().await.ok_or_else(|| anyhow::anyhow!("shutting down"))?;
-            match self.decode(&cluster, &bytes) {
+            let decoded = decode(&cluster, &bytes, &mut self.observed.lock(), self.filter.as_mut());
+            match decoded {
                 Ok(message) => return Ok((address_of(&cluster), message)),
                 Err(error) => self.malformed(&cluster, &error.to_string()),
             }
@@ -95,32 +96,46 @@ impl PeerTransport {
         Ok(message.serialize_to_vec().into())
     }
 
-    fn decode(&mut self, from: &ClusterName, mut bytes: &[u8]) -> anyhow::Result<ChitchatMessage> {
-        let mut message = ChitchatMessage::deserialize(&mut bytes)?;
-        anyhow::ensure!(bytes.is_empty(), "trailing bytes");
-        let mut observed = self.observed.lock();
-        if let ChitchatMessage::SynAck { delta, .. } | ChitchatMessage::Ack { delta } = &message
-            && delta.serialized_len() >= FULL_DELTA
-        {
-            observed.has_more = Some(from.clone());
-        }
-        if let ChitchatMessage::Syn { digest, .. } | ChitchatMessage::SynAck { digest, .. } = &mut message {
-            let mut entries = digest::read(digest)?;
-            if let Some(filter) = &mut self.filter {
-                filter.incoming(address_of(from), &mut entries);
-                *digest = digest::write(&entries)?;
-            }
-            for (id, version) in digest::versions(entries) {
-                let announced = observed.announced.entry(id).or_default();
-                *announced = version.max(*announced);
-            }
-        }
-        Ok(message)
-    }
-
     fn malformed(&self, cluster: &ClusterName, why: &str) {
         let why = format!("a malformed gossip message from `{cluster}`: {why}");
         self.shared.refusals.refuse(address_of(cluster).ip(), Refusal::Malformed, &why);
+    }
+}
+
+fn decode(
+    from: &ClusterName,
+    mut bytes: &[u8],
+    observed: &mut Observed,
+    filter: Option<&mut Filter>,
+) -> anyhow::Result<ChitchatMessage> {
+    let mut message = ChitchatMessage::deserialize(&mut bytes)?;
+    anyhow::ensure!(bytes.is_empty(), "trailing bytes");
+    if let ChitchatMessage::SynAck { delta, .. } | ChitchatMessage::Ack { delta } = &message
+        && delta.serialized_len() >= FULL_DELTA
+    {
+        observed.has_more = Some(from.clone());
+    }
+    if let ChitchatMessage::Syn { digest, .. } | ChitchatMessage::SynAck { digest, .. } = &mut message {
+        let mut entries = digest::read(digest)?;
+        if let Some(filter) = filter {
+            filter.incoming(address_of(from), &mut entries);
+            *digest = digest::write(&entries)?;
+        }
+        for (id, version) in digest::versions(entries) {
+            let announced = observed.announced.entry(id).or_default();
+            *announced = version.max(*announced);
+        }
+    }
+    Ok(message)
+}
+
+/// Decodes a message of any content. A digest must survive the filter's rewriting.
+#[cfg(any(test, feature = "fuzz"))]
+pub(crate) fn fuzz_message(bytes: &[u8]) {
+    let from = ClusterName::new("b").expect("it is a name");
+    let message = decode(&from, bytes, &mut Observed::default(), Some(&mut Filter::default()));
+    if let Ok(ChitchatMessage::Syn { digest, .. } | ChitchatMessage::SynAck { digest, .. }) = message {
+        digest::read(&digest).expect("the rewritten digest is readable");
     }
 }
 

@@ -50,6 +50,8 @@ struct Entry {
     version: String,
     /// Since when nobody wants it.
     unwanted: Option<Instant>,
+    /// Whether nothing has been received for it since the start.
+    from_disk: bool,
 }
 
 impl Lists {
@@ -68,7 +70,7 @@ impl Lists {
             let cluster = record.strip_prefix(RECORDS).and_then(|rest| ClusterName::new(rest.split_once('/')?.0).ok());
             match (cluster, read(&bytes)) {
                 (Some(cluster), Ok((port, list, version))) => {
-                    let entry = Entry { list: HeldList::stored(list), version, unwanted: Some(now) };
+                    let entry = Entry { list: HeldList::stored(list), version, unwanted: Some(now), from_disk: true };
                     lists.put(&(cluster, port), entry);
                 }
                 (None, _) => {}
@@ -106,6 +108,11 @@ impl Lists {
         self.held.keys().map(|(_, port)| port)
     }
 
+    /// The cluster of each list that was read from disk and has not been received since.
+    pub(crate) fn only_from_disk(&self) -> impl Iterator<Item = &ClusterName> {
+        self.held.iter().filter(|(_, entry)| entry.from_disk).map(|((cluster, _), _)| cluster)
+    }
+
     /// Asks `cluster` for what is wanted and stands in its facts, and for what is held, wanted or not: the next client must not
     /// get an old list.
     pub(crate) fn subscribe(&mut self, cluster: &ClusterName, facts: Option<&Facts>) {
@@ -137,7 +144,9 @@ impl Lists {
             list: HeldList::new(),
             version: String::new(),
             unwanted: (!wanted).then_some(now),
+            from_disk: false,
         });
+        entry.from_disk = false;
         match list {
             Some((list, version)) => {
                 entry.list.receive(list);

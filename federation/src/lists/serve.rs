@@ -17,11 +17,15 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::resource::{self, List, Place, TYPE_URL};
 use crate::gossip::publish::Published;
+use crate::peers::budget::{Budget, Charge};
 use crate::peers::{Shared, identity};
 use crate::proto;
 
 /// A response is sent once it has this many bytes of resources; a single larger resource goes alone.
 const RESPONSE: usize = 1 << 20;
+
+/// The memory of a subscription, besides its name and version.
+const SUBSCRIPTION: usize = 128;
 
 /// Serves delta EDS to peers.
 pub(crate) struct ListService {
@@ -64,6 +68,7 @@ impl AggregatedDiscoveryService for ListService {
             published: self.published.clone(),
             place: self.place.clone(),
             asked: BTreeMap::new(),
+            charge: shared.charge(&peer, Budget::Bytes, 0)?,
             nonce: 0,
         };
         tokio::spawn(async move {
@@ -76,6 +81,7 @@ impl AggregatedDiscoveryService for ListService {
             };
             let ended = tokio::select! {
                 ended = run => ended,
+                status = shared.removed(&peer) => Err(status),
                 () = shared.stop.cancelled() => Err(Status::unavailable("shutting down")),
                 () = shared.nodes.deposed() => Err(Status::unavailable("this replica is no longer the publisher")),
             };
@@ -94,6 +100,8 @@ struct ListStream {
     place: Arc<Place>,
     /// What is subscribed, and what was sent for it.
     asked: BTreeMap<String, Sent>,
+    /// For the memory of `asked`.
+    charge: Charge,
     nonce: u64,
 }
 
@@ -147,7 +155,11 @@ impl ListStream {
         for name in request.resource_names_unsubscribe {
             self.asked.remove(&name);
         }
-        Ok(())
+        let size = |(name, sent): (&String, &Sent)| match sent {
+            Sent::Version(version) => SUBSCRIPTION + name.len() + version.len(),
+            Sent::Nothing | Sent::Absence => SUBSCRIPTION + name.len(),
+        };
+        self.charge.set(self.asked.iter().map(size).sum())
     }
 
     /// What changed since it was sent.

@@ -325,6 +325,7 @@ mod tests {
             events: mpsc::channel(1).0,
             gossip: mpsc::channel(1).0,
             refusals: Arc::new(Refusals::new("peer")),
+            usage: Arc::default(),
             remembered: Box::new(|_| None),
             stop: CancellationToken::new(),
             fleet: watch::Sender::default(),

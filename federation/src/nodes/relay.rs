@@ -1,6 +1,8 @@
 //! Calls of other clusters, passed to the node that they are for: gossip and endpoint lists to the publisher, Raft to the
 //! seat. So one address stands for all nodes of a cluster. Bytes pass through unread, both ways.
 //!
+//! Every call is first authorized against the topology and charged to the budget of the cluster that it comes from.
+//!
 //! A call is relayed once: a node that gets one that is not for it refuses it, and the caller comes again.
 
 use std::convert::Infallible;
@@ -16,6 +18,7 @@ use tonic::transport::Channel;
 use tower::{Layer, Service, ServiceExt};
 
 use crate::peers::Shared;
+use crate::peers::budget::Call;
 use crate::tls::{PeerIdentity, Refusal};
 
 /// Names the cluster that a relayed call comes from. Believed from nodes of our own cluster alone.
@@ -103,19 +106,31 @@ where
         let mut inner = std::mem::replace(&mut self.inner, clone);
         let shared = self.shared.clone();
         Box::pin(async move {
-            match shared.route(&mut request) {
-                Ok(None) => inner.call(request).await,
-                Ok(Some(channel)) => Ok(relay(channel, request).await.unwrap_or_else(Status::into_http)),
-                Err(status) => Ok(status.into_http()),
-            }
+            let answer = async {
+                let relayed = shared.unwrap_relayed(&mut request)?;
+                let call = shared.open_call(&request)?;
+                let mut request = request.map(|body| call.request(body));
+                let response = match shared.route(&mut request, relayed)? {
+                    Some(channel) => relay(channel, request).await?,
+                    None => inner.call(request).await.unwrap_or_else(|never| match never {}),
+                };
+                Ok(response.map(|body| call.response(body)))
+            };
+            Ok(answer.await.unwrap_or_else(Status::into_http))
         })
     }
 }
 
 impl Shared {
+    fn open_call(&self, request: &Request<Body>) -> Result<Call, Status> {
+        let peer: Option<&Arc<PeerIdentity>> = request.extensions().get();
+        let peer = peer.ok_or_else(|| Status::unauthenticated("no verified identity"))?;
+        self.authorize(peer)?;
+        Call::open(self, peer)
+    }
+
     /// Where a call goes: `None`: it is answered here.
-    fn route(&self, request: &mut Request<Body>) -> Result<Option<Channel>, Status> {
-        let relayed = self.unwrap_relayed(request)?;
+    fn route(&self, request: &mut Request<Body>, relayed: bool) -> Result<Option<Channel>, Status> {
         let owner = owner(request.uri().path());
         let ours = match owner {
             Owner::Publisher => self.nodes.publishing(),

@@ -21,6 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint, Uri};
 
+use super::budget::GOSSIP_FRAME;
 use super::links::Claim;
 use super::{HEARTBEAT, SILENCE, Shared, stream};
 use crate::identity::SpiffeId;
@@ -167,7 +168,7 @@ impl Dial {
     async fn gossip(&self, channel: Channel) -> Status {
         let (out, outgoing) = mpsc::channel(FRAMES);
         let _ = out.try_send(self.shared.hello(&self.cluster));
-        let mut client = PeerClient::new(channel);
+        let mut client = PeerClient::new(channel).max_decoding_message_size(GOSSIP_FRAME);
         let call = client.gossip(ReceiverStream::new(outgoing));
         match tokio::time::timeout(tls::HANDSHAKE_TIMEOUT, call).await {
             Ok(Ok(response)) => {

@@ -2,6 +2,7 @@
 //!
 //! Gossip messages pass through as opaque bytes.
 
+pub(crate) mod budget;
 mod dial;
 mod links;
 mod policy;
@@ -57,6 +58,7 @@ pub(crate) struct Shared {
     /// Gossip messages and whom they came from. A full queue loses them, as a network would.
     pub(crate) gossip: mpsc::Sender<(ClusterName, Bytes)>,
     pub(crate) refusals: Arc<Refusals>,
+    pub(crate) usage: budget::Usage,
     /// The newest publisher of each cluster, for our hello.
     pub(crate) remembered: Remembered,
     /// Ends the streams: the server's tasks outlive its own.
@@ -111,12 +113,32 @@ impl Shared {
                 ),
             ));
         }
-        if *cluster == self.cluster || self.topology.borrow().cluster(cluster).is_none() {
-            return Err(refuse(
-                Refusal::Identity,
-                format!("cluster `{cluster}` is not a peer in the topology of cluster {}", self.cluster),
-            ));
+        if *cluster == self.cluster {
+            return Err(self.not_a_peer(peer));
         }
+        self.authorize(peer)?;
         Ok(cluster.clone())
+    }
+
+    /// Checks that `peer` is a replica of this cluster, or of a cluster in the current topology. Every call passes this.
+    pub(crate) fn authorize(&self, peer: &PeerIdentity) -> Result<(), tonic::Status> {
+        if self.knows(&self.topology.borrow(), peer) { Ok(()) } else { Err(self.not_a_peer(peer)) }
+    }
+
+    /// Returns the refusal once `peer` has left the topology.
+    pub(crate) async fn removed(&self, peer: &PeerIdentity) -> tonic::Status {
+        let removed = self.topology.clone().wait_for(|topology| !self.knows(topology, peer)).await.is_ok();
+        if removed { self.not_a_peer(peer) } else { std::future::pending().await }
+    }
+
+    fn knows(&self, topology: &Topology, peer: &PeerIdentity) -> bool {
+        peer.cluster.as_ref().is_some_and(|cluster| *cluster == self.cluster || topology.cluster(cluster).is_some())
+    }
+
+    fn not_a_peer(&self, peer: &PeerIdentity) -> tonic::Status {
+        let cluster = peer.cluster.as_ref().map_or("", ClusterName::as_str);
+        let why = format!("cluster `{cluster}` is not a peer in the topology of cluster {}", self.cluster);
+        self.refusals.refuse(peer.remote.ip(), Refusal::Identity, &why);
+        tonic::Status::permission_denied(why)
     }
 }

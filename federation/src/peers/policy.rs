@@ -65,8 +65,13 @@ impl Courier for PeerCourier {
                 io::ErrorKind::NotConnected,
                 format!("cluster {cluster} does not serve the Raft API"),
             )),
-            // The node that was reached knows no way to the one that holds the seat.
-            Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
+            // It was refused before it reached the Raft member.
+            Ok(Err(status))
+                if matches!(
+                    status.code(),
+                    Code::FailedPrecondition | Code::PermissionDenied | Code::ResourceExhausted
+                ) =>
+            {
                 Err(io::Error::new(io::ErrorKind::NotConnected, status.message().to_owned()))
             }
             Ok(Err(status)) => Err(io::Error::other(status.message().to_owned())),

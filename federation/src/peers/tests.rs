@@ -46,6 +46,7 @@ fn shared(
         events,
         gossip,
         refusals: Arc::new(Refusals::new("peer")),
+        usage: Arc::default(),
         remembered: Box::new(|_| Some(proto::Publisher { epoch: 4, incarnation: 2 })),
         stop: CancellationToken::new(),
         fleet: watch::Sender::default(),

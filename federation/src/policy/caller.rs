@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::group::Group;
 use super::message::{Frame, Reply, Report, Request};
 use super::record::{self, RecordError};
+use super::rights::Rights;
 use super::timing::Timing;
 use super::transfer::{FIRST_PART, Part, next_size};
 use crate::fleet::POLICY_CHUNKED_APPEND;
@@ -96,6 +97,7 @@ pub(super) struct Introduction {
 pub(super) struct Caller {
     pub(super) courier: Arc<dyn Courier>,
     pub(super) group: Group,
+    pub(super) rights: Rights,
     pub(super) timing: Timing,
 }
 
@@ -159,7 +161,9 @@ impl Caller {
         let answer = self.courier.call(&name, body, limit).await.map_err(unreachable)?;
         let frame: Frame<Reply> =
             record::decode(&answer).map_err(|source| CallError::Garbled { cluster: cluster.to_owned(), source })?;
-        self.group.observe(frame.lineage());
+        if self.rights.may_lead(&name) {
+            self.group.observe(frame.lineage());
+        }
         Ok(frame)
     }
 

@@ -27,7 +27,7 @@ use super::voters::{Answers, VotersChanged};
 use crate::disk::Disk;
 
 /// The record that holds the copy.
-const RECORD: &str = "policy-copy";
+pub(super) const RECORD: &str = "policy-copy";
 /// How long changes gather before they are saved.
 const SAVE_AFTER: Duration = Duration::from_secs(1);
 /// How long this replica waits for a committed write to reach it.

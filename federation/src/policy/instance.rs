@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use openraft::{Raft, RaftMetrics};
 use portolan_topology::names::ClusterName;
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::{Extension, Topology};
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -18,6 +18,7 @@ use super::log::LogStore;
 use super::membership::Keeper;
 use super::network::Network;
 use super::recovery;
+use super::rights::Rights;
 use super::seat::StartError;
 use super::state::{Applied, StateMachine};
 use super::status::Outputs;
@@ -36,6 +37,7 @@ const LOG_KEPT: usize = 3 << 20;
 pub(super) struct Context {
     pub(super) own: ClusterName,
     pub(super) topology: watch::Receiver<Arc<Topology>>,
+    pub(super) extension: watch::Receiver<Arc<Extension>>,
     pub(super) timing: Timing,
     pub(super) store: Arc<dyn Store>,
     pub(super) courier: Arc<dyn Courier>,
@@ -60,7 +62,8 @@ impl Instance {
         let (log, machine) = open(&storage, rng).await?;
         let seat = seat(&storage, rng).await?;
         let (courier, timing) = (Arc::clone(&context.courier), context.timing);
-        let caller = Caller { courier, group: Group::open(storage.clone())?, timing };
+        let rights = Rights { topology: context.topology.clone(), extension: context.extension.clone() };
+        let caller = Caller { courier, group: Group::open(storage.clone())?, rights, timing };
         let applied = machine.applied();
         let raft = Raft::new(seat, Arc::new(timing.config()), Network(caller.clone()), log.clone(), machine).await?;
         Ok(Self { context, seat, raft, caller, log, applied, quorum: watch::Sender::default(), storage })

@@ -208,6 +208,7 @@ impl Machine {
         let (by, at) = (command.by.clone(), command.at);
         let mut change = Extended::from(Change { revision, key: key.clone(), by, at, object });
         change.set_extension(&key, extension);
+        change.verified.clone_from(&command.verified);
         self.keep(change);
     }
 

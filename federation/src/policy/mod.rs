@@ -8,6 +8,8 @@ mod access;
 mod caller;
 mod copy;
 mod elections;
+#[cfg(any(test, feature = "fuzz"))]
+pub(crate) mod fuzz;
 mod group;
 mod instance;
 mod log;
@@ -17,6 +19,7 @@ mod message;
 mod network;
 mod record;
 mod recovery;
+mod rights;
 mod seat;
 mod server;
 mod state;

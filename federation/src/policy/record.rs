@@ -10,14 +10,14 @@ use serde::de::DeserializeOwned;
 pub(super) const FORMAT: u32 = 1;
 
 #[derive(prost::Message)]
-struct Record {
+pub(super) struct Record {
     #[prost(uint32, tag = "1")]
-    format: u32,
+    pub(super) format: u32,
     #[prost(bytes = "vec", tag = "2")]
-    body: Vec<u8>,
+    pub(super) body: Vec<u8>,
     /// Raw bytes that belong to the body.
     #[prost(bytes = "vec", tag = "3")]
-    attachment: Vec<u8>,
+    pub(super) attachment: Vec<u8>,
 }
 
 /// Why a record cannot be read or written.

@@ -9,7 +9,7 @@ use futures::FutureExt;
 use openraft::error::Fatal;
 use portolan_topology::names::ClusterName;
 use portolan_topology::policy::PolicySet;
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::{Extension, Topology};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -106,9 +106,20 @@ impl Seat {
         courier: Arc<dyn Courier>,
         rng: &mut StdRng,
     ) -> Result<Self, StartError> {
+        Self::start_with(config, watch::Sender::default().subscribe(), disk, courier, rng).await
+    }
+
+    /// Like [`Self::start`], with the topology's limit on which clusters may write.
+    pub(crate) async fn start_with(
+        config: Config,
+        extension: watch::Receiver<Arc<Extension>>,
+        disk: &dyn Disk,
+        courier: Arc<dyn Courier>,
+        rng: &mut StdRng,
+    ) -> Result<Self, StartError> {
         let store = open_store(disk, &config)?;
         let timing = Timing::new(&config.topology.borrow(), config.heartbeat_floor);
-        let context = Context { own: config.cluster, topology: config.topology, timing, store, courier };
+        let context = Context { own: config.cluster, topology: config.topology, extension, timing, store, courier };
         let first = Instance::start(context, rng).await?;
         let outputs = Outputs::default();
         outputs.publish(Published::of(&first));

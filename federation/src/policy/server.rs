@@ -53,15 +53,15 @@ async fn reply(instance: &Instance, from: &ClusterName, mut frame: Frame<Request
     if let Some(data) = frame.message.attachment().filter(|data| data.is_empty()) {
         *data = attachment;
     }
-    match handle(instance, frame.message).await {
+    match handle(instance, from, frame.message).await {
         // Version 0.1.0 has no such reply. Without one it reports an unknown outcome when its own time is up.
         Reply::Unknown(_) if !frame.features.contains(POLICY_CHUNKED_APPEND) => std::future::pending().await,
         reply => reply,
     }
 }
 
-/// Handles a request that is known to be for this member.
-pub(super) async fn handle(instance: &Instance, request: Request) -> Reply {
+/// Handles a request of the cluster `from` that is known to be for this member.
+pub(super) async fn handle(instance: &Instance, from: &ClusterName, request: Request) -> Reply {
     let raft = &instance.raft;
     let topology = instance.context.topology.borrow().clone();
     match request {
@@ -76,7 +76,13 @@ pub(super) async fn handle(instance: &Instance, request: Request) -> Reply {
         Request::Append { request, .. } => Reply::Append(raft.append_entries(request).await),
         Request::Vote { request, .. } => Reply::Vote(raft.vote(request).await),
         Request::Snapshot { request, .. } => Reply::Snapshot(raft.install_snapshot(request).await),
-        Request::Write(command) => write(instance, command).await,
+        Request::Write(_) | Request::Voters { .. } if !instance.caller.rights.may_write(from) => failed(format!(
+            "cluster {from} may not write policy: the leader's topology does not mark it `writer: true`"
+        )),
+        Request::Write(mut command) => {
+            command.verified.get_or_insert_default().cluster = from.to_string();
+            write(instance, command).await
+        }
         Request::Voters { topology_hash } => {
             let changed = voters::change(raft, &instance.caller, &instance.context.own, &topology, topology_hash).await;
             changed.map_or_else(Reply::Refused, Reply::Voters)
@@ -112,7 +118,8 @@ async fn write(instance: &Instance, command: Extended<Command>) -> Reply {
 /// Checks that a request is for this member and this group, and that the sender speaks for itself.
 async fn admit(instance: &Instance, from: &ClusterName, frame: &Frame<Request>) -> Result<(), Refusal> {
     let group = &instance.caller.group;
-    if instance.context.topology.borrow().cluster(from).is_some() {
+    let may_lead = instance.caller.rights.may_lead(from);
+    if may_lead {
         group.observe(frame.lineage());
     }
     let seats = match &frame.message {
@@ -135,6 +142,11 @@ async fn admit(instance: &Instance, from: &ClusterName, frame: &Frame<Request>) 
             && member.cluster != from.as_str()
         {
             return Err(Refusal::NotYourSeat { seat, owner: member.cluster.clone() });
+        }
+        // A voter that the topology no longer marks keeps its vote until the voters are changed.
+        let is_voter = membership.voter_ids().any(|voter| Some(voter) == speaker);
+        if !is_voter && !may_lead && !instance.caller.rights.may_write(from) {
+            return Err(Refusal::Failed(format!("cluster {from} is neither a voter nor a writer, so it cannot lead")));
         }
     }
     match (group.id(), frame.lineage()) {

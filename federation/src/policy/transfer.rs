@@ -16,8 +16,9 @@ const SMALLEST_PART: usize = 4 << 10;
 const LARGEST_PART: usize = 256 << 10;
 /// The largest message that is reassembled.
 const LARGEST_MESSAGE: usize = 8 << 20;
-/// How many incomplete messages are kept per cluster, and for how long.
+/// How many incomplete messages are kept per cluster, with how many bytes in all, and for how long.
 const INCOMPLETE: usize = 16;
+const INCOMPLETE_BYTES: usize = 32 << 20;
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 
 /// Where a part belongs.
@@ -68,7 +69,8 @@ impl Reassembly {
         if message.len() >= part.length {
             return Received::Whole(message);
         }
-        if messages.len() >= INCOMPLETE
+        let bytes = |messages: &BTreeMap<u64, Incomplete>| messages.values().map(|(held, _)| held.len()).sum::<usize>();
+        while (messages.len() >= INCOMPLETE || bytes(messages) + message.len() > INCOMPLETE_BYTES)
             && let Some(oldest) = messages.iter().min_by_key(|(_, (_, at))| *at).map(|(hash, _)| *hash)
         {
             messages.remove(&oldest);
@@ -103,5 +105,9 @@ mod tests {
             parts.add(&from, Part { message, length: 2, offset: 0 }, b"a");
         }
         assert_eq!(parts.0.lock()[&from].len(), INCOMPLETE);
+        for message in 100..110 {
+            parts.add(&from, Part { message, length: LARGEST_MESSAGE, offset: 0 }, &vec![0; 4 << 20]);
+        }
+        assert_eq!(parts.0.lock()[&from].values().map(|(held, _)| held.len()).sum::<usize>(), INCOMPLETE_BYTES);
     }
 }

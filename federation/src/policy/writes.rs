@@ -123,7 +123,9 @@ impl Seat {
         };
         let call = async {
             if leader == instance.context.own.as_str() {
-                timeout(limit, server::handle(&instance, request)).await.map_err(|_| unreachable("no reply in time"))
+                timeout(limit, server::handle(&instance, &instance.context.own, request))
+                    .await
+                    .map_err(|_| unreachable("no reply in time"))
             } else {
                 instance.caller.call(leader, request, limit).await
             }

@@ -1,7 +1,7 @@
 //! A control plane's certificate, key and CA, from PEM files: checked when they are read, and read again when they are
 //! renewed. What does not fit is refused whole, and what was in force stays.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
 
-use super::current::{Current, OurCertificate, TheirCertificates};
+use super::current::{Callers, Current, OurCertificate, TheirCertificates};
 use super::material::{Bytes, Material};
 use super::{ClientCertificates, HTTP2, verify};
 use crate::identity::{IdentityError, SpiffeId};
@@ -75,6 +75,7 @@ pub struct CertificateStatus {
 #[derive(Debug)]
 pub struct Credentials {
     files: CredentialFiles,
+    client_ca: Option<PathBuf>,
     id: SpiffeId,
     current: Current,
     status: watch::Sender<CertificateStatus>,
@@ -83,9 +84,16 @@ pub struct Credentials {
 impl Credentials {
     /// Reads and checks the files.
     pub fn from_files(files: &CredentialFiles) -> Result<Self, CredentialsError> {
-        let material = Material::check(Bytes::read(files)?, files)?;
+        Self::with_client_ca(files, None)
+    }
+
+    /// Like [`Self::from_files`]. With `client_ca`, only the CAs in that file are trusted for xDS clients, and those of
+    /// `files` only for control planes.
+    pub fn with_client_ca(files: &CredentialFiles, client_ca: Option<&Path>) -> Result<Self, CredentialsError> {
+        let material = Material::check(Bytes::read(files, client_ca)?, files)?;
         Ok(Self {
             files: files.clone(),
+            client_ca: client_ca.map(Path::to_owned),
             id: material.id.clone(),
             status: watch::Sender::new(CertificateStatus { expires: material.expires, error: None }),
             current: Arc::new(RwLock::new(Arc::new(material))),
@@ -96,6 +104,12 @@ impl Credentials {
     #[must_use]
     pub fn id(&self) -> &SpiffeId {
         &self.id
+    }
+
+    /// Whether no CA of xDS clients is also trusted for control planes.
+    #[must_use]
+    pub fn has_separate_client_ca(&self) -> bool {
+        self.current.read().has_separate_client_ca()
     }
 
     /// How it is.
@@ -114,7 +128,7 @@ impl Credentials {
     /// connections that are open stay. Files that do not fit change nothing.
     pub fn reload(&self) -> Result<bool, CredentialsError> {
         let before = self.current.read().clone();
-        let read = Bytes::read(&self.files).and_then(|bytes| {
+        let read = Bytes::read(&self.files, self.client_ca.as_deref()).and_then(|bytes| {
             if bytes == before.bytes {
                 return Ok(before.clone());
             }
@@ -156,20 +170,32 @@ impl Credentials {
         }
     }
 
-    /// The server's side of a port: our certificate, and clients' checked against our CA, both as they are in force at
-    /// each handshake.
+    /// The server's side of the xDS port. Each handshake uses the current certificate and the current CA of clients.
     pub fn server(&self, clients: ClientCertificates) -> Result<Arc<ServerConfig>, CredentialsError> {
-        let verifier = TheirCertificates { current: self.current.clone(), clients };
-        let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        self.server_config(Some(Callers::Clients(clients))).map(Arc::new)
+    }
+
+    /// The same for the peer port, with the CA of control planes.
+    pub(crate) fn peer_server(&self) -> Result<Arc<ServerConfig>, CredentialsError> {
+        self.server_config(Some(Callers::Peers)).map(Arc::new)
+    }
+
+    /// Without `callers`, the port asks for no certificate and speaks HTTP/1.1.
+    pub(super) fn server_config(&self, callers: Option<Callers>) -> Result<ServerConfig, CredentialsError> {
+        let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
-            .map_err(|error| self.unusable(error.to_string()))?
-            .with_client_cert_verifier(Arc::new(verifier))
-            .with_cert_resolver(Arc::new(OurCertificate(self.current.clone())));
-        config.alpn_protocols = vec![HTTP2.to_vec()];
+            .map_err(|error| self.unusable(error.to_string()))?;
+        let current = self.current.clone();
+        let builder = match callers {
+            Some(callers) => builder.with_client_cert_verifier(Arc::new(TheirCertificates { current, callers })),
+            None => builder.with_no_client_auth(),
+        };
+        let mut config = builder.with_cert_resolver(Arc::new(OurCertificate(self.current.clone())));
+        config.alpn_protocols.extend(callers.map(|_| HTTP2.to_vec()));
         // A session that is resumed would pass by the check of its client's certificate.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        Ok(Arc::new(config))
+        Ok(config)
     }
 
     /// The client's side towards one peer: only a certificate for `expected` is taken, whatever its DNS names.

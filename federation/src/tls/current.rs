@@ -31,18 +31,26 @@ impl ResolvesServerCert for OurCertificate {
 #[derive(Debug)]
 pub(super) struct TheirCertificates {
     pub(super) current: Current,
-    pub(super) clients: ClientCertificates,
+    pub(super) callers: Callers,
+}
+
+/// Who connects to a port, which decides the CA.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Callers {
+    Peers,
+    Clients(ClientCertificates),
 }
 
 impl TheirCertificates {
     fn verifier(&self) -> Arc<dyn ClientCertVerifier> {
-        self.current.read().clients.clone()
+        let material = self.current.read();
+        if self.callers == Callers::Peers { material.peers.clone() } else { material.clients.clone() }
     }
 }
 
 impl ClientCertVerifier for TheirCertificates {
     fn client_auth_mandatory(&self) -> bool {
-        self.clients == ClientCertificates::Required
+        self.callers != Callers::Clients(ClientCertificates::Optional)
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {

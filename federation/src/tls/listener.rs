@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use jiff::Timestamp;
 use portolan_topology::names::ClusterName;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
@@ -19,6 +20,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::server::Connected;
 
+use super::material::expiry;
 use super::{PREFACE, Refusal, Refusals};
 use crate::identity::{IdentityError, SpiffeId};
 use crate::net::{BoxStream, Listener};
@@ -101,6 +103,8 @@ pub struct Accepted {
     preface: &'static [u8],
     io: BoxStream,
     peer: Arc<PeerIdentity>,
+    expires: Option<Timestamp>,
+    _held: Option<Box<dyn Send>>,
 }
 
 impl Accepted {
@@ -108,6 +112,17 @@ impl Accepted {
     #[must_use]
     pub fn peer(&self) -> &PeerIdentity {
         &self.peer
+    }
+
+    /// The earliest expiry in the client's certificate chain. `None`: it presented no certificate.
+    #[must_use]
+    pub fn expires(&self) -> Option<Timestamp> {
+        self.expires
+    }
+
+    /// Keeps `value` until the connection closes.
+    pub(crate) fn holding(self, value: impl Send + 'static) -> Self {
+        Self { _held: Some(Box::new(value)), ..self }
     }
 }
 
@@ -267,11 +282,11 @@ async fn give_way(crowded: &Semaphore, grace: Duration) {
 /// Lets a connection in once its client has proved who it is and begun with HTTP/2. `None`: it left before that, as
 /// probes do.
 async fn admit(stream: BoxStream, remote: SocketAddr, rule: &Rule) -> Result<Option<Accepted>, (Refusal, String)> {
-    let (mut stream, peer) = identify(stream, remote, rule).await?;
+    let Some(mut accepted) = identify(stream, remote, rule).await? else { return Ok(None) };
     let mut said = [0; PREFACE.len()];
     let mut read = 0;
     while read < PREFACE.len() {
-        match stream.read(&mut said[read..]).await {
+        match accepted.io.read(&mut said[read..]).await {
             Ok(0) | Err(_) => return Ok(None),
             Ok(more) => read += more,
         }
@@ -279,25 +294,29 @@ async fn admit(stream: BoxStream, remote: SocketAddr, rule: &Rule) -> Result<Opt
             return Err((Refusal::Malformed, "the client does not use HTTP/2".to_owned()));
         }
     }
-    Ok(Some(Accepted { preface: PREFACE, io: stream, peer: Arc::new(peer) }))
+    Ok(Some(accepted))
 }
 
-/// Shakes hands, where the port has TLS: what is to be spoken over, and with whom.
-async fn identify(
-    stream: BoxStream,
-    remote: SocketAddr,
-    rule: &Rule,
-) -> Result<(BoxStream, PeerIdentity), (Refusal, String)> {
+/// Shakes hands, where the port has TLS. `None`: the client closed the connection without an alert, as health checks do.
+async fn identify(stream: BoxStream, remote: SocketAddr, rule: &Rule) -> Result<Option<Accepted>, (Refusal, String)> {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    let accepted = |io: BoxStream, peer, expires| {
+        Ok(Some(Accepted { preface: PREFACE, io, peer: Arc::new(peer), expires, _held: None }))
+    };
     let (tls, trust_domain, peers_only) = match rule {
-        Rule::Plain => return Ok((stream, PeerIdentity { remote, spiffe: None, cluster: None })),
+        Rule::Plain => return accepted(stream, PeerIdentity { remote, spiffe: None, cluster: None }, None),
         Rule::Peers { tls, trust_domain } => (tls, trust_domain, true),
         Rule::Clients { tls, trust_domain } => (tls, trust_domain, false),
     };
-    let stream = TlsAcceptor::from(tls.clone())
-        .accept(stream)
-        .await
-        .map_err(|error| (Refusal::Handshake, format!("the TLS handshake failed: {error}")))?;
-    let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+    let stream = match TlsAcceptor::from(tls.clone()).accept(stream).await {
+        Ok(stream) => stream,
+        Err(error) if matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe) => {
+            return Ok(None);
+        }
+        Err(error) => return Err((Refusal::Handshake, format!("the TLS handshake failed: {error}"))),
+    };
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    let (certificate, expires) = (chain.first(), chain.iter().filter_map(expiry).min());
     let spiffe = match certificate.map(|certificate| SpiffeId::of_certificate(certificate)) {
         Some(Ok(id)) => Some(id),
         // A client may have a certificate that names it in another way.
@@ -315,5 +334,5 @@ async fn identify(
         };
         return Err((Refusal::Identity, why));
     }
-    Ok((Box::new(stream), PeerIdentity { remote, spiffe, cluster }))
+    accepted(Box::new(stream), PeerIdentity { remote, spiffe, cluster }, expires)
 }

@@ -21,17 +21,19 @@ pub(super) struct Bytes {
     cert: Vec<u8>,
     key: Vec<u8>,
     ca: Vec<u8>,
+    client_ca: Option<(PathBuf, Vec<u8>)>,
 }
 
 impl Bytes {
-    pub(super) fn read(files: &CredentialFiles) -> Result<Self, CredentialsError> {
+    pub(super) fn read(files: &CredentialFiles, client_ca: Option<&Path>) -> Result<Self, CredentialsError> {
         let read = |file: &PathBuf, expected| {
             std::fs::read(file).map_err(|error| unreadable(file, expected, error.to_string()))
         };
         Ok(Self {
             cert: read(&files.cert, "a certificate")?,
             key: read(&files.key, "a private key")?,
-            ca: read(&files.ca, "a CA certificate")?,
+            ca: read_ca(&files.ca)?,
+            client_ca: client_ca.map(|file| read_ca(file).map(|pem| (file.to_owned(), pem))).transpose()?,
         })
     }
 }
@@ -44,7 +46,9 @@ pub(super) struct Material {
     pub(super) key: PrivateKeyDer<'static>,
     /// Chain and key, as a server presents them.
     pub(super) certified: Arc<CertifiedKey>,
-    /// The check of clients' certificates against `roots`.
+    /// Checks control planes' certificates against `roots`.
+    pub(super) peers: Arc<dyn ClientCertVerifier>,
+    /// Checks xDS clients' certificates, against their own CA if there is one.
     pub(super) clients: Arc<dyn ClientCertVerifier>,
     pub(super) id: SpiffeId,
     /// When the certificate expires.
@@ -58,11 +62,7 @@ impl Material {
         let chain = certificates(&bytes.cert, &files.cert, "a certificate")?;
         let key = PrivateKeyDer::from_pem_slice(&bytes.key)
             .map_err(|error| unreadable(&files.key, "a private key", error.to_string()))?;
-        let mut roots = RootCertStore::empty();
-        for certificate in certificates(&bytes.ca, &files.ca, "a CA certificate")? {
-            roots.add(certificate).map_err(|error| unreadable(&files.ca, "a CA certificate", error.to_string()))?;
-        }
-        let roots = Arc::new(roots);
+        let roots = roots(&bytes.ca, &files.ca)?;
         let identity = |source| CredentialsError::Identity { file: files.cert.clone(), source };
         let leaf = chain.first().ok_or_else(|| identity(IdentityError::MalformedCertificate))?;
         let id = SpiffeId::of_certificate(leaf).map_err(identity)?;
@@ -70,11 +70,35 @@ impl Material {
         // Whether the key fits the certificate shows only when they are put together.
         let certified = CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider)
             .map_err(|error| unusable(error.to_string()))?;
-        let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider)
-            .build()
-            .map_err(|error| unusable(error.to_string()))?;
-        Ok(Self { bytes, roots, chain, key, certified: Arc::new(certified), clients, id, expires })
+        let verifier = |roots| {
+            let builder = WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
+            builder.build().map_err(|error| unusable(error.to_string()))
+        };
+        let peers = verifier(roots.clone())?;
+        let clients = match &bytes.client_ca {
+            Some((file, pem)) => verifier(self::roots(pem, file)?)?,
+            None => peers.clone(),
+        };
+        Ok(Self { bytes, roots, chain, key, certified: Arc::new(certified), peers, clients, id, expires })
     }
+
+    /// Whether xDS clients have their own CAs, none of which can also issue a control plane's certificate.
+    pub(super) fn has_separate_client_ca(&self) -> bool {
+        let clients = self.bytes.client_ca.as_ref().and_then(|(file, pem)| roots(pem, file).ok());
+        clients.is_some_and(|clients| !clients.roots.iter().any(|root| self.roots.roots.contains(root)))
+    }
+}
+
+pub(super) fn read_ca(file: &Path) -> Result<Vec<u8>, CredentialsError> {
+    std::fs::read(file).map_err(|error| unreadable(file, "a CA certificate", error.to_string()))
+}
+
+pub(super) fn roots(pem: &[u8], file: &Path) -> Result<Arc<RootCertStore>, CredentialsError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in certificates(pem, file, "a CA certificate")? {
+        roots.add(certificate).map_err(|error| unreadable(file, "a CA certificate", error.to_string()))?;
+    }
+    Ok(Arc::new(roots))
 }
 
 /// Whether a certificate chain and a private key, both PEM, can be presented together; otherwise why not.
@@ -97,7 +121,7 @@ impl std::fmt::Debug for Material {
     }
 }
 
-fn expiry(certificate: &CertificateDer<'_>) -> Option<Timestamp> {
+pub(super) fn expiry(certificate: &CertificateDer<'_>) -> Option<Timestamp> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     Timestamp::from_second(parsed.validity().not_after.timestamp()).ok()
 }

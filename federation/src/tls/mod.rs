@@ -4,6 +4,7 @@
 
 mod credentials;
 mod current;
+pub mod https;
 mod listener;
 mod material;
 mod refusals;
@@ -12,9 +13,12 @@ mod tests;
 mod verify;
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use rustls::{CertificateError, ClientConfig, OtherError};
 use rustls_pki_types::ServerName;
 use tokio_rustls::TlsConnector;
@@ -28,6 +32,11 @@ use crate::net::{BoxStream, Net};
 
 /// How long dialling somebody may take, the handshake included, before it is given up.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a connection attempt may take before another starts beside it.
+const NEXT_ATTEMPT: Duration = Duration::from_millis(500);
+/// The fewest attempts of a dial that gets no answer.
+const ATTEMPTS: usize = 4;
 
 /// The one protocol that every TLS port speaks.
 const HTTP2: &[u8] = b"h2";
@@ -45,16 +54,45 @@ pub enum ClientCertificates {
 }
 
 /// Dials `address` and finishes the handshake, within [`HANDSHAKE_TIMEOUT`] for both.
+///
+/// A name or a virtual IP can lead to dead pods. So while no attempt is answered, others start beside it: to each address of
+/// the name, and then to the same ones again. The first finished handshake wins.
 pub async fn dial(net: &dyn Net, config: Arc<ClientConfig>, address: &str) -> io::Result<BoxStream> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     let name = ServerName::try_from(host).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-    let handshake = async {
-        let stream = net.dial(address).await?;
-        let stream = TlsConnector::from(config).connect(name, stream).await.map_err(in_words)?;
-        Ok(Box::new(stream) as BoxStream)
+    let (config, name) = (&config, &name);
+    let attempt = |target: String| async move {
+        let stream = net.dial(&target).await?;
+        let stream = TlsConnector::from(config.clone()).connect(name.clone(), stream).await.map_err(in_words)?;
+        Ok::<BoxStream, io::Error>(Box::new(stream))
     };
-    tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await?
+    let race = async {
+        let targets: Vec<String> = match net.resolve(address).await {
+            Ok(resolved) if resolved.len() > 1 => resolved.iter().map(ToString::to_string).collect(),
+            // If the name does not resolve, the dial reports why.
+            _ => vec![address.to_owned()],
+        };
+        let mut attempts = FuturesUnordered::new();
+        let mut started = 0;
+        loop {
+            attempts.push(attempt(targets[started % targets.len()].clone()));
+            started += 1;
+            let mut next = pin!(tokio::time::sleep(NEXT_ATTEMPT));
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(result) = attempts.next() => match result {
+                        Err(_) if started < targets.len() => break,
+                        Err(_) if !attempts.is_empty() => {}
+                        result => return result,
+                    },
+                    () = &mut next, if started < targets.len().max(ATTEMPTS) => break,
+                }
+            }
+        }
+    };
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, race).await?
 }
 
 /// What our own verifier says of a certificate, which rustls would show as a debug print.

@@ -13,6 +13,9 @@ const LOG_EVERY: Duration = Duration::from_secs(60);
 /// How many peers' last log lines are remembered; a flood of strange addresses must not fill memory.
 const REMEMBERED: usize = 1024;
 
+/// The label of a refusal for an exceeded budget.
+const BUDGET: &str = "budget";
+
 /// Why a connection or a message was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Refusal {
@@ -55,7 +58,8 @@ pub struct Refusals {
 #[derive(Debug, Default)]
 struct State {
     counts: BTreeMap<Refusal, u64>,
-    logged: HashMap<(IpAddr, Refusal), Instant>,
+    over_budget: u64,
+    logged: HashMap<(IpAddr, &'static str), Instant>,
 }
 
 impl Refusals {
@@ -67,24 +71,34 @@ impl Refusals {
 
     /// Counts a refusal of `peer`, and logs it if that was not done within the last minute. Returns whether it did.
     pub fn refuse(&self, peer: IpAddr, refusal: Refusal, why: &dyn fmt::Display) -> bool {
+        *self.state.lock().counts.entry(refusal).or_default() += 1;
+        self.log(peer, refusal.label(), why)
+    }
+
+    /// Like [`Self::refuse`], for a peer or client that exceeds a budget.
+    pub fn over_budget(&self, peer: IpAddr, why: &dyn fmt::Display) -> bool {
+        self.state.lock().over_budget += 1;
+        self.log(peer, BUDGET, why)
+    }
+
+    fn log(&self, peer: IpAddr, reason: &'static str, why: &dyn fmt::Display) -> bool {
         let now = Instant::now();
         let log = {
             let mut state = self.state.lock();
-            *state.counts.entry(refusal).or_default() += 1;
             if state.logged.len() >= REMEMBERED {
                 state.logged.retain(|_, at| now.duration_since(*at) < LOG_EVERY);
             }
-            match state.logged.get(&(peer, refusal)) {
+            match state.logged.get(&(peer, reason)) {
                 Some(at) if now.duration_since(*at) < LOG_EVERY => false,
                 _ if state.logged.len() >= REMEMBERED => false,
                 _ => {
-                    state.logged.insert((peer, refusal), now);
+                    state.logged.insert((peer, reason), now);
                     true
                 }
             }
         };
         if log {
-            tracing::warn!(port = self.port, %peer, reason = refusal.label(), "refused: {why}");
+            tracing::warn!(port = self.port, %peer, reason, "refused: {why}");
         }
         log
     }
@@ -93,6 +107,14 @@ impl Refusals {
     #[must_use]
     pub fn counts(&self) -> BTreeMap<Refusal, u64> {
         self.state.lock().counts.clone()
+    }
+
+    /// Like [`Self::counts`], by metric label and with exceeded budgets.
+    #[must_use]
+    pub fn labeled_counts(&self) -> Vec<(&'static str, u64)> {
+        let state = self.state.lock();
+        let budget = (state.over_budget > 0).then_some((BUDGET, state.over_budget));
+        state.counts.iter().map(|(refusal, count)| (refusal.label(), *count)).chain(budget).collect()
     }
 }
 

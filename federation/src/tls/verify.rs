@@ -17,12 +17,17 @@ use crate::identity::{IdentityError, SpiffeId};
 pub(super) struct OnlyThisPeer {
     roots: Arc<RootCertStore>,
     provider: Arc<CryptoProvider>,
-    expected: SpiffeId,
+    /// `None`: any control plane.
+    expected: Option<SpiffeId>,
 }
 
 impl OnlyThisPeer {
     pub(super) fn new(roots: Arc<RootCertStore>, provider: Arc<CryptoProvider>, expected: SpiffeId) -> Self {
-        Self { roots, provider, expected }
+        Self { roots, provider, expected: Some(expected) }
+    }
+
+    pub(super) fn any_cluster(roots: Arc<RootCertStore>, provider: Arc<CryptoProvider>) -> Self {
+        Self { roots, provider, expected: None }
     }
 }
 
@@ -41,10 +46,14 @@ impl ServerCertVerifier for OnlyThisPeer {
         let refused =
             |error: IdentityError| Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(error))));
         let found = SpiffeId::of_certificate(certificate).map_err(refused)?;
-        if found == self.expected {
-            Ok(ServerCertVerified::assertion())
-        } else {
-            Err(refused(IdentityError::Other { found, expected: self.expected.clone() }))
+        match &self.expected {
+            Some(expected) if found != *expected => {
+                Err(refused(IdentityError::Other { found, expected: expected.clone() }))
+            }
+            None if found.cluster(found.trust_domain()).is_none() => {
+                Err(refused(IdentityError::NotACluster { trust_domain: found.trust_domain().to_owned(), found }))
+            }
+            _ => Ok(ServerCertVerified::assertion()),
         }
     }
 
