@@ -2,8 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
+use portolan_federation::Federation;
 use tokio::sync::watch;
+
+/// How long readiness waits for the publisher. It covers an election, and a negative answer in the cluster DNS's cache.
+const CATCH_UP: Duration = Duration::from_secs(35);
 
 /// What must be done before clients may be sent here.
 #[derive(Debug, Clone)]
@@ -29,6 +34,21 @@ impl Readiness {
             left.insert(name);
         });
         Task { name, left: self.left.clone() }
+    }
+
+    /// Keeps one of several replicas unready until it has caught up with the publisher. Without a publisher, old endpoints
+    /// are better than no replica, so the wait is limited.
+    pub(crate) fn wait_for_publisher(&self, federation: &Federation) {
+        if federation.nodes().len() < 2 {
+            return;
+        }
+        let (task, caught_up) = (self.task("replicas: waiting for the publisher"), federation.caught_up());
+        tokio::spawn(async move {
+            if tokio::time::timeout(CATCH_UP, caught_up).await.is_err() {
+                tracing::warn!("not caught up with the publisher after {CATCH_UP:?}; serving the stored remote state");
+            }
+            drop(task);
+        });
     }
 
     /// The tasks that are not done, by name.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
-use axum::http::HeaderMap;
 use axum::routing::{delete, post};
 use axum::{Json, Router};
 use serde_json::{Value, json};
@@ -20,19 +19,19 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
 async fn begin(
     State(admin): State<Arc<Admin>>,
     Query(options): Query<WriteOptions>,
-    headers: HeaderMap,
+    writer: Writer,
     body: Bytes,
 ) -> Result<Json<Written>, Refusal> {
-    admin.policy.drain(&body, &options, Writer::of(&headers)).await.map(Json)
+    admin.policy.drain(&body, &options, writer).await.map(Json)
 }
 
 async fn end(
     State(admin): State<Arc<Admin>>,
     Path(scope): Path<String>,
     Query(options): Query<WriteOptions>,
-    headers: HeaderMap,
+    writer: Writer,
 ) -> Result<Json<Value>, Refusal> {
-    let ended = admin.policy.undrain(&scope, &options, Writer::of(&headers)).await;
+    let ended = admin.policy.undrain(&scope, &options, writer).await;
     // Neither kind of drain ends the other.
     let drains = |scope| admin.own_overrides().iter().any(|local| local.spec.is_drain_of(&scope));
     let note = scope.parse().is_ok_and(drains).then(|| {

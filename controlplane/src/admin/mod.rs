@@ -3,6 +3,7 @@
 //! The admin port serves every route, including writes. The metrics port serves only health and metrics. Handlers report
 //! the state of the catalog, the federation and the xDS server, and pass writes to the policy service.
 
+mod access;
 mod api;
 mod drain;
 mod health;
@@ -14,6 +15,7 @@ mod policy;
 mod recovery;
 mod refusal;
 mod show;
+mod tokens;
 mod voters;
 pub(crate) mod words;
 
@@ -42,6 +44,7 @@ use crate::source::Source;
 use crate::topology_file::TopologyStatus;
 use crate::xds::server::XdsServer;
 
+pub use access::AdminAccess;
 pub(crate) use health::health_router;
 
 /// Everything that can be asked about.

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
-use axum::http::HeaderMap;
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
 use clap::ValueEnum as _;
@@ -72,11 +71,11 @@ async fn list(State(admin): State<Arc<Admin>>) -> Json<Value> {
 async fn drain(
     State(admin): State<Arc<Admin>>,
     Query(options): Query<BeginOptions>,
-    headers: HeaderMap,
+    writer: Writer,
     body: Bytes,
 ) -> Result<Json<Changed>, Refusal> {
     let active = admin.overrides.active().borrow().clone();
-    let (spec, warnings) = admin.policy.local_drain(&body, Writer::of(&headers).by, &active)?;
+    let (spec, warnings) = admin.policy.local_drain(&body, writer.by, &active)?;
     admin.begin_override(spec, &options, warnings).await
 }
 
@@ -93,7 +92,7 @@ async fn suspend(
     State(admin): State<Arc<Admin>>,
     Path(mechanism): Path<String>,
     Query(options): Query<BeginOptions>,
-    headers: HeaderMap,
+    writer: Writer,
     body: Bytes,
 ) -> Result<Json<Changed>, Refusal> {
     let mechanism = parse_mechanism(&mechanism)?;
@@ -106,7 +105,7 @@ async fn suspend(
         effect: Effect::Suspension { mechanism },
         services: Vec::from_iter(service),
         reason: reason.trim().to_owned(),
-        by: Writer::of(&headers).by,
+        by: writer.by,
         at: Timestamp::now(),
     };
     admin.begin_override(spec, &options, Vec::new()).await

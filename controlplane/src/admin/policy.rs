@@ -1,10 +1,12 @@
 //! HTTP handlers for policy objects and their history. docs/reference/admin-api.md lists the routes.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, Path, Query, State};
+use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, Query, State};
 use axum::http::HeaderMap;
+use axum::http::request::Parts;
 use axum::routing::get;
 use axum::{Json, Router};
 use portolan_federation::policy::{Change, PolicyChange};
@@ -14,6 +16,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Admin;
+use super::access::TokenName;
 use crate::policy::{Refusal, WriteOptions, Writer, Written};
 
 /// The longest name of a person that is kept.
@@ -66,36 +69,38 @@ async fn one(
 async fn apply(
     State(admin): State<Arc<Admin>>,
     Query(options): Query<WriteOptions>,
-    headers: HeaderMap,
+    writer: Writer,
     body: Bytes,
 ) -> Result<Json<Written>, Refusal> {
-    admin.policy.apply(&body, &options, Writer::of(&headers)).await.map(Json)
+    admin.policy.apply(&body, &options, writer).await.map(Json)
 }
 
 async fn delete(
     State(admin): State<Arc<Admin>>,
     Path(key): Path<String>,
     Query(options): Query<WriteOptions>,
-    headers: HeaderMap,
+    writer: Writer,
 ) -> Result<Json<Written>, Refusal> {
-    admin.policy.write(PolicyChange::Delete(vec![key]), &options, Writer::of(&headers)).await.map(Json)
+    admin.policy.write(PolicyChange::Delete(vec![key]), &options, writer).await.map(Json)
 }
 
 async fn history(State(admin): State<Arc<Admin>>, Query(options): Query<HistoryOptions>) -> Json<Value> {
     let shown = |change: &Extended<Change>| {
         let Change { revision, key, by, at, object } = &change.base;
         let object = object.as_ref().map(|object| change.extend(object).to_json());
-        json!({"revision": revision, "key": key, "by": by, "at": at, "object": object})
+        json!({"revision": revision, "key": key, "by": by, "verified": change.verified, "at": at, "object": object})
     };
     let machine = admin.policy.raft().machine();
     let changes = machine.extended_history().filter(|change| options.key.as_ref().is_none_or(|key| change.key == *key));
     Json(json!({"changes": changes.map(shown).collect::<Vec<_>>()}))
 }
 
-impl Writer {
-    /// People, through the admin interface.
-    pub(super) fn of(headers: &HeaderMap) -> Self {
-        Self { owner: Owner::Admin, by: user(headers) }
+impl<S: Sync> FromRequestParts<S> for Writer {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        let token = request.extensions.get().map(|TokenName(name)| name.clone());
+        Ok(Self { owner: Owner::Admin, by: user(&request.headers), token })
     }
 }
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Query, State};
-use axum::http::HeaderMap;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use portolan_federation::policy::Recovery;
@@ -52,16 +51,16 @@ async fn backup(
 async fn restore(
     State(admin): State<Arc<Admin>>,
     Query(options): Query<RecoveryOptions>,
-    headers: HeaderMap,
+    writer: Writer,
     body: Bytes,
 ) -> Result<Json<Recovery>, Refusal> {
-    admin.policy.recover(Some(&body), &options.into(), &Writer::of(&headers)).await.map(Json)
+    admin.policy.recover(Some(&body), &options.into(), &writer).await.map(Json)
 }
 
 async fn recover(
     State(admin): State<Arc<Admin>>,
     Query(options): Query<RecoveryOptions>,
-    headers: HeaderMap,
+    writer: Writer,
 ) -> Result<Json<Recovery>, Refusal> {
-    admin.policy.recover(None, &options.into(), &Writer::of(&headers)).await.map(Json)
+    admin.policy.recover(None, &options.into(), &writer).await.map(Json)
 }

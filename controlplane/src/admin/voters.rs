@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::http::HeaderMap;
 use axum::routing::get;
 use axum::{Json, Router};
 use portolan_federation::policy::VotersChanged;
@@ -24,6 +23,6 @@ async fn show(State(admin): State<Arc<Admin>>) -> Json<Voters> {
     Json(Voters { voters: standing.voters, marked: marked(&topology), trouble })
 }
 
-async fn as_topology(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> Result<Json<VotersChanged>, Refusal> {
-    admin.policy.set_voters_from_topology(&Writer::of(&headers)).await.map(Json)
+async fn as_topology(State(admin): State<Arc<Admin>>, writer: Writer) -> Result<Json<VotersChanged>, Refusal> {
+    admin.policy.set_voters_from_topology(&writer).await.map(Json)
 }

@@ -1,6 +1,7 @@
 //! Asks a control plane over its admin port: what every command does that reads or writes.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -10,10 +11,13 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
+use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use portolan_federation::net::{BoxStream, Net as _, TokioNet};
+use portolan_federation::tls::https;
 use portolan_topology::address::HostPort;
+use portolan_topology::document;
 use serde_json::Value;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -38,6 +42,40 @@ struct Named {
     address: Option<String>,
     #[command(flatten)]
     cluster: InCluster,
+    #[command(flatten)]
+    login: Login,
+}
+
+#[derive(Debug, Clone, Default, Args)]
+struct Login {
+    /// A file with the bearer token, for a control plane with --admin-tokens
+    #[arg(long, env = "PORTOLAN_ADMIN_TOKEN_FILE", value_name = "FILE")]
+    admin_token_file: Option<PathBuf>,
+    /// Connect over TLS and verify the control plane with this CA (PEM), for a control plane with --admin-tls
+    #[arg(long, env = "PORTOLAN_ADMIN_CA", value_name = "FILE")]
+    admin_ca: Option<PathBuf>,
+}
+
+impl Login {
+    /// Starts TLS and adds the token, where they are asked for.
+    async fn apply(
+        &self,
+        stream: BoxStream,
+        request: &mut Request<Full<Bytes>>,
+        at: &str,
+    ) -> anyhow::Result<BoxStream> {
+        if let Some(file) = &self.admin_token_file {
+            let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+            let text = document::decode("", &bytes).unwrap_or_default();
+            let token = Some(text.trim()).filter(|token| token.split_whitespace().count() == 1);
+            let value = token.and_then(|token| HeaderValue::try_from(format!("Bearer {token}")).ok());
+            let value = value.with_context(|| format!("{}: expected one token and nothing else", file.display()))?;
+            request.headers_mut().insert(AUTHORIZATION, value);
+        }
+        let Some(ca) = &self.admin_ca else { return Ok(stream) };
+        let failed = || format!("{at}: cannot start TLS; check --admin-ca, and that the control plane has --admin-tls");
+        https::connect(stream, ca).await.with_context(failed)
+    }
 }
 
 /// The control plane that is asked.
@@ -51,11 +89,12 @@ pub(super) struct At {
     pub(super) in_cluster: bool,
     /// The flags that selected it, to repeat in a suggested command.
     flags: String,
+    login: Login,
 }
 
 impl FromArgMatches for At {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let Named { address, cluster } = Named::from_arg_matches(matches)?;
+        let Named { address, cluster, login } = Named::from_arg_matches(matches)?;
         // A flag counts more than a variable, so that what somebody types goes where it says, whatever is exported.
         let (by_address, by_cluster) = (matches.value_source("address"), InCluster::named_by(matches));
         if by_address.is_some() && by_address == by_cluster {
@@ -65,10 +104,13 @@ impl FromArgMatches for At {
         }
         let flag = |id: &str| {
             let typed = matches.value_source(id) == Some(ValueSource::CommandLine);
-            Some(shell_flag(id, &matches.get_raw(id).filter(|_| typed)?.next()?.to_string_lossy()))
+            Some(shell_flag(&id.replace('_', "-"), &matches.get_raw(id).filter(|_| typed)?.next()?.to_string_lossy()))
         };
-        let flags = ["address", "context", "namespace", "kubeconfig", "pod"].into_iter().filter_map(flag).collect();
-        Ok(Self { address, cluster, in_cluster: by_cluster > by_address, flags })
+        let flags = ["address", "context", "namespace", "kubeconfig", "pod", "admin_token_file", "admin_ca"]
+            .into_iter()
+            .filter_map(flag)
+            .collect();
+        Ok(Self { address, cluster, in_cluster: by_cluster > by_address, flags, login })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -164,7 +206,7 @@ impl At {
 
     async fn send(&self, request: Request<Full<Bytes>>) -> anyhow::Result<Value> {
         if self.in_cluster {
-            return over_forward(self.cluster.open().await?, request, &self.to_string()).await;
+            return forwarded(self.cluster.open().await?, &self.login, request, &self.to_string()).await;
         }
         let at = self.direct();
         let stream = TokioNet.dial(at).await.with_context(|| {
@@ -173,7 +215,12 @@ impl At {
                  Kubernetes namespace with -n"
             )
         })?;
-        over(stream, request, at).await
+        over(stream, &self.login, request, at).await
+    }
+
+    /// Reads `path` of the pod `at`, over a port-forward to it.
+    pub(super) async fn get_over(&self, forward: Forwarded, path: &str, at: &str) -> anyhow::Result<Value> {
+        forwarded(forward, &self.login, request(Method::GET, path, Parameters::default(), Bytes::new())?, at).await
     }
 }
 
@@ -195,14 +242,20 @@ pub(super) fn request(
     Ok(request)
 }
 
+/// Like [`At::get_over`], without a token or TLS.
+pub(super) async fn over_forward(forward: Forwarded, request: Request<Full<Bytes>>, at: &str) -> anyhow::Result<Value> {
+    forwarded(forward, &Login::default(), request, at).await
+}
+
 /// Asks over a port-forward; what the kubelet says of one that broke is the reason.
-pub(super) async fn over_forward(
-    forwarded: Forwarded,
+async fn forwarded(
+    forward: Forwarded,
+    login: &Login,
     request: Request<Full<Bytes>>,
     at: &str,
 ) -> anyhow::Result<Value> {
-    let Forwarded { stream, trouble } = forwarded;
-    match over(stream, request, at).await {
+    let Forwarded { stream, trouble } = forward;
+    match over(stream, login, request, at).await {
         Err(error) if error.is::<NoResponse>() => match tokio::time::timeout(LAST_WORDS, trouble).await {
             Ok(Some(why)) => Err(NoResponse::Forward { at: at.to_owned(), why: why.trim().to_owned() }.into()),
             _ => Err(error),
@@ -228,11 +281,18 @@ enum NoResponse {
 struct Suggestion(String);
 
 /// Asks over a connection to an admin port.
-async fn over(stream: BoxStream, request: Request<Full<Bytes>>, at: &str) -> anyhow::Result<Value> {
+async fn over(stream: BoxStream, login: &Login, mut request: Request<Full<Bytes>>, at: &str) -> anyhow::Result<Value> {
+    let stream = login.apply(stream, &mut request, at).await?;
     let broken = |source| NoResponse::Broken { at: at.to_owned(), source };
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
     let driver = AbortOnDropHandle::new(tokio::spawn(connection));
-    let response = sender.send_request(request).await.map_err(broken)?;
+    let response = match sender.send_request(request).await {
+        // A TLS port answers plaintext with an alert.
+        Err(error) if error.is_parse() => bail!(
+            "{at}: the response is not HTTP; check that this is the admin port, and add --admin-ca if it has --admin-tls"
+        ),
+        response => response.map_err(broken)?,
+    };
     let status = response.status();
     let body = response.into_body().collect().await.map_err(broken)?.to_bytes();
     drop(driver);

@@ -45,7 +45,8 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct Apply {
-    /// A YAML or JSON file; `-` reads standard input
+    /// A YAML or JSON file of at most 32 MiB and 200 levels of nesting, whose objects have at most 2 MiB as JSON; `-` reads
+    /// standard input
     #[arg(short, long, value_name = "FILE|-")]
     file: String,
     #[command(flatten)]

@@ -57,7 +57,7 @@ impl Backup {
         }
         let json = format!("{backup}\n");
         if self.file == Path::new("-") {
-            return Ok(io::stdout().write_all(json.as_bytes()).context("cannot write to standard output")?);
+            return Ok(output::try_print(&json).context("cannot write to standard output")?);
         }
         save(&self.file, json.as_bytes()).with_context(|| format!("cannot write {}", self.file.display()))?;
         let set = &backup["policy"]["set"];
@@ -111,7 +111,7 @@ fn confirm(plan: &str) -> Result<(), Failure> {
             "{plan}Nothing was changed. Standard input is not a terminal: add --yes to confirm"
         )));
     }
-    write!(io::stderr(), "{plan}Type `yes` to continue: ")?;
+    output::prompt(&format!("{plan}Type `yes` to continue: "))?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
     if answer.trim().eq_ignore_ascii_case("yes") {

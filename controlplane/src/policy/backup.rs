@@ -1,10 +1,10 @@
 //! Backups of policy, and recovery of the Raft group from a backup or from this cluster's log.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use jiff::Timestamp;
 use portolan_federation::policy::{Change, Machine, Recovery};
+use portolan_topology::document::decode;
 use portolan_topology::policy::document::parse;
 use portolan_topology::policy::{Extended, PolicySet};
 use portolan_topology::topology::API_VERSION;
@@ -69,6 +69,7 @@ impl PolicyService {
         options: &WriteOptions,
         writer: &Writer,
     ) -> Result<Recovery, Refusal> {
+        self.check_writer()?;
         let file = options.file.as_deref().unwrap_or("body");
         let backup = body.map(read).transpose().map_err(|error| Refusal::invalid(format!("{file}: {error}")))?;
         let recovery = self.raft().recover(backup, options.dry_run).await?;
@@ -83,7 +84,8 @@ impl PolicyService {
 /// Parses and validates a backup file.
 fn read(bytes: &[u8]) -> Result<Arc<Machine>, String> {
     let invalid = |error| format!("not a complete policy backup ({error}); `portolan policy backup` writes one");
-    let backup: Backup = serde_json::from_str(&text(bytes)).map_err(invalid)?;
+    let text = decode("backup", bytes).map_err(|errors| without_places(&errors).to_string())?;
+    let backup: Backup = serde_json::from_str(&text).map_err(invalid)?;
     if (backup.api_version.as_str(), backup.kind.as_str()) != (API_VERSION, KIND) {
         return Err(format!("expected apiVersion {API_VERSION} and kind {KIND}; was it taken with a newer version?"));
     }
@@ -103,18 +105,6 @@ fn read(bytes: &[u8]) -> Result<Arc<Machine>, String> {
         return Err(format!("it has fields of {key:?}, but not that object; use an unmodified backup"));
     }
     Ok(backup.policy)
-}
-
-/// Decodes UTF-8, or the UTF-16 that a redirection in PowerShell writes.
-fn text(bytes: &[u8]) -> Cow<'_, str> {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        Cow::Owned(String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()))
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest),
-    }
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ impl PolicyService {
     pub(crate) async fn write_for_kubernetes(&self, change: Extended<PolicyChange>) -> Result<(), Refusal> {
         let owner = Owner::Kubernetes(self.cluster.clone());
         let by = owner.to_string();
-        let writer = || Writer { owner: owner.clone(), by: by.clone() };
+        let writer = || Writer { owner: owner.clone(), by: by.clone(), token: None };
         // An object that another owns is looked at again every few seconds: that must not load the Raft leader.
         let foretold = WriteOptions { dry_run: true, ..WriteOptions::default() };
         self.write(change.clone(), &foretold, writer()).await?;

@@ -18,6 +18,7 @@ use portolan_topology::names::ClusterName;
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
 
+use self::refusal::Class;
 pub(crate) use self::refusal::Refusal;
 use self::status::Known;
 pub(crate) use self::write::{WriteOptions, Writer, Written};
@@ -38,6 +39,22 @@ impl PolicyService {
     /// The replicated store.
     pub(crate) fn raft(&self) -> &Policy {
         self.federation.policy()
+    }
+
+    /// Refuses unless the topology lets this cluster change policy. The Raft leader checks that, too.
+    fn check_writer(&self) -> Result<(), Refusal> {
+        let extension = self.federation.topology_extension();
+        if extension.may_write_policy(&self.cluster) {
+            return Ok(());
+        }
+        let writers: Vec<String> = extension.policy_writers.iter().flatten().map(ToString::to_string).collect();
+        let error = format!(
+            "cluster {} may not change policy: the topology does not mark it `writer: true`. Nothing was written. Send the \
+             request to {}",
+            self.cluster,
+            writers.join(" or ")
+        );
+        Err(Refusal::new(Class::Forbidden, "NotWriter", error).with("clusters", writers))
     }
 
     /// Reads what this node has applied.

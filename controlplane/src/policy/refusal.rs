@@ -18,13 +18,15 @@ pub(crate) struct Refusal {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Class {
     Invalid,
+    Unauthenticated,
+    Forbidden,
     NotFound,
     Conflict,
     Unavailable,
 }
 
 impl Refusal {
-    fn new(class: Class, reason: &'static str, error: impl ToString) -> Self {
+    pub(crate) fn new(class: Class, reason: &'static str, error: impl ToString) -> Self {
         Self { class, reason, error: error.to_string(), details: Vec::new() }
     }
 

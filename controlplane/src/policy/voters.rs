@@ -11,6 +11,7 @@ use super::{PolicyService, Refusal, Writer};
 impl PolicyService {
     /// Makes exactly the clusters that the topology marks the voters.
     pub(crate) async fn set_voters_from_topology(&self, writer: &Writer) -> Result<VotersChanged, Refusal> {
+        self.check_writer()?;
         let topology = self.topology.borrow().clone();
         if marked(&topology).is_empty() {
             return Err(Refusal::invalid(

@@ -1,11 +1,14 @@
 //! Validates policy changes against the current state and writes them through Raft.
 
 use jiff::Timestamp;
-use portolan_federation::fleet::{Fleet, POLICY_FEEDBACK_FIELDS};
+use portolan_federation::fleet::{Fleet, POLICY_FEEDBACK_FIELDS, POLICY_ZONE_NAMES};
 use portolan_federation::policy::{Command, Outcome, PolicyChange};
+use portolan_topology::document::decode;
 use portolan_topology::names::ClusterName;
 use portolan_topology::policy::document::parse_extended;
-use portolan_topology::policy::{Drain, Extended, Extension, Owner, PolicyObject, PolicySet, StoredPolicy, conflicts};
+use portolan_topology::policy::{
+    Drain, Extended, Extension, Owner, PolicyObject, PolicySet, Scope, StoredPolicy, conflicts,
+};
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +37,8 @@ pub(crate) struct Writer {
     pub(crate) owner: Owner,
     /// Who asks, for the history.
     pub(crate) by: String,
+    /// The name of the admin API token that was verified, if tokens are required.
+    pub(crate) token: Option<String>,
 }
 
 /// What a write came to, or would.
@@ -59,10 +64,9 @@ impl PolicyService {
     /// Parses `body`, YAML or JSON, and writes all of its objects or none.
     pub(crate) async fn apply(&self, body: &[u8], options: &WriteOptions, writer: Writer) -> Result<Written, Refusal> {
         let file = options.file.as_deref().unwrap_or("body");
-        let text =
-            std::str::from_utf8(body).map_err(|error| Refusal::invalid(format!("{file}: not UTF-8: {error}")))?;
+        let text = decode(file, body)?;
         let topology = self.topology.borrow().clone();
-        let objects = parse_extended(file, text, Some(&topology))?;
+        let objects = parse_extended(file, &text, Some(&topology))?;
         if objects.is_empty() {
             return Err(Refusal::invalid(format!("{file}: no objects found; expected a TrafficPolicy or a Drain")));
         }
@@ -76,7 +80,8 @@ impl PolicyService {
         options: &WriteOptions,
         writer: Writer,
     ) -> Result<Written, Refusal> {
-        let (Writer { owner, by }, at) = (writer, Timestamp::now());
+        self.check_writer()?;
+        let (Writer { owner, by, token }, at) = (writer, Timestamp::now());
         let policy = self.raft();
         let (change, before) = (change.into(), policy.extended_set().borrow().clone());
         let after = preview(&before, &change);
@@ -98,6 +103,10 @@ impl PolicyService {
         for (key, extension) in change.extensions.iter().filter(|(key, _)| !unchanged(key)) {
             check_readable(key, *extension, &fleet)?;
         }
+        if let PolicyChange::Apply(objects) = &change.base {
+            let mut changed = objects.iter().filter(|object| !unchanged(&object.key()));
+            changed.try_for_each(|object| check_zone(object, &fleet))?;
+        }
         let objects = change.keys().into_iter().map(|key| {
             let change = match (before.objects.get(&key), after.objects.get(&key)) {
                 (None, Some(_)) => "created",
@@ -111,7 +120,9 @@ impl PolicyService {
         let dry_run = options.dry_run;
         let take_over = self.are_abandoned(&before, &change, &owner);
         let expected_revision = options.expect_revision;
-        let command = change.map(|change| Command { change, expected_revision, owner, take_over, by, at });
+        let mut command = change.map(|change| Command { change, expected_revision, owner, take_over, by, at });
+        // The leader adds the cluster.
+        command.verified.get_or_insert_default().token = token;
         check_size(&command)?;
         let outcome = if dry_run {
             policy
@@ -227,7 +238,25 @@ fn preview(before: &PolicySet, change: &PolicyChange) -> PolicySet {
 
 /// Refuses an extension unless every cluster is known to read it. An older one would store the object without it.
 fn check_readable(key: &str, extension: Extension, fleet: &Fleet) -> Result<(), Refusal> {
-    let lacking = fleet.lacking(POLICY_FEEDBACK_FIELDS);
+    let what = format!("sets `{}`", extension.fields().join("` and `"));
+    let instead = "set the default of each cluster with `serve --path-health` and `--capacity-estimate`";
+    check_feature(key, POLICY_FEEDBACK_FIELDS, &what, instead, fleet)
+}
+
+/// Refuses a Drain of a zone whose name some cluster may be unable to read. Its Raft log would stop at that entry.
+fn check_zone(object: &PolicyObject, fleet: &Fleet) -> Result<(), Refusal> {
+    let PolicyObject::Drain(drain) = object else { return Ok(()) };
+    match &drain.spec.scope {
+        Scope::Zone(zone) if !zone.is_dns_label() => {
+            let what = format!("names the zone `{zone}`");
+            check_feature(&object.key(), POLICY_ZONE_NAMES, &what, "drain a cluster or a region", fleet)
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_feature(key: &str, feature: &str, what: &str, instead: &str, fleet: &Fleet) -> Result<(), Refusal> {
+    let lacking = fleet.lacking(feature);
     if lacking.is_empty() {
         return Ok(());
     }
@@ -236,9 +265,8 @@ fn check_readable(key: &str, extension: Extension, fleet: &Fleet) -> Result<(), 
         None => format!("{cluster} (not heard from)"),
     };
     let error = format!(
-        "{key} sets `{}`, which these clusters are not known to support: {}. Nothing was written. Upgrade all of their \
-         replicas, or set the default of each cluster with `serve --path-health` and `--capacity-estimate`",
-        extension.fields().join("` and `"),
+        "{key} {what}, which these clusters are not known to support: {}. Nothing was written. Upgrade all of their \
+         replicas, or {instead}",
         lacking.iter().map(describe).collect::<Vec<_>>().join(", ")
     );
     let clusters: Vec<String> = lacking.iter().map(ToString::to_string).collect();
@@ -322,6 +350,22 @@ mod tests {
                       old (version 0.1.0), silent (not heard from).";
         assert!(refusal.to_string().starts_with(wanted), "{refusal}");
         assert_eq!(refusal.details[1], ("clusters", ["old", "silent"].as_slice().into()));
+    }
+
+    #[test]
+    fn a_zone_name_that_is_no_dns_label_is_refused_while_a_cluster_may_not_read_it() {
+        let check = |zone: &str, fleet: &Fleet| {
+            let text = format!(
+                "{{apiVersion: portolan.dev/v1alpha1, kind: Drain, metadata: {{name: d}}, \
+                 spec: {{scope: {{zone: '{zone}'}}, reason: r}}}}"
+            );
+            check_zone(&parse_extended("test", &text, None).unwrap()[0], fleet).map_err(|refusal| refusal.reason())
+        };
+        let mut fleet = Fleet::default();
+        assert_eq!(check("AD_1", &fleet), Ok(()));
+        fleet.clusters.insert("silent".parse().unwrap(), ClusterStatus::default());
+        let checked = ["ad-1", "AD_1", "east:ad-1"].map(|zone| check(zone, &fleet));
+        assert_eq!(checked, [Ok(()), Err("UnsupportedField"), Err("UnsupportedField")]);
     }
 
     #[test]

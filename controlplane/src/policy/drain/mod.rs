@@ -28,7 +28,7 @@ impl PolicyService {
         let written = self.write(PolicyChange::Apply(vec![PolicyObject::Drain(drain)]), options, writer).await;
         written.map_err(|refusal| match refusal.reason() {
             // The command comes last, so that the command line can add the flags that select this control plane.
-            "ReadOnly" | "LeaderFailed" | "MayBeWritten" => refusal
+            "ReadOnly" | "LeaderFailed" | "MayBeWritten" | "NotWriter" => refusal
                 .followed_by(&format!(
                     "A local drain needs no quorum, and applies to cluster {}'s clients:",
                     self.cluster
@@ -86,7 +86,15 @@ fn spec_of(body: &[u8]) -> Result<Value, Refusal> {
 /// stands beside it and gives nothing back.
 fn name(spec: &Value) -> Option<String> {
     let mut scope = spec["scope"].as_object()?.iter();
-    let name = scope.find_map(|(kind, name)| Some(format!("{kind}-{}", name.as_str()?)))?;
+    let (kind, name) = scope.find_map(|(kind, name)| Some((kind, name.as_str()?)))?;
+    let name = match format!("{kind}={name}").parse() {
+        Ok(Scope::Zone(zone)) if !zone.is_dns_label() => {
+            // The label ends with a hash of the whole zone name. Its start is cut to leave room for the rest.
+            let label = zone.to_dns_label();
+            format!("zone-{}", &label.as_str()[label.as_str().len().saturating_sub(49)..])
+        }
+        _ => format!("{kind}-{name}"),
+    };
     let services: BTreeSet<_> = spec["services"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     if services.is_empty() {
         return Some(name);
@@ -115,5 +123,14 @@ mod tests {
         assert_eq!(of(&["cart.shop", "checkout.shop"]), of(&["checkout.shop", "cart.shop"]));
         let names = [of(&["cart.shop"]), of(&["checkout.shop"]), of(&["cart.shop", "checkout.shop"]), of(&[])];
         assert_eq!(BTreeSet::from(names).len(), 4);
+    }
+
+    #[test]
+    fn a_drain_of_any_zone_has_a_name_of_its_own_that_is_a_dns_label() {
+        let long = "Z".repeat(63);
+        let names = ["AD_1", "ad.1", "east:1", "west:1", &long]
+            .map(|zone| name(&json!({"scope": {"zone": zone}, "services": ["cart.shop"]})).unwrap());
+        assert!(names.iter().all(|name| name.parse::<portolan_topology::names::ClusterName>().is_ok()), "{names:?}");
+        assert_eq!(BTreeSet::from(names).len(), 5);
     }
 }

@@ -1,0 +1,213 @@
+//! Who may use the admin port. Requests that a web page can cause are refused, and so are callers without a valid token
+//! where tokens are required.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, Uri, header};
+use axum::middleware::{self, Next};
+use axum::response::Response;
+use axum::routing::get;
+use axum::{Json, Router};
+use portolan_federation::net::Listener;
+use portolan_federation::tls::{Credentials, CredentialsError, https};
+use serde::Serialize;
+
+use super::Admin;
+use super::tokens::{self, Role};
+use crate::policy::Refusal;
+use crate::policy::refusal::Class;
+
+// No doc comment: it would become the help of `serve`.
+#[expect(missing_docs, reason = "see above")]
+#[derive(Debug, Clone, Default, clap::Args)]
+#[non_exhaustive]
+pub struct AdminAccess {
+    /// Require a bearer token for the admin API, from a file with one `NAME read|write TOKEN` per line. Changes to the file
+    /// apply at once
+    #[arg(long, env = "PORTOLAN_ADMIN_TOKENS", value_name = "FILE")]
+    pub admin_tokens: Option<PathBuf>,
+    /// Serve the admin API over TLS, with this cluster's certificate
+    #[arg(long, env = "PORTOLAN_ADMIN_TLS")]
+    pub admin_tls: bool,
+    /// Further host names that the admin API accepts in Host and Origin headers, such as that of a proxy
+    #[arg(long, env = "PORTOLAN_ADMIN_ALLOWED_HOST", value_name = "NAME", value_delimiter = ',', value_parser = host_name)]
+    pub admin_allowed_host: Vec<String>,
+}
+
+/// The host of a name, an address or a URL.
+fn host_name(text: &str) -> Result<String, String> {
+    let host = text.trim().parse::<Uri>().ok().and_then(|uri| uri.host().map(str::to_owned));
+    host.ok_or_else(|| format!("`{text}`: expected a host name, such as portolan.example.com"))
+}
+
+impl AdminAccess {
+    /// Checks the token file, and warns of a port that is open to the network.
+    pub(crate) fn check(&self, address: std::net::SocketAddr) -> anyhow::Result<()> {
+        self.admin_tokens.as_deref().map(tokens::read).transpose().map_err(anyhow::Error::msg)?;
+        let lacks = match (&self.admin_tokens, self.admin_tls) {
+            (None, _) => "has no authentication; set --admin-tokens and --admin-tls",
+            (Some(_), false) => "receives its tokens in plaintext; set --admin-tls",
+            (Some(_), true) => return Ok(()),
+        };
+        if !address.ip().is_loopback() {
+            tracing::warn!(%address, "the admin API is reachable from the network and {lacks}");
+        }
+        Ok(())
+    }
+
+    /// The listener and the routes of the admin port.
+    pub(crate) fn serve(
+        &self,
+        listener: Box<dyn Listener>,
+        admin: &Arc<Admin>,
+        credentials: &Arc<Credentials>,
+    ) -> Result<(Box<dyn Listener>, Router), CredentialsError> {
+        let gate = Arc::new(Gate { access: self.clone(), loopback: admin.addresses.admin.ip().is_loopback() });
+        let state = (gate.clone(), admin.clone(), credentials.clone());
+        let security = Router::new().route("/api/v1/security", get(security)).with_state(state);
+        let router = super::router(admin.clone()).merge(security).layer(middleware::from_fn_with_state(gate, admit));
+        Ok((if self.admin_tls { https::listen(listener, credentials)? } else { listener }, router))
+    }
+}
+
+/// The name of the token that a request was accepted with.
+#[derive(Debug, Clone)]
+pub(super) struct TokenName(pub(super) String);
+
+struct Gate {
+    access: AdminAccess,
+    loopback: bool,
+}
+
+async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Next) -> Result<Response, Refusal> {
+    gate.check_site(request.headers())?;
+    // The other routes are open on the metrics port, too.
+    if let Some(file) = gate.access.admin_tokens.as_ref().filter(|_| request.uri().path().starts_with("/api/")) {
+        let name = authenticate(file, &request)?;
+        if !request.method().is_safe() {
+            tracing::info!(token = name, method = %request.method(), path = %request.uri(), "admin API write");
+        }
+        request.extensions_mut().insert(TokenName(name));
+    }
+    Ok(next.run(request).await)
+}
+
+impl Gate {
+    fn check_site(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+        let text = |name| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
+        let allowed = |site: &Authority| {
+            self.access.admin_allowed_host.iter().any(|allowed| allowed.eq_ignore_ascii_case(site.host()))
+        };
+        let refuse = |reason, what: &str, value: &str| {
+            let error =
+                format!("the admin API refuses the {what} {value:?}; to accept it, set `serve --admin-allowed-host`");
+            Err(Refusal::new(Class::Forbidden, reason, error))
+        };
+        let host = text(header::HOST).and_then(|host| host.parse::<Authority>().ok());
+        if let Some(given) = text(header::HOST).filter(|_| self.loopback)
+            && !host.as_ref().is_some_and(|host| cannot_be_rebound(host) || allowed(host))
+        {
+            return refuse("ForeignHost", "Host", &given);
+        }
+        if let Some(given) = text(header::ORIGIN) {
+            let origin = given.split_once("://").and_then(|(_, origin)| origin.parse::<Authority>().ok());
+            // Off loopback any Host is accepted, so a page could have pointed its own name at this port.
+            let is_own = |origin: &Authority| Some(origin) == host.as_ref() && cannot_be_rebound(origin);
+            if !origin.is_some_and(|origin| is_own(&origin) || allowed(&origin)) {
+                return refuse("ForeignOrigin", "Origin", &given);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a web site cannot make its own name resolve to this port under `host` (DNS rebinding). Programs, the CLI among
+/// them, send a single word; a browser would add the port.
+fn cannot_be_rebound(host: &Authority) -> bool {
+    let name = host.host().trim_start_matches('[').trim_end_matches(']');
+    let is_word = !name.contains('.') && host.port().is_none();
+    is_word || name.trim_end_matches('.').eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok()
+}
+
+/// The file is read for every request, so that a removed token stops working at once.
+fn authenticate(file: &Path, request: &Request) -> Result<String, Refusal> {
+    let unauthenticated = |error| Refusal::new(Class::Unauthenticated, "Unauthenticated", error);
+    let bearer = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
+    let Some((_, secret)) = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")) else {
+        return Err(unauthenticated(
+            "the admin API requires a bearer token; give `portolan` one with --admin-token-file",
+        ));
+    };
+    let tokens = tokens::read(file).map_err(|error| {
+        tracing::error!(error, "refusing admin API requests until the token file is fixed");
+        Refusal::new(Class::Unavailable, "TokensUnreadable", "the file of --admin-tokens is invalid; see the log")
+    })?;
+    let token = tokens.into_iter().find(|token| token.matches(secret.trim()));
+    let token = token.ok_or_else(|| unauthenticated("the token is not in this control plane's --admin-tokens"))?;
+    if token.role == Role::Read && !request.method().is_safe() {
+        let error = format!("the token `{}` has the role `read`; this request needs `write`", token.name);
+        return Err(Refusal::new(Class::Forbidden, "ReadOnlyToken", error));
+    }
+    Ok(token.name)
+}
+
+/// Which of the stricter modes are on.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Security {
+    separate_client_ca: bool,
+    admin_loopback: bool,
+    admin_tokens: bool,
+    admin_tls: bool,
+    writers_limited: bool,
+}
+
+async fn security(
+    State((gate, admin, credentials)): State<(Arc<Gate>, Arc<Admin>, Arc<Credentials>)>,
+) -> Json<Security> {
+    Json(Security {
+        separate_client_ca: credentials.has_separate_client_ca(),
+        admin_loopback: gate.loopback,
+        admin_tokens: gate.access.admin_tokens.is_some(),
+        admin_tls: gate.access.admin_tls,
+        writers_limited: admin.federation.topology_extension().policy_writers.is_some(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_of_other_sites_are_refused() {
+        let admin_allowed_host = vec![host_name("https://Proxy.example:8443").unwrap()];
+        let access = AdminAccess { admin_allowed_host, ..AdminAccess::default() };
+        for (loopback, host, origin, refused) in [
+            (true, "127.0.0.1:7480", "", None),
+            (true, "LocalHost:9999", "http://localhost:9999", None),
+            (true, "[::1]:7480", "", None),
+            (true, "portolan", "", None),
+            (true, "", "", None),
+            (true, "proxy.example", "https://proxy.example", None),
+            (true, "127.0.0.1:7480", "https://proxy.example", None),
+            (false, "portolan.portolan.svc:7480", "", None),
+            (true, "site.example:7480", "", Some("ForeignHost")),
+            (true, "site:7480", "", Some("ForeignHost")),
+            (true, "localhost.site.example", "", Some("ForeignHost")),
+            (true, "127.0.0.1:7480", "https://site.example", Some("ForeignOrigin")),
+            (true, "localhost:7480", "http://localhost:3000", Some("ForeignOrigin")),
+            (true, "localhost:7480", "null", Some("ForeignOrigin")),
+            (false, "site.example:7480", "http://site.example:7480", Some("ForeignOrigin")),
+        ] {
+            let headers = [(header::HOST, host), (header::ORIGIN, origin)].into_iter();
+            let headers = headers.filter(|(_, value)| !value.is_empty());
+            let headers = headers.map(|(name, value)| (name, value.parse().unwrap())).collect();
+            let checked = Gate { access: access.clone(), loopback }.check_site(&headers);
+            assert_eq!(checked.err().map(|refusal| refusal.reason()), refused, "{host} {origin}");
+        }
+    }
+}
