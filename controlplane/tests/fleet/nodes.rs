@@ -258,3 +258,33 @@ fn a_node_whose_topology_file_comes_late_learns_all_of_a_new_cluster() {
     fleet.reload("a-1", fleet.topology.clone());
     fleet.until("a-1 knows c, too", |fleet| knows(fleet, "a-1", "c"));
 }
+
+#[test]
+fn a_replaced_replica_is_ready_once_it_has_the_publishers_endpoints() {
+    let mut fleet = Fleet::settled_with(19, &NODES);
+    let publisher = publisher(&fleet);
+    let replica = *others(publisher).last().unwrap();
+    // The simulation shows a replica's state only once it is ready.
+    let is_ready = |fleet: &Fleet| fleet.standing(replica).is_some();
+    fleet.pass(Duration::from_secs(2));
+    let stored = fleet.held(replica, "b");
+    fleet.crash(replica);
+    let current = stored.iter().copied().skip(1).collect();
+    fleet.replace_endpoints("b", &current);
+    fleet.restart("b");
+    fleet.until("the publisher has the new endpoints", |fleet| fleet.held(publisher, "b") == current);
+
+    let (own, other) = (host_of(replica), host_of(publisher));
+    fleet.partition(&own, &[&other]);
+    fleet.bounce(replica);
+    fleet.pass(Duration::from_secs(10));
+    assert!(!is_ready(&fleet), "it is ready with {stored:?}");
+    fleet.repair(&own, &[&other]);
+    fleet.until("it is ready", is_ready);
+    assert_eq!(fleet.held(replica, "b"), current);
+
+    fleet.partition(&own, &[&other]);
+    fleet.restart(replica);
+    fleet.until("without a publisher it is ready in the end, with what it stored", is_ready);
+    assert!(!fleet.held(replica, "b").is_empty());
+}

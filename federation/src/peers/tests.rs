@@ -1,5 +1,7 @@
 //! A peer speaks for itself alone, over real sockets and real certificates.
 
+mod access;
+
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -87,14 +89,18 @@ impl Port {
 
     /// A client with the certificate of `cluster`.
     async fn client(&self, cluster: &str) -> PeerClient<Channel> {
-        let config = self.credentials(cluster).client(SpiffeId::of_cluster("test", &name("a")).unwrap()).unwrap();
-        let address = self.address.clone();
-        let connector = tower::service_fn(move |_: Uri| {
-            let (config, address) = (config.clone(), address.clone());
-            async move { Ok::<_, io::Error>(TokioIo::new(crate::tls::dial(&TokioNet, config, &address).await?)) }
-        });
-        PeerClient::new(Endpoint::from_static("http://a").connect_with_connector(connector).await.unwrap())
+        PeerClient::new(connect(&self.credentials(cluster), self.address.clone()).await.unwrap())
     }
+}
+
+/// Connects to cluster `a`.
+async fn connect(credentials: &Credentials, address: String) -> Result<Channel, tonic::transport::Error> {
+    let config = credentials.client(SpiffeId::of_cluster("test", &name("a")).unwrap()).unwrap();
+    let connector = tower::service_fn(move |_: Uri| {
+        let (config, address) = (config.clone(), address.clone());
+        async move { Ok::<_, io::Error>(TokioIo::new(crate::tls::dial(&TokioNet, config, &address).await?)) }
+    });
+    Endpoint::from_static("http://a").connect_with_connector(connector).await
 }
 
 fn sender(cluster: &str) -> Option<proto::Sender> {

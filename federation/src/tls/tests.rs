@@ -51,7 +51,7 @@ struct Port {
 }
 
 fn peers(credentials: &Credentials) -> Rule {
-    let tls = credentials.server(ClientCertificates::Required).unwrap();
+    let tls = credentials.peer_server().unwrap();
     Rule::Peers { tls, trust_domain: "test".into() }
 }
 
@@ -398,4 +398,132 @@ async fn files_that_do_not_fit_change_nothing_and_are_told() {
     write(dir.path(), &ca, A, 0);
     assert!(own.reload().unwrap());
     assert!(status.borrow().error.is_none() && status.borrow().expires > before.expires);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tcp_health_check_is_no_refusal() {
+    let ca = ca();
+    let (port, connect) = near(peers(&credentials(&ca, A, 0)));
+    drop(connect());
+    let mut other = connect();
+    other.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+    tokio::time::sleep(2 * PATIENCE).await;
+    assert_eq!(port.refusals.counts(), [(Refusal::Handshake, 1)].into());
+}
+
+/// A name with this many addresses, in front of pods that behave as listed, in the order of the dials.
+struct Pods<C> {
+    addresses: u8,
+    pods: &'static [&'static str],
+    dialed: parking_lot::Mutex<Vec<String>>,
+    connect: C,
+}
+
+#[async_trait]
+impl<C: Fn() -> DuplexStream + Send + Sync + 'static> Net for Pods<C> {
+    async fn dial(&self, address: &str) -> io::Result<BoxStream> {
+        self.dialed.lock().push(address.to_owned());
+        let pod = self.pods[self.dialed.lock().len() - 1];
+        match pod {
+            "live" => Ok(Box::new((self.connect)())),
+            "refuses" => Err(io::ErrorKind::ConnectionRefused.into()),
+            _ => std::future::pending().await,
+        }
+    }
+
+    async fn listen(&self, _: SocketAddr) -> io::Result<Box<dyn Listener>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    async fn resolve(&self, _: &str) -> io::Result<Vec<SocketAddr>> {
+        Ok((1..=self.addresses).map(|last| ([192, 0, 2, last], 1).into()).collect())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_pods_behind_a_name_or_a_virtual_ip_do_not_hold_up_a_dial() {
+    let ca = ca();
+    let config = credentials(&ca, B, 0).client(A.parse().unwrap()).unwrap();
+    for (addresses, pods, connects, takes, last) in [
+        (3, &["live"][..], true, Duration::ZERO, "192.0.2.1:1"),
+        (3, &["dead", "refuses", "live"], true, NEXT_ATTEMPT, "192.0.2.3:1"),
+        (1, &["dead", "dead", "live"], true, 2 * NEXT_ATTEMPT, "peers:1"),
+        (2, &["refuses", "refuses"], false, Duration::ZERO, "192.0.2.2:1"),
+        (1, &["dead"; ATTEMPTS], false, HANDSHAKE_TIMEOUT, "peers:1"),
+    ] {
+        let (_port, connect) = near(peers(&credentials(&ca, A, 0)));
+        let (net, begun) = (Pods { addresses, pods, dialed: Default::default(), connect }, Instant::now());
+        let connected = dial(&net, config.clone(), "peers:1").await.is_ok();
+        let dialed = net.dialed.into_inner();
+        assert_eq!((connected, begun.elapsed(), dialed.len()), (connects, takes, pods.len()), "{pods:?}");
+        assert_eq!(dialed.last().unwrap(), last);
+    }
+}
+
+#[tokio::test]
+async fn with_separate_cas_a_workloads_issuer_cannot_make_a_peer() {
+    let (planes, workloads) = (ca(), ca());
+    let dir = tempfile::tempdir().unwrap();
+    let (files, client_ca) = (write(dir.path(), &planes, A, 0), dir.path().join("clients.pem"));
+    std::fs::write(&client_ca, workloads.pem()).unwrap();
+    let own = Credentials::with_client_ca(&files, Some(&client_ca)).unwrap();
+    assert!(own.has_separate_client_ca());
+    let issued = |id| {
+        let dir = tempfile::tempdir().unwrap();
+        let files = write(dir.path(), &workloads, id, 0);
+        std::fs::write(&files.ca, planes.pem()).unwrap();
+        Credentials::from_files(&files).unwrap()
+    };
+    let (forged, workload, peer) = (issued(B), issued("spiffe://test/ns/shop/sa/cart"), credentials(&planes, B, 0));
+    let xds = Rule::Clients { tls: own.server(ClientCertificates::Required).unwrap(), trust_domain: "test".into() };
+    for (rule, accepted, other) in [(peers(&own), &peer, &forged), (xds, &workload, &peer)] {
+        let mut port = port_with(rule).await;
+        let _other = dial_as(other, A, &port).await;
+        assert_eq!(refused(&port).await, Refusal::Handshake);
+        let _dialled = dial_as(accepted, A, &port).await.unwrap();
+        let connection = port.incoming.next().await.unwrap();
+        assert_eq!(connection.peer().spiffe.as_ref(), Some(accepted.id()));
+        assert_eq!(connection.expires(), Some(accepted.status().borrow().expires));
+    }
+    std::fs::write(&client_ca, workloads.pem() + &planes.pem()).unwrap();
+    assert!(own.reload().unwrap() && !own.has_separate_client_ca());
+}
+
+/// CSI drivers and the kubelet write a new directory, and then switch a link to it.
+#[cfg(unix)]
+#[test]
+fn a_certificate_is_renewed_through_the_links_of_a_csi_volume() {
+    let (ca, volume) = (ca(), tempfile::tempdir().unwrap());
+    let at = |name: &str| volume.path().join(name);
+    let issue = |version: &str, days| {
+        std::fs::create_dir(at(version)).unwrap();
+        write(&at(version), &ca, A, days);
+        std::os::unix::fs::symlink(version, at("..data_tmp")).unwrap();
+        std::fs::rename(at("..data_tmp"), at("..data")).unwrap();
+    };
+    issue("..1", 1);
+    let [cert, key, ca] = ["cert.pem", "key.pem", "ca.pem"].map(|file| {
+        std::os::unix::fs::symlink(format!("..data/{file}"), at(file)).unwrap();
+        at(file)
+    });
+    let own = Credentials::from_files(&CredentialFiles { cert, key, ca }).unwrap();
+    let before = own.status().borrow().expires;
+    issue("..2", 0);
+    std::fs::remove_dir_all(at("..1")).unwrap();
+    assert!(own.reload().unwrap() && own.status().borrow().expires > before);
+}
+
+#[tokio::test]
+async fn the_admin_client_accepts_only_a_control_plane_of_its_ca() {
+    let (ours, foreign, dir) = (ca(), ca(), tempfile::tempdir().unwrap());
+    let trusted = write(dir.path(), &ours, A, 0).ca;
+    for (ca, id, accepted) in [(&ours, A, true), (&foreign, A, false), (&ours, "spiffe://test/client/dev", false)] {
+        let listener = TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let mut listener = https::listen(listener, &credentials(ca, id, 0)).unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let _silent = TokioNet.dial(&address).await.unwrap();
+        let server = tokio::spawn(async move { listener.accept().await });
+        assert_eq!(https::connect(TokioNet.dial(&address).await.unwrap(), &trusted).await.is_ok(), accepted, "{id}");
+        server.abort();
+    }
 }

@@ -95,6 +95,7 @@ impl Courier for Wire {
 pub(super) struct Group {
     pub(super) wires: Arc<Wires>,
     pub(super) topology: watch::Sender<Arc<Topology>>,
+    pub(super) extension: watch::Sender<Arc<Extension>>,
     pub(super) stores: BTreeMap<String, Arc<CrashStore>>,
     pub(super) heartbeat: Duration,
     pub(super) seed: u64,
@@ -131,6 +132,7 @@ impl Group {
         Self {
             wires: Arc::default(),
             topology,
+            extension: watch::Sender::default(),
             stores: BTreeMap::new(),
             heartbeat: Duration::from_millis(500),
             seed: 0,
@@ -145,7 +147,8 @@ impl Group {
             Config { cluster: name.clone(), topology: self.topology.subscribe(), heartbeat_floor: self.heartbeat };
         let wire = Arc::new(Wire { from: name, wires: Arc::clone(&self.wires) });
         let mut rng = StdRng::seed_from_u64(self.seed);
-        let policy = Seat::start(config, &OneStore(store), wire, &mut rng).await.unwrap();
+        let policy =
+            Seat::start_with(config, self.extension.subscribe(), &OneStore(store), wire, &mut rng).await.unwrap();
         self.wires.nodes.lock().insert(cluster.to_owned(), policy.clone());
         policy
     }
