@@ -31,7 +31,7 @@ fn as_record(body: &[u8]) -> Vec<u8> {
 
 /// Uses a machine as the control plane does. It must also survive a snapshot.
 fn check(machine: &Machine) {
-    conflicts(machine.set());
+    drop(conflicts(machine.set()));
     machine.set().objects.values().for_each(|stored| drop(stored.object.to_json()));
     record::decode::<Machine>(&record::encode(machine).expect("it is encoded")).expect("it is read back");
 }
