@@ -13,6 +13,7 @@ use portolan_topology::policy::ModeDefaults;
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
 
+pub use crate::admin::AdminAccess;
 pub use crate::kube::api::config::Exporting;
 use crate::kube::api::config::KubeConfig;
 use crate::publishing::PublisherFrom;
@@ -52,6 +53,8 @@ pub struct Config {
 pub struct Options {
     /// The modes of path health and capacity estimation for the services whose policies set none.
     pub modes: ModeDefaults,
+    /// Who may use the admin API.
+    pub admin: AdminAccess,
 }
 
 /// Where the topology comes from.

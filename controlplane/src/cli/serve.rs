@@ -28,7 +28,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing_subscriber::EnvFilter;
 
 use super::{Failure, output};
-use crate::config::{Config, Exporting, Network, Options, PlaintextPort, SourceFrom, TopologyFrom, XdsPort};
+use crate::config::{
+    AdminAccess, Config, Exporting, Network, Options, PlaintextPort, SourceFrom, TopologyFrom, XdsPort,
+};
 use crate::kube::client::{self as kube_client, Access};
 use crate::kube::lease::{Claim, Timing};
 use crate::liveness::Liveness;
@@ -97,9 +99,11 @@ pub(super) struct Serve {
         default_value_if("dev", "true", "127.0.0.1:7444")
     )]
     xds_addr: SocketAddr,
-    /// The listening address for the admin API, which has no authentication
+    /// The listening address for the admin API; off loopback, also set --admin-tokens and --admin-tls
     #[arg(long, env = "PORTOLAN_ADMIN_ADDR", value_name = "ADDR", default_value = "127.0.0.1:7480")]
     admin_addr: SocketAddr,
+    #[command(flatten)]
+    admin: AdminAccess,
     /// The listening address for health checks and metrics; on 127.0.0.1 with --dev
     #[arg(
         long,
@@ -115,9 +119,12 @@ pub(super) struct Serve {
     /// The certificate's private key (PEM)
     #[arg(long, env = "PORTOLAN_TLS_KEY", value_name = "FILE")]
     tls_key: Option<PathBuf>,
-    /// The CA that signs the certificates of control planes and clients (PEM)
+    /// The CA that signs the certificates of control planes, and of xDS clients without --xds-client-ca (PEM)
     #[arg(long, env = "PORTOLAN_TLS_CA", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
+    /// A separate CA for the certificates of xDS clients (PEM), so that their issuer cannot create a peer
+    #[arg(long, env = "PORTOLAN_XDS_CLIENT_CA", value_name = "FILE", conflicts_with = "dev")]
+    xds_client_ca: Option<PathBuf>,
     /// Whether xDS clients must present a certificate
     #[arg(long, env = "PORTOLAN_XDS_CLIENT_CERTS", value_enum, default_value_t = ClientCerts::Required)]
     xds_client_certs: ClientCerts,
@@ -371,10 +378,8 @@ impl Serve {
         let addresses_file = self.data_dir.join(ADDRESSES);
         // What a process before us wrote is no longer so.
         let _ = std::fs::remove_file(&addresses_file);
-        let credentials = Credentials::from_files(&self.credentials(&topology)?)?;
-        if !self.admin_addr.ip().is_loopback() {
-            tracing::warn!(address = %self.admin_addr, "the admin API is reachable from the network and has no authentication");
-        }
+        let credentials = Credentials::with_client_ca(&self.credentials(&topology)?, self.xds_client_ca.as_deref())?;
+        self.admin.check(self.admin_addr)?;
         let seed: [u8; 32] = rand::random();
         let (source, publisher) = (self.source_from().await?, self.publisher().await?);
         let options = self.options();
@@ -450,7 +455,10 @@ impl Serve {
     }
 
     fn options(&self) -> Options {
-        Options { modes: ModeDefaults::new(self.path_health.into(), self.capacity_estimate.into()) }
+        Options {
+            modes: ModeDefaults::new(self.path_health.into(), self.capacity_estimate.into()),
+            admin: self.admin.clone(),
+        }
     }
 
     fn config(self, source: SourceFrom, publisher: PublisherFrom, credentials: Arc<Credentials>) -> Config {
@@ -527,7 +535,7 @@ fn start_log(log: Log) {
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).log_internal_errors(false);
     let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let _ = match log {
-        Log::Text => subscriber.with_ansi(colour).try_init(),
+        Log::Text => subscriber.with_ansi(colour).fmt_fields(output::LogFields).try_init(),
         Log::Json => subscriber.json().try_init(),
     };
 }

@@ -213,13 +213,16 @@ async fn start_stages(
         port: peers,
         nodes: Nodes { all: nodes, election },
     };
-    let federation = Arc::new(portolan_federation::start(federation, net.clone(), disk.clone(), rng).await?);
+    let mut federation_options = portolan_federation::Options::default();
+    federation_options.topology = inputs.topology_extension.clone();
+    let federation = portolan_federation::start_with(federation, federation_options, net.clone(), disk.clone(), rng);
+    let federation = Arc::new(federation.await?);
     let shutdown = CancellationToken::new();
     let overrides = Overrides::start(cluster.clone(), federation.clone(), disk.clone(), overrides_rng).await;
     let pipeline = Pipeline::start(cluster, node, &options, inputs, federation, overrides, net, disk, &shutdown);
 
     let addresses = listeners.addresses(pipeline.federation.peer_addr());
-    let servers = servers::start(listeners, &pipeline, &credentials, started, &shutdown).await?;
+    let servers = servers::start(listeners, &pipeline, &credentials, &options.admin, started, &shutdown).await?;
     let controllers = pipeline.start_controllers(&mut kube_rng);
     Ok(Running { addresses, pipeline, publishing, shutdown, servers, controllers })
 }

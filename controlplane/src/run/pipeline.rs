@@ -12,7 +12,7 @@ use portolan_federation::{Federation, policy};
 use portolan_topology::names::{ClusterName, NodeName, ServicePort};
 use portolan_topology::policy::PolicySet;
 use portolan_topology::service::LocalServices;
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::{Extension, Topology};
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -47,6 +47,7 @@ use crate::xds::server::XdsServer;
 /// The watched topology, certificate and source.
 pub(super) struct Inputs {
     pub(super) topology: watch::Receiver<Arc<Topology>>,
+    pub(super) topology_extension: watch::Receiver<Arc<Extension>>,
     pub(super) topology_status: watch::Receiver<Arc<TopologyStatus>>,
     pub(super) trust_domain: Arc<str>,
     pub(super) source: Source,
@@ -64,14 +65,16 @@ impl Inputs {
         rng: &mut StdRng,
     ) -> Result<Self, StartError> {
         let mut watchers: Vec<Box<dyn Send + Sync>> = Vec::new();
-        let (topology, topology_status) = match topology {
+        let (topology, topology_extension, topology_status) = match topology {
             TopologyFrom::File(path) => {
                 let file = TopologyFile::start(path, cluster.clone())?;
-                let streams = (file.topology(), file.status());
+                let streams = (file.topology(), file.extension(), file.status());
                 watchers.push(Box::new(file));
                 streams
             }
-            TopologyFrom::Given(topology) => (topology, watch::channel(Arc::<TopologyStatus>::default()).1),
+            TopologyFrom::Given(topology) => {
+                (topology, watch::channel(Arc::default()).1, watch::channel(Arc::default()).1)
+            }
         };
         let trust_domain: Arc<str> = topology.borrow().name.as_str().into();
         credentials.check(&trust_domain, cluster)?;
@@ -93,7 +96,15 @@ impl Inputs {
             }
             SourceFrom::Given(source) => source,
         };
-        Ok(Self { topology, topology_status, trust_domain, source: damped(source), kubernetes, _watchers: watchers })
+        Ok(Self {
+            topology,
+            topology_extension,
+            topology_status,
+            trust_domain,
+            source: damped(source),
+            kubernetes,
+            _watchers: watchers,
+        })
     }
 }
 
@@ -155,6 +166,7 @@ impl Pipeline {
         let catalog_task = tasks::spawn("catalog", catalog.clone().run(streams, net.clone(), shutdown.clone()));
         let readiness = Readiness::new();
         synced(source.services.clone(), &readiness);
+        readiness.wait_for_publisher(&federation);
 
         let xds = XdsServer::new(catalog.clone(), topology.clone(), cluster.clone());
         let feedback = feedback::Inputs {

@@ -13,7 +13,7 @@ use super::StartError;
 use super::listeners::Listeners;
 use super::pipeline::Pipeline;
 use crate::admin::model::XdsSecurity;
-use crate::admin::{self, Admin};
+use crate::admin::{self, Admin, AdminAccess};
 use crate::lrs::known;
 use crate::lrs::service::LoadReports;
 use crate::ports::{Http, Only};
@@ -25,6 +25,7 @@ pub(super) async fn start(
     listeners: Listeners,
     pipeline: &Pipeline,
     credentials: &Arc<Credentials>,
+    access: &AdminAccess,
     started: Instant,
     shutdown: &CancellationToken,
 ) -> Result<Vec<AbortOnDropHandle<()>>, StartError> {
@@ -66,9 +67,10 @@ pub(super) async fn start(
         .with(grpc_health::follow(readiness.clone()).await)
         .with(grpc_reflection::service()?)
         .with(grpc_reflection::old_service()?);
+    let (admin_listener, admin_router) = access.serve(listeners.admin.0, &admin, credentials)?;
     let mut servers = vec![
         serve_xds(&xds_services, listeners.xds.0, rule, refusals.clone(), shutdown),
-        serve_http("admin server", listeners.admin.0, admin::router(admin.clone()), shutdown),
+        serve_http("admin server", admin_listener, admin_router, shutdown),
         serve_http("metrics server", listeners.metrics.0, admin::health_router(admin), shutdown),
     ];
     if let Some((listener, _)) = listeners.plaintext {
