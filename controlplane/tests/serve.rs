@@ -250,3 +250,38 @@ async fn a_grpc_bootstrap_works_as_printed() {
     assert_eq!(clients["clients"][0]["locality"]["zone"], "e2");
     east.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repeated_zones_and_different_port_numbers_fail_over_and_are_explained() {
+    let mut site = Site::new().await;
+    let edit = |file: &str, from: &str, to: &str| {
+        let text = std::fs::read_to_string(site.path(file)).unwrap();
+        std::fs::write(site.path(file), text.replace(from, to)).unwrap();
+    };
+    edit("topology.yaml", "zones: [e1, e2]", "zones: [AD_1]");
+    edit("topology.yaml", "zones: [w1]", "zones: [AD_1]");
+    site.write("east-a", &[("AD_1", "127.10.0.1", false)]);
+    site.write("west-a", &[("AD_1", "127.11.0.1", true)]);
+    edit("west-a/a.yaml", "port: 8080", "port: 8090");
+    let alias = "{apiVersion: v1, kind: Service, metadata: {name: db, namespace: shop},
+        spec: {type: ExternalName, externalName: db.example}}";
+    std::fs::write(site.path("east-a/db.yaml"), alias).unwrap();
+    let (east, west) = (site.start("east-a").await, site.start("west-a").await);
+    let mut client = AdsClient::connect(&east, "AD_1", "a.shop:8080").await;
+    let lines = client.until(|lines| lines.len() == 2).await;
+    assert_eq!(lines[0], "0 AD_1/west-a 10000 127.11.0.1");
+
+    let conflict = json!(["port conflict: grpc:8080 in east-a and grpc:8090 in west-a are treated as the same port"]);
+    assert_eq!(get_json(&east, "/api/v1/status").await["serviceNotes"]["a.shop"], conflict);
+    let explained = get_json(&east, "/api/v1/explain/a.shop?from=west:AD_1").await;
+    assert_eq!((&explained["client"]["cluster"], &explained["notes"]), (&json!("west-a"), &conflict));
+    for (path, error) in [
+        ("a.shop?from=AD_1", "expected `east:AD_1` or `west:AD_1`"),
+        ("db.shop.svc?from=AD_1&cluster=east-a", "it is an ExternalName Service"),
+    ] {
+        let (_, body) = get(east.addresses().admin, &format!("/api/v1/explain/{path}")).await;
+        assert!(body.contains(error), "{body}");
+    }
+    east.stop().await;
+    west.stop().await;
+}

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use axum::extract::{Path, Query as Parameters, State};
 use axum::routing::get;
 use axum::{Json, Router};
-use portolan_topology::diagnostic::nearest;
-use portolan_topology::names::{ClusterName, Locality, ServiceId, ZoneName};
+use portolan_topology::diagnostic::{nearest, one_of};
+use portolan_topology::names::{ClusterName, Locality};
 use serde::Deserialize;
 
 use super::Admin;
@@ -16,7 +16,7 @@ use super::model::{
 };
 use crate::catalog::served::Query;
 use crate::policy::Refusal;
-use crate::resources::name::ResourceName;
+use crate::resources::target::Target;
 
 pub(super) fn router(admin: Arc<Admin>) -> Router {
     Router::new()
@@ -57,7 +57,7 @@ async fn endpoints(
     Parameters(from): Parameters<From>,
 ) -> Result<Json<Endpoints>, Refusal> {
     let query = admin.query(&service, &from)?;
-    let listed = admin.catalog.endpoints(&query).ok_or_else(|| admin.unknown_service(&service))?;
+    let listed = admin.catalog.endpoints(&query).ok_or_else(|| admin.unknown_service(&service, &query))?;
     let localities = listed.endpoints.into_iter();
     Ok(Json(Endpoints {
         service: query.service,
@@ -71,7 +71,7 @@ async fn endpoints(
 async fn loads(State(admin): State<Arc<Admin>>, Path(service): Path<String>) -> Result<Json<Loads>, Refusal> {
     let query = admin.query(&service, &From { from: None, cluster: None })?;
     if admin.catalog.endpoints(&query).is_none() {
-        return Err(admin.unknown_service(&service));
+        return Err(admin.unknown_service(&service, &query));
     }
     Ok(Json(super::loads::of(query.service, admin.loads.snapshot())))
 }
@@ -85,7 +85,7 @@ async fn explain(
         return Err(Refusal::invalid("the client's zone is required: add `from`, such as ?from=us-east-1a"));
     }
     let query = admin.query(&service, &from)?;
-    let explained = admin.catalog.explain(&query).ok_or_else(|| admin.unknown_service(&service))?;
+    let explained = admin.catalog.explain(&query).ok_or_else(|| admin.unknown_service(&service, &query))?;
     let routes = admin.xds.services().routes(&query.service).filter(|_| query.client.cluster == admin.cluster);
     let routes = routes.and_then(|routes| Some(routes.of(explained.port, query.scope)?.len()));
     let extension = admin.basis(&query, explained.port);
@@ -116,7 +116,12 @@ async fn explain_cluster(
 
 impl Admin {
     fn query(&self, service: &str, from: &From) -> Result<Query, Refusal> {
-        let name: ResourceName = service.parse().map_err(|error| Refusal::invalid(format!("{error}")))?;
+        let Target { name, host } = self.xds.services().resolve(service, None).map_err(Refusal::invalid)?;
+        if host.is_some() {
+            return Err(Refusal::invalid(format!(
+                "`{service}` names a single Pod; expected a service, such as `{name}`"
+            )));
+        }
         Ok(name.query(self.client(from)?))
     }
 
@@ -136,33 +141,49 @@ impl Admin {
             let cluster = named.as_ref().unwrap_or(&self.cluster);
             return topology.locality(cluster, None).ok_or_else(|| self.left_the_topology());
         };
-        let zones = topology.regions.iter().flat_map(|region| &region.zones).map(ZoneName::as_str);
-        let unknown = || Refusal::not_found(format!("the topology has no zone `{zone}`{}", meant(zone, zones)));
-        let zone = ZoneName::new(zone).ok().filter(|zone| topology.region_of_zone(zone).is_some());
-        let zone = zone.ok_or_else(unknown)?;
-        let spans = |name: &&ClusterName| topology.cluster(name).is_some_and(|cluster| cluster.zones.contains(&zone));
+        let mut found: Vec<_> = topology.find_zones(zone).collect();
+        if found.len() > 1
+            && let Some(named) = named.as_ref().and_then(|name| topology.cluster(name))
+        {
+            found.retain(|(region, _)| region.name == named.region);
+        }
+        let (region, zone) = match found[..] {
+            [only] => only,
+            [] => {
+                let meant = meant(zone, topology.zone_references().iter().map(String::as_str));
+                return Err(Refusal::not_found(format!("the topology has no zone `{zone}`{meant}")));
+            }
+            _ => {
+                let names: Vec<_> = found.iter().map(|(region, zone)| format!("{}:{zone}", region.name)).collect();
+                let expected = one_of(names.iter().map(String::as_str));
+                return Err(Refusal::invalid(format!("zone `{zone}` is in several regions; expected {expected}")));
+            }
+        };
+        let spans = |name: &&ClusterName| region.clusters.iter().any(|it| it.name == **name && it.zones.contains(zone));
         let cluster = match &named {
             Some(named) if spans(&named) => Some(named),
             Some(named) => return Err(Refusal::invalid(format!("cluster `{named}` does not span the zone `{zone}`"))),
             None => Some(&self.cluster).filter(spans).or_else(|| topology.clusters().map(|it| &it.name).find(spans)),
         };
         let cluster = cluster.ok_or_else(|| Refusal::not_found(format!("no cluster spans the zone `{zone}`")))?;
-        topology.locality(cluster, Some(&zone)).ok_or_else(|| self.left_the_topology())
+        topology.locality(cluster, Some(zone)).ok_or_else(|| self.left_the_topology())
     }
 
     fn left_the_topology(&self) -> Refusal {
         Refusal::not_found(format!("cluster `{}` is no longer in the topology", self.cluster))
     }
 
-    fn unknown_service(&self, name: &str) -> Refusal {
+    fn unknown_service(&self, name: &str, query: &Query) -> Refusal {
         let services = self.services().base.services;
         let known: Vec<String> = services.iter().map(|service| service.service.to_string()).collect();
-        let host = name.split_once(':').map_or(name, |(host, _)| host);
-        let is_known = host.parse::<ServiceId>().is_ok_and(|id| services.iter().any(|service| service.service == id));
-        if is_known {
-            return Refusal::not_found(format!(
-                "the service `{host}` has no such port, or none in that scope: `{name}`"
-            ));
+        let host = &query.service.to_string();
+        let notes = self.notes(&query.service);
+        if known.contains(host) {
+            let error = format!("the service `{host}` has no such port, or none in that scope: `{name}`");
+            return Refusal::not_found([vec![error], notes].concat().join("; "));
+        }
+        if !notes.is_empty() {
+            return Refusal::not_found(format!("`{host}` is not served: {}", notes.join("; ")));
         }
         let mend = match meant(host, known.iter().map(String::as_str)) {
             none if none.is_empty() => "; `portolan services` lists the known services".to_owned(),

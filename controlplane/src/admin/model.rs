@@ -105,6 +105,9 @@ pub struct Extension {
     pub paths: Vec<PathShown>,
     /// The local overrides of this cluster, and those that other clusters gossip.
     pub overrides: Vec<LocalOverride>,
+    /// Port conflicts, unknown zones and Service fields that do not apply, by service. Only `status` has them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub service_notes: BTreeMap<ServiceId, Vec<String>>,
 }
 
 /// The fields that `GET /api/v1/explain/SERVICE` adds to [`Explained`]: what the plan is based on.
@@ -122,6 +125,9 @@ pub struct PlanBasis {
     pub paths: Vec<PathShown>,
     /// The limits that the plan obeys.
     pub limits: Vec<LimitShown>,
+    /// The service's entry in [`Extension::service_notes`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// A limit on the share of one destination.

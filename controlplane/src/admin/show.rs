@@ -20,7 +20,7 @@ use super::model::{
 };
 use crate::catalog::served::Query;
 use crate::catalog::usage::Usages;
-use crate::catalog::{Basis, Inputs, PlanKey};
+use crate::catalog::{Basis, Inputs, PlanKey, notes};
 use crate::xds::clients::{ClientState, SubscriptionState};
 use crate::xds::protocol::holding::SyncState;
 
@@ -29,7 +29,8 @@ pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 impl Admin {
     pub(super) fn status(&self) -> Extended<Status> {
         let inputs = self.catalog.inputs();
-        let extension = self.extension(&inputs);
+        let service_notes = notes::all(&inputs, &self.xds.services().details());
+        let extension = Extension { service_notes, ..self.extension(&inputs) };
         let standing = self.federation.policy().standing().borrow().clone();
         let mut source = self.source.status.borrow().as_ref().clone();
         for (kind, why) in self.forbidden.kinds().borrow().iter() {
@@ -90,7 +91,11 @@ impl Admin {
             (&it.service, it.port, it.scope, &it.status.source) == (&key.service, port, key.scope, &key.client)
         });
         let limits = limits.into_iter().map(|(destination, limit)| LimitShown { destination, limit }).collect();
-        PlanBasis { modes, demand, loads, paths, limits }
+        PlanBasis { modes, demand, loads, paths, limits, notes: self.notes(&query.service) }
+    }
+
+    pub(super) fn notes(&self, service: &ServiceId) -> Vec<String> {
+        notes::of(&self.catalog.inputs(), &self.xds.services().details(), service)
     }
 
     fn certificate(&self) -> CertificateShown {
@@ -187,7 +192,7 @@ impl Admin {
             }
         }
         let totals = usages.into_iter().map(|(id, clusters)| {
-            let demand = clusters.values().filter_map(|usage| usage.demand).sum();
+            let demand = clusters.values().filter_map(|usage| usage.demand).fold(0.0, |sum, demand| sum + demand);
             (
                 id,
                 ServiceTotal {

@@ -230,7 +230,13 @@ mod tests {
             liveness: BTreeMap::new(),
         };
         let listed = [(place.clone(), list(now))].into();
-        let assembled = Assembled { view, endpoints: listed, waiting: BTreeSet::new() };
+        let assembled = Assembled {
+            view,
+            endpoints: listed,
+            waiting: BTreeSet::new(),
+            awaits_serving: false,
+            other_ports: BTreeSet::new(),
+        };
         let warmup = Warmup { hold: Duration::from_secs(60), window: Duration::ZERO, ..Warmup::default() };
         let aged = arrivals.age(&assembled, &port, &warmup, NOW + Duration::from_secs(1));
         aged.map_or(assembled, |aged| aged.assembled).view.localities[&place].clone()

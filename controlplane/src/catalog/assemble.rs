@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
-use portolan_federation::model::{Fact, RemoteCluster, RemoteList, RemoteService};
-use portolan_topology::names::{ClusterName, Locality, ZoneName};
-use portolan_topology::service::{Endpoint, EndpointCounts, EndpointsByZone, Health};
+use portolan_federation::model::{Fact, RemoteCluster, RemoteService};
+use portolan_topology::names::{ClusterName, Locality, ServicePort, ZoneName};
+use portolan_topology::service::{Endpoint, EndpointCounts, EndpointsByZone, Health, Port};
 use portolan_topology::topology::Cluster;
-use portolan_topology::view::{LocalityFacts, ServiceView};
+use portolan_topology::view::{Liveness, LocalityFacts, ServiceView};
 
 use super::core::PlanKey;
 use super::inputs::Inputs;
-use super::resolve::others;
+use super::ports::Reference;
 use super::served::NameScope;
 
 /// A service port as a client somewhere may see it.
@@ -24,6 +24,10 @@ pub(super) struct Assembled {
     pub(super) endpoints: BTreeMap<Locality, Vec<Endpoint>>,
     /// Localities that facts tell of and whose endpoints are not here yet.
     pub(super) waiting: BTreeSet<Locality>,
+    /// Whether one of those can serve calls.
+    pub(super) awaits_serving: bool,
+    /// The other numbers that clusters have for the port.
+    pub(super) other_ports: BTreeSet<u16>,
 }
 
 /// Whether localities whose endpoints are not here yet stand in the view.
@@ -41,39 +45,44 @@ pub(super) fn assemble(inputs: &Inputs, key: &PlanKey, waiting: Waiting) -> Asse
         service: key.service.clone(),
         localities: BTreeMap::new(),
         demand: demand(inputs, key),
-        liveness: others(inputs).map(|cluster| (cluster.name.clone(), cluster.liveness)).collect(),
+        liveness: inputs.others().map(|cluster| (cluster.name.clone(), cluster.liveness)).collect(),
     };
     let mut join = Join {
         inputs,
         key,
         keep_waiting: waiting == Waiting::Counted,
-        made: Assembled { view, endpoints: BTreeMap::new(), waiting: BTreeSet::new() },
+        reference: Reference::find(inputs, &key.service, key.port).filter(|_| key.scope == NameScope::Federation),
+        made: Assembled {
+            view,
+            endpoints: BTreeMap::new(),
+            waiting: BTreeSet::new(),
+            awaits_serving: false,
+            other_ports: BTreeSet::new(),
+        },
     };
     let in_scope = |cluster: &ClusterName| key.scope == NameScope::Federation || *cluster == key.client.cluster;
     if in_scope(&inputs.cluster)
         && let Some(service) = inputs.local.services.get(&key.service)
-        && let Some(endpoints) = service.endpoints.get(&key.port)
+        && let Some(endpoints) = join.number_in(&service.ports).and_then(|port| service.endpoints.get(&port))
     {
         // Our own part counts as others are told of it.
         join.zones(&inputs.cluster, endpoints, |_, listed| {
             Some(Fact { endpoints: listed, capacity: service.capacity_of(listed), ..Fact::default() })
         });
     }
-    let port = key.service_port();
     // Facts may be missing of a cluster that has not been heard since a restart: lists on disk still tell of it.
-    let told = others(inputs).map(|cluster| &cluster.name);
+    let told = inputs.others().map(|cluster| &cluster.name);
     let clusters: BTreeSet<&ClusterName> =
         told.chain(inputs.topology.clusters().map(|cluster| &cluster.name)).collect();
     for cluster in clusters.into_iter().filter(|cluster| **cluster != inputs.cluster && in_scope(cluster)) {
-        let list = inputs.remote.lists.get(&(cluster.clone(), port.clone()));
-        join.remote(cluster, inputs.remote.clusters.get(cluster).map(AsRef::as_ref), list.map(AsRef::as_ref));
+        join.remote(cluster, inputs.remote.clusters.get(cluster).map(AsRef::as_ref));
     }
     join.finish()
 }
 
 fn demand(inputs: &Inputs, key: &PlanKey) -> BTreeMap<Locality, f64> {
     let mut demand = BTreeMap::new();
-    let sources = others(inputs).map(|cluster| (&cluster.name, &cluster.demand));
+    let sources = inputs.others().map(|cluster| (&cluster.name, &cluster.demand));
     for (cluster, rates) in sources.chain([(&inputs.cluster, inputs.demand.as_ref())]) {
         let first = (key.service.clone(), None);
         for ((_, zone), rate) in rates.range(first..).take_while(|((service, _), _)| *service == key.service) {
@@ -89,10 +98,22 @@ struct Join<'a> {
     inputs: &'a Inputs,
     key: &'a PlanKey,
     keep_waiting: bool,
+    reference: Option<Reference<'a>>,
     made: Assembled,
 }
 
 impl Join<'_> {
+    /// The port's number in a cluster with these `ports`.
+    fn number_in(&self, ports: &[Port]) -> Option<u16> {
+        self.reference.map_or(Some(self.key.port), |reference| reference.number_in(ports))
+    }
+
+    /// Records that the endpoints of `locality` have not arrived.
+    fn wait_for(&mut self, locality: Locality, serving: bool) {
+        self.made.awaits_serving |= serving && self.made.view.liveness_of(&locality.cluster) != Liveness::Failed;
+        self.made.waiting.insert(locality);
+    }
+
     /// Adds endpoints that are here, with the `fact` that goes with a zone and its list. Those of a cluster that the
     /// topology does not know have no locality.
     fn zones(
@@ -127,18 +148,23 @@ impl Join<'_> {
         }
     }
 
-    fn remote(&mut self, name: &ClusterName, told: Option<&RemoteCluster>, list: Option<&RemoteList>) {
+    fn remote(&mut self, name: &ClusterName, told: Option<&RemoteCluster>) {
         let Some(cluster) = self.inputs.topology.cluster(name) else { return };
         let service = told.and_then(|told| told.services.get(&self.key.service));
-        let facts = service.filter(|service| service.ports.iter().any(|port| port.number == self.key.port));
+        let Some(number) = self.number_in(service.map_or(&[], |service| &service.ports)) else { return };
+        let facts = service.filter(|service| service.ports.iter().any(|port| port.number == number));
         if self.through_gateways(cluster) {
-            if let Some(facts) = facts {
+            // A gateway selects the port by the number that the client dialed.
+            if let Some(facts) = facts.filter(|_| number == self.key.port) {
                 self.gateways(cluster, facts);
             }
             return;
         }
+        self.made.other_ports.extend((number != self.key.port).then_some(number));
+        let port = ServicePort { service: self.key.service.clone(), port: number };
+        let list = self.inputs.remote.lists.get(&(name.clone(), port));
         // Facts count the first port's endpoints. Who is ready behind another is known by its list, once that is whole.
-        let first = facts.and_then(|facts| facts.ports.first()).is_some_and(|port| port.number == self.key.port);
+        let first = facts.and_then(|facts| facts.ports.first()).is_some_and(|port| port.number == number);
         let by_list = !first && list.is_some_and(|list| list.synced);
         if let Some(list) = list {
             self.zones(name, &list.endpoints, |zone, listed| {
@@ -163,7 +189,7 @@ impl Join<'_> {
                 if self.keep_waiting {
                     self.count(&locality, fact.endpoints, Some(fact));
                 }
-                self.made.waiting.insert(locality);
+                self.wait_for(locality, fact.endpoints.ready > 0 || fact.endpoints.draining > 0);
             }
         }
     }
@@ -181,8 +207,13 @@ impl Join<'_> {
         }
         let locality = Locality { region: cluster.region.clone(), zone: None, cluster: cluster.name.clone() };
         let resolved = cluster.gateways.iter().filter_map(|gateway| self.inputs.gateways.get(gateway)).flatten();
-        let ready = zones().any(|(_, fact)| fact.endpoints.ready > 0);
-        let health = if ready { Health::Ready } else { Health::NotReady };
+        let health = if zones().any(|(_, fact)| fact.endpoints.ready > 0) {
+            Health::Ready
+        } else if zones().any(|(_, fact)| fact.endpoints.draining > 0) {
+            Health::Draining
+        } else {
+            Health::NotReady
+        };
         let endpoints: Vec<_> = resolved
             .map(|address| Endpoint { address: *address, weight: NonZeroU32::MIN, health, shard: None })
             .collect();
@@ -197,7 +228,7 @@ impl Join<'_> {
             }
         }
         if cannot_be_served {
-            self.made.waiting.insert(locality);
+            self.wait_for(locality, health != Health::NotReady);
         } else if !endpoints.is_empty() {
             self.made.endpoints.insert(locality, endpoints);
         }
@@ -236,11 +267,9 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use portolan_federation::model::Remote;
+    use portolan_federation::model::{Remote, RemoteList};
     use portolan_topology::policy::{ActiveDrain, EffectivePolicy};
-    use portolan_topology::service::Port;
     use portolan_topology::topology::Topology;
-    use portolan_topology::view::Liveness;
 
     use super::*;
     use crate::catalog::intended;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use portolan_topology::feedback::{Feedback, Limit, Mode, Modes};
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
-use portolan_topology::plan::{Load, Paced, Plan, Solution, pace_with, target};
+use portolan_topology::plan::{Load, Paced, Plan, PlannedLocality, Reason, Solution, Tier, pace_with, target};
 use portolan_topology::policy::{EffectivePolicy, PolicyObject, Warmup};
 use portolan_topology::service::Endpoint;
 use portolan_topology::topology::Topology;
@@ -22,8 +22,9 @@ use super::distinct::{Duplicate, has_duplicates, keep_nearest};
 use super::findings::{AllFindings, Controls, Findings};
 use super::inputs::{Affected, Inputs, demand_changes, local_changes, remote_changes};
 use super::plans::{Planned, Plans};
-use super::resolve::{Meaning, SETTLE, others, port_name, resolve};
+use super::resolve::{FIRST_ANSWER, Meaning, SETTLE, all_heard, port_name, resolve};
 use super::served::{NameScope, Query, Served, ServedService};
+use super::terminating;
 use super::usage::{Usages, usages};
 
 /// For how long the pace of a plan is remembered that nobody asks for.
@@ -115,6 +116,8 @@ struct Prepared {
     duplicates: Vec<Duplicate>,
     /// When a warm-up next changes them.
     changes_in: Option<Duration>,
+    /// Whether terminating endpoints are served as ready.
+    terminating: bool,
 }
 
 impl Prepared {
@@ -261,7 +264,7 @@ impl Core {
     pub(super) fn remote_loads(&self, key: &PlanKey, now: Duration) -> BTreeMap<Locality, f64> {
         let Inputs { cluster, topology, .. } = &self.inputs;
         let first = (key.service.clone(), None);
-        let mut demands = others(&self.inputs).filter_map(|other| other.demand.range(&first..).next());
+        let mut demands = self.inputs.others().filter_map(|other| other.demand.range(&first..).next());
         let local_demand = self.findings.local_demand(&self.inputs, &key.service);
         if !demands.any(|((service, _), _)| *service == key.service)
             && local_demand.keys().all(|it| it.cluster == *cluster)
@@ -446,7 +449,9 @@ impl Core {
         }
         for keys in groups.into_values().map(Vec::from_iter) {
             for (planned, key) in self.plan(&keys, now, Waiting::LeftOut).into_iter().zip(keys) {
-                self.remembered.remove(&key);
+                if !planned.unanswered {
+                    self.remembered.remove(&key);
+                }
                 self.plans.insert(key, planned, now);
             }
         }
@@ -513,13 +518,15 @@ impl Core {
             assembled = aged.assembled;
             aged.changes_in
         });
-        Prepared { assembled, policy, modes, feedback, local_demand, duplicates, changes_in }
+        let terminating = terminating::fall_back(&mut assembled, &key.client, topology, &policy);
+        Prepared { assembled, policy, modes, feedback, local_demand, duplicates, changes_in, terminating }
     }
 
     /// Moves the plan of `key` toward `wanted`.
     fn pace(&self, key: &PlanKey, wanted: &Plan, prepared: &Prepared, now: Duration) -> Planned {
         let Prepared { assembled, policy, modes, feedback, duplicates, changes_in, .. } = prepared;
-        let before = self.plans.get(key);
+        // No client has seen a plan that was withheld, so nothing ramps from it.
+        let before = self.plans.get(key).filter(|planned| !planned.unanswered);
         let resumed = match before {
             Some(_) => None,
             None => self.remembered.get(key).map(|remembered| remembered.resumed(now)),
@@ -530,8 +537,20 @@ impl Core {
         // The wait begins with the first who needs the lists. If it began anew with each question, a client could be
         // told of a cluster and then get no answer about it.
         let since = self.plans.wanted_since(&key.service_port()).unwrap_or(now);
-        let nothing_yet = served.endpoints.is_empty() && !assembled.waiting.is_empty();
-        let settles_in = Some((since + SETTLE).saturating_sub(now)).filter(|left| nothing_yet && !left.is_zero());
+        let withheld_until = if served.endpoints.is_empty() && !assembled.waiting.is_empty() {
+            Some(since + SETTLE)
+        } else if before.is_some() {
+            None
+        } else {
+            let stranded = prepared.terminating || !served.is_usable();
+            if assembled.awaits_serving && (stranded || self.awaits_share(key, wanted, &assembled.waiting, now)) {
+                Some(since + FIRST_ANSWER)
+            } else {
+                let unheard = stranded && key.scope == NameScope::Federation && !all_heard(&self.inputs);
+                unheard.then(|| self.started + FIRST_ANSWER)
+            }
+        };
+        let settles_in = withheld_until.map(|until| until.saturating_sub(now)).filter(|left| !left.is_zero());
         let wake = due_in.into_iter().chain(*changes_in).chain(settles_in).min().map(|due_in| now + due_in);
         Planned {
             paced,
@@ -540,8 +559,19 @@ impl Core {
             modes: *modes,
             duplicates: duplicates.clone(),
             waiting: assembled.waiting.clone(),
+            other_ports: assembled.other_ports.clone(),
             unanswered: settles_in.is_some(),
         }
+    }
+
+    /// Whether one of the `waiting` localities will get a share once its endpoints arrive. `wanted` is the plan without them.
+    fn awaits_share(&self, key: &PlanKey, wanted: &Plan, waiting: &BTreeSet<Locality>, now: Duration) -> bool {
+        let is_settled = |it: &PlannedLocality| it.because == Reason::Nearest && it.tier == Tier::Zone;
+        if wanted.priorities.first().is_some_and(|first| first.iter().all(is_settled)) {
+            return false;
+        }
+        let complete = self.prepare(key, now, Waiting::Counted).solve(&self.inputs.topology).plan(&key.client);
+        complete.priorities.iter().flatten().any(|it| it.share > 0.0 && waiting.contains(&it.locality))
     }
 
     /// Lets go of questions that nobody asks any more, and of plans that answer none.

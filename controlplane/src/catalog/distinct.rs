@@ -109,7 +109,7 @@ mod tests {
             demand: BTreeMap::new(),
             liveness: BTreeMap::new(),
         };
-        Assembled { view, endpoints, waiting: BTreeSet::new() }
+        Assembled { view, endpoints, waiting: BTreeSet::new(), awaits_serving: false, other_ports: BTreeSet::new() }
     }
 
     #[test]

@@ -33,6 +33,13 @@ pub struct Inputs {
     pub gateways: Arc<BTreeMap<String, Vec<SocketAddr>>>,
 }
 
+impl Inputs {
+    /// The other clusters whose state is known.
+    pub(super) fn others(&self) -> impl Iterator<Item = &RemoteCluster> {
+        self.remote.clusters.values().map(AsRef::as_ref).filter(|cluster| cluster.name != self.cluster)
+    }
+}
+
 /// Which services a change concerns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Affected {

@@ -144,7 +144,8 @@ impl From<&LocalService> for ServiceEntry {
     fn from(service: &LocalService) -> Self {
         let LocalService { id, ports, endpoints, capacity, warmup } = service;
         let zone = |(zone, endpoints): (&Option<ZoneName>, &Vec<Endpoint>)| ZoneEntry {
-            zone: zone.clone(),
+            // Release 0.1.0 can read this form after a rollback.
+            zone: zone.as_ref().map(ZoneName::to_dns_label),
             endpoints: endpoints.clone(),
         };
         let zones = |zones: &EndpointsByZone| zones.iter().map(zone).collect();

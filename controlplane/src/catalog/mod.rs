@@ -6,17 +6,21 @@
 mod arrivals;
 mod assemble;
 mod core;
+pub(crate) mod details;
 mod distinct;
 pub(crate) mod findings;
 mod gateways;
 mod inputs;
 mod live;
 pub(crate) mod memory;
+pub(crate) mod notes;
 mod plans;
+mod ports;
 mod resolve;
 #[cfg(test)]
 mod restart_tests;
 pub mod served;
+mod terminating;
 #[cfg(test)]
 mod tests;
 pub(crate) mod usage;

@@ -24,7 +24,9 @@ pub(super) struct Planned {
     pub(super) modes: Modes,
     pub(super) duplicates: Vec<Duplicate>,
     pub(super) waiting: BTreeSet<Locality>,
-    /// Nothing of it is here, and the wait for it is not over: questions are left unanswered.
+    /// The other numbers that clusters have for the port.
+    pub(super) other_ports: BTreeSet<u16>,
+    /// Endpoints that it needs are not here, and the wait for it is not over: questions are left unanswered.
     pub(super) unanswered: bool,
 }
 
@@ -81,11 +83,11 @@ impl Plans {
 
     /// Puts a plan in force, in place of the one before it. [`Plans::publish_wanted`] tells of the lists that it needs.
     pub(super) fn insert(&mut self, key: PlanKey, planned: Planned, now: Duration) {
-        if self.needs_lists(&key)
-            && let Entry::Vacant(new) = self.since.entry(key.service_port())
-        {
-            self.unpublished.push(new.key().clone());
-            new.insert(now);
+        for list in needed_lists(&self.cluster, &key, &planned) {
+            if let Entry::Vacant(new) = self.since.entry(list) {
+                self.unpublished.push(new.key().clone());
+                new.insert(now);
+            }
         }
         let wake = planned.wake;
         let before = self.plans.insert(key.clone(), planned).and_then(|before| before.wake);
@@ -127,7 +129,7 @@ impl Plans {
         let unused = self.plans.extract_if(|key, _| !used.contains(key)).collect();
         self.wakes.retain(|(_, key)| used.contains(key));
         let needed: HashSet<ServicePort> =
-            self.plans.keys().filter(|key| self.needs_lists(key)).map(PlanKey::service_port).collect();
+            self.plans.iter().flat_map(|(key, planned)| needed_lists(&self.cluster, key, planned)).collect();
         self.since.retain(|port, _| needed.contains(port));
         self.wanted.send_if_modified(|wanted| {
             let before = wanted.len();
@@ -136,8 +138,15 @@ impl Plans {
         });
         unused
     }
+}
 
-    fn needs_lists(&self, key: &PlanKey) -> bool {
-        key.scope == NameScope::Federation || key.client.cluster != self.cluster
-    }
+/// The endpoint lists that a plan in the control plane of `cluster` needs.
+fn needed_lists<'a>(
+    cluster: &ClusterName,
+    key: &'a PlanKey,
+    planned: &'a Planned,
+) -> impl Iterator<Item = ServicePort> + use<'a> {
+    let needs_any = key.scope == NameScope::Federation || key.client.cluster != *cluster;
+    let ports = std::iter::once(&key.port).chain(&planned.other_ports).filter(move |_| needs_any);
+    ports.map(|port| ServicePort { service: key.service.clone(), port: *port })
 }

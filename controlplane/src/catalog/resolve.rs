@@ -4,17 +4,20 @@
 
 use std::time::Duration;
 
-use portolan_federation::model::RemoteCluster;
 use portolan_topology::names::ClusterName;
 use portolan_topology::service::Port;
 use portolan_topology::view::Liveness;
 
 use super::core::PlanKey;
 use super::inputs::Inputs;
+use super::ports::{self, Reference};
 use super::served::{NameScope, PortRef, Query};
 
 /// The longest wait for other clusters before an unknown name is called absent.
 pub(super) const SETTLE: Duration = Duration::from_secs(30);
+
+/// The longest that a first answer waits for the endpoints of other clusters that it needs.
+pub(super) const FIRST_ANSWER: Duration = Duration::from_secs(5);
 
 /// What a name means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,14 +50,14 @@ fn is_own_unknown(inputs: &Inputs, query: &Query) -> bool {
 /// outlived the facts they came with.
 fn find(inputs: &Inputs, query: &Query) -> Option<u16> {
     let in_scope = |cluster: &ClusterName| query.scope == NameScope::Federation || *cluster == query.client.cluster;
-    if in_scope(&inputs.cluster)
-        && let Some(service) = inputs.local.services.get(&query.service)
-        && let Some(port) = pick(&service.ports, &query.port)
-    {
-        return Some(port);
-    }
-    let mut told = others(inputs).filter(|cluster| in_scope(&cluster.name));
-    told.find_map(|cluster| pick(&cluster.services.get(&query.service)?.ports, &query.port)).or_else(|| {
+    let mut clusters = ports::by_cluster(inputs, &query.service).filter(|(cluster, _)| in_scope(cluster));
+    let found = clusters.find_map(|(_, ports)| {
+        let number = pick(ports, &query.port)?;
+        // A plan is identified by the number, which may mean another port in a nearer cluster.
+        let is_same = || Reference::find(inputs, &query.service, number)?.number_in(ports);
+        (query.scope == NameScope::Cluster || is_same() == Some(number)).then_some(number)
+    });
+    found.or_else(|| {
         let listed = inputs.remote.lists.iter().filter(|((cluster, port), list)| {
             in_scope(cluster) && port.service == query.service && list.endpoints.values().any(|all| !all.is_empty())
         });
@@ -69,9 +72,7 @@ fn find(inputs: &Inputs, query: &Query) -> Option<u16> {
 
 /// What the port of `key` is called, by the nearest cluster that has it: our own, then the others by name.
 pub fn port_name<'a>(inputs: &'a Inputs, key: &PlanKey) -> Option<&'a str> {
-    let own = inputs.local.services.get(&key.service).map(|service| service.ports.as_slice());
-    let told = others(inputs).filter_map(|cluster| Some(cluster.services.get(&key.service)?.ports.as_slice()));
-    own.into_iter().chain(told).flatten().find(|port| port.number == key.port)?.name.as_deref()
+    Reference::find(inputs, &key.service, key.port)?.port.name.as_deref()
 }
 
 fn pick(ports: &[Port], wanted: &PortRef) -> Option<u16> {
@@ -83,28 +84,22 @@ fn pick(ports: &[Port], wanted: &PortRef) -> Option<u16> {
     port.map(|port| port.number)
 }
 
-/// The other clusters of which we know something.
-pub(super) fn others(inputs: &Inputs) -> impl Iterator<Item = &RemoteCluster> {
-    inputs.remote.clusters.values().map(AsRef::as_ref).filter(|cluster| cluster.name != inputs.cluster)
+/// Whether every other cluster has sent its complete state, or has failed.
+pub(super) fn all_heard(inputs: &Inputs) -> bool {
+    inputs.topology.clusters().all(|cluster| heard(inputs, &cluster.name))
+}
+
+fn heard(inputs: &Inputs, name: &ClusterName) -> bool {
+    let remote = inputs.remote.clusters.get(name);
+    *name == inputs.cluster || remote.is_some_and(|cluster| cluster.complete || cluster.liveness == Liveness::Failed)
 }
 
 fn absence_is_known(inputs: &Inputs, query: &Query, age: Duration) -> bool {
     let settled = age >= SETTLE;
-    let heard = |name: &ClusterName| {
-        *name == inputs.cluster
-            || inputs
-                .remote
-                .clusters
-                .get(name)
-                .is_some_and(|cluster| cluster.complete || cluster.liveness == Liveness::Failed)
-    };
     match query.scope {
         // What our own source has not shown yet is never called absent, however long that takes.
         NameScope::Cluster if query.client.cluster == inputs.cluster => inputs.local.synced,
-        NameScope::Cluster => heard(&query.client.cluster) || settled,
-        NameScope::Federation => {
-            let all_heard = inputs.policy.is_some() && inputs.topology.clusters().all(|cluster| heard(&cluster.name));
-            inputs.local.synced && (all_heard || settled)
-        }
+        NameScope::Cluster => heard(inputs, &query.client.cluster) || settled,
+        NameScope::Federation => inputs.local.synced && ((inputs.policy.is_some() && all_heard(inputs)) || settled),
     }
 }

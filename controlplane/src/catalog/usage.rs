@@ -10,7 +10,6 @@ use portolan_topology::view::Liveness;
 
 use super::findings::AllFindings;
 use super::inputs::Inputs;
-use super::resolve::others;
 
 /// One service in one cluster, in requests per second.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -30,7 +29,7 @@ pub(crate) fn usages(inputs: &Inputs, findings: &AllFindings, now: Timestamp) ->
         *usages.entry(service.clone()).or_default().entry(cluster.clone()).or_default().demand.get_or_insert(0.0) +=
             rate;
     };
-    let alive = others(inputs).filter(|cluster| cluster.liveness != Liveness::Failed);
+    let alive = inputs.others().filter(|cluster| cluster.liveness != Liveness::Failed);
     for (cluster, demand) in alive.map(|it| (&it.name, &it.demand)).chain([(&inputs.cluster, &*inputs.demand)]) {
         demand.iter().for_each(|((service, _), rate)| add_demand(service, cluster, *rate));
     }
@@ -53,7 +52,7 @@ pub(crate) fn usages(inputs: &Inputs, findings: &AllFindings, now: Timestamp) ->
                 (&inputs.cluster, zone, counts, service.capacity_of(counts))
             })
         });
-        let remote = others(inputs).flat_map(|cluster| {
+        let remote = inputs.others().flat_map(|cluster| {
             let zones = cluster.services.get(id).into_iter().flat_map(|service| &service.zones);
             zones.map(|(zone, fact)| (&cluster.name, zone, fact.endpoints, fact.capacity))
         });

@@ -12,7 +12,7 @@ use super::{Failure, output, render};
 use crate::admin::model::{
     Clients, ClusterExplained, Endpoints, Explained, Extended, Loads, PlanBasis, ServiceTotals, Services, Status,
 };
-use crate::resources::name::ResourceName;
+use crate::resources::target::Target;
 
 #[derive(Debug, Args)]
 pub(super) struct Read {
@@ -60,7 +60,8 @@ impl Read {
 #[derive(Debug, Args)]
 pub(super) struct EndpointsOf {
     /// The service, such as checkout.shop, or checkout.shop:grpc for one of its ports
-    service: ResourceName,
+    #[arg(value_parser = service)]
+    service: String,
     /// Show the endpoints as clients in this zone see them
     #[arg(long, value_name = "ZONE")]
     from: Option<String>,
@@ -78,7 +79,8 @@ impl EndpointsOf {
 #[derive(Debug, Args)]
 pub(super) struct LoadsOf {
     /// The service, such as checkout.shop
-    service: ResourceName,
+    #[arg(value_parser = service)]
+    service: String,
     #[command(flatten)]
     read: Read,
 }
@@ -94,7 +96,7 @@ pub(super) struct Explain {
     /// A service, such as checkout.shop, or cluster=NAME
     #[arg(value_parser = subject)]
     what: Subject,
-    /// The client's zone; required for a service
+    /// The client's zone, or REGION:ZONE; required for a service
     #[arg(long, value_name = "ZONE")]
     from: Option<String>,
     /// The client's cluster, if several clusters span the zone
@@ -107,13 +109,22 @@ pub(super) struct Explain {
 /// What is explained.
 #[derive(Debug, Clone)]
 enum Subject {
-    Service(ResourceName),
+    Service(String),
     Cluster(ClusterName),
+}
+
+/// Checks the form of a service's name. The control plane resolves it, because it knows the cluster's DNS domain.
+fn service(text: &str) -> Result<String, String> {
+    let domain = text.split_once(".svc.").and_then(|(_, rest)| rest.split(':').next()).unwrap_or_default();
+    let domain = if domain == "clusterset.local" { "" } else { domain.trim_end_matches('.') };
+    let target = Target::resolve(text, domain, None).map_err(|error| error.to_string())?;
+    let is_plain = text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.:".contains(&b));
+    Ok(if is_plain { text.to_owned() } else { target.name.to_string() })
 }
 
 fn subject(text: &str) -> Result<Subject, String> {
     if !text.contains('=') {
-        return text.parse::<ResourceName>().map(Subject::Service).map_err(|error| error.to_string());
+        return service(text).map(Subject::Service);
     }
     match text.parse::<Scope>() {
         Ok(Scope::Cluster(name)) => Ok(Subject::Cluster(name)),

@@ -3,7 +3,7 @@
 mod basis;
 mod loads;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use portolan_federation::model::NodeShown;
 use portolan_topology::plan::{Carries, Plan, PlannedLocality, Reason, Tier};
@@ -51,7 +51,12 @@ pub(super) fn status(Extended { base: status, extension }: &Extended<Status>, wi
         ));
     }
     let overrides = extension.overrides.iter().map(|it| format!("local override in {it}"));
-    for note in path_notes(extension, wide).into_iter().chain(overrides).chain(notes(status, extension)) {
+    for note in path_notes(extension, wide)
+        .into_iter()
+        .chain(overrides)
+        .chain(notes(status, extension))
+        .chain(service_notes(extension, wide))
+    {
         text.push_str(&format!("! {note}\n"));
     }
     if wide {
@@ -67,6 +72,26 @@ fn path_notes(Extension { paths, .. }: &Extension, wide: bool) -> Vec<String> {
         notes.push(format!("{} more paths are not healthy. Next: portolan status -o wide", paths.len() - listed));
     }
     notes
+}
+
+/// One line for each note, with the services that have it.
+fn service_notes(extension: &Extension, wide: bool) -> Vec<String> {
+    let mut by_note: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (service, notes) in &extension.service_notes {
+        for note in notes {
+            by_note.entry(note).or_default().push(service.to_string());
+        }
+    }
+    let (most_services, most_notes) = if wide { (usize::MAX, usize::MAX) } else { (3, MAX_PATHS) };
+    let line = |(note, services): (&&str, &Vec<String>)| match services.split_at_checked(most_services) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more: {note}", first.join(", "), rest.len()),
+        _ => format!("{}: {note}", services.join(", ")),
+    };
+    let mut lines: Vec<String> = by_note.iter().take(most_notes).map(line).collect();
+    if lines.len() < by_note.len() {
+        lines.push(format!("{} more notes about services. Next: portolan status -o wide", by_note.len() - lines.len()));
+    }
+    lines
 }
 
 fn cluster_row(cluster: &ClusterShown, extension: &Extension, wide: bool) -> Vec<String> {
@@ -210,7 +235,13 @@ fn notes(status: &Status, extension: &Extension) -> Vec<String> {
             .values()
             .map(|error| format!("{}; its last valid content remains in effect", first_line(error))),
     );
-    notes.extend(status.source.warnings.iter().map(|(file, warning)| format!("{file}: {}", first_line(warning))));
+    for (file, warnings) in &status.source.warnings {
+        // Indented lines are excerpts.
+        for warning in warnings.lines().filter(|line| !line.starts_with(' ')) {
+            let has_file = warning.strip_prefix(file.as_str()).is_some_and(|rest| rest.starts_with(':'));
+            notes.push(if has_file { warning.to_owned() } else { format!("{file}: {warning}") });
+        }
+    }
     notes.extend(certificate(status));
     if !status.plaintext_from.is_empty() {
         let (at, from) = (status.addresses.xds_plaintext, status.plaintext_from.join(", "));
@@ -311,6 +342,8 @@ pub(super) fn clients(clients: &Clients, wide: bool) -> String {
         for (kind, subscription) in &client.subscriptions {
             if let Some(nack) = &subscription.nack {
                 let ago = subscription.nack_ms.map_or(String::new(), |ago| format!(" {} ago", age(ago)));
+                // Envoy's messages have several lines.
+                let (name, nack) = (super::output::inline(&name), nack.trim_end().replace('\n', "\n    "));
                 nacks.push_str(&format!("! {name} NACKed {kind}{ago}: {nack}\n"));
             }
         }
@@ -417,6 +450,9 @@ pub(super) fn explain(Extended { base: explained, extension }: &Extended<Explain
         rows.push(row);
     }
     let mut text = table(&header, &rows) + &basis::figures(extension);
+    for note in &extension.notes {
+        text.push_str(&format!("! {note}\n"));
+    }
     for omitted in &plan.omitted {
         text.push_str(&format!("! {}: {}\n", omitted.cluster, omitted.because));
     }

@@ -5,9 +5,10 @@ use portolan_topology::names::ServiceId;
 
 use super::conditions::Fault;
 use super::grants::Grants;
-use super::objects::{BackendRef, CleartextHttp2, GROUP, GatewayObjects, ObjectName, RouteKind};
+use super::objects::{BackendRef, CleartextHttp2, GROUP, ObjectName, RouteKind};
 use super::plan::{Backend, Known, Share, Upstream};
 use crate::catalog::served::{NameScope, PortRef};
+use crate::gateway_model::extension::Extended;
 
 /// The group and kind of what the federation has under a name.
 pub(super) const IMPORT: (&str, &str) = ("multicluster.x-k8s.io", "ServiceImport");
@@ -25,7 +26,7 @@ pub(super) enum Access {
 pub(super) fn shares(
     route: (RouteKind, &ObjectName),
     refs: &[BackendRef],
-    objects: &GatewayObjects,
+    objects: Extended<'_>,
     access: Access,
     known: &dyn Fn(&Backend) -> Known,
 ) -> (Vec<Share>, Option<Fault>) {
@@ -64,7 +65,7 @@ fn named((_, route): (RouteKind, &ObjectName), reference: &BackendRef) -> Object
 fn upstream(
     route: (RouteKind, &ObjectName),
     reference: &BackendRef,
-    objects: &GatewayObjects,
+    objects: Extended<'_>,
     access: Access,
 ) -> Result<Upstream, Fault> {
     let group = reference.object.group.as_deref().unwrap_or_default();
@@ -82,7 +83,7 @@ fn upstream(
     };
     let name = named(route, reference);
     let granted = access == Access::Open
-        || Grants(objects).allow((GROUP, route.0.name(), &route.1.namespace), (group, kind, &name));
+        || Grants(objects.base).allow((GROUP, route.0.name(), &route.1.namespace), (group, kind, &name));
     if !granted {
         let message = format!("no ReferenceGrant lets this route use the {kind} {name}");
         return Err(Fault::new("RefNotPermitted", message));
@@ -92,6 +93,14 @@ fn upstream(
     let Some(port) = reference.port else {
         return Err(not_found(format!("the reference to the {kind} {name} has no port")));
     };
+    // The clients of a Service choose their own transport security.
+    if let Some(policy) = objects.extension.tls_policy(&name, port).filter(|_| access == Access::ByGrant) {
+        let message = format!(
+            "BackendTLSPolicy {policy} requires TLS to the {kind} {name}, which is not supported yet; its requests are \
+             rejected and never sent in plain text"
+        );
+        return Err(Fault::new("UnsupportedProtocol", message));
+    }
     let declared = CleartextHttp2 { imported: scope == NameScope::Federation, object: name, port };
     let http2 = route.0 == RouteKind::Grpc || objects.cleartext_http2.contains(&declared);
     Ok(Upstream { backend: Backend { service, port: PortRef::Number(port), scope }, http2 })

@@ -8,6 +8,7 @@ use super::conditions::{Condition, Fault, ListenerStatus, condition};
 use super::grants::Grants;
 use super::hostname::Hostname;
 use super::objects::{Certificate, Class, GROUP, GatewaySpec, Listener, ObjectName, RouteKind};
+use crate::gateway_model::extension::Extended;
 
 /// A certificate, as it stands.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,8 +29,8 @@ pub(super) struct Judged<'a> {
     pub(super) hostname: Hostname,
     pub(super) tls: bool,
     pub(super) kinds: BTreeSet<RouteKind>,
-    /// Whether routes of other namespaces may attach.
-    pub(super) from_all: bool,
+    /// The namespaces whose routes may attach; `None`: all.
+    pub(super) namespaces: Option<BTreeSet<String>>,
     pub(super) certificates: BTreeMap<ObjectName, Arc<Certificate>>,
     /// Secrets that it may use, and of which no good certificate is known.
     broken: BTreeSet<ObjectName>,
@@ -127,11 +128,11 @@ pub(super) fn judge<'a>(
     name: &ObjectName,
     spec: &'a GatewaySpec,
     certificates: &Certificates,
-    grants: &Grants<'_>,
+    objects: Extended<'_>,
 ) -> Vec<Judged<'a>> {
     let mut judged: Vec<Judged<'a>> = Vec::new();
     for listener in &spec.listeners {
-        let mut this = alone(name, listener, certificates, grants);
+        let mut this = alone(name, listener, certificates, objects);
         // One that is refused leaves its port and its host name to others.
         let earlier = judged.iter().filter(|other| other.has_place() && other.listener.port == listener.port);
         for other in earlier {
@@ -153,14 +154,14 @@ fn alone<'a>(
     gateway: &ObjectName,
     listener: &'a Listener,
     certificates: &Certificates,
-    grants: &Grants<'_>,
+    objects: Extended<'_>,
 ) -> Judged<'a> {
     let mut judged = Judged {
         listener,
         hostname: Hostname::Any,
         tls: listener.protocol == "HTTPS",
         kinds: BTreeSet::new(),
-        from_all: false,
+        namespaces: Some([gateway.namespace.to_string()].into()),
         certificates: BTreeMap::new(),
         broken: BTreeSet::new(),
         attached: 0,
@@ -177,7 +178,7 @@ fn alone<'a>(
             judged.accepted = Some(Fault::new("UnsupportedValue", "`tls` is not allowed on an HTTP listener"));
         }
         "HTTP" => {}
-        "HTTPS" => judge_tls(gateway, &mut judged, certificates, grants),
+        "HTTPS" => judge_tls(gateway, &mut judged, certificates, &Grants(objects.base)),
         other => {
             let message = format!("the protocol `{other}` is not supported yet: expected HTTP or HTTPS");
             judged.accepted = Some(Fault::new("UnsupportedProtocol", message));
@@ -186,7 +187,11 @@ fn alone<'a>(
     let namespaces = listener.allowed_routes.namespaces.as_ref();
     match namespaces.and_then(|namespaces| namespaces.from.as_deref()).unwrap_or("Same") {
         "Same" => {}
-        "All" => judged.from_all = true,
+        "All" => judged.namespaces = None,
+        "Selector" => match objects.extension.selected(gateway, &listener.name) {
+            Ok(selected) => judged.namespaces = Some(selected),
+            Err(message) => judged.accepted = Some(Fault::new("UnsupportedValue", message)),
+        },
         other => judged.accepted = Some(Fault::unsupported(&format!("allowing routes from namespaces by `{other}`"))),
     }
     judge_kinds(&mut judged);

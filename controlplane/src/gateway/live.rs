@@ -22,8 +22,9 @@ use super::grants::Grants;
 use super::listeners::{CertificateState, Certificates};
 use super::objects::{Certificate, GROUP, GatewayObjects, ObjectName};
 use super::plan::{Backend, GatewayPlan, Known};
-use super::planner::{Planned, plan};
-use crate::catalog::served::{Catalog, Query, Served};
+use super::planner::{Planned, plan_extended};
+use crate::catalog::served::{Catalog, PortRef, Query, Served};
+use crate::gateway_model::extension::{Extended, Extension};
 use crate::resources::cache::ResourceCache;
 use crate::resources::gateway::GatewayResources;
 use crate::resources::gateway::book::{GatewayBook, ServedGateways};
@@ -60,9 +61,14 @@ impl Gateways {
     /// Starts it. From now on nothing is said of where a service's calls go, until it is known which have routes.
     #[must_use]
     pub fn start(inputs: Inputs) -> Self {
+        Self::start_extended(inputs, watch::channel(Arc::default()).1)
+    }
+
+    /// Like [`Gateways::start`]. The source must update `extension` before the objects.
+    pub(crate) fn start_extended(inputs: Inputs, extension: watch::Receiver<Arc<Extension>>) -> Self {
         inputs.services.withhold_routes();
         let (slot, statuses) = watch::channel(Arc::default());
-        Self { statuses, _task: tasks::spawn("gateway planner", run(inputs, slot)) }
+        Self { statuses, _task: tasks::spawn("gateway planner", run(inputs, extension, slot)) }
     }
 
     /// What is said of gateways and routes.
@@ -72,13 +78,18 @@ impl Gateways {
     }
 }
 
-async fn run(mut inputs: Inputs, statuses: watch::Sender<Arc<Statuses>>) {
+async fn run(
+    mut inputs: Inputs,
+    mut extension: watch::Receiver<Arc<Extension>>,
+    statuses: watch::Sender<Arc<Statuses>>,
+) {
     let mut stage = Stage::default();
     let mut settle = pin!(sleep(SETTLE));
     let mut withheld = true;
     loop {
         let topology = inputs.topology.borrow_and_update().clone();
         let objects = inputs.objects.borrow_and_update().clone();
+        stage.extension = extension.borrow_and_update().clone();
         // What is there is not known before the first complete listing: nothing that an Envoy holds may go.
         if let Some(place) = topology.locality(&inputs.cluster, None).filter(|_| objects.synced) {
             let planned = stage.plan(&objects, inputs.catalog.as_ref(), &place);
@@ -95,6 +106,7 @@ async fn run(mut inputs: Inputs, statuses: watch::Sender<Arc<Statuses>>) {
         tokio::select! {
             () = changed(&mut inputs.topology) => {}
             () = changed(&mut inputs.objects) => {}
+            () = changed(&mut extension) => {}
             () = stage.news.notified() => {}
             // Of what cannot be listed for so long nothing is known, and services must be served.
             () = settle.as_mut(), if withheld => {
@@ -107,6 +119,7 @@ async fn run(mut inputs: Inputs, statuses: watch::Sender<Arc<Statuses>>) {
 
 #[derive(Default)]
 struct Stage {
+    extension: Arc<Extension>,
     /// What was last looked at of each Secret, and what it came to.
     certificates: Certificates,
     seen: BTreeMap<ObjectName, Arc<Certificate>>,
@@ -179,7 +192,7 @@ fn known(served: &Served) -> Known {
 impl Stage {
     fn plan(&mut self, objects: &GatewayObjects, catalog: &dyn Catalog, place: &Locality) -> Planned {
         self.look_at_certificates(objects);
-        self.withdraw_secrets(objects);
+        self.withdraw(objects);
         if self.place.as_ref() != Some(place) {
             self.backends.clear();
             self.place = Some(place.clone());
@@ -187,7 +200,7 @@ impl Stage {
         loop {
             let of =
                 |backend: &Backend| self.backends.get(backend).map_or(Known::NotYet, |it| known(&it.slot.borrow()));
-            let planned = plan(objects, &self.certificates, of);
+            let planned = plan_extended(Extended { base: objects, extension: &self.extension }, &self.certificates, of);
             self.backends.retain(|backend, _| planned.backends.contains(backend));
             let new: Vec<_> = planned.backends.iter().filter(|it| !self.backends.contains_key(it)).cloned().collect();
             if new.is_empty() {
@@ -222,14 +235,19 @@ impl Stage {
         }
     }
 
-    /// A key goes with its Secret or its grant, also from a gateway that is served as it was.
-    fn withdraw_secrets(&mut self, objects: &GatewayObjects) {
+    /// A key goes with its Secret or its grant, and a backend with a BackendTLSPolicy, also from a gateway that is served
+    /// as it was.
+    fn withdraw(&mut self, objects: &GatewayObjects) {
         for (name, made) in &mut self.served {
             let allowed = |secret: &ObjectName| {
                 objects.certificates.contains_key(secret)
                     && Grants(objects).allow((GROUP, "Gateway", &*name.namespace), ("", "Secret", secret))
             };
-            if made.plan.withdraw_secrets(allowed) {
+            let plain_text = |Backend { service, port, .. }: &Backend| {
+                let name = ObjectName::new(service.namespace(), service.name());
+                !matches!(port, PortRef::Number(port) if self.extension.tls_policy(&name, *port).is_some())
+            };
+            if made.plan.withdraw_secrets(allowed) | made.plan.withdraw_backends(plain_text) {
                 made.resources = encode(&made.plan, &made.policies);
             }
         }
@@ -263,8 +281,8 @@ impl Stage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::served::{NameScope, PortRef, ServedService};
-    use crate::gateway::tests::{GATEWAY, objects};
+    use crate::catalog::served::{NameScope, ServedService};
+    use crate::gateway::tests::{GATEWAY, extension, objects};
     use crate::resources::fixtures::{Told, place, served};
 
     #[tokio::test]
@@ -322,5 +340,21 @@ spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: {name}, 
         let service = ServedService { policy: Arc::new(policy), ..(*service).clone() };
         told.say("edge.shop", &Served::Present(Arc::new(service)));
         assert_eq!(encodes(&both), 2, "a policy holds for the routes that lead to its service");
+    }
+
+    #[tokio::test]
+    async fn a_backend_tls_policy_also_applies_to_a_gateway_that_keeps_its_last_valid_plan() {
+        let (catalog, mut stage) = (Told::default(), Stage::default());
+        catalog.say("edge.shop", &served(&["10.0.0.1:80"]));
+        let mut backends = |text: &str| {
+            stage.extension = Arc::new(extension(text));
+            let planned = stage.plan(&objects(text), &catalog, &place("a"));
+            stage.serve(planned);
+            stage.served[&ObjectName::new("shop", "edge")].plan.upstreams().len()
+        };
+        let invalid = gateway("edge").replace("  listeners:", "  infrastructure: {}\n  listeners:");
+        let policy = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: BackendTLSPolicy,
+            metadata: {name: p, namespace: shop}, spec: {targetRefs: [{name: edge}]}}";
+        assert_eq!([gateway("edge"), invalid.clone(), invalid + policy].map(|text| backends(&text)), [1, 1, 0]);
     }
 }

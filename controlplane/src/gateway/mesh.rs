@@ -10,16 +10,17 @@ use portolan_topology::names::ServiceId;
 
 use super::backends::{Access, IMPORT};
 use super::conditions::{Fault, ParentStatus, Statuses, condition};
-use super::objects::{GROUP, GatewayObjects, HeaderModifier, Object, ObjectName, ParentRef, RouteKind, RouteSpec};
+use super::objects::{GROUP, HeaderModifier, Object, ObjectName, ParentRef, RouteKind, RouteSpec};
 use super::plan::{Action, Attachment, Backend, Forward, Known, Matching, RoutePlan, ServiceRoute, ServiceRoutes};
 use super::route::{JudgedRoute, judge_route};
 use super::rules::{AnyRule, Rank, Rule, RuleAction};
 use crate::catalog::served::{NameScope, PortRef};
+use crate::gateway_model::extension::Extended;
 
 /// The routes of each service that has any, with what is said of them added to `statuses`. `known` says what there is of
 /// a service.
 pub(super) fn routes(
-    objects: &GatewayObjects,
+    objects: Extended<'_>,
     known: &dyn Fn(&Backend) -> Known,
     statuses: &mut Statuses,
 ) -> BTreeMap<ServiceId, Arc<ServiceRoutes>> {
@@ -62,7 +63,7 @@ struct Parent {
 
 fn attach_all<R: AnyRule>(
     routes: &BTreeMap<ObjectName, Arc<Object<RouteSpec<R>>>>,
-    objects: &GatewayObjects,
+    objects: Extended<'_>,
     known: &dyn Fn(&Backend) -> Known,
     services: &mut BTreeMap<ServiceId, Making>,
     statuses: &mut Statuses,

@@ -9,7 +9,6 @@ use portolan_topology::names::ServiceId;
 
 use super::backends::Access;
 use super::conditions::{Condition, Fault, GatewayStatus, ParentStatus, Statuses, condition};
-use super::grants::Grants;
 use super::hostname::Hostname;
 use super::listeners::{Certificates, Judged, judge, whole};
 use super::mesh;
@@ -19,6 +18,7 @@ use super::plan::{
 };
 use super::route::{JudgedRoute, judge_route};
 use super::rules::{AnyRule, Rank, Rule, RuleAction, redirect_at};
+use crate::gateway_model::extension::{Extended, Extension};
 
 /// What objects come to.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -40,10 +40,17 @@ pub struct Planned {
 /// Plans everything. `known` says what there is of a backend.
 #[must_use]
 pub fn plan(objects: &GatewayObjects, certificates: &Certificates, known: impl Fn(&Backend) -> Known) -> Planned {
-    let grants = Grants(objects);
-    let ours = objects.gateways.iter().filter_map(|(name, object)| {
+    plan_extended(Extended { base: objects, extension: &Extension::default() }, certificates, known)
+}
+
+pub(super) fn plan_extended(
+    objects: Extended<'_>,
+    certificates: &Certificates,
+    known: impl Fn(&Backend) -> Known,
+) -> Planned {
+    let ours = objects.base.gateways.iter().filter_map(|(name, object)| {
         let class = objects.classes.0.get(&object.spec.gateway_class_name)?;
-        Some((name, Gateway::new(name, object, *class, certificates, &grants)))
+        Some((name, Gateway::new(name, object, *class, certificates, objects)))
     });
     let mut gateways: BTreeMap<&ObjectName, Gateway<'_>> = ours.collect();
     let mut planned =
@@ -98,9 +105,9 @@ impl<'a> Gateway<'a> {
         object: &'a Object<GatewaySpec>,
         class: Class,
         certificates: &Certificates,
-        grants: &Grants<'_>,
+        objects: Extended<'_>,
     ) -> Self {
-        let listeners = judge(name, &object.spec, certificates, grants);
+        let listeners = judge(name, &object.spec, certificates, objects);
         let entries = listeners.iter().map(|_| Vec::new()).collect();
         Self { name, generation: object.metadata.generation, address: whole(&object.spec, class), listeners, entries }
     }
@@ -190,7 +197,7 @@ fn site(listener: &Hostname, entries: &[Entry], narrower: &[&Hostname]) -> Site 
 
 fn attach_all<R: AnyRule>(
     routes: &BTreeMap<ObjectName, Arc<Object<RouteSpec<R>>>>,
-    objects: &GatewayObjects,
+    objects: Extended<'_>,
     gateways: &mut BTreeMap<&ObjectName, Gateway<'_>>,
     known: &dyn Fn(&Backend) -> Known,
     statuses: &mut Statuses,
@@ -246,7 +253,8 @@ fn attach<R: AnyRule>(
     }
     let allowed = |at: &usize| {
         let listener = &gateway.listeners[*at];
-        listener.kinds.contains(&R::KIND) && (listener.from_all || of.namespace == name.namespace)
+        listener.kinds.contains(&R::KIND)
+            && listener.namespaces.as_ref().is_none_or(|allowed| allowed.contains(&*name.namespace))
     };
     let listeners: Vec<usize> = listeners.into_iter().filter(allowed).collect();
     if listeners.is_empty() {

@@ -3,9 +3,10 @@
 use super::backends::{Access, shares};
 use super::conditions::Fault;
 use super::hostname::Hostname;
-use super::objects::{GatewayObjects, ObjectName, RouteSpec};
+use super::objects::{ObjectName, RouteSpec};
 use super::plan::{Backend, Known};
 use super::rules::{AnyRule, Rule, RuleAction};
+use crate::gateway_model::extension::Extended;
 
 /// A route, whatever it attaches to.
 pub(super) struct JudgedRoute {
@@ -21,7 +22,7 @@ pub(super) struct JudgedRoute {
 pub(super) fn judge_route<R: AnyRule>(
     name: &ObjectName,
     spec: &RouteSpec<R>,
-    objects: &GatewayObjects,
+    objects: Extended<'_>,
     access: Access,
     known: &dyn Fn(&Backend) -> Known,
 ) -> JudgedRoute {

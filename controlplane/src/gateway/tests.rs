@@ -1,6 +1,7 @@
 //! Manifests in, plans and conditions out.
 
 mod conditions;
+mod extension;
 mod mesh;
 mod order;
 
@@ -11,7 +12,8 @@ use std::sync::Arc;
 use super::listeners::{CertificateState, Certificates};
 use super::objects::{Certificate, GatewayObjects};
 use super::plan::{Action, Backend, Known, PathMatch, PortPlan, RoutePlan, ServiceRoutes, Site, TextMatch, Upstream};
-use super::planner::{Planned, plan};
+use super::planner::{Planned, plan, plan_extended};
+use crate::gateway_model::extension::{Extended, Extension};
 use crate::source::manifest;
 
 pub(crate) const GATEWAY: &str = "
@@ -31,6 +33,12 @@ pub(crate) fn objects(text: &str) -> GatewayObjects {
     GatewayObjects { synced: true, ..manifest.gateways().cloned().unwrap_or_default() }
 }
 
+pub(crate) fn extension(text: &str) -> Extension {
+    let (manifest, _) = manifest::parse("m.yaml", text).unwrap();
+    let (services, _) = manifest::join([("m.yaml", &manifest)], &BTreeMap::new());
+    manifest::gateway::join_extensions([&manifest], &services)
+}
+
 /// The file's Secrets, all of them usable.
 pub(crate) fn usable(objects: &GatewayObjects) -> Certificates {
     let usable = |certificate: &Arc<Certificate>| CertificateState::Usable(certificate.clone());
@@ -40,7 +48,7 @@ pub(crate) fn usable(objects: &GatewayObjects) -> Certificates {
 /// What a file comes to. Services whose names begin with `gone` are not there, with `late` not known yet.
 pub(crate) fn planned(text: &str) -> Planned {
     let objects = objects(text);
-    plan(&objects, &usable(&objects), known)
+    plan_extended(Extended { base: &objects, extension: &extension(text) }, &usable(&objects), known)
 }
 
 /// The routes of a service that a file comes to.

@@ -217,10 +217,10 @@ pub struct AllowedRoutes {
 /// The namespaces from which routes may attach.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct RouteNamespaces {
-    /// `Same` unless said otherwise, `All`; `Selector` is not supported.
+    /// `Same` unless said otherwise, `All` or `Selector`.
     #[serde(default)]
     pub from: Option<String>,
-    /// Not supported.
+    /// Whether it has a selector. Sources read its content separately.
     #[serde(default)]
     pub selector: Option<IgnoredAny>,
 }

@@ -120,6 +120,23 @@ impl GatewayPlan {
         any
     }
 
+    /// Rejects the requests to the backends that are not `allowed`. Whether there were any.
+    pub(crate) fn withdraw_backends(&mut self, allowed: impl Fn(&Backend) -> bool) -> bool {
+        let sites = self.ports.values_mut().flat_map(|port| match port {
+            PortPlan::Http(site) => vec![site],
+            PortPlan::Https(sites) => sites.iter_mut().map(|tls| &mut tls.site).collect(),
+        });
+        let mut any = false;
+        for route in sites.flat_map(|site| site.hosts.values_mut().flatten()) {
+            if let Action::Forward(forward) = &mut route.action {
+                for share in &mut forward.shares {
+                    any |= share.upstream.take_if(|upstream| !allowed(&upstream.backend)).is_some();
+                }
+            }
+        }
+        any
+    }
+
     /// The backends that its routes lead to.
     #[must_use]
     pub fn upstreams(&self) -> BTreeSet<&Upstream> {

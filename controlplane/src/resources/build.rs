@@ -8,6 +8,7 @@ use portolan_topology::policy::EffectivePolicy;
 
 use super::class::ClientClass;
 use super::name::{ResourceName, authority_of, is_nowhere, nowhere};
+use super::target::Target;
 use super::{Encoded, Kind, Lookup, cluster, endpoints, listener, route, server, service_routes};
 use crate::catalog::served::{Served, ServedService};
 use crate::gateway_model::plan::ServiceRoutes;
@@ -34,13 +35,26 @@ pub fn build(
     routes: &Routes,
     class: ClientClass,
 ) -> Lookup {
-    match (name, served) {
+    let target = name.map(|name| Target { name: name.clone(), host: None });
+    build_target(kind, asked, target.as_ref(), served, routes, class)
+}
+
+/// Like [`build`], for a name that may mean a single endpoint.
+pub(super) fn build_target(
+    kind: Kind,
+    asked: &Arc<str>,
+    target: Option<&Target>,
+    served: &Served,
+    routes: &Routes,
+    class: ClientClass,
+) -> Lookup {
+    match (target, served) {
         (None, _) => unnamed(kind, asked, class),
-        (Some(name), _) if !name.may_be_asked_as(asked, kind) => absent(kind, asked, class),
+        (Some(target), _) if !target.name.may_be_asked_as(asked, kind) => absent(kind, asked, class),
         (_, Served::Absent) => absent(kind, asked, class),
         (Some(_), Served::NotYet) => Lookup::Unknown,
-        (Some(name), Served::Present(service)) if kind == Kind::Rds => routed(asked, name, service, routes, class),
-        (Some(name), Served::Present(service)) => match present(kind, asked, name, service, class) {
+        (Some(target), Served::Present(service)) if kind == Kind::Rds => routed(asked, target, service, routes, class),
+        (Some(target), Served::Present(service)) => match present(kind, asked, target, service, class) {
             Some(encoded) => Lookup::Present(encoded),
             None => absent(kind, asked, class),
         },
@@ -67,13 +81,8 @@ fn deserted(asked: &Arc<str>, class: ClientClass) -> Encoded {
 
 /// Where the calls of a service go. A route to something of which nothing can be said yet is not said either: one
 /// cluster without an answer holds up everything that a gRPC client is told.
-fn routed(
-    asked: &Arc<str>,
-    name: &ResourceName,
-    service: &ServedService,
-    routes: &Routes,
-    class: ClientClass,
-) -> Lookup {
+fn routed(asked: &Arc<str>, target: &Target, service: &ServedService, routes: &Routes, class: ClientClass) -> Lookup {
+    let name = &target.name;
     let routes = match routes {
         Routes::NotYet => return Lookup::Unknown,
         Routes::None => None,
@@ -81,7 +90,7 @@ fn routed(
     };
     let authority = name.authority.as_deref();
     let leave = class.keeps_last_endpoints() && !service.is_usable();
-    let itself = if leave { nowhere(authority, Kind::Cds) } else { name.canonical(service.port).of_kind(Kind::Cds) };
+    let itself = if leave { nowhere(authority, Kind::Cds) } else { target.canonical(service.port, Kind::Cds) };
     let configuration = match routes {
         None => route::present(asked, itself, &service.policy, class),
         Some(routes) if routes.iter().any(|route| route.pending) => return Lookup::Unknown,
@@ -133,15 +142,22 @@ pub fn is_unmoved(kind: Kind, before: &Served, now: &Served) -> bool {
 fn present(
     kind: Kind,
     asked: &Arc<str>,
-    name: &ResourceName,
+    target: &Target,
     service: &ServedService,
     class: ClientClass,
 ) -> Option<Encoded> {
-    let canonical = |kind| name.canonical(service.port).of_kind(kind);
+    let canonical = |kind| target.canonical(service.port, kind);
     let bytes = match kind {
         Kind::Cds => {
             let sharded = service.is_sharded();
-            return Some(cluster::present(asked, canonical(Kind::Eds), name.http1, sharded, &service.policy, class));
+            return Some(cluster::present(
+                asked,
+                canonical(Kind::Eds),
+                target.name.http1,
+                sharded,
+                &service.policy,
+                class,
+            ));
         }
         Kind::Sds | Kind::Rds => return None,
         Kind::Eds => endpoints::present(asked, service).encode_to_vec(),

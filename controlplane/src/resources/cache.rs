@@ -17,10 +17,12 @@ use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::build::{Routes, build, is_unmoved};
+use super::build::{Routes, build, build_target, is_unmoved};
 use super::class::ClientClass;
-use super::name::ResourceName;
+use super::name::ResourceNameError;
+use super::target::{Target, only_host};
 use super::{Kind, Lookup};
+use crate::catalog::details::Details;
 use crate::catalog::served::{Catalog, Query, Served};
 use crate::gateway_model::plan::ServiceRoutes;
 use crate::tasks::Tasks;
@@ -46,6 +48,9 @@ struct Shared {
     catalog: Arc<dyn Catalog>,
     topics: Mutex<HashMap<Query, Arc<Topic>>>,
     routes: Mutex<RoutesKnown>,
+    /// The cluster's DNS domain.
+    domain: Mutex<Arc<str>>,
+    details: Mutex<Arc<Details>>,
     encodes: AtomicU64,
     watches: AtomicU64,
     /// Supervises the topics, which are created from the unsupervised tasks of client connections.
@@ -74,7 +79,7 @@ impl RoutesKnown {
 struct Topic {
     query: Query,
     cache: Weak<Shared>,
-    /// The routes of its service may have changed.
+    /// The routes or the hostnames of its service may have changed.
     rerouted: Arc<Notify>,
     state: Mutex<State>,
 }
@@ -102,7 +107,7 @@ struct Key {
 }
 
 struct Resource {
-    parsed: ResourceName,
+    parsed: Target,
     current: Lookup,
     /// How often it became different.
     revision: u64,
@@ -148,11 +153,41 @@ impl ResourceCache {
             catalog,
             topics: Mutex::default(),
             routes: Mutex::new(RoutesKnown::Of(None, BTreeMap::new())),
+            domain: Mutex::new("cluster.local".into()),
+            details: Mutex::default(),
             encodes: AtomicU64::new(0),
             watches: AtomicU64::new(0),
             tasks: Tasks::current(),
         };
         Self { shared: Arc::new(shared) }
+    }
+
+    /// Resolves names in the DNS domain `domain` too, and the hostnames of endpoints by `details`.
+    pub(crate) fn follow_source(&self, domain: Option<&str>, mut details: watch::Receiver<Arc<Details>>) {
+        if let Some(domain) = domain {
+            *self.shared.domain.lock() = domain.trim().trim_matches('.').to_ascii_lowercase().into();
+        }
+        self.shared.replace_details(&details.borrow_and_update());
+        let shared = Arc::downgrade(&self.shared);
+        let follow = async move {
+            while details.changed().await.is_ok()
+                && let Some(shared) = shared.upgrade()
+            {
+                shared.replace_details(&details.borrow_and_update());
+            }
+        };
+        self.shared.tasks.spawn_finite("service details", follow).detach();
+    }
+
+    /// The source's latest details.
+    pub(crate) fn details(&self) -> Arc<Details> {
+        self.shared.details.lock().clone()
+    }
+
+    /// What `asked` means to a client in `namespace`.
+    pub(crate) fn resolve(&self, asked: &str, namespace: Option<&str>) -> Result<Target, ResourceNameError> {
+        let domain = self.shared.domain.lock().clone();
+        Target::resolve(asked, &domain, namespace)
     }
 
     /// From now on it is not known which services have routes: nothing is said of where calls go, and nothing taken back.
@@ -177,11 +212,21 @@ impl ResourceCache {
     /// What `wanted` is now. `watcher` hears of every change from then on, until the [`Watch`] is dropped. `None`
     /// instead of one: no service has such a name, so that nothing will change.
     pub fn watch(&self, wanted: Wanted<'_>, watcher: &Arc<dyn Watcher>) -> (Lookup, Option<Watch>) {
+        self.watch_in(wanted, None, watcher)
+    }
+
+    /// Like [`ResourceCache::watch`], for a client in `namespace`: it may dial a Service there by its name alone.
+    pub(crate) fn watch_in(
+        &self,
+        wanted: Wanted<'_>,
+        namespace: Option<&str>,
+        watcher: &Arc<dyn Watcher>,
+    ) -> (Lookup, Option<Watch>) {
         let Wanted { kind, name, client, class } = wanted;
-        let Ok(parsed) = name.parse::<ResourceName>() else {
+        let Ok(parsed) = self.resolve(name, namespace.filter(|_| kind == Kind::Lds)) else {
             return (build(kind, name, None, &Served::Absent, &Routes::None, class), None);
         };
-        let query = parsed.query(client.clone());
+        let query = parsed.name.query(client.clone());
         // All classes get the same endpoints.
         let class = if kind == Kind::Eds { ClientClass::Unknown } else { class };
         let key = Key { kind, name: name.clone(), class };
@@ -252,8 +297,24 @@ impl Shared {
         }
     }
 
-    fn build(&self, key: &Key, parsed: &ResourceName, served: &Served, routes: &Routes) -> Lookup {
-        let lookup = build(key.kind, &key.name, Some(parsed), served, routes, key.class);
+    /// Wakes the topics whose hostnames may have changed.
+    fn replace_details(&self, now: &Arc<Details>) {
+        let before = std::mem::replace(&mut *self.details.lock(), now.clone());
+        for (Query { service, .. }, topic) in &*self.topics.lock() {
+            if before.synced != now.synced || before.services.get(service) != now.services.get(service) {
+                topic.rerouted.notify_one();
+            }
+        }
+    }
+
+    fn build(&self, key: &Key, parsed: &Target, served: &Served, routes: &Routes) -> Lookup {
+        let one = parsed.host.as_ref().map(|host| {
+            let details = self.details.lock().clone();
+            only_host(served, host, &details)
+        });
+        // The routes of a service do not apply to calls to one of its endpoints.
+        let (served, routes) = one.as_ref().map_or((served, routes), |one| (one, &Routes::None));
+        let lookup = build_target(key.kind, &key.name, Some(parsed), served, routes, key.class);
         if matches!(lookup, Lookup::Present(_) | Lookup::Absent(Some(_))) {
             self.encodes.fetch_add(1, Ordering::Relaxed);
         }
@@ -280,7 +341,8 @@ impl Topic {
         let before = std::mem::replace(&mut source.latest, served);
         let same_routes = std::mem::replace(&mut source.routes, routes) == source.routes;
         for (key, resource) in resources.iter_mut() {
-            if is_unmoved(key.kind, &before, &source.latest) && (same_routes || key.kind != Kind::Rds) {
+            let same = is_unmoved(key.kind, &before, &source.latest) && (same_routes || key.kind != Kind::Rds);
+            if same && resource.parsed.host.is_none() {
                 continue;
             }
             let current = cache.build(key, &resource.parsed, &source.latest, &source.routes);

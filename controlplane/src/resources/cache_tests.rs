@@ -190,3 +190,41 @@ spec: {parentRefs: [{group: '', kind: Service, name: checkout}], rules: [{backen
     settle().await;
     let [(Kind::Rds, Lookup::Unknown)] = &news(&concerned.1)[..] else { panic!() };
 }
+
+#[tokio::test]
+async fn a_pod_s_name_leads_to_that_pod_alone_and_follows_its_address() {
+    use crate::catalog::details::{Details, ServiceDetails};
+
+    let details = |address: &str| {
+        let hosts = vec![("checkout-0".into(), address.parse().unwrap())];
+        let service = ("checkout.shop".parse().unwrap(), Arc::new(ServiceDetails { notes: Vec::new(), hosts }));
+        Arc::new(Details { synced: true, services: [service].into() })
+    };
+    let case = Case::new();
+    case.catalog.say("checkout.shop", &served(&["10.0.0.1:80", "10.0.0.2:80"]));
+    let (source, receiver) = tokio::sync::watch::channel(details("10.0.0.1"));
+    case.cache.follow_source(Some("Corp.Example."), receiver);
+    let listener = Arc::new(Listener::default());
+    let watcher: Arc<dyn Watcher> = listener.clone();
+    let watch = |kind, name: &str| {
+        let wanted = Wanted { kind, name: &name.into(), client: &place("a"), class: ClientClass::GrpcGo };
+        case.cache.watch_in(wanted, Some("shop"), &watcher)
+    };
+    let has = |lookup: &Lookup, text: &str| match lookup {
+        Lookup::Present(encoded) => String::from_utf8_lossy(encoded.bytes()).contains(text),
+        other => panic!("{other:?}"),
+    };
+    let addresses = |lookup: &Lookup| ["10.0.0.1", "10.0.0.2"].map(|address| has(lookup, address));
+    assert!(has(&watch(Kind::Lds, "checkout").0, SHOP));
+    let pod = "checkout-0.checkout.shop.svc.cluster.local:8080";
+    for kind in [Kind::Lds, Kind::Rds, Kind::Cds] {
+        assert!(has(&watch(kind, "checkout-0.checkout.shop.svc.corp.example").0, pod), "{kind}");
+    }
+    assert_eq!(addresses(&watch(Kind::Eds, "10-0-0-2.checkout.shop.svc").0), [false, true]);
+    assert_eq!(addresses(&watch(Kind::Eds, "checkout-9.checkout.shop.svc").0), [false, false]);
+    let (first, _watch) = watch(Kind::Eds, pod);
+    assert_eq!(addresses(&first), [true, false]);
+    source.send_replace(details("10.0.0.2"));
+    settle().await;
+    assert_eq!(addresses(&listener.0.lock().pop().unwrap().1), [false, true]);
+}

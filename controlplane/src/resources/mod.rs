@@ -34,6 +34,7 @@ mod service_routes;
 #[cfg(test)]
 mod service_routes_tests;
 mod shard;
+pub(crate) mod target;
 #[cfg(test)]
 mod tests;
 

@@ -1,5 +1,5 @@
-//! The names of resources: what clients ask for, and what the resources call each other. The one place that reads and
-//! writes them.
+//! The names of resources: what clients ask for, and what the resources call each other. The `target` module resolves
+//! the other DNS spellings of a Service to these.
 //!
 //! | text | means |
 //! |---|---|
@@ -26,8 +26,8 @@ use portolan_topology::names::{Locality, NameError, ServiceId};
 use super::Kind;
 use crate::catalog::served::{NameScope, PortRef, Query};
 
-const CLUSTER_SUFFIX: &str = ".svc.cluster.local";
-const CLUSTERSET_SUFFIX: &str = ".svc.clusterset.local";
+pub(super) const CLUSTER_SUFFIX: &str = ".svc.cluster.local";
+pub(super) const CLUSTERSET_SUFFIX: &str = ".svc.clusterset.local";
 const XDSTP: &str = "xdstp://";
 const HTTP1: &str = "http1/";
 

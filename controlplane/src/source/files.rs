@@ -15,7 +15,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::folder::Folder;
 use super::listing::{Lister, is_manifest};
-use super::{Source, SourceStatus};
+use super::{Extension, Source, SourceStatus, publish};
+use crate::catalog::details::Details;
+use crate::gateway_model::extension::Extension as GatewayExtension;
 use crate::gateway_model::objects::GatewayObjects;
 use crate::tasks;
 
@@ -71,6 +73,7 @@ pub enum FilesError {
 #[derive(Debug)]
 pub struct FilesSource {
     source: Source,
+    extension: Extension,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -89,15 +92,22 @@ impl FilesSource {
         let (status, status_out) = watch::channel(Arc::new(state.status()));
         let (gateways, gateways_out) = watch::channel(state.gateways());
         let source = Source { services: services_out, gateways: gateways_out, status: status_out };
-        let shown = Shown { services, gateways, status };
+        let details = watch::Sender::new(state.details());
+        let gateway_extension = watch::Sender::new(state.gateway_extension());
+        let extension = Extension { details: details.subscribe(), gateways: gateway_extension.subscribe() };
+        let shown = Shown { services, gateways, status, details, gateway_extension };
         let task = tasks::spawn_file_reader("files source", run(folder, read, (events, seen), watcher, shown));
-        Ok(Self { source, _task: task })
+        Ok(Self { source, extension, _task: task })
     }
 
     /// What it shows.
     #[must_use]
     pub fn source(&self) -> Source {
         self.source.clone()
+    }
+
+    pub(crate) fn extension(&self) -> Extension {
+        self.extension.clone()
     }
 }
 
@@ -106,6 +116,8 @@ struct Shown {
     services: watch::Sender<Arc<LocalServices>>,
     gateways: watch::Sender<Arc<GatewayObjects>>,
     status: watch::Sender<Arc<SourceStatus>>,
+    details: watch::Sender<Arc<Details>>,
+    gateway_extension: watch::Sender<Arc<GatewayExtension>>,
 }
 
 async fn run(
@@ -113,7 +125,7 @@ async fn run(
     mut read: Read,
     (events, mut seen): (mpsc::Sender<Event>, mpsc::Receiver<Event>),
     mut watcher: Option<RecommendedWatcher>,
-    Shown { services, gateways, status }: Shown,
+    shown: Shown,
 ) {
     let mut inode = identity(&folder);
     loop {
@@ -136,26 +148,11 @@ async fn run(
         }
         read = look(read, folder.clone()).await;
         let state = &read.state;
-        let shown = state.services();
-        services.send_if_modified(|current| {
-            let differs = *current != shown;
-            *current = shown;
-            differs
-        });
-        let shown = state.gateways();
-        gateways.send_if_modified(|current| {
-            let differs = *current != shown;
-            *current = shown;
-            differs
-        });
-        let shown = state.status();
-        status.send_if_modified(|current| {
-            let differs = **current != shown;
-            if differs {
-                *current = Arc::new(shown);
-            }
-            differs
-        });
+        publish(&shown.details, state.details());
+        publish(&shown.services, state.services());
+        publish(&shown.gateway_extension, state.gateway_extension());
+        publish(&shown.gateways, state.gateways());
+        publish(&shown.status, state.status());
     }
 }
 
@@ -326,5 +323,17 @@ endpoints:
     async fn a_folder_that_does_not_exist_is_refused() {
         let error = FilesSource::start("/nowhere/at/all".into()).await.unwrap_err().to_string();
         assert!(error.starts_with("--source files:/nowhere/at/all: cannot read the folder"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_file_from_windows_is_read_like_a_clean_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let text = format!("\u{feff}{SERVICE}---\n{}", slice(true)).replace('\n', " \r\n");
+        let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(folder.path().join("SHOP.YAML"), bytes).unwrap();
+        let files = FilesSource::start(folder.path().to_owned()).await.unwrap();
+        health(&mut files.source(), Some(Health::Ready)).await;
+        let status = files.source().status.borrow().clone();
+        assert!(status.errors.is_empty() && status.warnings.is_empty(), "{status:?}");
     }
 }

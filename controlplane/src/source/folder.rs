@@ -6,11 +6,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use portolan_topology::document;
 use portolan_topology::service::LocalServices;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::SourceStatus;
-use super::manifest::{self, Manifest};
+use super::manifest::{self, Joined, Manifest};
+use crate::catalog::details::Details;
+use crate::gateway_model::extension::Extension;
 use crate::gateway_model::objects::GatewayObjects;
 
 /// What one listing found: each file's name once, and what it holds.
@@ -52,6 +55,8 @@ pub(super) struct Folder {
     repeated: Vec<(String, String)>,
     services: Arc<LocalServices>,
     gateways: Arc<GatewayObjects>,
+    details: Arc<Details>,
+    gateway_extension: Arc<Extension>,
 }
 
 impl Folder {
@@ -64,6 +69,8 @@ impl Folder {
             repeated: Vec::new(),
             services: Arc::default(),
             gateways: Arc::default(),
+            details: Arc::default(),
+            gateway_extension: Arc::default(),
         }
     }
 
@@ -99,10 +106,13 @@ impl Folder {
 
     fn rejoin(&mut self) {
         let good = self.files.iter().filter_map(|(name, file)| Some((&**name, file.good.as_ref()?)));
-        let (services, repeated) = manifest::join(good, &self.services.services);
+        let Joined { services, details, repeated } = manifest::join_all(good, &self.services.services);
         self.repeated = repeated;
         // What a file that never parsed would have held is not known: until then absence means nothing.
         let synced = self.services.synced || (self.listed && self.files.values().all(|file| file.good.is_some()));
+        self.details = Arc::new(Details { synced, services: details });
+        let good = self.files.values().filter_map(|file| file.good.as_ref());
+        self.gateway_extension = Arc::new(manifest::gateway::join_extensions(good, &services));
         let services = LocalServices { synced, services };
         if *self.services != services {
             self.services = Arc::new(services);
@@ -121,6 +131,14 @@ impl Folder {
 
     pub(super) fn gateways(&self) -> Arc<GatewayObjects> {
         self.gateways.clone()
+    }
+
+    pub(super) fn details(&self) -> Arc<Details> {
+        self.details.clone()
+    }
+
+    pub(super) fn gateway_extension(&self) -> Arc<Extension> {
+        self.gateway_extension.clone()
     }
 
     pub(super) fn status(&self) -> SourceStatus {
@@ -179,12 +197,12 @@ impl File {
 }
 
 fn read(path: &str, bytes: &[u8], has_content: bool) -> Result<(Manifest, Box<[String]>), String> {
-    let text = std::str::from_utf8(bytes).map_err(|error| format!("{path}: not UTF-8 text: {error}"))?;
+    let text = document::decode(path, bytes).map_err(|error| error.to_string())?;
     // Whoever rewrites a file in place truncates it first.
     if has_content && text.trim().is_empty() {
         return Err(format!("{path}: the file is empty; delete the file to remove its objects"));
     }
-    let (manifest, warnings) = manifest::parse(path, text).map_err(|refused| refused.to_string())?;
+    let (manifest, warnings) = manifest::parse(path, &text).map_err(|refused| refused.to_string())?;
     Ok((manifest, warnings.iter().map(ToString::to_string).collect()))
 }
 

@@ -105,9 +105,9 @@ fn read(path: &Path, known: &mut Option<Known>, now: Instant) -> Option<Content>
 
 /// Whether a file of this name is read. Hidden ones are not.
 pub(super) fn is_manifest(path: &Path) -> bool {
-    let end = path.extension().and_then(|end| end.to_str());
+    let end = path.extension().and_then(|end| end.to_str()).map(str::to_ascii_lowercase);
     let is_hidden = path.file_name().and_then(|name| name.to_str()).is_none_or(|name| name.starts_with('.'));
-    !is_hidden && matches!(end, Some("yaml" | "yml" | "json"))
+    !is_hidden && matches!(end.as_deref(), Some("yaml" | "yml" | "json"))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! is a mistake, and its file is refused whole.
 
 pub mod gateway;
+mod unread;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,8 +17,11 @@ use portolan_topology::names::{NameError, ServiceId, ZoneName};
 use portolan_topology::service::{LocalService, Port};
 use serde::Deserialize;
 
+use crate::catalog::details::ServiceDetails;
+use crate::gateway_model::extension::Extension;
 use crate::gateway_model::objects::{GatewayObjects, ObjectName};
 
+use super::details::{self, Routing, Unapplied};
 use super::objects::{
     Family, NODE_ZONE, Place, Places, SERVICE_NAME, Service, Settings, Slice, SliceEndpoint, SlicePort, Surroundings,
     health, is_tcp, port_name, port_number,
@@ -36,6 +40,7 @@ pub struct Manifest {
     nodes: Box<[(ObjectName, ZoneName)]>,
     /// What gateways are made from, if there is anything.
     gateways: Option<Box<GatewayObjects>>,
+    extension: Option<Box<Extension>>,
 }
 
 /// The objects of a file while it is read.
@@ -46,6 +51,7 @@ struct Reader {
     pods: BTreeMap<ObjectName, Settings>,
     nodes: BTreeMap<ObjectName, ZoneName>,
     gateways: GatewayObjects,
+    extension: Extension,
     places: Places,
 }
 
@@ -57,13 +63,14 @@ impl From<Reader> for Manifest {
             pods: read.pods.into_iter().collect(),
             nodes: read.nodes.into_iter().collect(),
             gateways: Some(read.gateways).filter(|read| *read != GatewayObjects::default()).map(Box::new),
+            extension: Some(read.extension).filter(|read| *read != Extension::default()).map(Box::new),
         }
     }
 }
 
 /// Reads all objects of a file.
 pub fn parse(file: &str, text: &str) -> Result<(Manifest, Vec<Warning>), Diagnostics> {
-    let documents = document::parse(file, text)?;
+    let documents = document::parse(file, text).or_else(|_| document::parse(file, &unread::blanked(text)))?;
     let mut objects = Reader::default();
     let mut warnings = Vec::new();
     let mut refused: Option<Diagnostics> = None;
@@ -82,15 +89,11 @@ pub fn parse(file: &str, text: &str) -> Result<(Manifest, Vec<Warning>), Diagnos
                 report.error(document.span(), message).expected("apiVersion `discovery.k8s.io/v1`");
             }
             (Some(version), Some(kind)) => {
-                gateway::add(&mut objects.gateways, version, kind, &document, &mut report);
+                if !gateway::add(&mut objects.gateways, &mut objects.extension, version, kind, &document, &mut report) {
+                    unread::report(&document, &mut report);
+                }
             }
-            (None, Some(kind)) => {
-                let message = format!("the {kind} has no `apiVersion`");
-                report.error(document.span(), message).expected("a Kubernetes object");
-            }
-            (_, None) => {
-                report.error(document.span(), "the object has no `kind`").expected("a Kubernetes object");
-            }
+            _ => unread::report(&document, &mut report),
         }
         match report.finish() {
             Ok(more) => warnings.extend(more),
@@ -107,7 +110,7 @@ pub fn parse(file: &str, text: &str) -> Result<(Manifest, Vec<Warning>), Diagnos
 }
 
 /// A cluster's services.
-type Services = BTreeMap<ServiceId, Arc<LocalService>>;
+pub(crate) type Services = BTreeMap<ServiceId, Arc<LocalService>>;
 
 /// What a file's objects come to, all files together, by service; one that is as it was `before` keeps its allocation. Of
 /// an object that stands in several files the first file's counts, in the order given; the others are told of.
@@ -116,25 +119,51 @@ pub fn join<'a>(
     manifests: impl IntoIterator<Item = (&'a str, &'a Manifest)>,
     before: &Services,
 ) -> (Services, Vec<(String, String)>) {
+    let Joined { services, repeated, .. } = join_all(manifests, before);
+    (services, repeated)
+}
+
+/// The result of [`join_all`].
+pub(super) struct Joined {
+    pub services: Services,
+    pub details: BTreeMap<ServiceId, Arc<ServiceDetails>>,
+    /// Warnings about duplicate objects and slices without a Service, by file.
+    pub repeated: Vec<(String, String)>,
+}
+
+/// Like [`join`], with the details of the services.
+pub(super) fn join_all<'a>(manifests: impl IntoIterator<Item = (&'a str, &'a Manifest)>, before: &Services) -> Joined {
     let mut files = Files { manifests: manifests.into_iter().collect(), repeated: Vec::new() };
     let services = files.distinct("Service", |file| &file.services, |it| (it.id.namespace(), it.id.name()));
     let slices = files.distinct("EndpointSlice", |file| &file.slices, |(name, it)| (it.service.namespace(), name));
     let pods = files.distinct("Pod", |file| &file.pods, |(it, _)| (&it.namespace, &it.name));
     let nodes = files.distinct("Node", |file| &file.nodes, |(it, _)| (&it.namespace, &it.name));
+    for (file, manifest) in &files.manifests {
+        for (name, Slice { service, .. }) in &manifest.slices {
+            if services.binary_search_by_key(&service, |known| &known.id).is_err() {
+                let warning = format!("EndpointSlice {name} is ignored: no file has its Service `{service}`");
+                files.repeated.push(((*file).to_owned(), warning));
+            }
+        }
+    }
     let around = Surroundings {
         pods: pods.iter().map(|(it, said)| ((it.namespace.to_string(), it.name.to_string()), said.clone())).collect(),
         nodes: nodes.iter().map(|(it, zone)| (it.name.to_string(), zone.clone())).collect(),
     };
     let mut slices: Vec<&Slice> = slices.into_iter().map(|(_, slice)| slice).collect();
     slices.sort_by_key(|slice| &slice.service);
+    let mut details = BTreeMap::new();
     let local = |service: &Service| {
         let id = &service.id;
         let its = slices.partition_point(|it| it.service < *id)..slices.partition_point(|it| it.service <= *id);
-        let service = around.local_service(service, &slices[its]);
+        let slices = &slices[its];
+        details.extend(details::of(service, slices).map(|found| (id.clone(), Arc::new(found))));
+        let service = (!service.unapplied.alias).then(|| around.local_service(service, slices))?;
         let same = before.get(id).filter(|before| ***before == service).cloned();
-        (id.clone(), same.unwrap_or_else(|| Arc::new(service)))
+        Some((id.clone(), same.unwrap_or_else(|| Arc::new(service))))
     };
-    (services.into_iter().map(local).collect(), files.repeated)
+    let services = services.into_iter().filter_map(local).collect();
+    Joined { services, details, repeated: files.repeated }
 }
 
 /// Files that are joined, and what there is to tell of each.
@@ -218,6 +247,10 @@ struct ServiceObject {
 #[serde(default, rename_all = "camelCase")]
 struct ServiceSpec {
     r#type: Option<String>,
+    external_name: Option<String>,
+    internal_traffic_policy: Option<String>,
+    session_affinity: Option<String>,
+    traffic_distribution: Option<String>,
     ip_families: List<String>,
     ports: List<ServicePortObject>,
 }
@@ -247,6 +280,7 @@ struct EndpointObject {
     #[serde(default)]
     conditions: Conditions,
     zone: Option<Spanned<String>>,
+    hostname: Option<String>,
     node_name: Option<String>,
     target_ref: Option<TargetRef>,
 }
@@ -283,10 +317,14 @@ impl Reader {
         let Some(object) = document.read_into::<ServiceObject>(Fields::Any, report) else { return };
         let metadata = &object.metadata;
         let Some(id) = metadata.service(&metadata.name, report) else { return };
-        // It has no endpoints: its name is an alias in DNS.
-        if object.spec.r#type.as_deref() == Some("ExternalName") {
-            return;
-        }
+        let spec = &object.spec;
+        let unapplied = Unapplied::from(Routing {
+            r#type: spec.r#type.as_deref(),
+            external_name: spec.external_name.as_deref(),
+            internal_traffic_policy: spec.internal_traffic_policy.as_deref(),
+            session_affinity: spec.session_affinity.as_deref(),
+            traffic_distribution: spec.traffic_distribution.as_deref(),
+        });
         let mut ports: Vec<Port> = Vec::with_capacity(object.spec.ports.len());
         for port in object.spec.ports.iter().filter(|port| is_tcp(port.protocol.as_deref())) {
             let Some(number) = number_of(&port.port, report) else { continue };
@@ -299,7 +337,7 @@ impl Reader {
         let family = object.spec.ip_families.first().and_then(|family| Family::named(family));
         let settings = metadata.settings(report);
         let name = metadata.object_name();
-        if self.services.insert(name.clone(), Service { id, family, ports, settings }).is_some() {
+        if self.services.insert(name.clone(), Service { id, family, ports, settings, unapplied }).is_some() {
             report.error(metadata.name.span, format!("duplicate Service {name} in this file"));
         }
     }
@@ -307,8 +345,11 @@ impl Reader {
     fn add_slice(&mut self, document: &Document, report: &mut Report) {
         let Some(object) = document.read_into::<SliceObject>(Fields::Any, report) else { return };
         let metadata = &object.metadata;
-        // A slice of no Service is somebody else's business.
-        let Some(service) = metadata.labels.get(SERVICE_NAME) else { return };
+        let Some(service) = metadata.labels.get(SERVICE_NAME) else {
+            report
+                .warning(metadata.name.span, format!("the EndpointSlice is ignored: it has no label `{SERVICE_NAME}`"));
+            return;
+        };
         let Some(service) = metadata.service(service, report) else { return };
         let family = match object.address_type.as_str() {
             "IPv4" => Family::V4,
@@ -331,11 +372,14 @@ impl Reader {
             ports.push(SlicePort { name: port_name(port.name.as_deref()), number });
         }
         let mut endpoints = Vec::with_capacity(object.endpoints.len());
-        for endpoint in object.endpoints.iter() {
-            endpoints.extend(endpoint.read(family, document.span(), &mut self.places, report));
+        let mut hosts = Vec::new();
+        for given in object.endpoints.iter() {
+            let Some(endpoint) = given.read(family, document.span(), &mut self.places, report) else { continue };
+            hosts.extend(given.hostname.as_deref().map(|host| (host.into(), endpoint.address)));
+            endpoints.push(endpoint);
         }
         let name = metadata.object_name();
-        if self.slices.insert(name.clone(), Slice { service, ports, endpoints }).is_some() {
+        if self.slices.insert(name.clone(), Slice { service, ports, endpoints, hosts: hosts.into() }).is_some() {
             report.error(metadata.name.span, format!("duplicate EndpointSlice {name} in this file"));
         }
     }
@@ -350,7 +394,7 @@ impl Reader {
 
     fn add_node(&mut self, document: &Document, report: &mut Report) {
         let Some(MetadataObject { metadata }) = document.read_into(Fields::Any, report) else { return };
-        let Some(zone) = metadata.labels.get(NODE_ZONE) else { return };
+        let Some(zone) = metadata.labels.get(NODE_ZONE).filter(|zone| !zone.is_empty()) else { return };
         match ZoneName::new(&zone.value) {
             Ok(name) => drop(self.nodes.insert(metadata.object_name(), name)),
             Err(error) => drop(report.error(zone.span, error.to_string())),

@@ -2,6 +2,7 @@
 //! snapshots of services and endpoints, and is independent of other clusters, policy and clients.
 
 mod damped;
+mod details;
 pub mod files;
 mod flap;
 mod folder;
@@ -20,6 +21,8 @@ use portolan_topology::service::LocalServices;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use crate::catalog::details::Details;
+use crate::gateway_model::extension::Extension as GatewayExtension;
 use crate::gateway_model::objects::GatewayObjects;
 
 /// A running source.
@@ -31,6 +34,30 @@ pub struct Source {
     pub gateways: watch::Receiver<Arc<GatewayObjects>>,
     /// How it is.
     pub status: watch::Receiver<Arc<SourceStatus>>,
+}
+
+/// The outputs of a source that were added after 0.1.0. Each is updated before its counterpart in [`Source`].
+#[derive(Debug, Clone)]
+pub(crate) struct Extension {
+    pub(crate) details: watch::Receiver<Arc<Details>>,
+    pub(crate) gateways: watch::Receiver<Arc<GatewayExtension>>,
+}
+
+/// For a source that has none of them.
+impl Default for Extension {
+    fn default() -> Self {
+        let details = Details { synced: true, ..Details::default() };
+        Self { details: watch::channel(Arc::new(details)).1, gateways: watch::channel(Arc::default()).1 }
+    }
+}
+
+/// Publishes `value` unless the slot already holds an equal one.
+fn publish<T: PartialEq>(slot: &watch::Sender<Arc<T>>, value: impl Into<Arc<T>>) {
+    let value = value.into();
+    slot.send_if_modified(|current| {
+        let before = std::mem::replace(current, value);
+        !Arc::ptr_eq(&before, current) && before != *current
+    });
 }
 
 /// How a source is.

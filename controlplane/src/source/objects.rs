@@ -12,6 +12,8 @@ use portolan_topology::duration::DurationText;
 use portolan_topology::names::{ServiceId, ZoneName};
 use portolan_topology::service::{Endpoint, EndpointsByZone, Health, LocalService, Port, Shard};
 
+use super::details::Unapplied;
+
 /// The label by which a slice names its Service.
 pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// The label by which a Node names its zone.
@@ -156,6 +158,7 @@ pub(super) struct Service {
     /// Those of TCP, in its order.
     pub ports: Vec<Port>,
     pub settings: Settings,
+    pub unapplied: Unapplied,
 }
 
 /// An EndpointSlice.
@@ -164,6 +167,8 @@ pub(super) struct Slice {
     pub service: ServiceId,
     pub ports: Vec<SlicePort>,
     pub endpoints: Vec<SliceEndpoint>,
+    /// The addresses of the endpoints that have a hostname.
+    pub hosts: Box<[(Box<str>, IpAddr)]>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -424,12 +429,14 @@ mod tests {
     #[test]
     fn a_pod_with_addresses_of_two_families_is_one_endpoint() {
         let service = |family| Service {
+            unapplied: Default::default(),
             id: "checkout.shop".parse().unwrap(),
             family,
             ports: vec![Port { number: 80, name: None }],
             settings: Settings { capacity: NonZeroU32::new(50), ..Settings::default() },
         };
         let slice = |addresses: [&str; 2]| Slice {
+            hosts: [].into(),
             service: "checkout.shop".parse().unwrap(),
             ports: vec![SlicePort { name: None, number: 8080 }],
             endpoints: addresses
@@ -465,6 +472,7 @@ mod tests {
             nodes: [("n".to_owned(), zone.clone())].into(),
         };
         let service = Service {
+            unapplied: Default::default(),
             id: "checkout.shop".parse().unwrap(),
             family: None,
             ports: vec![Port { number: 80, name: None }],
@@ -482,6 +490,7 @@ mod tests {
             pod: Some(pod.into()),
         };
         let slice = Slice {
+            hosts: [].into(),
             service: service.id.clone(),
             ports: vec![SlicePort { name: None, number: 8080 }],
             endpoints: vec![endpoint(1, "big", Some("n")), endpoint(2, "small", Some("unknown"))],
@@ -504,6 +513,7 @@ mod tests {
         let around =
             |count: usize| Surroundings { pods: pods.iter().take(count).cloned().collect(), ..Default::default() };
         let service = |capacity: Option<u32>| Service {
+            unapplied: Default::default(),
             id: "checkout.shop".parse().unwrap(),
             ports: vec![Port { number: 80, name: None }],
             family: None,
@@ -516,6 +526,7 @@ mod tests {
             pod: Some(pod.into()),
         };
         let slice = Slice {
+            hosts: [].into(),
             service: "checkout.shop".parse().unwrap(),
             ports: vec![SlicePort { name: None, number: 8080 }],
             endpoints: vec![endpoint(1, "a"), endpoint(2, "b"), endpoint(3, "c")],
@@ -543,13 +554,15 @@ mod tests {
             pod: Some(pod.into()),
         };
         let slice = Slice {
+            hosts: [].into(),
             service: "checkout.shop".parse().unwrap(),
             ports: vec![SlicePort { name: None, number: 8080 }],
             endpoints: vec![endpoint(1, "a"), endpoint(2, "b"), endpoint(3, "silent")],
         };
         let read = |settings| {
             let ports = vec![Port { number: 80, name: None }];
-            let service = Service { id: slice.service.clone(), ports, family: None, settings };
+            let service =
+                Service { unapplied: Default::default(), id: slice.service.clone(), ports, family: None, settings };
             around.local_service(&service, &[&slice]).warmup.map(|warmup| warmup.as_secs())
         };
         assert_eq!(read(Settings::default()), Some(30));

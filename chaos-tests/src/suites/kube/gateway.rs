@@ -45,6 +45,7 @@ pub(super) fn checks() -> Vec<Check> {
     vec![
         Check::lasting("gateway: Envoy serves Gateway API objects, and conditions report their errors", within, served),
         Check::lasting("gateway: routes for Services need no flag and no access to Secrets", within, of_services),
+        Check::lasting("gateway: namespace selectors and BackendTLSPolicies apply", within, selector_and_backend_tls),
     ]
 }
 
@@ -416,4 +417,55 @@ fn first_split(routes: &RouteConfiguration) -> Option<Vec<u32>> {
 
 fn contains(bytes: &[u8], part: &[u8]) -> bool {
     bytes.windows(part.len()).any(|window| window == part)
+}
+
+async fn selector_and_backend_tls(lab: Lab) -> anyhow::Result<()> {
+    let server = lab.api_server("one").await?;
+    let (admin, kubeconfig) = (server.client().await?, server.kubeconfig().to_owned());
+    chart::put(&lab, &kubeconfig, "install", &["source.watchGateways=true"]).await?;
+    let folder = lab.tools.gateway_api.display().to_string();
+    lab.kubectl(&kubeconfig, &["apply", "--server-side", "-f", &folder]).await?.done()?;
+    let shop = Writer::new(admin.clone(), "shop").await?;
+    shop.service("a", json!({"ports": [{"port": 80}], "internalTrafficPolicy": "Local"}), json!({})).await?;
+    shop.slice("a-1", "a", json!([{"port": 80}]), &[endpoint("10.1.0.1", "here-a")]).await?;
+    let objects = Objects::new(&admin);
+    let namespaces = json!({"from": "Selector", "selector": {"matchLabels": {"tier": "public"}}});
+    let listener =
+        json!({"name": "web", "port": 8080, "protocol": "HTTP", "allowedRoutes": {"namespaces": namespaces}});
+    eventually("the CRDs are established", SOON, || async {
+        objects
+            .put(&objects.classes, "GatewayClass", "edges", json!({"controllerName": "portolan.dev/gateway"}))
+            .await?;
+        objects
+            .put(&objects.gateways, "Gateway", "edge", json!({"gatewayClassName": "edges", "listeners": [listener]}))
+            .await?;
+        objects.route("web", "/", "a", 80).await.map(Some)
+    })
+    .await?;
+    let serve = Serve::alone(&lab.folder, &chart::as_installed(&server)?, &["--watch-gateways"])?;
+    let plane = Plane::start(&lab.folder, &serve).await?;
+    let envoy = Envoy::start(plane.xds(), Some("shop/edge"), &["shop/edge/8080"], &[]).await?;
+    let calls_backend = async |wanted: bool| {
+        eventually(&format!("whether Envoy calls the backend is {wanted}"), SOON, || async {
+            Ok(envoy.has(ROUTES, "shop/edge/8080").filter(|routes| contains(routes, b"a.shop.svc") == wanted).map(drop))
+        })
+        .await
+    };
+    let (accepted, resolved) = ("True Accepted observed 1", "True ResolvedRefs observed 1");
+    objects.says(&objects.routes, "web", of_route, &["False NotAllowedByListeners observed 1", resolved]).await?;
+    lab.kubectl(&kubeconfig, &["label", "namespace", "shop", "tier=public"]).await?.done()?;
+    objects.says(&objects.routes, "web", of_route, &[accepted, resolved]).await?;
+    calls_backend(true).await?;
+
+    let policies = Api::namespaced_with(admin, "shop", &resource("BackendTLSPolicy", "backendtlspolicies"));
+    let policy = json!({"targetRefs": [{"group": "", "kind": "Service", "name": "a"}],
+        "validation": {"hostname": "a.test", "wellKnownCACertificates": "System"}});
+    objects.put(&policies, "BackendTLSPolicy", "tls", policy).await?;
+    objects.says(&objects.routes, "web", of_route, &[accepted, "False UnsupportedProtocol observed 1"]).await?;
+    calls_backend(false).await?;
+    let status = plane.status_text().await?;
+    for line in ["BackendTLSPolicy shop/tls requires TLS", "a.shop: `internalTrafficPolicy: Local` does not apply"] {
+        ensure!(status.contains(line), "status does not contain `{line}`:\n{status}");
+    }
+    Ok(())
 }

@@ -1,4 +1,6 @@
+mod last_resort;
 mod live;
+mod ports;
 mod properties;
 mod warmup;
 pub(super) mod world;

@@ -65,10 +65,19 @@ pub(in crate::catalog) fn place(text: &str) -> Locality {
     topology().locality(&cluster(name), zone.as_ref()).unwrap()
 }
 
-/// `10.0.0.1:80`, `10.0.0.1:80!` for one that is not ready.
+/// `10.0.0.1:80`, `10.0.0.1:80!` for one that is not ready, `10.0.0.1:80~` for one that is draining.
 pub(in crate::catalog) fn endpoint(text: &str) -> Endpoint {
-    let health = if text.ends_with('!') { Health::NotReady } else { Health::Ready };
-    Endpoint { address: text.trim_end_matches('!').parse().unwrap(), weight: NonZeroU32::MIN, health, shard: None }
+    let health = match text.chars().last() {
+        Some('!') => Health::NotReady,
+        Some('~') => Health::Draining,
+        _ => Health::Ready,
+    };
+    Endpoint {
+        address: text.trim_end_matches(['!', '~']).parse().unwrap(),
+        weight: NonZeroU32::MIN,
+        health,
+        shard: None,
+    }
 }
 
 pub(in crate::catalog) fn zones(zones: &[(&str, &[&str])]) -> EndpointsByZone {

@@ -337,6 +337,20 @@ us-east-1b/use1-a  0 rps  unknown   –                   –     –
 }
 
 #[test]
+fn status_groups_service_notes_and_lists_every_warning_of_a_file() {
+    let notes =
+        ["a", "b", "c", "d", "e"].map(|name| (format!("{name}.shop").parse().unwrap(), vec!["same".to_owned()]));
+    let mut shown =
+        Extended { base: a_status(), extension: Extension { service_notes: notes.into(), ..Extension::default() } };
+    let warnings = "m.yaml:1:1: warning: first\n  1 | kind: service\n    | ^\nsecond";
+    shown.base.source.warnings = [("m.yaml".to_owned(), warnings.to_owned())].into();
+    let text = super::status(&shown, false);
+    let end = "! m.yaml:1:1: warning: first\n! m.yaml: second\n! a.shop, b.shop, c.shop and 2 more: same\n";
+    assert!(text.ends_with(end), "{text}");
+    assert!(super::status(&shown, true).contains("d.shop, e.shop: same\n"));
+}
+
+#[test]
 fn status_lists_unhealthy_paths_up_to_a_limit() {
     let paths = (1..=23).map(|port| degraded(port, "a", "b")).collect();
     let shown = Extended { base: a_status(), extension: Extension { paths, ..Extension::default() } };

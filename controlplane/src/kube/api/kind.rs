@@ -18,6 +18,10 @@ pub(crate) enum Kind {
     ReferenceGrant,
     Secret,
     ServiceImport,
+    Namespace,
+    BackendTlsPolicy,
+    /// The only version in Gateway API 1.1 to 1.3.
+    BackendTlsPolicyAlpha,
 }
 
 impl Kind {
@@ -35,6 +39,8 @@ impl Kind {
             Self::ReferenceGrant => "referencegrants.gateway.networking.k8s.io",
             Self::Secret => "secrets",
             Self::ServiceImport => "serviceimports.multicluster.x-k8s.io",
+            Self::Namespace => "namespaces",
+            Self::BackendTlsPolicy | Self::BackendTlsPolicyAlpha => "backendtlspolicies.gateway.networking.k8s.io",
         }
     }
 
@@ -53,13 +59,25 @@ impl Kind {
             Self::ReferenceGrant => ("gateway.networking.k8s.io/v1beta1", "ReferenceGrant"),
             Self::Secret => ("v1", "Secret"),
             Self::ServiceImport => ("multicluster.x-k8s.io/v1alpha1", "ServiceImport"),
+            Self::Namespace => ("v1", "Namespace"),
+            Self::BackendTlsPolicy => ("gateway.networking.k8s.io/v1", "BackendTLSPolicy"),
+            Self::BackendTlsPolicyAlpha => ("gateway.networking.k8s.io/v1alpha3", "BackendTLSPolicy"),
         }
     }
 
     /// Whether nothing can be said without it: of any service, or of any gateway. A route that cannot be read is not one
     /// that is gone.
     pub(crate) fn is_needed(self) -> bool {
-        !matches!(self, Self::Node | Self::Pod | Self::Secret | Self::ServiceImport)
+        !matches!(
+            self,
+            Self::Node
+                | Self::Pod
+                | Self::Secret
+                | Self::ServiceImport
+                | Self::Namespace
+                | Self::BackendTlsPolicy
+                | Self::BackendTlsPolicyAlpha
+        )
     }
 
     /// Whether it belongs to an API that has to be installed.

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 
 use super::project::Projected;
 use super::state::{Kept, Name, Noted, Object};
+use crate::gateway_model::extension::{BackendTlsSpec, Extension, Labels, Selectors, TlsTarget};
 use crate::gateway_model::objects::{
     CONTROLLER, Certificate, Class, Classes, CleartextHttp2, GatewayObjects, GatewaySpec, GrantSpec, GrpcRule,
     HttpRule, Metadata, Object as GatewayObject, ObjectName, RouteSpec, TLS_SECRET,
@@ -24,7 +25,15 @@ const CLEARTEXT_HTTP2: &str = "kubernetes.io/h2c";
 /// The kinds that the routes of Services need. They are always watched.
 pub(super) const OF_SERVICES: [Kind; 3] = [Kind::HttpRoute, Kind::GrpcRoute, Kind::ServiceImport];
 /// The kinds that gateways need besides.
-pub(super) const OF_GATEWAYS: [Kind; 4] = [Kind::GatewayClass, Kind::Gateway, Kind::ReferenceGrant, Kind::Secret];
+pub(super) const OF_GATEWAYS: [Kind; 7] = [
+    Kind::GatewayClass,
+    Kind::Gateway,
+    Kind::ReferenceGrant,
+    Kind::Secret,
+    Kind::Namespace,
+    Kind::BackendTlsPolicy,
+    Kind::BackendTlsPolicyAlpha,
+];
 
 /// An object of a gateway, whole but for what does not count.
 type Spec<S> = Arc<GatewayObject<S>>;
@@ -33,13 +42,16 @@ type Spec<S> = Arc<GatewayObject<S>>;
 #[derive(Debug)]
 pub(super) enum Seen {
     Class(Event<Object<Class>>),
-    Gateway(Event<Object<Spec<GatewaySpec>>>),
+    Gateway(Event<Object<(Spec<GatewaySpec>, Selectors)>>),
     HttpRoute(Event<Object<Spec<RouteSpec<HttpRule>>>>),
     GrpcRoute(Event<Object<Spec<RouteSpec<GrpcRule>>>>),
     Grant(Event<Object<Spec<GrantSpec>>>),
     Secret(Event<Object<Arc<Certificate>>>),
     /// Ports that speak HTTP/2 in plain text.
     Import(Event<Object<Vec<u16>>>),
+    Namespace(Event<Object<Labels>>),
+    BackendTls(Event<Object<Vec<TlsTarget>>>),
+    BackendTlsAlpha(Event<Object<Vec<TlsTarget>>>),
 }
 
 impl Seen {
@@ -52,6 +64,9 @@ impl Seen {
             Self::Grant(_) => Kind::ReferenceGrant,
             Self::Secret(_) => Kind::Secret,
             Self::Import(_) => Kind::ServiceImport,
+            Self::Namespace(_) => Kind::Namespace,
+            Self::BackendTls(_) => Kind::BackendTlsPolicy,
+            Self::BackendTlsAlpha(_) => Kind::BackendTlsPolicyAlpha,
         }
     }
 
@@ -65,6 +80,9 @@ impl Seen {
                 | Self::Grant(Event::Init)
                 | Self::Secret(Event::Init)
                 | Self::Import(Event::Init)
+                | Self::Namespace(Event::Init)
+                | Self::BackendTls(Event::Init)
+                | Self::BackendTlsAlpha(Event::Init)
         )
     }
 }
@@ -73,12 +91,15 @@ impl Seen {
 #[derive(Debug, Default)]
 pub(super) struct Gateways {
     classes: Kept<Class>,
-    gateways: Kept<Spec<GatewaySpec>>,
+    gateways: Kept<(Spec<GatewaySpec>, Selectors)>,
     http_routes: Kept<Spec<RouteSpec<HttpRule>>>,
     grpc_routes: Kept<Spec<RouteSpec<GrpcRule>>>,
     grants: Kept<Spec<GrantSpec>>,
     secrets: Kept<Arc<Certificate>>,
     imports: Kept<Vec<u16>>,
+    namespaces: Kept<Labels>,
+    backend_tls: Kept<Vec<TlsTarget>>,
+    backend_tls_alpha: Kept<Vec<TlsTarget>>,
 }
 
 impl Gateways {
@@ -92,6 +113,9 @@ impl Gateways {
             Seen::Grant(event) => !self.grants.take(event).is_empty(),
             Seen::Secret(event) => !self.secrets.take(event).is_empty(),
             Seen::Import(event) => !self.imports.take(event).is_empty(),
+            Seen::Namespace(event) => !self.namespaces.take(event).is_empty(),
+            Seen::BackendTls(event) => !self.backend_tls.take(event).is_empty(),
+            Seen::BackendTlsAlpha(event) => !self.backend_tls_alpha.take(event).is_empty(),
         }
     }
 
@@ -105,6 +129,9 @@ impl Gateways {
             Kind::ReferenceGrant => self.grants.listed,
             Kind::Secret => self.secrets.listed,
             Kind::ServiceImport => self.imports.listed,
+            Kind::Namespace => self.namespaces.listed,
+            Kind::BackendTlsPolicy => self.backend_tls.listed,
+            Kind::BackendTlsPolicyAlpha => self.backend_tls_alpha.listed,
             Kind::Service | Kind::EndpointSlice | Kind::Node | Kind::Pod => false,
         }
     }
@@ -123,13 +150,32 @@ impl Gateways {
         GatewayObjects {
             synced: true,
             classes: Classes(classes.collect()),
-            gateways: by_name(&self.gateways),
+            gateways: self.gateways.objects.iter().map(|(name, (it, _))| (object_name(name), it.clone())).collect(),
             http_routes: by_name(&self.http_routes),
             grpc_routes: by_name(&self.grpc_routes),
             grants: by_name(&self.grants),
             certificates: by_name(&self.secrets),
             cleartext_http2: services.flat_map(ports(false)).chain(imports.flat_map(ports(true))).collect(),
         }
+    }
+
+    /// What [`Gateways::objects`] cannot hold. The ports of BackendTLSPolicies are not resolved yet.
+    pub(super) fn extension(&self) -> Extension {
+        let policies = self.backend_tls_alpha.objects.iter().chain(&self.backend_tls.objects);
+        Extension {
+            selectors: self.gateways.objects.iter().map(|(name, (_, it))| (object_name(name), it.clone())).collect(),
+            namespaces: self
+                .namespaces
+                .objects
+                .iter()
+                .map(|(name, labels)| (name.to_string(), labels.clone()))
+                .collect(),
+            backend_tls: policies.map(|(name, targets)| (object_name(name), targets.clone())).collect(),
+        }
+    }
+
+    pub(super) fn has_tls_policies(&self) -> bool {
+        !self.backend_tls.objects.is_empty() || !self.backend_tls_alpha.objects.is_empty()
     }
 
     /// What is wrong with or odd about objects.
@@ -142,6 +188,8 @@ impl Gateways {
             (Kind::ReferenceGrant, &self.grants.notes),
             (Kind::Secret, &self.secrets.notes),
             (Kind::ServiceImport, &self.imports.notes),
+            (Kind::BackendTlsPolicy, &self.backend_tls.notes),
+            (Kind::BackendTlsPolicyAlpha, &self.backend_tls_alpha.notes),
         ];
         all.into_iter().flat_map(|(kind, notes)| notes.iter().map(move |(name, note)| (kind, name, note)))
     }
@@ -160,6 +208,22 @@ pub(super) fn spec<S: DeserializeOwned>(mut object: DynamicObject) -> Projected<
     let spec = object.data.get_mut("spec").map(serde_json::Value::take).unwrap_or_default();
     let spec = S::deserialize(spec).map_err(|error| format!("cannot parse its spec: {error}"));
     Projected::of(spec.map(|spec| Some(Arc::new(GatewayObject { metadata: metadata(object.metadata), spec }))))
+}
+
+/// A Gateway, with the namespace selectors of its listeners.
+pub(super) fn gateway(object: DynamicObject) -> Projected<(Spec<GatewaySpec>, Selectors)> {
+    let selectors = spec::<Selectors>(object.clone()).kept;
+    Projected::of(spec(object).kept.and_then(|gateway| Ok(gateway.zip(selectors?.map(|it| it.spec.clone())))))
+}
+
+/// The targets of a BackendTLSPolicy.
+pub(super) fn backend_tls(object: DynamicObject) -> Projected<Vec<TlsTarget>> {
+    Projected::of(spec::<BackendTlsSpec>(object).kept.map(|policy| policy.map(|it| it.spec.clone().targets())))
+}
+
+/// The labels of a Namespace.
+pub(super) fn namespace(object: DynamicObject) -> Projected<Labels> {
+    Projected::of(Ok(Some(object.metadata.labels.unwrap_or_default())))
 }
 
 /// A route, if a Service is among its parents. What is wrong with others is not ours to tell where gateways are not.
@@ -239,11 +303,12 @@ mod tests {
         serde_json::from_value(body).unwrap()
     }
 
-    fn edge(port: u32) -> Object<Spec<GatewaySpec>> {
-        let listener = json!({"name": "web", "port": port, "protocol": "HTTP"});
+    fn edge(port: u32) -> Object<(Spec<GatewaySpec>, Selectors)> {
+        let listener = json!({"name": "web", "port": port, "protocol": "HTTP",
+            "allowedRoutes": {"namespaces": {"from": "Selector", "selector": {"matchLabels": {"tier": "public"}}}}});
         let spec_of = json!({"gatewayClassName": "portolan", "listeners": [listener]});
         let metadata = json!({"name": "edge", "namespace": "shop", "generation": 3});
-        object("edge", spec(read(json!({"metadata": metadata, "spec": spec_of}))))
+        object("edge", gateway(read(json!({"metadata": metadata, "spec": spec_of}))))
     }
 
     fn without(kinds: &[Kind]) -> Vec<Update> {
@@ -360,5 +425,40 @@ mod tests {
         let ports = json!([{"port": 80, "appProtocol": "kubernetes.io/h2c"}, {"port": 81}]);
         let kept = import(read(json!({"metadata": {"name": "x"}, "spec": {"ports": ports}}))).kept.unwrap();
         assert_eq!(kept, Some(vec![80]));
+    }
+
+    #[test]
+    fn selectors_and_tls_policies_are_known_before_gateways_are_served() {
+        let mut state = state();
+        let service = |ports| {
+            let service = json!({"metadata": {"name": "a", "namespace": "shop"}, "spec": {"ports": ports}});
+            object("a", super::super::project::service(serde_json::from_value(service).unwrap()))
+        };
+        take(&mut state, listed(Update::Service, vec![service(json!([{"name": "tls", "port": 443}]))]));
+        take(&mut state, without(&OF_SERVICES));
+        take(&mut state, without(&OF_GATEWAYS[..6]));
+        take(&mut state, listed(|it| Update::Gateways(Seen::Gateway(it)), vec![edge(80)]));
+        let labeled = |name: &str, tier: &str| {
+            let projected = namespace(read(json!({"metadata": {"labels": {"tier": tier}}})));
+            Object { name: Name { namespace: "".into(), name: name.into() }, uid: None, projected }
+        };
+        let namespaces = vec![labeled("blue", "public"), labeled("green", "private")];
+        take(&mut state, listed(|it| Update::Gateways(Seen::Namespace(it)), namespaces));
+        assert!(state.gateways().is_none());
+        let policy = json!({"metadata": {}, "spec": {"targetRefs": [{"name": "a", "sectionName": "tls"}]}});
+        take(
+            &mut state,
+            listed(|it| Update::Gateways(Seen::BackendTlsAlpha(it)), vec![object("p", backend_tls(read(policy)))]),
+        );
+        assert!(state.gateways().is_some());
+        let selected = state.gateway_extension().selected(&ObjectName::new("shop", "edge"), "web");
+        assert_eq!(selected, Ok(["blue".to_owned()].into()));
+        let covered = |state: &State| {
+            [80, 443].map(|port| state.gateway_extension().tls_policy(&ObjectName::new("shop", "a"), port).is_some())
+        };
+        assert_eq!(covered(&state), [false, true]);
+        take(&mut state, [Update::Service(Event::Apply(service(json!([{"name": "tls", "port": 80}]))))]);
+        assert!(state.gateways().is_some());
+        assert_eq!(covered(&state), [true, false]);
     }
 }

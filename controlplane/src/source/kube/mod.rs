@@ -23,7 +23,9 @@ use tokio::sync::watch as slot;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::state::{State, Watched};
-use super::{Source, SourceStatus};
+use super::{Extension, Source, SourceStatus, publish};
+use crate::catalog::details::Details;
+use crate::gateway_model::extension::Extension as GatewayExtension;
 use crate::gateway_model::objects::GatewayObjects;
 use crate::kube::api::Notes;
 pub use crate::kube::api::config::{KubeConfig, LEASE};
@@ -36,6 +38,7 @@ const AT_ONCE: usize = 1024;
 #[derive(Debug)]
 pub struct KubeSource {
     source: Source,
+    extension: Extension,
     notes: slot::Receiver<Arc<Notes>>,
     _task: AbortOnDropHandle<()>,
 }
@@ -50,16 +53,22 @@ impl KubeSource {
         let (notes, notes_out) = slot::channel(Arc::default());
         let (gateways, gateways_out) = slot::channel(Arc::<GatewayObjects>::default());
         let source = Source { services: services_out, gateways: gateways_out, status: status_out };
-        let slots = Slots { services, gateways, status, notes };
+        let (details, gateway_extension) = (slot::Sender::default(), slot::Sender::default());
+        let extension = Extension { details: details.subscribe(), gateways: gateway_extension.subscribe() };
+        let slots = Slots { services, gateways, status, notes, details, gateway_extension };
         let updates = watch::all(config, StdRng::from_rng(rng));
         let task = tasks::spawn("Kubernetes source", run(updates, topology, config.cluster.clone(), state, slots));
-        Self { source, notes: notes_out, _task: task }
+        Self { source, extension, notes: notes_out, _task: task }
     }
 
     /// What it shows.
     #[must_use]
     pub fn source(&self) -> Source {
         self.source.clone()
+    }
+
+    pub(crate) fn extension(&self) -> Extension {
+        self.extension.clone()
     }
 
     /// What the owners of objects should be told.
@@ -74,6 +83,8 @@ struct Slots {
     gateways: slot::Sender<Arc<GatewayObjects>>,
     status: slot::Sender<Arc<SourceStatus>>,
     notes: slot::Sender<Arc<Notes>>,
+    details: slot::Sender<Arc<Details>>,
+    gateway_extension: slot::Sender<Arc<GatewayExtension>>,
 }
 
 async fn run(
@@ -102,24 +113,16 @@ async fn run(
                 tracing::warn!("{told}");
             }
         }
-        if let Some(shown) = state.services() {
+        let services = state.services();
+        publish(&slots.details, state.details());
+        if let Some(shown) = services {
             slots.services.send_replace(Arc::new(shown));
         }
         if let Some(shown) = state.gateways() {
+            publish(&slots.gateway_extension, state.gateway_extension());
             slots.gateways.send_replace(Arc::new(shown));
         }
-        show(&slots.status, state.status());
-        show(&slots.notes, state.notes());
+        publish(&slots.status, state.status());
+        publish(&slots.notes, state.notes());
     }
-}
-
-/// Puts `now` into a slot, unless it is there already.
-fn show<T: PartialEq>(slot: &slot::Sender<Arc<T>>, now: T) {
-    slot.send_if_modified(|current| {
-        let differs = **current != now;
-        if differs {
-            *current = Arc::new(now);
-        }
-        differs
-    });
 }

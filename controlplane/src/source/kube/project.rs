@@ -10,6 +10,7 @@ use portolan_topology::names::{ServiceId, ZoneName};
 use portolan_topology::service::{Health, Port};
 
 use super::gateways::is_cleartext_http2;
+use crate::source::details::{Routing, Unapplied};
 use crate::source::objects::{
     Family, NODE_ZONE, Place, Places, SERVICE_NAME, Service, Settings, Slice, SliceEndpoint, SlicePort, health, is_tcp,
     port_name, port_number,
@@ -51,13 +52,16 @@ fn read_service(object: &core::Service, odd: &mut Vec<String>) -> Result<Option<
     let id =
         ServiceId::new(name.unwrap_or_default(), namespace.unwrap_or_default()).map_err(|error| error.to_string())?;
     let Some(spec) = &object.spec else { return Err("it has no spec".to_owned()) };
-    // An external name is an alias in DNS, without endpoints.
-    if spec.type_.as_deref() == Some("ExternalName") {
-        return Ok(None);
-    }
+    let unapplied = Unapplied::from(Routing {
+        r#type: spec.type_.as_deref(),
+        external_name: spec.external_name.as_deref(),
+        internal_traffic_policy: spec.internal_traffic_policy.as_deref(),
+        session_affinity: spec.session_affinity.as_deref(),
+        traffic_distribution: spec.traffic_distribution.as_deref(),
+    });
     let settings = settings(&object.metadata, odd);
     let all = spec.ports.as_deref().unwrap_or_default();
-    if all.is_empty() {
+    if all.is_empty() && !unapplied.alias {
         return Err("it has no ports, so clients cannot call it".to_owned());
     }
     let (mut ports, mut cleartext_http2) = (Vec::<Port>::with_capacity(all.len()), Vec::new());
@@ -70,7 +74,7 @@ fn read_service(object: &core::Service, odd: &mut Vec<String>) -> Result<Option<
         cleartext_http2.extend(is_cleartext_http2(port.app_protocol.as_deref()).then_some(number));
     }
     let family = spec.ip_families.iter().flatten().next().and_then(|family| Family::named(family));
-    Ok(Some(ServiceObject { joined: Service { id, family, ports, settings }, cleartext_http2 }))
+    Ok(Some(ServiceObject { joined: Service { id, family, ports, settings, unapplied }, cleartext_http2 }))
 }
 
 /// An EndpointSlice, with what Events about it need.
@@ -112,14 +116,16 @@ fn read_slice(object: &discovery::EndpointSlice, pods: bool, odd: &mut Vec<Strin
         ports.push(SlicePort { name: port_name(port.name.as_deref()), number });
     }
     let (mut places, mut endpoints) = (Places::default(), Vec::with_capacity(object.endpoints.len()));
+    let mut hosts = Vec::new();
     for endpoint in &object.endpoints {
         let (address, health) = read_endpoint(endpoint, &object.address_type)?;
         let place = places.shared(read_place(endpoint, odd));
         let pod = endpoint.target_ref.as_ref().filter(|target| pods && target.kind.as_deref() == Some("Pod"));
         let pod = pod.and_then(|target| target.name.as_deref().map(Into::into));
+        hosts.extend(endpoint.hostname.as_deref().map(|host| (host.into(), address)));
         endpoints.push(SliceEndpoint { address, health, place, pod });
     }
-    Ok(Some(Slice { service, ports, endpoints }))
+    Ok(Some(Slice { service, ports, endpoints, hosts: hosts.into() }))
 }
 
 fn read_endpoint(endpoint: &discovery::Endpoint, family: &str) -> Result<(IpAddr, Health), String> {
@@ -161,7 +167,8 @@ pub(super) fn pod(metadata: &ObjectMeta) -> Projected<Settings> {
 
 /// A Node's zone. Its region is the topology's word, not its label's.
 pub(super) fn node(metadata: &ObjectMeta) -> Projected<ZoneName> {
-    let Some(zone) = metadata.labels.as_ref().and_then(|labels| labels.get(NODE_ZONE)) else {
+    let Some(zone) = metadata.labels.as_ref().and_then(|labels| labels.get(NODE_ZONE)).filter(|zone| !zone.is_empty())
+    else {
         return Projected::of(Ok(None));
     };
     let mut odd = Vec::new();
@@ -247,9 +254,9 @@ mod tests {
 
     #[test]
     fn a_zone_that_is_no_name_is_told_once_and_the_node_says_where() {
-        let endpoint = |address: &str| json!({"addresses": [address], "zone": "DC1", "nodeName": "n"});
+        let endpoint = |address: &str| json!({"addresses": [address], "zone": "DC 1", "nodeName": "n"});
         let read = slice_with("endpoints", json!([endpoint("10.1.0.1"), endpoint("10.1.0.2")]));
-        let wrong = "`DC1` is not a valid zone name: only lower-case letters, digits and `-` are allowed";
+        let wrong = "`DC 1` is not a valid zone name: only letters, digits, `-`, `_` and `.` are allowed";
         assert_eq!(read.odd, [format!("its zone is ignored: {wrong}")]);
         let endpoints = read.kept.unwrap().unwrap().joined.endpoints;
         assert!(endpoints.iter().all(|endpoint| endpoint.place.node.as_deref() == Some("n")), "{endpoints:?}");

@@ -14,11 +14,13 @@ use portolan_topology::topology::Cluster;
 use super::gateways::{self, Gateways, Seen};
 use super::project::{Projected, ServiceObject, SliceObject};
 use super::strays::Strays;
+use crate::catalog::details::Details;
+use crate::gateway_model::extension::Extension;
 use crate::gateway_model::objects::GatewayObjects;
 use crate::kube::api::Notes;
 use crate::kube::api::kind::Kind;
-use crate::source::SourceStatus;
 use crate::source::objects::{Settings, Surroundings};
+use crate::source::{SourceStatus, details};
 
 /// What identifies an object of a type.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -194,6 +196,7 @@ pub(super) struct State {
     changed: bool,
     stale: BTreeSet<ServiceId>,
     shown: BTreeMap<ServiceId, Arc<LocalService>>,
+    details: Arc<Details>,
     gateways_synced: bool,
     /// The same for what gateways are made from.
     gateways_changed: bool,
@@ -221,6 +224,7 @@ impl State {
             changed: false,
             stale: BTreeSet::new(),
             shown: BTreeMap::new(),
+            details: Arc::default(),
             gateways_synced: false,
             gateways_changed: false,
         }
@@ -247,7 +251,7 @@ impl State {
                     let http2 = |service: &Option<ServiceObject>| {
                         service.as_ref().map_or_else(Vec::new, |service| service.cleartext_http2.clone())
                     };
-                    self.gateways_changed |= http2(&old) != http2(&new);
+                    self.gateways_changed |= http2(&old) != http2(&new) || self.gateways.has_tls_policies();
                     self.stale.extend(new.or(old).map(|service| service.joined.id));
                 }
             }
@@ -390,6 +394,7 @@ impl State {
         let ready = self.services.listed && of_services && (of_gateways || !self.watched.gateways);
         if synced && !self.synced {
             (self.synced, self.changed) = (true, true);
+            Arc::make_mut(&mut self.details).synced = true;
         }
         if ready && !self.gateways_synced {
             (self.gateways_synced, self.gateways_changed) = (true, true);
@@ -405,6 +410,21 @@ impl State {
         Some(self.gateways.objects(services.map(|(name, service)| (name, service.cleartext_http2.as_slice()))))
     }
 
+    /// What gateways need besides [`State::gateways`].
+    pub(super) fn gateway_extension(&self) -> Extension {
+        let mut extension = self.gateways.extension();
+        extension.resolve_ports(|service| {
+            let name = Name { namespace: Box::from(&*service.namespace), name: Box::from(&*service.name) };
+            Some(&self.services.objects.get(&name)?.joined.ports[..])
+        });
+        extension
+    }
+
+    /// The details of the services as of the last call of [`State::services`].
+    pub(super) fn details(&self) -> Arc<Details> {
+        self.details.clone()
+    }
+
     /// What is to be shown now, if that is not what was shown last.
     pub(super) fn services(&mut self) -> Option<LocalServices> {
         // Before the first complete listings, part of a service may be all of it that has been seen.
@@ -415,14 +435,19 @@ impl State {
             let name = Name { namespace: id.namespace().into(), name: id.name().into() };
             let slices = self.slices_of.get(&id).into_iter().flatten();
             let slices: Vec<_> = slices.filter_map(|slice| self.slices.objects.get_key_value(slice)).collect();
-            let service = self.services.objects.get(&name);
+            let of_service: Vec<_> = slices.iter().map(|(_, slice)| &slice.joined).collect();
+            let service = self.services.objects.get(&name).map(|service| &service.joined);
+            let details = service.and_then(|service| details::of(service, &of_service)).map(Arc::new);
+            if self.details.services.get(&id) != details.as_ref() {
+                let all = &mut Arc::make_mut(&mut self.details).services;
+                all.remove(&id);
+                all.extend(details.map(|details| (id.clone(), details)));
+            }
+            let service = service.filter(|service| !service.unapplied.alias);
             // Without ports there is nothing to be missed: a headless Service may have none, and is not kept then.
             let callable = slices.iter().copied().filter(|(_, slice)| !slice.joined.ports.is_empty());
             self.strays.look(service.is_some(), &id, callable, self.heard);
-            let joined = service.map(|service| {
-                let slices: Vec<_> = slices.iter().map(|(_, slice)| &slice.joined).collect();
-                self.around.local_service(&service.joined, &slices)
-            });
+            let joined = service.map(|service| self.around.local_service(service, &of_service));
             self.changed |= match joined {
                 Some(joined) if self.shown.get(&id).is_some_and(|shown| **shown == joined) => false,
                 Some(joined) => {

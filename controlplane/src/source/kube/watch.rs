@@ -84,8 +84,11 @@ pub(super) fn all(config: &KubeConfig, mut rng: StdRng) -> Updates {
             gateway(http, gateways::spec, Seen::HttpRoute),
             gateway(grpc, gateways::spec, Seen::GrpcRoute),
             gateway(of(Kind::GatewayClass), gateways::class, Seen::Class),
-            gateway(of(Kind::Gateway), gateways::spec, Seen::Gateway),
+            gateway(of(Kind::Gateway), gateways::gateway, Seen::Gateway),
             gateway(of(Kind::ReferenceGrant), gateways::spec, Seen::Grant),
+            gateway(of(Kind::Namespace), gateways::namespace, Seen::Namespace),
+            gateway(of(Kind::BackendTlsPolicy), gateways::backend_tls, Seen::BackendTls),
+            gateway(of(Kind::BackendTlsPolicyAlpha), gateways::backend_tls, Seen::BackendTlsAlpha),
         ]);
         // Of the Secrets no others are asked for.
         let of_tls = settings().fields(&format!("type={TLS_SECRET}"));

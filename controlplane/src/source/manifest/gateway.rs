@@ -7,11 +7,14 @@ use std::sync::Arc;
 
 use portolan_topology::diagnostic::Report;
 use portolan_topology::document::{Document, Fields};
+use portolan_topology::names::ServiceId;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use super::{Manifest, MetadataObject, Services};
+use crate::gateway_model::extension::{BackendTlsSpec, Extension, Selectors};
 use crate::gateway_model::objects::{
-    CleartextHttp2, GROUP, GatewayObjects, Metadata, Object, ObjectName, SecretObject,
+    CLASS, CleartextHttp2, GROUP, GatewayObjects, Metadata, Object, ObjectName, SecretObject, TLS_SECRET,
 };
 
 /// What of `appProtocol` counts.
@@ -39,11 +42,49 @@ struct Port {
     app_protocol: Option<String>,
 }
 
-/// Takes in an object, if it is of a kind that gateways are made from.
-pub(super) fn add(objects: &mut GatewayObjects, version: &str, kind: &str, document: &Document, report: &mut Report) {
+/// Takes in an object, if it is of a kind that gateways are made from. Returns whether it is.
+pub(super) fn add(
+    objects: &mut GatewayObjects,
+    extension: &mut Extension,
+    version: &str,
+    kind: &str,
+    document: &Document,
+    report: &mut Report,
+) -> bool {
     let of_api = matches!(version.strip_prefix(GROUP), Some("/v1" | "/v1beta1"));
     match kind {
-        "Gateway" if of_api => insert(&mut objects.gateways, kind, document, report),
+        "Gateway" if of_api => match document.text_at(&["spec", "gatewayClassName"]) {
+            // Another controller's Gateway may have fields that are unknown here.
+            Some(class) if class.value != CLASS => {
+                if class.trim().eq_ignore_ascii_case(CLASS) {
+                    report.warning(class.span, "the Gateway is ignored for its class").nearest(class.value, [CLASS]);
+                }
+            }
+            _ => {
+                insert(&mut objects.gateways, kind, document, report);
+                if !report.has_errors() {
+                    let read = document.read_into::<Object<Selectors>>(Fields::KnownWithin("selector"), report);
+                    extension.selectors.extend(read.map(|read| (read.metadata.object_name(), read.spec)));
+                }
+            }
+        },
+        // In any case and version: if it were ignored, requests would be sent in plain text.
+        _ if kind.trim().eq_ignore_ascii_case("BackendTLSPolicy") => {
+            if let Some(Object::<BackendTlsSpec> { metadata, spec }) = document.read_into(Fields::Any, report) {
+                let targets = spec.targets();
+                if targets.is_empty() {
+                    report.error(document.span(), "the BackendTLSPolicy has no `targetRefs`");
+                }
+                extension.backend_tls.entry(metadata.object_name()).or_default().extend(targets);
+            }
+        }
+        "Namespace" if version == "v1" => {
+            if let Some(MetadataObject { metadata }) = document.read_into(Fields::Any, report) {
+                let labels = metadata.labels.into_iter().map(|(key, text)| (key, text.value));
+                extension.namespaces.insert(metadata.name.value, labels.collect());
+            }
+        }
+        "Secret" if version == "v1" && document.text_at(&["type"]).is_none_or(|it| it.value != TLS_SECRET) => {}
         "HTTPRoute" if of_api => insert(&mut objects.http_routes, kind, document, report),
         "GRPCRoute" if of_api => insert(&mut objects.grpc_routes, kind, document, report),
         "ReferenceGrant" if of_api => insert(&mut objects.grants, kind, document, report),
@@ -60,8 +101,9 @@ pub(super) fn add(objects: &mut GatewayObjects, version: &str, kind: &str, docum
             }
         }
         "ServiceImport" => add_ports(objects, true, document, report),
-        _ => {}
+        _ => return false,
     }
+    true
 }
 
 /// Notes which of a Service's or ServiceImport's ports speak HTTP/2 in plain text.
@@ -117,6 +159,36 @@ pub fn join<'a>(
         all.cleartext_http2.extend(objects.cleartext_http2.iter().cloned());
     }
     (all, repeated)
+}
+
+/// The extensions of all files together. Of a Gateway or Namespace in several files, the first is used.
+pub(crate) fn join_extensions<'a>(manifests: impl IntoIterator<Item = &'a Manifest>, services: &Services) -> Extension {
+    let (mut all, mut of_routes) = (Extension::default(), Vec::new());
+    for manifest in manifests {
+        of_routes
+            .extend(manifest.gateways().into_iter().flat_map(|it| it.http_routes.keys().chain(it.grpc_routes.keys())));
+        let Some(Extension { selectors, namespaces, backend_tls }) = manifest.extension.as_deref().cloned() else {
+            continue;
+        };
+        for (gateway, selectors) in selectors {
+            all.selectors.entry(gateway).or_insert(selectors);
+        }
+        for (name, labels) in namespaces {
+            all.namespaces.entry(name).or_insert(labels);
+        }
+        for (policy, targets) in backend_tls {
+            all.backend_tls.entry(policy).or_default().extend(targets);
+        }
+    }
+    // As in an API server, each namespace exists and has its name as a label.
+    for route in of_routes {
+        all.namespaces.entry(route.namespace.to_string()).or_default();
+    }
+    for (name, labels) in &mut all.namespaces {
+        labels.insert("kubernetes.io/metadata.name".to_owned(), name.clone());
+    }
+    all.resolve_ports(|name| Some(&services.get(&ServiceId::new(&*name.name, &*name.namespace).ok()?)?.ports[..]));
+    all
 }
 
 fn merge<T>(all: &mut BTreeMap<ObjectName, Arc<T>>, more: &BTreeMap<ObjectName, Arc<T>>) -> Vec<ObjectName> {

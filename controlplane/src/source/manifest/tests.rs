@@ -405,3 +405,91 @@ fn no_field_that_the_gateway_api_has_is_a_mistake() {
         check(&of_the_gateway_api(kind, spec), &[]);
     }
 }
+
+fn warnings(text: &str) -> Vec<String> {
+    let (manifest, warnings) = parse("m.yaml", text).unwrap_or_else(|refused| panic!("{refused}"));
+    let (_, joined) = join([("m.yaml", &manifest)], &BTreeMap::new());
+    warnings.iter().map(|warning| warning.0.headline()).chain(joined.into_iter().map(|(_, text)| text)).collect()
+}
+
+#[test]
+fn unrelated_objects_never_stop_a_file() {
+    let nested = |depth| format!("{}1{}", "{a: ".repeat(depth), "}".repeat(depth));
+    for unrelated in [
+        format!("apiVersion: a.example/v1\nkind: Widget\nspec: {}", nested(1000)),
+        format!(
+            "{{apiVersion: v1, kind: List, items: [{{apiVersion: a.example/v1, kind: Widget, spec: {}}}]}}",
+            nested(90)
+        ),
+        "apiVersion: apps/v1\nkind: Deployment\nmetadata:\n  labels: {a: b, a: c}".to_owned(),
+        "apiVersion: v1\nkind: 'ConfigMap' # templated\ndata: {{ toYaml .Values }\n".to_owned(),
+        "{apiVersion: v1, kind: Secret, metadata: {name: s}, data: {password: 'ENC[abc]'}}".to_owned(),
+        "{apiVersion: v1, kind: ServiceAccount, metadata: {name: s}}".to_owned(),
+        "{apiVersion: v1, kind: Node, metadata: {name: n, labels: {topology.kubernetes.io/zone: ''}}}".to_owned(),
+        "{apiVersion: networking.istio.io/v1, kind: Gateway}".to_owned(),
+        "kind: Kustomization\nresources: [a.yaml]".to_owned(),
+        of_the_gateway_api("Gateway", "{gatewayClassName: other, future: true}"),
+    ] {
+        for text in [format!("{unrelated}\n---\n{SERVICE}"), format!("{SERVICE}\n---\n{unrelated}")] {
+            check(&text, &["checkout.shop:80 -"]);
+            assert_eq!(warnings(&text), [""; 0]);
+        }
+    }
+    // A missing `---` must not hide a Service.
+    assert!(parse("m.yaml", "apiVersion: v1\nkind: ConfigMap\napiVersion: v1\nkind: Service\n").is_err());
+}
+
+#[test]
+fn an_ignored_object_that_looks_meant_for_portolan_gets_a_warning() {
+    let object =
+        |version: &str, kind: &str| format!("{{apiVersion: {version}, kind: '{kind}', metadata: {{name: a}}}}");
+    for (text, warning) in [
+        (object("v1", "service"), "kind `service` of `v1` is ignored; did you mean `Service` of `v1`?"),
+        (object("v1", "Service "), "did you mean `Service`"),
+        (object("v1", "Sevrice"), "did you mean `Service`"),
+        (object("V1", "Service"), "did you mean `Service` of `v1`"),
+        (object("apps/v1", "Service"), "did you mean `Service` of `v1`"),
+        (object("discovery.k8s.io/v1", "EndpointSlices"), "did you mean `EndpointSlice`"),
+        (object("gateway.networking.k8s.io/v1", "HttpRoute"), "did you mean `HTTPRoute`"),
+        (object("gateway.networking.k8s.io/v1alpha2", "TLSRoute"), "is ignored; it is not supported"),
+        (object("v1", "Endpoints"), "write an EndpointSlice instead"),
+        (object("portolan.dev/v1alpha1", "Drain"), "`portolan policy apply`"),
+        ("replicas: 3".to_owned(), "it has no `apiVersion` and no `kind`"),
+        (SERVICE.replace("ports", "Ports"), "unknown field `Ports` is ignored; did you mean `ports`?"),
+        (of_the_gateway_api("Gateway", "{gatewayClassName: Portolan}"), "did you mean `portolan`?"),
+        (with_slice("addressType: IPv4").replace("service-name", "service"), "it has no label"),
+        (with_slice("addressType: IPv4").replace(SERVICE, ""), "no file has its Service `checkout.shop`"),
+    ] {
+        let found = warnings(&text);
+        assert!(matches!(&found[..], [only] if only.contains(warning)), "{text}: {found:?}");
+    }
+}
+
+#[test]
+fn service_fields_that_do_not_apply_are_noted_and_hostnames_are_kept() {
+    let details = |text: &str| {
+        let joined = join_all([("m.yaml", &parse("m.yaml", text).unwrap().0)], &BTreeMap::new());
+        joined.details.into_values().next().unwrap_or_default()
+    };
+    let spec = |field: &str| SERVICE.replace("ports:", &format!("{field}, ports:"));
+    for (text, note) in [
+        (
+            spec("type: ExternalName, externalName: db.example"),
+            "ExternalName Service, which has no endpoints; dial `db.example`",
+        ),
+        (spec("internalTrafficPolicy: Local"), "`internalTrafficPolicy: Local` does not apply"),
+        (spec("trafficDistribution: PreferSameNode"), "`trafficDistribution: PreferSameNode` does not apply"),
+        (spec("sessionAffinity: ClientIP"), "`sessionAffinity: ClientIP` does not apply"),
+        (SERVICE.replace("80", "53, protocol: UDP"), "it has no TCP port"),
+        (
+            with_slice("addressType: IPv4\nports: [{name: web, port: 80}]\nendpoints: [{addresses: [10.0.0.1]}]"),
+            "no EndpointSlice has a port without a name",
+        ),
+    ] {
+        let found = details(&text);
+        assert!(matches!(&found.notes[..], [only] if only.contains(note)), "{text}: {found:?}");
+    }
+    assert_eq!(details(KUBECTL), Arc::default());
+    let named = details(&KUBECTL.replace("nodeName: node-1", "hostname: checkout-1"));
+    assert_eq!(named.hosts, [("checkout-1".into(), IpAddr::from([10, 1, 2, 3]))]);
+}

@@ -57,7 +57,13 @@ pub(super) fn add(seen: &Seen<'_>, plan: &mut Plan, of: &Of<'_>, exported: &Expo
             plan.waiting.insert((cluster.clone(), of.id.clone()));
             continue;
         };
-        for (group, members) in grouped {
+        // Other clusters send their zones as DNS labels.
+        let zones = seen.topology.cluster(cluster).into_iter().flat_map(|cluster| &cluster.zones);
+        let zones: Vec<_> = zones.map(|zone| (zone.to_dns_label(), zone.as_str())).collect();
+        for (group, mut members) in grouped {
+            for zone in members.iter_mut().filter_map(|(_, zone)| zone.as_mut()) {
+                *zone = zones.iter().find(|(label, _)| label.as_str() == *zone).map_or(*zone, |(_, name)| *name);
+            }
             for (number, members) in members.chunks(PER_SLICE).enumerate() {
                 let name = name(of.id, cluster, own.number, &group, number);
                 let slice = slice(&name, of, cluster, port, &group, members);

@@ -22,6 +22,7 @@ fn bad<P>(id: &str) -> Object<P> {
 
 fn service(id: &str, weight: Option<u32>) -> ServiceObject {
     let joined = Service {
+        unapplied: Default::default(),
         id: ServiceId::new(id, "shop").unwrap(),
         family: None,
         ports: vec![Port { number: 80, name: None }],
@@ -35,7 +36,8 @@ fn slice(of: &str, last: u8, health: Health) -> SliceObject {
     let place = Place { zone: None, node: Some("n".into()) }.into();
     let endpoint = SliceEndpoint { address: IpAddr::from([10, 1, 0, last]), health, place, pod: Some("p".into()) };
     let ports = vec![SlicePort { name: None, number: 8080 }];
-    let joined = Slice { service: ServiceId::new(of, "shop").unwrap(), ports, endpoints: vec![endpoint] };
+    let joined =
+        Slice { hosts: [].into(), service: ServiceId::new(of, "shop").unwrap(), ports, endpoints: vec![endpoint] };
     SliceObject { joined, uid: Some("its uid".into()) }
 }
 
@@ -344,4 +346,34 @@ spec:
     assert!(state.status().warnings.contains_key("Node n"));
     take(&mut state, [node("z-1")]);
     assert!(state.status().warnings.is_empty());
+}
+
+#[test]
+fn service_fields_that_do_not_apply_are_noted_and_hostnames_are_kept() {
+    use serde_json::{Value, from_value, json};
+
+    use crate::source::kube::project;
+
+    let mut state = synced();
+    let slice = json!({
+        "metadata": {"namespace": "shop", "labels": {"kubernetes.io/service-name": "a"}}, "addressType": "IPv4",
+        "ports": [{"port": 80}], "endpoints": [{"addresses": ["10.1.0.1"], "hostname": "a-0", "zone": "AD_1"}],
+    });
+    let projected = project::slice(from_value(slice).unwrap(), false);
+    assert_eq!(projected.odd, [""; 0]);
+    take(&mut state, [Update::Slice(Event::Apply(Object { name: name("a-1"), uid: None, projected }))]);
+    let mut apply = |spec: Value| {
+        let service = json!({"metadata": {"name": "a", "namespace": "shop"}, "spec": spec});
+        let projected = project::service(from_value(service).unwrap());
+        take(&mut state, [Update::Service(Event::Apply(Object { name: name("a"), uid: None, projected }))]);
+        state.services();
+        let details = state.details().services.values().next().unwrap().clone();
+        assert_eq!(details.hosts, [("a-0".into(), IpAddr::from([10, 1, 0, 1]))]);
+        (state.shown.len(), details.notes.concat())
+    };
+    let (served, notes) = apply(json!({"ports": [{"port": 80}], "internalTrafficPolicy": "Local"}));
+    assert!(served == 1 && notes.starts_with("`internalTrafficPolicy: Local` does not apply"), "{notes}");
+    let (served, notes) = apply(json!({"type": "ExternalName", "externalName": "db.example"}));
+    assert!(served == 0 && notes.contains("ExternalName Service"), "{notes}");
+    assert_eq!(apply(json!({"ports": [{"port": 80}], "sessionAffinity": "None"})), (1, String::new()));
 }

@@ -1,0 +1,81 @@
+//! The first answer, and terminating endpoints: no call fails while a backend can serve it.
+
+use super::*;
+use crate::catalog::resolve::FIRST_ANSWER;
+
+const WEST: &[(&str, &[&str])] = &[("w1", &["10.2.0.1:80"])];
+
+#[test]
+fn the_first_answer_waits_for_the_list_that_has_ready_endpoints() {
+    for own in ["10.0.0.1:80!", "10.0.0.1:80~"] {
+        let mut world = World::new();
+        world.local("a.shop", &[("e1", &[own])]);
+        world.facts("west-a", "a.shop", WEST);
+        let answer = world.watch(query("a.shop", "e1/east-a"));
+        assert_eq!(shown(&answer.borrow()), ["?"]);
+        world.list("west-a", "a.shop", list(zones(WEST)));
+        assert_eq!(shown(&answer.borrow()), ["0 w1/west-a 100% 10.2.0.1:80", "1 e1/east-a 0% 10.0.0.1:80!"]);
+    }
+}
+
+#[test]
+fn the_first_answer_waits_for_the_list_that_takes_over_from_a_drained_cluster() {
+    let mut world = drained_from(START);
+    std::sync::Arc::make_mut(&mut world.inputs.remote).lists.clear();
+    world.restart();
+    let answer = world.watch(query("a.shop", "e1/east-a"));
+    assert_eq!(shown(&answer.borrow()), ["?"]);
+    world.list("west-a", "a.shop", list(zones(WEST)));
+    assert_eq!(shown(&answer.borrow())[0], "0 w1/west-a 100% 10.2.0.1:80");
+}
+
+#[test]
+fn the_first_answer_after_a_start_waits_for_the_other_clusters() {
+    let mut world = World::new();
+    world.local("a.shop", &[("e1", &["10.0.0.1:80!"])]);
+    world.told("west-a", |west| west.complete = false);
+    world.restart();
+    let answer = world.watch(query("a.shop", "e1/east-a"));
+    assert_eq!(shown(&answer.borrow()), ["?"]);
+    world.remote("west-a", "a.shop", WEST);
+    assert_eq!(shown(&answer.borrow())[0], "0 w1/west-a 100% 10.2.0.1:80");
+}
+
+#[test]
+fn the_wait_is_short_and_does_not_apply_to_a_failed_cluster() {
+    for (liveness, wait) in [(Liveness::Fresh, FIRST_ANSWER), (Liveness::Failed, Duration::ZERO)] {
+        let mut world = World::new();
+        world.local("a.shop", &[("e1", &["10.0.0.1:80~"])]);
+        world.facts("west-a", "a.shop", WEST);
+        world.told("west-a", |west| west.liveness = liveness);
+        let answer = world.watch(query("a.shop", "e1/east-a"));
+        world.wait(wait);
+        assert_eq!(shown(&answer.borrow()), ["0 e1/east-a 100% 10.0.0.1:80"]);
+    }
+}
+
+#[test]
+fn terminating_endpoints_take_calls_only_while_none_is_ready() {
+    let mut world = World::new();
+    world.local("a.shop", &[("e1", &["10.0.0.1:80"])]);
+    let answer = world.watch(query("a.shop", "e1/east-a"));
+    world.local("a.shop", &[("e1", &["10.0.0.1:80~", "10.0.0.2:80!"])]);
+    assert_eq!(shown(&answer.borrow()), ["0 e1/east-a 100% 10.0.0.1:80 10.0.0.2:80!"]);
+    world.remote("west-a", "a.shop", WEST);
+    assert_eq!(shown(&answer.borrow()), ["0 w1/west-a 100% 10.2.0.1:80", "1 e1/east-a 0% 10.0.0.1:80! 10.0.0.2:80!"]);
+    let local = Query { scope: NameScope::Cluster, ..query("a.shop", "e1/east-a") };
+    assert_eq!(world.shown(local), ["0 e1/east-a 100% 10.0.0.1:80 10.0.0.2:80!"]);
+    world.told("west-a", |west| west.liveness = Liveness::Failed);
+    assert_eq!(shown(&answer.borrow())[0], "0 e1/east-a 100% 10.0.0.1:80 10.0.0.2:80!");
+}
+
+#[test]
+fn terminating_endpoints_of_other_clusters_and_networks_take_calls() {
+    for (cluster, zone, served) in
+        [("west-a", "w1", "0 w1/west-a 100% 10.2.0.1:80"), ("far-a", "f1", "0 far/far-a 100% 203.0.113.1:15443")]
+    {
+        let mut world = World::new();
+        world.remote(cluster, "a.shop", &[(zone, &["10.2.0.1:80~"])]);
+        assert_eq!(world.shown(query("a.shop", "e1/east-a")), [served]);
+    }
+}

@@ -1,0 +1,130 @@
+//! What gateways need besides [`GatewayObjects`]: namespace selectors and BackendTLSPolicies. Programs construct
+//! `GatewayObjects` with struct literals, so it cannot get new fields.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kube::core::{Selector, SelectorExt};
+use portolan_topology::service::Port;
+use serde::Deserialize;
+
+use super::objects::{GatewayObjects, ObjectName};
+
+pub(crate) type Labels = BTreeMap<String, String>;
+
+#[derive(Debug, Clone, PartialEq, Default)]
+pub(crate) struct Extension {
+    /// By Gateway.
+    pub(crate) selectors: BTreeMap<ObjectName, Selectors>,
+    /// The labels of each namespace.
+    pub(crate) namespaces: BTreeMap<String, Labels>,
+    /// The targets of each BackendTLSPolicy.
+    pub(crate) backend_tls: BTreeMap<ObjectName, Vec<TlsTarget>>,
+}
+
+/// The objects together with their extension.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Extended<'a> {
+    pub(crate) base: &'a GatewayObjects,
+    pub(crate) extension: &'a Extension,
+}
+
+impl Deref for Extended<'_> {
+    type Target = GatewayObjects;
+
+    fn deref(&self) -> &GatewayObjects {
+        self.base
+    }
+}
+
+/// The namespace selectors in the `spec` of a Gateway.
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Selectors {
+    listeners: Vec<Listener>,
+}
+
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Listener {
+    name: String,
+    allowed_routes: Option<AllowedRoutes>,
+}
+
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+struct AllowedRoutes {
+    namespaces: Option<Namespaces>,
+}
+
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+struct Namespaces {
+    selector: Option<LabelSelector>,
+}
+
+impl Selectors {
+    fn of(&self, listener: &str) -> Option<&LabelSelector> {
+        let listener = self.listeners.iter().find(|it| it.name == listener)?;
+        listener.allowed_routes.as_ref()?.namespaces.as_ref()?.selector.as_ref()
+    }
+}
+
+/// The `spec` of a BackendTLSPolicy.
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct BackendTlsSpec {
+    target_refs: Vec<TlsTarget>,
+    /// The field of `v1alpha2`.
+    target_ref: Option<TlsTarget>,
+}
+
+impl BackendTlsSpec {
+    pub(crate) fn targets(self) -> Vec<TlsTarget> {
+        self.target_refs.into_iter().chain(self.target_ref).collect()
+    }
+}
+
+/// A Service or ServiceImport in the namespace of its policy. The kind is not read: both have the same Pods.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TlsTarget {
+    name: String,
+    /// The name of a port.
+    section_name: Option<String>,
+    /// The number of that port. Without one, the policy covers all ports.
+    #[serde(skip)]
+    port: Option<u16>,
+}
+
+impl Extension {
+    /// Looks up the ports that BackendTLSPolicies name, in the Services that `ports_of` finds.
+    pub(crate) fn resolve_ports<'a>(&mut self, ports_of: impl Fn(&ObjectName) -> Option<&'a [Port]>) {
+        for (policy, targets) in &mut self.backend_tls {
+            for target in targets.iter_mut().filter(|target| target.section_name.is_some()) {
+                let ports = ports_of(&ObjectName::new(&policy.namespace, &target.name)).unwrap_or_default();
+                target.port = ports.iter().find(|port| port.name == target.section_name).map(|port| port.number);
+            }
+        }
+    }
+
+    /// The BackendTLSPolicy that covers `port` of `backend`.
+    pub(crate) fn tls_policy(&self, backend: &ObjectName, port: u16) -> Option<&ObjectName> {
+        let covers = |target: &TlsTarget| target.name == *backend.name && target.port.is_none_or(|own| own == port);
+        let mut policies = self.backend_tls.iter();
+        let found = policies.find(|(name, targets)| name.namespace == backend.namespace && targets.iter().any(covers));
+        found.map(|(name, _)| name)
+    }
+
+    /// The namespaces that the selector of a listener matches, or why it is invalid.
+    pub(crate) fn selected(&self, gateway: &ObjectName, listener: &str) -> Result<BTreeSet<String>, String> {
+        let selector = self.selectors.get(gateway).and_then(|selectors| selectors.of(listener));
+        let selector = selector.ok_or("`from: Selector` requires `selector`")?;
+        let selector = Selector::try_from(selector.clone()).map_err(|error| format!("invalid `selector`: {error}"))?;
+        Ok(self
+            .namespaces
+            .iter()
+            .filter(|(_, labels)| selector.matches(labels))
+            .map(|(name, _)| name.clone())
+            .collect())
+    }
+}

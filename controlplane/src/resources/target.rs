@@ -1,0 +1,138 @@
+//! Resolves every spelling of a Service that cluster DNS resolves to the name of its resources.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use portolan_topology::plan::PlannedLocality;
+use portolan_topology::service::Endpoint;
+
+use super::Kind;
+use super::name::{CLUSTER_SUFFIX, CLUSTERSET_SUFFIX, ResourceName, ResourceNameError};
+use crate::catalog::details::Details;
+use crate::catalog::served::{Served, ServedService};
+
+/// What a client dials.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Target {
+    pub(crate) name: ResourceName,
+    /// The hostname of one endpoint, as in `cart-0.cart.shop.svc`.
+    pub(crate) host: Option<Arc<str>>,
+}
+
+impl Target {
+    /// Resolves `asked` in a cluster with the DNS domain `domain`, for a client in `namespace`.
+    pub(crate) fn resolve(asked: &str, domain: &str, namespace: Option<&str>) -> Result<Self, ResourceNameError> {
+        let error = match asked.parse() {
+            Ok(name) => return Ok(Self { name, host: None }),
+            Err(error) => error,
+        };
+        let (prefix, address) = split_prefix(asked);
+        let (dns, port) = address.split_at(address.find(':').unwrap_or(address.len()));
+        let dns = dns.strip_suffix('.').unwrap_or(dns).to_ascii_lowercase();
+        let in_domain = || dns.strip_suffix(domain)?.strip_suffix(".svc.");
+        let short = || dns.strip_suffix(".svc").filter(|rest| rest.contains('.'));
+        let (labels, suffix) = match dns.strip_suffix(CLUSTER_SUFFIX).or_else(in_domain).or_else(short) {
+            Some(labels) => (labels, CLUSTER_SUFFIX),
+            None => dns.strip_suffix(CLUSTERSET_SUFFIX).map_or((&*dns, ""), |labels| (labels, CLUSTERSET_SUFFIX)),
+        };
+        let is_label = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+        let (host, service, namespace, suffix) = match (&labels.split('.').collect::<Vec<_>>()[..], namespace) {
+            (&[service], Some(namespace)) if suffix.is_empty() => (None, service, namespace, suffix),
+            (&[service, namespace], _) => (None, service, namespace, suffix),
+            (&[host, service, namespace], _) if is_label(host) && suffix != CLUSTERSET_SUFFIX => {
+                (Some(host.into()), service, namespace, CLUSTER_SUFFIX)
+            }
+            _ => return Err(error),
+        };
+        Ok(Self { name: format!("{prefix}{service}.{namespace}{suffix}{port}").parse()?, host })
+    }
+
+    /// The name of its resource of `kind`, once the port's number is known.
+    pub(super) fn canonical(&self, port: u16, kind: Kind) -> String {
+        let name = self.name.canonical(port).of_kind(kind);
+        let Some(host) = &self.host else { return name };
+        let (prefix, address) = split_prefix(&name);
+        format!("{prefix}{host}.{address}")
+    }
+}
+
+/// Splits a resource name after its `xdstp://AUTHORITY/TYPE/` and `http1/`.
+fn split_prefix(name: &str) -> (&str, &str) {
+    name.split_at(name.rfind('/').map_or(0, |at| at + 1))
+}
+
+/// Narrows a service to its endpoint `host`, which is a hostname or, as in cluster DNS, an IP address with dashes.
+pub(super) fn only_host(served: &Served, host: &str, details: &Details) -> Served {
+    let Served::Present(service) = served else { return served.clone() };
+    if !details.synced {
+        return Served::NotYet;
+    }
+    let hosts = details.services.get(&service.plan.service).into_iter().flat_map(|details| &details.hosts);
+    let dashed = [".", ":"].into_iter().filter_map(|separator| host.replace('-', separator).parse().ok());
+    let addresses: Vec<IpAddr> = hosts.filter(|(name, _)| **name == *host).map(|(_, ip)| *ip).chain(dashed).collect();
+    let found = service.plan.priorities.iter().flatten().find_map(|planned| {
+        let is_it = |endpoint: &&Endpoint| addresses.contains(&endpoint.address.ip());
+        Some((planned, service.endpoints.get(&planned.locality)?.iter().find(is_it)?.clone()))
+    });
+    let mut narrowed = ServedService::clone(service);
+    narrowed.plan.priorities.clear();
+    narrowed.endpoints.clear();
+    if let Some((planned, endpoint)) = found {
+        // No other endpoint can take its calls, so a drain of its locality does not apply.
+        let weight = std::num::NonZeroU32::MIN;
+        narrowed.plan.priorities =
+            vec![vec![PlannedLocality { share: 1.0, weight, unhealthy: false, ..planned.clone() }]];
+        narrowed.endpoints.insert(planned.locality.clone(), Arc::new(vec![endpoint]));
+    }
+    Served::Present(Arc::new(narrowed))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn resolved(asked: &str) -> Option<String> {
+        Some(Target::resolve(asked, "corp.example", Some("shop")).ok()?.canonical(80, Kind::Cds))
+    }
+
+    #[test]
+    fn every_dns_spelling_resolves_to_a_name_that_resolves_to_itself() {
+        for (asked, name) in [
+            ("cart", "cart.shop:80"),
+            ("cart:grpc", "cart.shop:80"),
+            ("Cart.SHOP:80", "cart.shop:80"),
+            ("cart.svc", "cart.svc:80"),
+            ("cart.shop.svc:80", "cart.shop.svc.cluster.local:80"),
+            ("cart.shop.svc.cluster.local.:80", "cart.shop.svc.cluster.local:80"),
+            ("cart.shop.svc.corp.example", "cart.shop.svc.cluster.local:80"),
+            ("cart.shop.svc.clusterset.local.", "cart.shop:80"),
+            ("cart-0.cart.shop", "cart-0.cart.shop.svc.cluster.local:80"),
+            ("cart-0.cart.shop.svc:80", "cart-0.cart.shop.svc.cluster.local:80"),
+            ("http1/cart-0.cart.shop.svc.corp.example.:80", "http1/cart-0.cart.shop.svc.cluster.local:80"),
+            (
+                "xdstp://a/envoy.config.listener.v3.Listener/cart-0.cart.shop",
+                "xdstp://a/envoy.config.cluster.v3.Cluster/cart-0.cart.shop.svc.cluster.local:80",
+            ),
+        ] {
+            assert_eq!(resolved(asked).as_deref(), Some(name), "{asked}");
+            assert_eq!(resolved(name).as_deref(), Some(name));
+        }
+    }
+
+    #[test]
+    fn other_names_resolve_to_nothing() {
+        for asked in [
+            "",
+            "*",
+            ".cart.shop",
+            "cart.svc.cluster.local",
+            "cart.shop.svc.other.example",
+            "cart-0.cart.shop.svc.clusterset.local",
+            "cart.shop.svc:0",
+            "grpc/server?xds.resource.listening_address=0.0.0.0:50051",
+        ] {
+            assert_eq!(resolved(asked), None, "{asked}");
+        }
+        assert!(Target::resolve("cart", "cluster.local", None).is_err());
+    }
+}
