@@ -116,18 +116,21 @@ pub(super) fn history(changes: &[Value]) -> String {
     let row = |change: &Value| {
         let what = if change["object"].is_null() { "removed" } else { "written" };
         let [at, by, key] = ["at", "by", "key"].map(|field| text(&change[field]));
-        vec![revision(&change["revision"]), at, by, key, what.to_owned()]
+        let verified = ["cluster", "token"].map(|field| change["verified"][field].as_str());
+        let verified = Vec::from_iter(verified.into_iter().flatten()).join("/");
+        let verified = if verified.is_empty() { "–".to_owned() } else { verified };
+        vec![revision(&change["revision"]), at, by, verified, key, what.to_owned()]
     };
-    table(&["REVISION", "AT", "BY", "OBJECT", "CHANGE"], &changes.iter().map(row).collect::<Vec<_>>())
+    table(&["REVISION", "AT", "BY", "VERIFIED", "OBJECT", "CHANGE"], &changes.iter().map(row).collect::<Vec<_>>())
 }
 
 fn revision(value: &Value) -> String {
     value.as_u64().map_or("–".to_owned(), |revision| format!("r{revision}"))
 }
 
-/// A text field; `–` where there is none. What others wrote cannot steer a terminal.
+/// A text field; `–` where there is none.
 fn text(value: &Value) -> String {
-    value.as_str().map_or("–".to_owned(), |text| text.replace(char::is_control, "\u{fffd}"))
+    value.as_str().map_or("–".to_owned(), super::output::inline)
 }
 
 #[cfg(test)]
@@ -180,7 +183,7 @@ TrafficPolicy  shop       checkout         r9        Service checkout:grpc, Name
         let ends: Vec<&str> =
             wide.lines().filter_map(|line| line.split_once("2026-12-01T02:00:00Z  ")).map(|(_, why)| why).collect();
         assert_eq!(ends, ["CHG-1", "old is older"]);
-        assert!(wide.contains("eve\u{fffd}[2J") && !wide.contains('\u{1b}'), "{wide:?}");
+        assert!(wide.contains("eve\\u001b[2J") && !wide.contains('\u{1b}'), "{wide:?}");
     }
 
     #[test]
@@ -206,15 +209,16 @@ TrafficPolicy  shop       checkout         r9        Service checkout:grpc, Name
     #[test]
     fn a_history_as_a_table() {
         let changes = [
-            json!({"revision": 7, "at": "2026-12-01T02:00:00Z", "by": "ada", "key": "Drain/a", "object": {"kind": "Drain"}}),
+            json!({"revision": 7, "at": "2026-12-01T02:00:00Z", "by": "ada", "key": "Drain/a", "object": {"kind": "Drain"},
+                "verified": {"cluster": "east", "token": "ci"}}),
             json!({"revision": 11, "at": "2026-12-01T03:00:00Z", "by": "grace", "key": "Drain/a", "object": null}),
         ];
         assert_eq!(
             history(&changes),
             "\
-REVISION  AT                    BY     OBJECT   CHANGE
-r7        2026-12-01T02:00:00Z  ada    Drain/a  written
-r11       2026-12-01T03:00:00Z  grace  Drain/a  removed
+REVISION  AT                    BY     VERIFIED  OBJECT   CHANGE
+r7        2026-12-01T02:00:00Z  ada    east/ci   Drain/a  written
+r11       2026-12-01T03:00:00Z  grace  –         Drain/a  removed
 "
         );
     }
