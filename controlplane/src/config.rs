@@ -55,6 +55,8 @@ pub struct Options {
     pub modes: ModeDefaults,
     /// Who may use the admin API.
     pub admin: AdminAccess,
+    /// The cluster's DNS domain, if it is not `cluster.local`.
+    pub cluster_domain: Option<String>,
 }
 
 /// Where the topology comes from.

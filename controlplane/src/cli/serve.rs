@@ -143,6 +143,9 @@ pub(super) struct Serve {
     /// With --source kube, the Lease that elects the replica that writes to the API server
     #[arg(long, env = "PORTOLAN_WRITER_LEASE", value_name = "NAME", default_value = LEASE)]
     writer_lease: String,
+    /// The cluster's DNS domain, as in checkout.shop.svc.DOMAIN. Names in cluster.local always resolve
+    #[arg(long, env = "PORTOLAN_CLUSTER_DOMAIN", value_name = "DOMAIN")]
+    cluster_domain: Option<String>,
     /// Whether this cluster's clients avoid unreachable, failing and slow localities, unless a policy sets pathHealth
     #[arg(long, env = "PORTOLAN_PATH_HEALTH", value_name = "MODE", value_enum, ignore_case = true, default_value_t)]
     path_health: ModeFlag,
@@ -458,6 +461,7 @@ impl Serve {
         Options {
             modes: ModeDefaults::new(self.path_health.into(), self.capacity_estimate.into()),
             admin: self.admin.clone(),
+            cluster_domain: self.cluster_domain.clone(),
         }
     }
 

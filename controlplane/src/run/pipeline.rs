@@ -39,7 +39,7 @@ use crate::readiness::Readiness;
 use crate::slots::changed;
 use crate::source::files::FilesSource;
 use crate::source::kube::KubeSource;
-use crate::source::{Source, damped};
+use crate::source::{self, Source, damped};
 use crate::tasks::{self, Tasks};
 use crate::topology_file::{TopologyFile, TopologyStatus};
 use crate::xds::server::XdsServer;
@@ -51,6 +51,7 @@ pub(super) struct Inputs {
     pub(super) topology_status: watch::Receiver<Arc<TopologyStatus>>,
     pub(super) trust_domain: Arc<str>,
     pub(super) source: Source,
+    source_extension: source::Extension,
     /// Set if the source is Kubernetes: the controllers then run against the same API server.
     kubernetes: Option<(KubeConfig, watch::Receiver<Arc<Notes>>)>,
     _watchers: Vec<Box<dyn Send + Sync>>,
@@ -80,16 +81,19 @@ impl Inputs {
         credentials.check(&trust_domain, cluster)?;
         watchers.push(Box::new(tasks::spawn_file_reader("certificate watcher", credentials.clone().keep_current())));
         let mut kubernetes = None;
+        let mut source_extension = source::Extension::default();
         let source = match source {
             SourceFrom::Files(folder) => {
                 let files = FilesSource::start(folder).await?;
                 let source = files.source();
+                source_extension = files.extension();
                 watchers.push(Box::new(files));
                 source
             }
             SourceFrom::Kube(kube) => {
                 let running = KubeSource::start(&kube, topology.clone(), rng);
                 let source = running.source();
+                source_extension = running.extension();
                 kubernetes = Some((kube, running.notes()));
                 watchers.push(Box::new(running));
                 source
@@ -102,6 +106,7 @@ impl Inputs {
             topology_status,
             trust_domain,
             source: damped(source),
+            source_extension,
             kubernetes,
             _watchers: watchers,
         })
@@ -169,6 +174,7 @@ impl Pipeline {
         readiness.wait_for_publisher(&federation);
 
         let xds = XdsServer::new(catalog.clone(), topology.clone(), cluster.clone());
+        xds.services().follow_source(options.cluster_domain.as_deref(), inputs.source_extension.details.clone());
         let feedback = feedback::Inputs {
             cluster: cluster.clone(),
             node: node.clone(),
@@ -192,14 +198,15 @@ impl Pipeline {
             topology: topology.clone(),
             policy: federation.policy().standing(),
         }));
-        let gateways = Gateways::start(gateway::live::Inputs {
+        let gateways = gateway::live::Inputs {
             cluster: cluster.clone(),
             topology: topology.clone(),
             objects: source.gateways.clone(),
             catalog: catalog.clone(),
             book: xds.gateways().clone(),
             services: xds.services().clone(),
-        });
+        };
+        let gateways = Gateways::start_extended(gateways, inputs.source_extension.gateways.clone());
         let policy = PolicyService {
             cluster: cluster.clone(),
             topology: topology.clone(),
