@@ -2,6 +2,7 @@
 //! `kubectl port-forward` makes it, but without a port on this machine. Which pod is a pure choice.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
@@ -12,14 +13,17 @@ use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt as _};
 use portolan_federation::net::BoxStream;
 
+use crate::kube::api::{Causes, is_ready};
 use crate::kube::client::{Access, ClientError, connect};
 
 /// The label that every control plane's pod has.
 pub(super) const SELECTOR: &str = "app.kubernetes.io/name=portolan";
 /// The namespace that the documentation installs to.
-const NAMESPACE: &str = "portolan";
+pub(super) const NAMESPACE: &str = "portolan";
 /// The name of the admin port in a pod, and its number where the pod does not name it.
 const ADMIN: (&str, u16) = ("admin", 7480);
+/// The timeout of opening one port-forward. The API server waits far longer for a silent node.
+const FORWARD_LIMIT: Duration = Duration::from_secs(8);
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct InCluster {
@@ -33,7 +37,7 @@ pub(super) struct InCluster {
     /// the file
     #[arg(long, env = "PORTOLAN_KUBECONFIG", value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
-    /// Connect through a port-forward to this pod, such as portolan-1 [default: the first ready pod]
+    /// Connect through a port-forward to this pod, such as portolan-1 [default: the first ready pod that responds]
     #[arg(long, value_name = "POD")]
     pod: Option<String>,
 }
@@ -43,7 +47,7 @@ pub(super) struct InCluster {
 pub(super) enum ForwardError {
     #[error(transparent)]
     Client(#[from] ClientError),
-    #[error("cannot list the pods of the namespace `{namespace}`: {source}")]
+    #[error("cannot list the pods of the namespace `{namespace}`: {}", Causes(source))]
     List { namespace: String, source: Box<kube::Error> },
     #[error("the namespace `{namespace}` has no pod with the label {SELECTOR}; set Portolan's namespace with -n NAME")]
     None { namespace: String },
@@ -51,8 +55,10 @@ pub(super) enum ForwardError {
     Unknown { namespace: String, pod: String, known: String },
     #[error("no control plane runs in the namespace `{namespace}`: {why}")]
     NotRunning { namespace: String, why: String },
-    #[error("cannot forward to {pod}, port {port}: {source}; this needs permission to get and create pods/portforward")]
-    Forward { pod: String, port: u16, source: Box<kube::Error> },
+    #[error("cannot forward to {pod}: {why}; this needs permission to get and create pods/portforward")]
+    Forbidden { pod: String, why: String },
+    #[error("the API server cannot forward to {}; check the nodes with `kubectl get nodes`", .0.join("; nor to "))]
+    Unreachable(Vec<String>),
 }
 
 /// A connection to a pod's admin port.
@@ -77,10 +83,15 @@ impl InCluster {
         self.namespace.as_deref().unwrap_or(NAMESPACE)
     }
 
-    /// Which cluster and namespace, in words.
+    /// The pod or else the namespace, and the cluster, in words.
     pub(super) fn place(&self) -> String {
         let context = self.context.as_ref().map_or(String::new(), |context| format!(" of the context `{context}`"));
-        format!("the namespace `{}`{context}", self.namespace())
+        format!("{}{context}", self.pod.clone().unwrap_or_else(|| format!("the namespace `{}`", self.namespace())))
+    }
+
+    /// The same cluster, with this pod or with any.
+    pub(super) fn with_pod(&self, pod: Option<String>) -> Self {
+        Self { pod, ..self.clone() }
     }
 
     /// The cluster's client.
@@ -98,30 +109,38 @@ impl InCluster {
         Ok(pods)
     }
 
-    /// Connects to the admin port of the pod that is meant.
+    /// Connects to the admin port of the first candidate that responds.
     pub(super) async fn open(&self) -> Result<Forwarded, ForwardError> {
         let client = self.client().await?;
         let pods = self.pods(&client).await?;
-        let pod = choose(&pods, self.namespace(), self.pod.as_deref())?;
-        self.open_to(&client, pod).await
-    }
-
-    /// Connects to the admin port of `pod`.
-    pub(super) async fn open_to(&self, client: &Client, pod: &Pod) -> Result<Forwarded, ForwardError> {
-        let (name, port) = (pod.name_any(), admin_port(pod));
-        let api: Api<Pod> = Api::namespaced(client.clone(), self.namespace());
-        let failed = |source| ForwardError::Forward { pod: name.clone(), port, source: Box::new(source) };
-        let mut forwarder = api.portforward(&name, &[port]).await.map_err(failed)?;
-        let (Some(stream), Some(trouble)) = (forwarder.take_stream(port), forwarder.take_error(port)) else {
-            unreachable!("the port was asked for, and is taken once")
-        };
-        Ok(Forwarded { stream: Box::new(stream), trouble: trouble.boxed() })
+        let api: Api<Pod> = Api::namespaced(client, self.namespace());
+        let mut failures = Vec::new();
+        for pod in candidates(&pods, self.namespace(), self.pod.as_deref())? {
+            let (name, port) = (pod.name_any(), admin_port(pod));
+            let why = match tokio::time::timeout(FORWARD_LIMIT, api.portforward(&name, &[port])).await {
+                Ok(Ok(mut forwarder)) => {
+                    let (Some(stream), Some(trouble)) = (forwarder.take_stream(port), forwarder.take_error(port))
+                    else {
+                        unreachable!("the port was asked for, and is taken once")
+                    };
+                    return Ok(Forwarded { stream: Box::new(stream), trouble: trouble.boxed() });
+                }
+                Ok(Err(kube::Error::Api(status))) if status.code == 403 => {
+                    return Err(ForwardError::Forbidden { pod: name, why: status.message });
+                }
+                Ok(Err(error)) => Causes(&error).to_string(),
+                Err(_) => format!("no response within {} s", FORWARD_LIMIT.as_secs()),
+            };
+            let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or("no node");
+            failures.push(format!("{name} on {node}: {why}"));
+        }
+        Err(ForwardError::Unreachable(failures))
     }
 }
 
-/// The pod to ask: the one that is named; else the first that is ready; else the first that runs, which can say what it
-/// is not ready for.
-fn choose<'a>(pods: &'a [Pod], namespace: &str, named: Option<&str>) -> Result<&'a Pod, ForwardError> {
+/// The pods to try, in order: the one that is named; else those that are ready, then the others that run, which can say
+/// what they are not ready for.
+fn candidates<'a>(pods: &'a [Pod], namespace: &str, named: Option<&str>) -> Result<Vec<&'a Pod>, ForwardError> {
     let namespace = namespace.to_owned();
     if pods.is_empty() {
         return Err(ForwardError::None { namespace });
@@ -129,24 +148,20 @@ fn choose<'a>(pods: &'a [Pod], namespace: &str, named: Option<&str>) -> Result<&
     if let Some(name) = named {
         let known = || pods.iter().map(Pod::name_any).collect::<Vec<_>>().join(", ");
         let unknown = || ForwardError::Unknown { namespace, pod: name.to_owned(), known: known() };
-        return pods.iter().find(|pod| pod.name_any() == name).ok_or_else(unknown);
+        return pods.iter().find(|pod| pod.name_any() == name).map(|pod| vec![pod]).ok_or_else(unknown);
     }
-    let lives = |pod: &&Pod| pod.metadata.deletion_timestamp.is_none();
-    let running = || pods.iter().filter(lives).filter(|pod| phase(pod) == "Running");
-    running().find(|pod| is_ready(pod)).or_else(|| running().next()).ok_or_else(|| ForwardError::NotRunning {
-        namespace,
-        why: pods.iter().map(|pod| format!("{} is {}", pod.name_any(), state(pod))).collect::<Vec<_>>().join(", "),
-    })
+    let runs = |pod: &&Pod| pod.metadata.deletion_timestamp.is_none() && phase(pod) == "Running";
+    let mut running: Vec<_> = pods.iter().filter(runs).collect();
+    if running.is_empty() {
+        let why = pods.iter().map(|pod| format!("{} is {}", pod.name_any(), state(pod))).collect::<Vec<_>>().join(", ");
+        return Err(ForwardError::NotRunning { namespace, why });
+    }
+    running.sort_by_key(|pod| !is_ready(pod));
+    Ok(running)
 }
 
 fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Unknown")
-}
-
-/// Whether its condition `Ready` is true.
-pub(super) fn is_ready(pod: &Pod) -> bool {
-    let conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.into_iter().any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
 /// How a pod is, and why it is no further.
@@ -187,8 +202,8 @@ mod tests {
     }
 
     fn chosen(pods: &[Pod], named: Option<&str>) -> String {
-        match choose(pods, "portolan", named) {
-            Ok(pod) => pod.name_any(),
+        match candidates(pods, "portolan", named) {
+            Ok(pods) => pods.iter().map(|pod| pod.name_any()).collect::<Vec<_>>().join(" "),
             Err(error) => error.to_string(),
         }
     }
@@ -198,7 +213,7 @@ mod tests {
         let mut ending = running("portolan-0", "True");
         ending.metadata.deletion_timestamp = Some(serde_json::from_value(json!("2026-11-23T12:00:00Z")).unwrap());
         let pods = [ending.clone(), running("portolan-1", "False"), running("portolan-2", "True")];
-        assert_eq!(chosen(&pods, None), "portolan-2");
+        assert_eq!(chosen(&pods, None), "portolan-2 portolan-1");
         assert_eq!(chosen(&pods[..2], None), "portolan-1");
         assert_eq!(chosen(&pods, Some("portolan-0")), "portolan-0");
         assert_eq!(

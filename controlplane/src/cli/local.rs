@@ -1,4 +1,4 @@
-//! The commands that need no control plane: `topology check`, `certs dev`, `crds`, `version`, `completion`.
+//! The commands that need no control plane: `topology`, `certs dev`, `crds`, `version`, `completion`.
 
 use std::path::PathBuf;
 
@@ -9,6 +9,8 @@ use portolan_topology::ladder;
 use portolan_topology::topology::Topology;
 
 use super::admin_client::{At, Parameters};
+use super::bootstrap::SERVICE;
+use super::topology_init::Init;
 use super::{Failure, output};
 use crate::admin::model::Status;
 use crate::kube::crd;
@@ -16,9 +18,11 @@ use crate::topology_file;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TopologyCommand {
+    /// Print a draft of a topology file, from the region and zone labels of the clusters' Nodes
+    Init(Init),
     /// Validate a topology file and print each zone's failover order
     Check {
-        /// The topology file
+        /// The topology file, of at most 32 MiB and 200 levels of nesting
         file: PathBuf,
         /// Treat warnings as errors
         #[arg(long)]
@@ -28,7 +32,10 @@ pub(super) enum TopologyCommand {
 
 impl TopologyCommand {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let Self::Check { file, strict } = self;
+        let (file, strict) = match self {
+            Self::Init(init) => return init.run(),
+            Self::Check { file, strict } => (file, strict),
+        };
         let (topology, warnings) = Topology::parse(&file.display().to_string(), &topology_file::read(file)?)?;
         output::print(&ladder::chart(&topology));
         for warning in &warnings {
@@ -52,7 +59,7 @@ pub(super) enum Certs {
         /// The topology file
         #[arg(long, env = "PORTOLAN_TOPOLOGY", value_name = "FILE")]
         topology: PathBuf,
-        /// An additional DNS name or IP address for the clusters' certificates; repeatable
+        /// A DNS name or IP address for the clusters' certificates, besides portolan.portolan.svc and the topology's; repeatable
         #[arg(long = "name", value_name = "NAME")]
         names: Vec<String>,
     },
@@ -62,7 +69,8 @@ impl Certs {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let Self::Dev { dir, topology, names } = self;
         let (topology, _) = Topology::parse(&topology.display().to_string(), &topology_file::read(topology)?)?;
-        let written = portolan_federation::certs::dev(dir, &topology, names, Timestamp::now())?;
+        let names: Vec<_> = names.iter().filter(|name| *name != SERVICE).cloned().chain([SERVICE.to_owned()]).collect();
+        let written = portolan_federation::certs::dev(dir, &topology, &names, Timestamp::now())?;
         let lines: Vec<_> = written.iter().map(|path| path.display().to_string()).collect();
         output::print(&lines.join("\n"));
         Ok(())

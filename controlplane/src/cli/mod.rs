@@ -6,6 +6,7 @@ mod check;
 mod drain;
 mod format;
 mod forward;
+mod inject;
 mod local;
 mod output;
 mod overrides;
@@ -15,6 +16,7 @@ mod read;
 mod recovery;
 mod render;
 mod serve;
+mod topology_init;
 mod voters;
 
 use std::ffi::OsString;
@@ -22,6 +24,8 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
+
+use crate::kube::api::Causes;
 
 /// A federated control plane for client-side load balancing
 #[derive(Debug, Parser)]
@@ -62,6 +66,11 @@ enum Command {
     /// Print the bootstrap configuration for an xDS client
     #[command(subcommand)]
     Bootstrap(bootstrap::Bootstrap),
+    /// Print manifests with a bootstrap, the CA and a token added to every workload
+    ///
+    /// This does what the label portolan.dev/inject=true does, for clusters without MutatingAdmissionPolicy. Running it on
+    /// its own output changes only an outdated CA or address. Workloads lose their comments and the order of their fields.
+    Inject(inject::Inject),
     /// Work with topology files
     #[command(subcommand)]
     Topology(local::TopologyCommand),
@@ -96,6 +105,7 @@ impl Command {
             Self::Resume(resume) => resume.run(),
             Self::Check(check) => check.run(),
             Self::Bootstrap(bootstrap) => bootstrap.run(),
+            Self::Inject(inject) => inject.run(),
             Self::Topology(command) => command.run(),
             Self::Certs(certs) => certs.run(),
             Self::Crds(crds) => crds.run(),
@@ -127,19 +137,10 @@ pub fn main(args: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Exit
             ExitCode::from(2)
         }
         Err(Failure::Failed(error)) => {
-            output::error(&told_once(&error));
+            output::error(&Causes(error.as_ref()).to_string());
             ExitCode::FAILURE
         }
     }
-}
-
-/// An error and its causes in one line. Many of our errors tell their cause themselves: it is not told again.
-fn told_once(error: &anyhow::Error) -> String {
-    error
-        .chain()
-        .skip(1)
-        .map(ToString::to_string)
-        .fold(error.to_string(), |told, cause| if told.contains(&cause) { told } else { format!("{told}: {cause}") })
 }
 
 /// Why a command did not do what it was asked for.
@@ -160,15 +161,6 @@ impl<E: Into<anyhow::Error>> From<E> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_cause_is_told_once() {
-        let cause = || std::io::Error::other("the port is taken");
-        let silent = anyhow::Error::new(cause()).context("cannot listen");
-        assert_eq!(told_once(&silent), "cannot listen: the port is taken");
-        let telling = anyhow::Error::new(cause()).context("cannot listen: the port is taken; see --xds-addr");
-        assert_eq!(told_once(&telling), "cannot listen: the port is taken; see --xds-addr");
-    }
 
     #[test]
     fn the_command_line_is_sound() {

@@ -8,6 +8,7 @@ pub(crate) mod controllers;
 pub mod crd;
 pub mod events;
 pub mod lease;
+pub(crate) mod silent_replicas;
 
 pub use api::client;
 

@@ -1,12 +1,25 @@
 //! The bootstrap that every gRPC library reads.
 
+use std::path::Path;
+
+use portolan_topology::address::HostPort;
 use serde_json::{Value, json};
 
 use super::{Client, Security};
 
 /// Of `client`.
 pub(super) fn bootstrap(client: &Client) -> Value {
-    let credentials = match &client.security {
+    let node = json!({
+        "id": client.id,
+        "cluster": client.cluster,
+        "locality": {"region": client.region, "zone": client.zone, "sub_zone": client.cluster},
+    });
+    of_node(&node, &client.server, &client.security)
+}
+
+/// Of the client that `node` describes.
+pub(in crate::cli) fn of_node(node: &Value, server: &HostPort, security: &Security) -> Value {
+    let credentials = match security {
         Security::Plaintext => json!({"type": "insecure"}),
         Security::Tls { ca, identity: None } => json!({"type": "tls", "config": {"ca_certificate_file": ca}}),
         Security::Tls { ca, identity: Some((certificate, key)) } => json!({"type": "tls", "config": {
@@ -15,17 +28,19 @@ pub(super) fn bootstrap(client: &Client) -> Value {
     };
     json!({
         "xds_servers": [{
-            "server_uri": client.server.to_string(),
+            "server_uri": server.to_string(),
             "channel_creds": [credentials],
             // The second lets the Rust client ping every few seconds. Other libraries ignore it.
             "server_features": ["xds_v3", "portolan_accepts_pings"],
         }],
-        "node": {
-            "id": client.id,
-            "cluster": client.cluster,
-            "locality": {"region": client.region, "zone": client.zone, "sub_zone": client.cluster},
-        },
+        "node": node,
         // gRPC servers in xDS mode ask by it for their own configuration; clients do not read it.
         "server_listener_resource_name_template": "grpc/server?xds.resource.listening_address=%s",
     })
+}
+
+/// Makes the client send the token in `file` (gRFC A97).
+pub(in crate::cli) fn with_token(mut bootstrap: Value, file: &Path) -> Value {
+    bootstrap["xds_servers"][0]["call_creds"] = json!([{"type": "jwt_token_file", "config": {"jwt_token_file": file}}]);
+    bootstrap
 }

@@ -10,9 +10,9 @@ use portolan_topology::topology::Topology;
 use crate::admin::model::{Status, XdsSecurity};
 
 /// What clients dial where the chart is installed as documented.
-const SERVICE: &str = "portolan.portolan.svc";
+pub(in crate::cli) const SERVICE: &str = "portolan.portolan.svc";
 /// Its port.
-const XDS_PORT: u16 = 7444;
+pub(in crate::cli) const XDS_PORT: u16 = 7444;
 /// Its port in plain text, which is closed unless the chart is told to open it.
 const PLAINTEXT_PORT: u16 = 7445;
 

@@ -2,7 +2,7 @@
 //! locality come from flags. Missing values are read from a topology file or a running control plane.
 
 mod envoy;
-mod grpc;
+pub(super) mod grpc;
 mod known;
 #[cfg(test)]
 mod tests;
@@ -23,11 +23,12 @@ use crate::admin::model::Status;
 use crate::gateway::objects::ObjectName;
 use crate::topology_file;
 use known::Known;
+pub(super) use known::{SERVICE, XDS_PORT};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Bootstrap {
     /// Print the bootstrap for a gRPC client or server: the file that GRPC_XDS_BOOTSTRAP names
-    Grpc(Box<Common>),
+    Grpc(Box<GrpcArgs>),
     /// Print a bootstrap for `envoy -c FILE` that fetches all configuration over one delta ADS stream
     Envoy(Box<EnvoyArgs>),
 }
@@ -66,6 +67,15 @@ pub(super) struct Common {
 }
 
 #[derive(Debug, Args)]
+pub(super) struct GrpcArgs {
+    #[command(flatten)]
+    common: Common,
+    /// The file of a service account token to send instead of a certificate, on the client's machine
+    #[arg(long, value_name = "FILE", requires = "tls_ca", conflicts_with_all = ["tls_cert", "plaintext"])]
+    token_file: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
 pub(super) struct EnvoyArgs {
     #[command(flatten)]
     common: Common,
@@ -89,7 +99,7 @@ impl EnvoyArgs {
     }
 }
 
-fn host_and_port(text: &str) -> Result<HostPort, String> {
+pub(super) fn host_and_port(text: &str) -> Result<HostPort, String> {
     HostPort::parse(text, None).map_err(|error| error.to_string())
 }
 
@@ -106,7 +116,7 @@ struct Client {
 
 /// How a client talks to its control plane.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Security {
+pub(super) enum Security {
     Plaintext,
     Tls {
         ca: PathBuf,
@@ -118,7 +128,13 @@ enum Security {
 impl Bootstrap {
     pub(super) fn run(self) -> Result<(), Failure> {
         let text = match self {
-            Self::Grpc(common) => grpc::bootstrap(&common.client("grpc")?),
+            Self::Grpc(args) => {
+                let bootstrap = grpc::bootstrap(&args.common.client("grpc")?);
+                match &args.token_file {
+                    Some(file) => grpc::with_token(bootstrap, file),
+                    None => bootstrap,
+                }
+            }
             Self::Envoy(envoy) => {
                 let client = envoy.common.client("envoy")?;
                 let mut bootstrap = envoy::bootstrap(&client, envoy.gateway.as_ref(), envoy.admin_listen);

@@ -1,6 +1,6 @@
 //! What a Kubernetes cluster must have before portolan can run in it, and what must be there once it does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use http::Request;
 use jiff::{SignedDuration, Timestamp};
@@ -12,9 +12,10 @@ use kube::{Api, Client, ResourceExt as _};
 use portolan_topology::topology::Cluster;
 use serde::Deserialize;
 
-use super::super::forward::{is_ready, state};
+use super::super::forward::state;
 use super::clock;
 use super::finding::Finding;
+use crate::kube::api::{Causes, is_ready};
 use crate::source::kube::LEASE;
 
 /// The oldest Kubernetes that the chart installs on: a Pod's `preStop` can sleep.
@@ -63,6 +64,15 @@ pub(super) fn have_flag(pods: &[Pod], flag: &str) -> bool {
     arguments(pods).any(|argument| argument == flag)
 }
 
+/// The value that they have for `flag`, also through its environment variable.
+pub(super) fn setting<'a>(pods: &'a [Pod], flag: &str) -> Option<&'a str> {
+    let variable = format!("PORTOLAN{}", flag[1..].replace('-', "_").to_ascii_uppercase());
+    let containers = pods.iter().filter_map(|pod| pod.spec.as_ref()).flat_map(|spec| &spec.containers);
+    let mut env = containers.flat_map(|container| container.env.iter().flatten());
+    let given = arguments(pods).find_map(|argument| argument.strip_prefix(flag)?.strip_prefix('='));
+    given.or_else(|| env.find(|it| it.name == variable)?.value.as_deref())
+}
+
 /// The Leases that say which of them writes and, if there is one, which publishes: what each is for, its namespace and its
 /// name. They are in `namespace` unless said otherwise.
 pub(super) fn leases<'a>(
@@ -80,9 +90,11 @@ pub(super) fn leases<'a>(
 pub(super) async fn zones(client: &Client, cluster: Option<&Cluster>) -> Finding {
     match Api::<Node>::all(client.clone()).list(&ListParams::default()).await {
         Ok(nodes) => judge_zones(&nodes.items, cluster),
-        Err(error) => {
-            Finding::warning("zones", format!("cannot list nodes: {error}"), "run as a user with this permission")
-        }
+        Err(error) => Finding::warning(
+            "zones",
+            format!("cannot list nodes: {}", Causes(&error)),
+            "run as a user with this permission",
+        ),
     }
 }
 
@@ -122,7 +134,7 @@ pub(super) async fn storage(client: &Client) -> Finding {
         Ok(classes) => judge_storage(&classes.items),
         Err(error) => Finding::warning(
             "storage",
-            format!("cannot list StorageClasses: {error}"),
+            format!("cannot list StorageClasses: {}", Causes(&error)),
             "run as a user with this permission",
         ),
     }
@@ -159,7 +171,7 @@ pub(super) async fn definitions(
             Ok(Some(crd)) if is_established(&crd) => {}
             Ok(_) => missing.push((*name).to_owned()),
             Err(error) => {
-                let seen = format!("cannot read {name}: {error}");
+                let seen = format!("cannot read {name}: {}", Causes(&error));
                 return (
                     missing,
                     Some(Finding::warning(what, seen, "run as a user who can read CustomResourceDefinitions")),
@@ -190,6 +202,34 @@ pub(super) fn pods(pods: &[Pod], place: &str) -> Finding {
     let mend = format!("kubectl -n {} describe pod {}", first.namespace().unwrap_or_default(), first.name_any());
     // Clients are served as long as one is.
     if not.len() < pods.len() { Finding::warning("pods", seen, mend) } else { Finding::bad("pods", seen, mend) }
+}
+
+/// Whether the control plane survives the loss of a node or zone.
+pub(super) async fn replicas(client: &Client, pods: &[Pod]) -> Option<Finding> {
+    // `zones` reports a failure to list them.
+    let nodes = Api::<Node>::all(client.clone()).list(&ListParams::default()).await.map(|list| list.items);
+    judge_replicas(pods, &nodes.unwrap_or_default())
+}
+
+fn judge_replicas(pods: &[Pod], nodes: &[Node]) -> Option<Finding> {
+    if pods.len() == 1 {
+        let seen = "a single replica: clients get no failover while its node is down";
+        return Some(Finding::warning("replicas", seen, "helm upgrade with replicas=2"));
+    }
+    let hosts: Option<BTreeSet<_>> = pods.iter().map(|pod| pod.spec.as_ref()?.node_name.clone()).collect();
+    let hosts = hosts?;
+    let used = || nodes.iter().filter(|node| hosts.contains(&node.name_any()));
+    let zones = |nodes: &mut dyn Iterator<Item = &Node>| {
+        nodes.filter_map(|node| node.labels().get(ZONE).cloned()).collect::<BTreeSet<_>>()
+    };
+    let (ours, all) = (zones(&mut used()), zones(&mut nodes.iter()));
+    let shared = match (hosts.first()?, ours.first()?) {
+        (host, _) if hosts.len() == 1 && nodes.len() > 1 => format!("on the node {host}"),
+        (_, zone) if ours.len() == 1 && all.len() > 1 => format!("in the zone {zone}"),
+        _ => return Some(Finding::good("replicas", format!("{} in {}", pods.len(), some(&Vec::from_iter(ours))))),
+    };
+    let mend = "move one elsewhere, as in \"Replace a replica\" of docs/operating.md";
+    Some(Finding::warning("replicas", format!("all {} are {shared}", pods.len()), mend))
 }
 
 /// The service account that control planes run as.
@@ -241,6 +281,21 @@ spec:
         assert!(other.mend.unwrap().starts_with("add it to the zones of east-a; "));
         assert_eq!(judge_zones(&nodes, None).mark, Mark::Good);
         assert_eq!(judge_zones(&[], None).mark, Mark::Warning);
+    }
+
+    #[test]
+    fn replicas_that_would_fail_together_are_a_warning() {
+        let nodes = [node("n1", "e1"), node("n2", "e1"), node("n3", "e2")];
+        let judged = |hosts: &[&str], nodes: &[Node]| {
+            let pod = |host| serde_json::from_value(json!({"spec": {"nodeName": host, "containers": []}})).unwrap();
+            let finding = judge_replicas(&hosts.iter().map(pod).collect::<Vec<Pod>>(), nodes).unwrap();
+            format!("{:?} {}", finding.mark, finding.seen)
+        };
+        assert!(judged(&["n1"], &nodes).starts_with("Warning a single replica"));
+        assert_eq!(judged(&["n1", "n1"], &nodes), "Warning all 2 are on the node n1");
+        assert_eq!(judged(&["n1", "n2"], &nodes), "Warning all 2 are in the zone e1");
+        assert_eq!(judged(&["n1", "n3"], &nodes), "Good 2 in e1, e2");
+        assert_eq!(judged(&["n1", "n2"], &nodes[..2]), "Good 2 in e1");
     }
 
     #[test]

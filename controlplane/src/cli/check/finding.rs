@@ -5,6 +5,8 @@
 pub(super) enum Mark {
     /// It holds.
     Good,
+    /// A stricter mode exists. Even `--strict` passes.
+    Advice,
     /// It does not hold, or could not be looked at, and portolan works without.
     Warning,
     /// Portolan does not work as long as this is so.
@@ -28,6 +30,10 @@ impl Finding {
         Self { mark: Mark::Good, what, seen: seen.into(), mend: None }
     }
 
+    pub(super) fn advice(what: &'static str, seen: impl Into<String>, mend: impl Into<String>) -> Self {
+        Self { mark: Mark::Advice, what, seen: seen.into(), mend: Some(mend.into()) }
+    }
+
     pub(super) fn warning(what: &'static str, seen: impl Into<String>, mend: impl Into<String>) -> Self {
         Self { mark: Mark::Warning, what, seen: seen.into(), mend: Some(mend.into()) }
     }
@@ -44,6 +50,7 @@ pub(super) fn text(findings: &[Finding]) -> String {
     for Finding { mark, what, seen, mend } in findings {
         let sign = match mark {
             Mark::Good => '✓',
+            Mark::Advice => 'i',
             Mark::Warning => '!',
             Mark::Bad => '✗',
         };

@@ -4,6 +4,7 @@
 mod clock;
 mod cluster;
 mod finding;
+mod hardening;
 mod peers;
 mod permissions;
 mod plane;
@@ -12,21 +13,18 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
-use hyper::Method;
-use hyper::body::Bytes;
 use jiff::SignedDuration;
-use k8s_openapi::api::core::v1::Pod;
 use kube::{Client, ResourceExt as _};
 use portolan_federation::tls::{CredentialFiles, Credentials};
 use portolan_topology::names::ClusterName;
 use portolan_topology::topology::Topology;
-use serde_json::Value;
 
 use self::finding::{Finding, Mark};
 use self::permissions::Who;
-use super::admin_client::{At, Parameters, over_forward, request};
+use super::admin_client::{At, Parameters};
 use super::{Failure, output};
 use crate::admin::model::Status;
+use crate::kube::api::Causes;
 use crate::topology_file;
 
 /// Portolan's own definitions.
@@ -94,8 +92,7 @@ impl Check {
             let seen = "skipped: only a file was given";
             report.findings.push(Finding::warning("API server", seen, "select a cluster with --context NAME"));
         } else {
-            let answer = self.at.ask_status().await;
-            report.plane(answer, topology.as_ref(), "check that it is running; --address sets its admin address");
+            report.ask(&self.at, topology.as_ref(), "check that it is running; --address sets its admin address").await;
         }
         if let Some(topology) = &topology {
             let own = self.cluster.as_ref();
@@ -144,14 +141,14 @@ impl Check {
         };
         let client = match self.at.cluster.client().await {
             Ok(client) => client,
-            Err(error) => return report.findings.push(unreachable(error.to_string())),
+            Err(error) => return report.findings.push(unreachable(Causes(&error).to_string())),
         };
         match cluster::version(&client).await {
             Ok((finding, ahead)) => {
                 report.findings.push(finding);
                 report.clocks.push(("the API server".to_owned(), ahead));
             }
-            Err(error) => return report.findings.push(unreachable(error.to_string())),
+            Err(error) => return report.findings.push(unreachable(Causes(&error).to_string())),
         }
         let own = self.cluster.as_ref().zip(topology).and_then(|(name, topology)| topology.cluster(name));
         report.findings.push(cluster::zones(&client, own).await);
@@ -179,7 +176,8 @@ impl Check {
             Ok(pods) => pods,
             Err(error) => return report.findings.push(Finding::bad("pods", error.to_string(), mend)),
         };
-        report.findings.push(cluster::pods(&pods, &self.at.cluster.place()));
+        report.findings.push(cluster::pods(&pods, &self.at.cluster.with_pod(None).place()));
+        report.findings.extend(cluster::replicas(client, &pods).await);
         if let Some(account) = cluster::account(&pods) {
             let who = Who::Account(namespace, &account);
             let mend = "helm upgrade with rbac.create=true, or grant it these permissions";
@@ -188,6 +186,15 @@ impl Check {
             for (what, (namespace, name)) in cluster::leases(&pods, namespace) {
                 let rights = permissions::lease(name);
                 report.findings.push(permissions::check(client, what, who, &rights, namespace, mend).await);
+            }
+            if cluster::setting(&pods, "--xds-token-audience").is_some() {
+                let rights = permissions::TOKENS;
+                report.findings.push(permissions::check(client, "tokens", who, rights, namespace, mend).await);
+            }
+            if cluster::have_flag(&pods, "--mark-silent-replicas") {
+                let names: Vec<_> = pods.iter().map(|pod| pod.name_any()).collect();
+                let rights: Vec<_> = names.iter().flat_map(|name| permissions::replica(name)).collect();
+                report.findings.push(permissions::check(client, "replicas", who, &rights, namespace, mend).await);
             }
             let apart = [
                 ("--watch-pods", "watched pods", permissions::PODS),
@@ -201,23 +208,21 @@ impl Check {
         let running =
             pods.iter().filter(|pod| pod.status.as_ref().and_then(|it| it.phase.as_deref()) == Some("Running"));
         for pod in running {
-            let answer = self.status_of(client, pod).await;
+            let mut at = self.at.clone();
+            (at.cluster, at.in_cluster) = (at.cluster.with_pod(Some(pod.name_any())), true);
             let mend = format!("kubectl -n {namespace} logs {}", pod.name_any());
-            report.plane(answer, topology, &mend);
+            report.ask(&at, topology, &mend).await;
         }
-    }
-
-    async fn status_of(&self, client: &Client, pod: &Pod) -> anyhow::Result<Value> {
-        let forwarded = self.at.cluster.open_to(client, pod).await?;
-        let question = request(Method::GET, "/api/v1/status", Parameters::default(), Bytes::new())?;
-        over_forward(forwarded, question, &pod.name_any()).await
+        if !pods.is_empty() {
+            report.findings.extend(hardening::of_pods(&pods));
+        }
     }
 }
 
 impl Report {
     /// Takes in what a control plane says of itself, or why it does not.
-    fn plane(&mut self, answer: anyhow::Result<Value>, topology: Option<&Topology>, mend: &str) {
-        let status = answer.and_then(|answer| {
+    async fn ask(&mut self, at: &At, topology: Option<&Topology>, mend: &str) {
+        let status = at.ask_status().await.and_then(|answer| {
             serde_json::from_value::<Status>(answer).context("this version of portolan cannot parse the response")
         });
         match status {
@@ -226,8 +231,16 @@ impl Report {
                     self.findings.extend(plane::objects(&status));
                 }
                 self.findings.extend(plane::judge(&status, topology));
+                let at = at.clone();
+                let security = tokio::task::spawn_blocking(move || at.get("/api/v1/security", Parameters::default()));
+                // Older versions do not have this route, nor the modes.
+                if let Ok(Ok(security)) = security.await {
+                    let mut advice = hardening::of_control_plane(&security);
+                    advice.retain(|finding| !self.findings.contains(finding));
+                    self.findings.extend(advice);
+                }
             }
-            Err(error) => self.findings.push(Finding::bad("control plane", super::told_once(&error), mend)),
+            Err(error) => self.findings.push(Finding::bad("control plane", Causes(error.as_ref()).to_string(), mend)),
         }
     }
 

@@ -9,6 +9,7 @@ use kube::api::PostParams;
 use kube::{Api, Client};
 
 use super::finding::Finding;
+use crate::kube::api::Causes;
 
 /// A right, in a namespace or everywhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +37,14 @@ pub(super) fn lease(name: &str) -> [Right<'_>; 3] {
     let of_it = |verb| Right { name: Some(name), ..right(verb) };
     [right("create"), of_it("get"), of_it("update")]
 }
+
+/// What `--mark-silent-replicas` needs for the Pod of one replica.
+pub(super) fn replica(name: &str) -> [Right<'_>; 2] {
+    [inside("get", "", "pods"), inside("patch", "", "pods/status")].map(|right| Right { name: Some(name), ..right })
+}
+
+/// What `--xds-token-audience` needs.
+pub(super) const TOKENS: &[Right<'static>] = &[everywhere("create", "authentication.k8s.io", "tokenreviews")];
 
 /// What `helm install` makes.
 pub(super) const INSTALL: &[Right<'static>] = &[
@@ -146,7 +155,7 @@ pub(super) async fn check(
             Ok(true) => {}
             Ok(false) => missing.push(words(right)),
             Err(error) => {
-                let seen = format!("cannot check the permissions of {whose}: {error}");
+                let seen = format!("cannot check the permissions of {whose}: {}", Causes(&error));
                 let mend = "run as a user who can create subjectaccessreviews";
                 return Finding::warning(what, seen, mend);
             }
@@ -231,7 +240,7 @@ mod tests {
         };
         let mut granted = BTreeSet::new();
         for role in documents.iter().filter(bound) {
-            for rule in role["rules"].as_array().unwrap() {
+            for rule in role["rules"].as_array().unwrap().iter().filter(|rule| rule["nonResourceURLs"].is_null()) {
                 for group in texts(&rule["apiGroups"]) {
                     for resource in texts(&rule["resources"]) {
                         for verb in texts(&rule["verbs"]) {
@@ -257,8 +266,8 @@ mod tests {
         let checked = |right: &Right<'_>| {
             (right.namespaced, right.group.to_owned(), right.resource.to_owned(), right.verb.to_owned())
         };
-        let lease = lease("portolan");
-        let least = || CONTROL_PLANE.iter().chain(&lease);
+        let (lease, replica) = (lease("portolan"), replica("portolan-0"));
+        let least = || CONTROL_PLANE.iter().chain(TOKENS).chain(&lease).chain(&replica);
         assert_eq!(granted(LEAST), least().map(checked).collect());
         let all = least().chain(PODS).chain(GATEWAYS).chain(IMPORTS);
         assert_eq!(granted(FULL), all.map(checked).collect());

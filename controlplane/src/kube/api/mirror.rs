@@ -213,7 +213,7 @@ async fn follow<K, T>(
                     }
                     _ if failing => {}
                     error => {
-                        tracing::warn!(kind = entry.kind, %error, "watch failed; keeping the last known state")
+                        tracing::warn!(kind = entry.kind, error = %super::Causes(error), "watch failed; keeping the last known state")
                     }
                 }
             }

@@ -1,6 +1,7 @@
 //! Access to the Kubernetes API server, shared by the source and the controllers.
 
 pub(crate) mod backoff;
+mod causes;
 pub mod client;
 pub(crate) mod config;
 pub(crate) mod kind;
@@ -9,7 +10,9 @@ mod proxy;
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::api::core::v1::{ObjectReference, Pod};
+
+pub(crate) use self::causes::Causes;
 
 /// Selects the cluster's own Services and EndpointSlices: those that stand for imports show what the others have.
 pub(crate) const NOT_IMPORTED: &str = "!multicluster.kubernetes.io/service-name";
@@ -21,4 +24,10 @@ pub(crate) struct Notes {
     pub(crate) objects: Vec<(ObjectReference, String)>,
     /// What RBAC does not allow to be watched, by kind.
     pub(crate) forbidden: BTreeMap<String, String>,
+}
+
+/// Whether its condition `Ready` is true.
+pub(crate) fn is_ready(pod: &Pod) -> bool {
+    let conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.into_iter().any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }

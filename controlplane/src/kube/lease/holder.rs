@@ -14,6 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::candidate::{Act, Candidate, Record};
 use super::{Claim, Standing};
+use crate::kube::api::Causes;
 use crate::tasks;
 
 /// How long giving it up may take at the end.
@@ -165,7 +166,7 @@ impl Holder {
             spec.lease_duration_seconds = Some(1);
         }
         if let Err(error) = self.api.replace(&self.claim.name, &PostParams::default(), &lease).await {
-            tracing::info!(lease = self.claim.name, %error, "cannot release the Lease; it will expire");
+            tracing::info!(lease = self.claim.name, error = %Causes(&error), "cannot release the Lease; it will expire");
         }
     }
 
@@ -204,7 +205,7 @@ impl Holder {
                     status.message
                 )
             }
-            other => format!("the Lease {namespace}/{name}: {other}"),
+            other => format!("the Lease {namespace}/{name}: {}", Causes(other)),
         }
     }
 }
