@@ -992,7 +992,7 @@ rules:
     verbs: [patch]
   # Gateways, their certificates and their status. Only Secrets of type kubernetes.io/tls are requested.
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gatewayclasses, gateways, referencegrants]
+    resources: [gatewayclasses, gateways, referencegrants, backendtlspolicies]
     verbs: [list, watch]
   - apiGroups: [gateway.networking.k8s.io]
     resources: [gatewayclasses/status, gateways/status]
@@ -1255,6 +1255,7 @@ spec:
             - --publisher-lease=portolan-publisher
             - --mark-silent-replicas
             - --source=kube
+            - --cluster-domain=usw2.internal
             - --watch-pods
             - --watch-gateways
             - --export=declared

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
+use portolan_federation::net::{Net as _, TokioNet};
 use serde_json::{Value, json};
 
 use super::apiserver::ApiServer;
@@ -40,6 +41,7 @@ pub(super) fn checks() -> Vec<Check> {
     vec![
         Check::new("access: commands read and write through a port-forward", by_port_forward),
         Check::new("access: errors in reaching a control plane name the cause and the fix", kept_away),
+        Check::new("access: a command tries the next replica when a node is gone", next_replica),
         Check::new("access: `portolan check` reports the cluster's state before and after installation", checked),
     ]
 }
@@ -101,12 +103,16 @@ impl Site {
 
     /// A control plane's Pod, which runs.
     async fn pod(&self, name: &str, ready: bool) -> anyhow::Result<()> {
+        self.pod_on("n1", name, ready).await
+    }
+
+    async fn pod_on(&self, node: &str, name: &str, ready: bool) -> anyhow::Result<()> {
         let labels = json!({"app.kubernetes.io/name": "portolan"});
         let container = json!({"name": "portolan", "image": "portolan",
             "args": ["serve", "--watch-pods", "--publisher-lease=portolan-publisher"],
             "ports": [{"name": "admin", "containerPort": 7480}]});
         let pod = json!({"metadata": {"name": name, "labels": labels}, 
-            "spec": {"nodeName": "n1", "serviceAccountName": "portolan", "containers": [container]}});
+            "spec": {"nodeName": node, "serviceAccountName": "portolan", "containers": [container]}});
         self.create::<Pod>(Some("portolan"), pod).await?;
         let ready = if ready { "True" } else { "False" };
         let status = json!({"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": ready}]}});
@@ -209,6 +215,29 @@ async fn kept_away(lab: Lab) -> anyhow::Result<()> {
     .await
 }
 
+async fn next_replica(lab: Lab) -> anyhow::Result<()> {
+    let site = Site::new(&lab).await?;
+    let kubeconfig = site.kubeconfig();
+    let status = async |more: &[&str]| lab.portolan(&[&["status", "--kubeconfig", &kubeconfig], more].concat()).await;
+    let silent = TokioNet.listen(SocketAddr::from(NODE)).await?;
+    let nodes: Api<Node> = Api::all(site.client.clone());
+    for (node, port, cause) in
+        [("refusing", 1, "connection refused"), ("silent", silent.local_addr()?.port(), "no response within")]
+    {
+        site.node(node, json!({})).await?;
+        let kubelet = json!({"status": {"daemonEndpoints": {"kubeletEndpoint": {"Port": port}}}});
+        nodes.patch_status(node, &PatchParams::default(), &Patch::Merge(kubelet)).await?;
+        // Its name sorts before portolan-0.
+        let pod = format!("a-{node}");
+        site.pod_on(node, &pod, true).await?;
+        let said = status(&["--pod", &pod]).await?;
+        said.failed_with(1, &format!("the API server cannot forward to {pod} on {node}: "))?;
+        said.failed_with(1, cause)?;
+        ensure!(!said.err.contains("Status {") && !said.err.contains("permission"), "{}", said.err);
+    }
+    status(&[]).await?.done().map(drop)
+}
+
 async fn checked(lab: Lab) -> anyhow::Result<()> {
     let site = Site::new(&lab).await?;
     let kubeconfig = site.kubeconfig();
@@ -238,6 +267,9 @@ async fn checked(lab: Lab) -> anyhow::Result<()> {
     let first = ["check", "--pre", "--kubeconfig", &kubeconfig, "--topology", "topology.yaml"];
     let first = lab.portolan(&first).await?.done()?;
     ensure!(first.contains("\n! peers          east-a: 127.0.0.1:1: "), "before the first install: {first}");
+    let alone = check(&[]).await?;
+    alone.failed_with(1, "! replicas       a single replica: ")?;
+    alone.failed_with(1, " → helm upgrade with xds.loadReports=bounded; see docs/security.md\n")?;
     // The definitions are not there, nor a zone on the second node; and the second Pod is nobody.
     site.node("n2", json!({})).await?;
     site.pod("portolan-1", false).await?;

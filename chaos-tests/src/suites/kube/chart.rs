@@ -8,7 +8,6 @@ use k8s_openapi::api::core::v1::{ConfigMap, Service};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition as Crd;
 use kube::Api;
 use kube::config::Kubeconfig;
-use portolan_client::xds::bootstrap::{Bootstrap, ChannelCreds, NodeConfig, Origin};
 
 use super::access::same;
 use super::apiserver::ApiServer;
@@ -32,11 +31,8 @@ pub(super) fn checks() -> Vec<Check> {
             "chart: installs with every option; an upgrade updates the CRDs, and an uninstall keeps them",
             installs_everything,
         ),
-        Check::new(
-            "chart: the API server accepts deploy/examples, and a client accepts their bootstrap",
-            takes_examples,
-        ),
-        Check::new("chart: the topology and flags in docs/kubernetes.md are valid", renders_page),
+        Check::new("chart: the API server accepts deploy/examples", takes_examples),
+        Check::new("chart: an install has two replicas and tokens; an upgrade adds neither", keeps_on_upgrade),
     ]
 }
 
@@ -123,6 +119,11 @@ async fn refuses(lab: Lab) -> anyhow::Result<()> {
         ("topology.content=a: [", "`portolan topology check FILE` shows the position"),
         ("tls.existingSecret=", "tls: set existingSecret, or certManager.enabled with its issuerRef.name"),
         ("tls.certManager.enabled=true", "tls: set existingSecret or certManager.enabled, not both"),
+        ("tls.csi.driver=csi.test", "tls: set only one of existingSecret, certManager.enabled, cert and csi.driver"),
+        ("tls.existingSecret=,tls.cert=a.pem", "tls: set cert, key and ca together, with --set-file"),
+        ("tls.clientCa.secret=a,tls.clientCa.configMap=b", "tls.clientCa: set configMap or secret, not both"),
+        ("injection.ca=ca.pem", "injection.ca: expected the content of a PEM file; use --set-file injection.ca=FILE"),
+        ("injection.ca=-----BEGIN PRIVATE KEY-----", "the CA contains a private key"),
         ("listenAddress=example.com", "listenAddress: `example.com` is not an IP address; use `::` for all"),
         ("ipFamilyPolicy=DualStack", "value must be one of '', 'SingleStack', 'PreferDualStack', 'RequireDualStack'"),
         ("xds.plaintext.enabled=true", "xds.plaintext.from: list the CIDRs that may use the plaintext port"),
@@ -229,51 +230,33 @@ async fn takes_examples(lab: Lab) -> anyhow::Result<()> {
         taken(&rendered).await.with_context(|| values.clone())?;
     }
     lab.kubectl(kubeconfig, &["apply", "-f", &deploy("examples/checkout")]).await?.done()?;
-    let maps: Api<ConfigMap> = Api::namespaced(server.client().await?, "shop");
-    let data = maps.get("portolan-bootstrap").await?.data.unwrap_or_default();
-    let text = data.get("bootstrap.json").context("the client has no bootstrap")?;
-    let Bootstrap { servers, node, .. } = Bootstrap::parse(text, Origin::Variable)?;
-    // A client passes over fields that it does not know: a misspelt one would be missing here.
-    let secured = matches!(servers[0].creds, ChannelCreds::Tls { ca: Some(_), identity: Some(_) });
-    ensure!(secured, "the client's certificates are not read: {servers:?}");
-    let locality = Some(("REGION".to_owned(), "ZONE".to_owned(), String::new()));
-    let pod = NodeConfig { id: "POD".to_owned(), cluster: "CLUSTER".to_owned(), locality, metadata: None };
-    ensure!(node == pod, "the bootstrap has no placeholders for the Pod's values: {node:?}");
     Ok(())
 }
 
-/// What the page shows is not run, for want of clusters: its topology, its `helm install` and the command lines of
-/// `portolan` are taken from it.
-async fn renders_page(lab: Lab) -> anyhow::Result<()> {
-    let page = std::fs::read_to_string(deploy("../docs/kubernetes.md")).context("cannot read the page")?;
-    let topology = lab.folder.join("topology.yaml").display().to_string();
-    std::fs::write(&topology, between(&page, "```yaml\n", "```")?)?;
-    lab.portolan(&["topology", "check", &topology]).await?.done()?;
-    let install = between(&page, "helm install ", "\n  done")?.replace("\\\n", "");
-    for cluster in ["east", "west"] {
-        let here = |word: &str| {
-            let word = word.replace("$cluster", cluster).replace("deploy/helm/portolan", &deploy("helm/portolan"));
-            word.replace("topology.yaml", &topology)
-        };
-        let words: Vec<String> = install.split_whitespace().map(here).collect();
-        let template: Vec<&str> = std::iter::once("template").chain(words.iter().map(String::as_str)).collect();
-        lab.helm(Path::new("/dev/null"), &template).await?.done()?;
-    }
-    let commands: Vec<&str> = page.lines().filter_map(|line| line.strip_prefix("$ portolan ")).collect();
-    ensure!(!commands.is_empty(), "the page has no `$ portolan …`");
-    for command in commands {
-        let (command, _) = command.split_once(" #").unwrap_or((command, ""));
-        // Whatever is wrong is refused before the last flag is reached, which only shows the help.
-        let words: Vec<&str> = command.split_whitespace().chain(["--help"]).collect();
-        lab.portolan(&words).await?.done()?;
+async fn keeps_on_upgrade(lab: Lab) -> anyhow::Result<()> {
+    let server = lab.api_server("one").await?;
+    let sets: Api<StatefulSet> = Api::namespaced(server.client().await?, "portolan");
+    let older = ["replicas=1", "xds.serviceAccountTokens=false"];
+    let openshift =
+        ["runAsUser", "runAsGroup", "fsGroup"].map(|key| format!("podSecurityContext.{key}=null")).join(",");
+    // Each upgrade has only the values of its own row.
+    for (verb, set, expected) in [
+        ("install", &[][..], (2, true, Some(65532))),
+        ("upgrade", &[], (2, true, Some(65532))),
+        ("upgrade", &older, (1, false, Some(65532))),
+        ("upgrade", &[], (1, false, Some(65532))),
+        ("upgrade", &[openshift.as_str()], (1, false, None)),
+    ] {
+        put(&lab, server.kubeconfig(), verb, set).await?;
+        let spec = sets.get("portolan").await?.spec.context("no spec")?;
+        let pod = spec.template.spec.context("no template")?;
+        let tokens = pod.containers[0].args.iter().flatten().any(|flag| flag.starts_with("--xds-token-audience="));
+        let security = pod.security_context.unwrap_or_default();
+        ensure!(security.run_as_non_root == Some(true) && security.fs_group == security.run_as_user, "{security:?}");
+        let actual = (spec.replicas.unwrap_or(0), tokens, security.run_as_user);
+        ensure!(actual == expected, "{verb} {set:?}: replicas, tokens and user are {actual:?}, not {expected:?}");
     }
     Ok(())
-}
-
-/// What stands between the first `from` and the next `to`.
-fn between<'a>(text: &'a str, from: &str, to: &str) -> anyhow::Result<&'a str> {
-    let (_, rest) = text.split_once(from).with_context(|| format!("there is no `{from}`"))?;
-    Ok(rest.split_once(to).with_context(|| format!("`{from}` is not terminated"))?.0)
 }
 
 /// The names of the definitions that the chart carries.

@@ -11,6 +11,7 @@ mod calls;
 mod chart;
 mod commands;
 mod gateway;
+mod join;
 mod kubelet;
 mod lease;
 mod mcs;
@@ -74,6 +75,7 @@ fn checks() -> Vec<suite::Check> {
         nodes::checks(),
         access::checks(),
         chart::checks(),
+        join::checks(),
     ];
     topics.into_iter().flatten().collect()
 }

@@ -123,6 +123,8 @@ pub(super) const GATEWAYS: &[Right<'static>] = &[
     everywhere("patch", "gateway.networking.k8s.io", "gateways/status"),
     everywhere("list", "gateway.networking.k8s.io", "referencegrants"),
     everywhere("watch", "gateway.networking.k8s.io", "referencegrants"),
+    everywhere("list", "gateway.networking.k8s.io", "backendtlspolicies"),
+    everywhere("watch", "gateway.networking.k8s.io", "backendtlspolicies"),
     everywhere("list", "", "secrets"),
     everywhere("watch", "", "secrets"),
 ];

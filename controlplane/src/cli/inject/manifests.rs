@@ -112,7 +112,7 @@ impl Injection {
         let file = |name| PathBuf::from(format!("{DIRECTORY}/{name}"));
         let node = json!({
             "id": "$(PORTOLAN_POD_NAME).$(PORTOLAN_POD_NAMESPACE)",
-            "metadata": {"portolan.dev/node": "$(PORTOLAN_NODE_NAME)"},
+            "metadata": {"portolan.dev/namespace": "$(PORTOLAN_POD_NAMESPACE)", "portolan.dev/node": "$(PORTOLAN_NODE_NAME)"},
         });
         let bootstrap = grpc::of_node(&node, &self.server, &Security::Tls { ca: file("ca.crt"), identity: None });
         grpc::with_token(bootstrap, &file("token"))

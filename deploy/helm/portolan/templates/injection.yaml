@@ -22,7 +22,7 @@ data:
     "channel_creds" (list (dict "type" "tls" "config" (dict "ca_certificate_file" (print $directory "/ca.crt"))))
     "call_creds" (list (dict "type" "jwt_token_file" "config" (dict "jwt_token_file" (print $directory "/token"))))
     "server_features" (list "xds_v3" "portolan_accepts_pings")))
-  "node" (dict "id" "$(PORTOLAN_POD_NAME).$(PORTOLAN_POD_NAMESPACE)" "metadata" (dict "portolan.dev/node" "$(PORTOLAN_NODE_NAME)"))
+  "node" (dict "id" "$(PORTOLAN_POD_NAME).$(PORTOLAN_POD_NAMESPACE)" "metadata" (dict "portolan.dev/namespace" "$(PORTOLAN_POD_NAMESPACE)" "portolan.dev/node" "$(PORTOLAN_NODE_NAME)"))
   "server_listener_resource_name_template" "grpc/server?xds.resource.listening_address=%s" }}
 {{- /* Whether the container `c` has neither a bootstrap of its own nor a mount in the way. */}}
 {{- $needs := print

@@ -75,7 +75,7 @@ rules:
   {{- if .Values.source.watchGateways }}
   # Gateways, their certificates and their status. Only Secrets of type kubernetes.io/tls are requested.
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gatewayclasses, gateways, referencegrants]
+    resources: [gatewayclasses, gateways, referencegrants, backendtlspolicies]
     verbs: [list, watch]
   - apiGroups: [gateway.networking.k8s.io]
     resources: [gatewayclasses/status, gateways/status]

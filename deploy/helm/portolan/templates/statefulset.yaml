@@ -66,6 +66,9 @@ spec:
             - --mark-silent-replicas
             {{- end }}
             - --source=kube
+            {{- if ne (.Values.clusterDomain | default "cluster.local") "cluster.local" }}
+            - --cluster-domain={{ .Values.clusterDomain }}
+            {{- end }}
             {{- if .Values.source.watchPods }}
             - --watch-pods
             {{- end }}
