@@ -228,7 +228,7 @@ fn judge_replicas(pods: &[Pod], nodes: &[Node]) -> Option<Finding> {
         (_, zone) if ours.len() == 1 && all.len() > 1 => format!("in the zone {zone}"),
         _ => return Some(Finding::good("replicas", format!("{} in {}", pods.len(), some(&Vec::from_iter(ours))))),
     };
-    let mend = "move one elsewhere, as in \"Replace a replica\" of docs/operating.md";
+    let mend = "delete the volume claim and the Pod of the last replica, so that it is scheduled anew";
     Some(Finding::warning("replicas", format!("all {} are {shared}", pods.len()), mend))
 }
 
