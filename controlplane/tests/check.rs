@@ -69,6 +69,8 @@ async fn a_federation_that_is_well_and_one_that_is_not() {
 ✓ policy     east-a is the Raft leader, 1 of 1 voters reachable
 ✓ topology   test HASH, identical in all clusters that report one
 ✓ clusters   west-a is reachable
+i security   one CA signs both clients and control planes → give clients their own with --xds-client-ca (chart: tls.clientCa); see docs/security.md
+i security   every cluster may write policy → set controlPlane.writer: true on those that should; see docs/security.md
 ✓ peers      west-a: PEERS-west-a authenticates as west-a and accepts our certificate
 ✓ clocks     west-a and this machine agree
 9 passed, 1 with warnings, 0 failed

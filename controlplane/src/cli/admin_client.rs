@@ -167,9 +167,9 @@ impl At {
         self.ask(Method::DELETE, path, parameters, Bytes::new())
     }
 
-    /// The control plane's account of itself.
-    pub(super) async fn ask_status(&self) -> anyhow::Result<Value> {
-        let question = request(Method::GET, "/api/v1/status", Parameters::default(), Bytes::new())?;
+    /// Like [`At::get`], within a runtime.
+    pub(super) async fn read(&self, path: &str) -> anyhow::Result<Value> {
+        let question = request(Method::GET, path, Parameters::default(), Bytes::new())?;
         self.answered(question).await
     }
 
@@ -217,11 +217,6 @@ impl At {
         })?;
         over(stream, &self.login, request, at).await
     }
-
-    /// Reads `path` of the pod `at`, over a port-forward to it.
-    pub(super) async fn get_over(&self, forward: Forwarded, path: &str, at: &str) -> anyhow::Result<Value> {
-        forwarded(forward, &self.login, request(Method::GET, path, Parameters::default(), Bytes::new())?, at).await
-    }
 }
 
 /// A question for the admin port.
@@ -240,11 +235,6 @@ pub(super) fn request(
         .header("x-portolan-user", escaped(&user()))
         .body(Full::new(body))?;
     Ok(request)
-}
-
-/// Like [`At::get_over`], without a token or TLS.
-pub(super) async fn over_forward(forward: Forwarded, request: Request<Full<Bytes>>, at: &str) -> anyhow::Result<Value> {
-    forwarded(forward, &Login::default(), request, at).await
 }
 
 /// Asks over a port-forward; what the kubelet says of one that broke is the reason.

@@ -111,7 +111,7 @@ async fn publish(client: Client, reporter: Reporter, mut queue: mpsc::Receiver<S
             published = recorder().publish(&event, &about).await;
         }
         match &published {
-            Err(error) if !failing => tracing::warn!(error = %Causes(&error), "cannot write Kubernetes Events"),
+            Err(error) if !failing => tracing::warn!(error = %Causes(error), "cannot write Kubernetes Events"),
             _ => {}
         }
         failing = published.is_err();

@@ -21,7 +21,7 @@ use portolan_topology::topology::Topology;
 
 use self::finding::{Finding, Mark};
 use self::permissions::Who;
-use super::admin_client::{At, Parameters};
+use super::admin_client::At;
 use super::{Failure, output};
 use crate::admin::model::Status;
 use crate::kube::api::Causes;
@@ -222,7 +222,7 @@ impl Check {
 impl Report {
     /// Takes in what a control plane says of itself, or why it does not.
     async fn ask(&mut self, at: &At, topology: Option<&Topology>, mend: &str) {
-        let status = at.ask_status().await.and_then(|answer| {
+        let status = at.read("/api/v1/status").await.and_then(|answer| {
             serde_json::from_value::<Status>(answer).context("this version of portolan cannot parse the response")
         });
         match status {
@@ -231,10 +231,8 @@ impl Report {
                     self.findings.extend(plane::objects(&status));
                 }
                 self.findings.extend(plane::judge(&status, topology));
-                let at = at.clone();
-                let security = tokio::task::spawn_blocking(move || at.get("/api/v1/security", Parameters::default()));
                 // Older versions do not have this route, nor the modes.
-                if let Ok(Ok(security)) = security.await {
+                if let Ok(security) = at.read("/api/v1/security").await {
                     let mut advice = hardening::of_control_plane(&security);
                     advice.retain(|finding| !self.findings.contains(finding));
                     self.findings.extend(advice);

@@ -7,6 +7,7 @@ use portolan_topology::address::HostPort;
 use serde_json::{Value, json};
 
 use super::super::bootstrap::{Security, grpc};
+use super::super::output;
 
 const VOLUME: &str = "portolan-xds";
 const DIRECTORY: &str = "/var/run/secrets/portolan.dev";
@@ -27,14 +28,7 @@ impl Injection {
     pub(super) fn apply(&self, text: &str) -> anyhow::Result<(String, Vec<String>)> {
         let (mut written, mut notes) = (Vec::new(), Vec::new());
         for (line, document) in documents(text) {
-            // As kubectl reads it: 0440 is octal, and `yes` is true.
-            let options = serde_saphyr::options! {
-                with_snippet: false,
-                legacy_octal_numbers: true,
-                budget: serde_saphyr::budget! { max_depth: 100, max_events: 8_000_000, max_nodes: 4_000_000 },
-            };
-            let objects: Vec<Value> = serde_saphyr::from_multiple_with_options(&document, options)
-                .with_context(|| format!("the document that starts at line {line}"))?;
+            let objects = parse(&document).with_context(|| format!("the document that starts at line {line}"))?;
             let mut injected = objects.clone();
             injected.iter_mut().for_each(|object| self.object(object, &mut notes));
             if injected == objects {
@@ -42,6 +36,10 @@ impl Injection {
             } else {
                 written.extend(injected.iter().map(serde_saphyr::to_string).collect::<Result<Vec<_>, _>>()?);
             }
+        }
+        // Printing escapes control characters, which keeps the meaning of JSON but not that of YAML.
+        for document in written.iter_mut().filter(|document| output::lines(document) != **document) {
+            *document = format!("{:#}\n", parse(document)?.first().unwrap_or(&Value::Null));
         }
         Ok((written.join("---\n"), notes))
     }
@@ -117,6 +115,16 @@ impl Injection {
         let bootstrap = grpc::of_node(&node, &self.server, &Security::Tls { ca: file("ca.crt"), identity: None });
         grpc::with_token(bootstrap, &file("token"))
     }
+}
+
+/// As kubectl reads it: 0440 is octal, and `yes` is true.
+fn parse(document: &str) -> anyhow::Result<Vec<Value>> {
+    let options = serde_saphyr::options! {
+        with_snippet: false,
+        legacy_octal_numbers: true,
+        budget: serde_saphyr::budget! { max_depth: 100, max_events: 8_000_000, max_nodes: 4_000_000 },
+    };
+    Ok(serde_saphyr::from_multiple_with_options(document, options)?)
 }
 
 /// The documents that are not blank, each with the number of its first line.

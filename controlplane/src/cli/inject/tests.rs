@@ -80,6 +80,12 @@ fn scalars_mean_what_they_mean_to_kubectl() {
 }
 
 #[test]
+fn text_that_printing_escapes_keeps_its_meaning() {
+    let printed = output::lines(&inject("xds.test:1", "kind: ConfigMap\ndata:\n  a: |\n    x\u{202b}y\n").0);
+    assert_eq!(serde_saphyr::from_str::<Value>(&printed).unwrap()["data"]["a"], "x\u{202b}y\n");
+}
+
+#[test]
 fn bad_files_are_refused_with_the_cause() {
     let injection = Injection { server: host_and_port("xds.test:1").unwrap(), ca: String::new() };
     let error = injection.apply("kind: Service\n---\nkind: [\n").unwrap_err();
