@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use self::status::{of_class, of_gateway, of_route};
 use crate::gateway::conditions::Statuses;
 use crate::gateway_model::objects::{CONTROLLER, ObjectName, RouteKind};
+use crate::kube::api::Causes;
 use crate::kube::api::kind::Kind;
 use crate::kube::api::mirror::{Forbidden, Mirror, Name};
 use crate::kube::lease::Standing;
@@ -161,7 +162,7 @@ impl Writer {
             // It has changed or gone: the watch tells, and then it is looked at again.
             Err(kube::Error::Api(answer)) if matches!(answer.code, 404 | 409) => true,
             Err(error) => {
-                tracing::warn!(kind = kind.type_().1, namespace = name.0, name = name.1, %error, "cannot write status");
+                tracing::warn!(kind = kind.type_().1, namespace = name.0, name = name.1, error = %Causes(&error), "cannot write status");
                 false
             }
         }

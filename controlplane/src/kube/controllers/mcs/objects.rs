@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::observed::Observed;
 use super::refusals::Refusals;
 use crate::kube::FIELD_MANAGER;
+use crate::kube::api::Causes;
 use crate::kube::api::mirror::Name;
 use crate::kube::events::Events;
 
@@ -100,11 +101,11 @@ impl Objects {
             Err(kube::Error::Api(status)) if status.code == 404 && !part.is_empty() => return,
             Err(error) => error,
         };
-        tracing::warn!(kind = subject.0, namespace = name.0, name = name.1, %error, "cannot write MCS object");
+        tracing::warn!(kind = subject.0, namespace = name.0, name = name.1, error = %Causes(&error), "cannot write MCS object");
         if is_refusal(&error) {
             // One that is refused (an address that no slice may have) does not hold up the others.
             let about = reference(resource, name, uid.map(str::to_owned));
-            self.events.warn(about, "NotWritten", format!("rejected by the API server: {error}"));
+            self.events.warn(about, "NotWritten", format!("rejected by the API server: {}", Causes(&error)));
             let again = self.refusals.add(subject, asked, Instant::now());
             self.later(again);
         } else {
@@ -133,7 +134,7 @@ impl Objects {
             // Somebody was faster.
             Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => {}
             Err(error) => {
-                tracing::warn!(kind = resource.kind, namespace = name.0, name = name.1, %error, "cannot delete MCS object");
+                tracing::warn!(kind = resource.kind, namespace = name.0, name = name.1, error = %Causes(&error), "cannot delete MCS object");
                 let refused = is_refusal(&error).then(|| self.refusals.add(subject, &Value::Null, Instant::now()));
                 self.later(refused.unwrap_or_else(|| Instant::now() + AGAIN_AFTER));
             }

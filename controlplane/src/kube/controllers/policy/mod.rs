@@ -23,6 +23,7 @@ use tokio::sync::watch;
 
 use self::judge::{Judged, Read, Verdict, gone, judge};
 use super::Context;
+use crate::kube::api::Causes;
 use crate::kube::api::mirror::Mirror;
 use crate::kube::events::Events;
 use crate::kube::lease::Standing;
@@ -193,7 +194,7 @@ impl Writer {
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
         if let Err(error) = api.patch_status(&object.name, &parameters, &Patch::Apply(&patch)).await {
             // Deleted meanwhile, or told again at the next look.
-            tracing::debug!(key = object.key, %error, "cannot write status");
+            tracing::debug!(key = object.key, error = %Causes(&error), "cannot write status");
         }
     }
 }
