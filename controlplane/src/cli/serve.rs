@@ -63,6 +63,9 @@ pub(super) struct Serve {
     /// acquires it, but does not wait for it
     #[arg(long, env = "PORTOLAN_PUBLISHER_LEASE", value_name = "LEASE")]
     publisher_lease: Option<LeaseName>,
+    /// Mark another replica's Pod as not ready when its node goes silent. The names in --nodes must be Pods in this namespace
+    #[arg(long, env = "PORTOLAN_MARK_SILENT_REPLICAS", requires_all = ["nodes", "publisher_lease"])]
+    mark_silent_replicas: bool,
     /// The directory for persistent state; each replica needs its own
     #[arg(long, env = "PORTOLAN_DATA_DIR", value_name = "DIR")]
     data_dir: PathBuf,
@@ -383,6 +386,13 @@ impl Serve {
         let _ = std::fs::remove_file(&addresses_file);
         let credentials = Credentials::with_client_ca(&self.credentials(&topology)?, self.xds_client_ca.as_deref())?;
         self.admin.check(self.admin_addr)?;
+        let _marking = if self.mark_silent_replicas {
+            let replicas = self.nodes.iter().map(|node| (node.name.as_str(), node.address.as_str()));
+            let net: Arc<dyn portolan_federation::net::Net> = Arc::new(TokioNet);
+            Some(crate::kube::silent_replicas::start(self.kubernetes().await?, &net, self.node.as_str(), replicas))
+        } else {
+            None
+        };
         let seed: [u8; 32] = rand::random();
         let (source, publisher) = (self.source_from().await?, self.publisher().await?);
         let options = self.options();
