@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use portolan_topology::diagnostic::{Report, Span};
 use portolan_topology::document::Spanned;
-use portolan_topology::names::{RegionName, ServiceId, ZoneName};
+use portolan_topology::names::{RegionName, ServiceId};
 use portolan_topology::policy::Scope;
 use portolan_topology::topology::Topology;
 
@@ -116,10 +116,12 @@ impl<'a> Roles<'a> {
                 .map(|cluster| (Scope::Cluster(cluster.name.clone()), cluster.zones.len()))
                 .collect(),
             "zone" => {
-                let clusters_in =
-                    |zone: &ZoneName| self.topology.clusters().filter(|cluster| cluster.zones.contains(zone)).count();
-                let zones = regions.iter().flat_map(|region| &region.zones);
-                zones.map(|zone| (Scope::Zone(zone.clone()), clusters_in(zone))).filter(|(_, size)| *size > 0).collect()
+                let sized = |reference: String| {
+                    let (region, zone) = self.topology.find_zones(&reference).next()?;
+                    let size = region.clusters.iter().filter(|cluster| cluster.zones.contains(zone)).count();
+                    format!("zone={reference}").parse().ok().filter(|_| size > 0).map(|scope| (scope, size))
+                };
+                self.topology.zone_references().into_iter().filter_map(sized).collect()
             }
             other => {
                 report
@@ -151,7 +153,7 @@ impl<'a> Roles<'a> {
         match scope {
             Scope::Region(region) => Some(region.clone()),
             Scope::Cluster(cluster) => self.topology.cluster(cluster).map(|cluster| cluster.region.clone()),
-            Scope::Zone(zone) => self.topology.region_of_zone(zone).map(|region| region.name.clone()),
+            Scope::Zone(zone) => self.topology.find_zones(zone.as_str()).next().map(|(region, _)| region.name.clone()),
         }
     }
 }
