@@ -62,11 +62,11 @@ data:
           clusters:
             # The address of each cluster's Service portolan-peers, under a name that every cluster can resolve.
             # TrafficPolicies and Drains in the Kubernetes of a config cluster hold for all: one is enough.
-            - {name: use1, network: backbone, controlPlane: {address: portolan.use1.example.com, voter: true, config: true}}
+            - {name: use1, network: backbone, controlPlane: {address: portolan.use1.example.com, voter: true, writer: true, config: true}}
         - name: us-west-2
           zones: [us-west-2a, us-west-2b]
           clusters:
-            - {name: usw2, network: backbone, controlPlane: {address: portolan.usw2.example.com, voter: true}}
+            - {name: usw2, network: backbone, controlPlane: {address: portolan.usw2.example.com, voter: true, writer: true}}
         - name: eu-west-1
           zones: [eu-west-1a, eu-west-1b]
           clusters:
