@@ -242,7 +242,7 @@ topology-change() {
   if knows_zone east portolan-0 east-3; then return 1; fi
   step change "add the zone east-3 to the topology of both clusters"
   announce succeed 0
-  sed -Ei '0,/east-2("?)/s//east-2\1, \1east-3\1/' topology.yaml
+  sed -i 's/"east-2"/&, "east-3"/' topology.yaml
   for cluster in east west; do upgrade "$cluster" --reuse-values --set-file topology.content=topology.yaml; done
   within 150 on_replicas knows_zone east-3
   sleep 5
@@ -329,7 +329,7 @@ runs() {
 
 helm-upgrade() {
   local cluster
-  sed -E 's/, writer: true//; /^ *writer: true/d' topology.yaml >released-topology.yaml
+  sed 's/, writer: true//' topology.yaml >released-topology.yaml
   each install_release east west
   install -D -m 644 -t "$WORK/client-certs" certs/{ca,client,client-key}.pem
   start_load "$(node_of portolan-0)" bootstrap_with_certificate
