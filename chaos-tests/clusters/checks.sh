@@ -17,7 +17,7 @@ step() { echo "=== $(date +%T) $*" && announce step "$@"; }
 expect_shares() {
   announce shares "$@"
   announce succeed 0
-  sleep 18
+  sleep 35
 }
 
 # documented NAME: the commands of the guide's blocks that are marked clusters="NAME".
@@ -221,7 +221,7 @@ silent-cluster() {
   step silence "west's node and API server drop all packets"
   each silence west-api west-1-a
   announce succeed 10
-  sleep 30
+  sleep 20
   step failed-over "west is still silent"
   expect_shares east=100
 

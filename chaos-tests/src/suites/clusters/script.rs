@@ -28,7 +28,7 @@ use crate::runner::process::tail;
 use crate::scenario::{Between, Callers, Change, Check, Event, Experiment, Goal, Success, Wanted};
 use crate::verdict::{Details, Observed, Outcome, StepTime, Trouble, evaluate};
 
-/// Two seconds of one client's calls.
+/// Four seconds of one client's calls.
 const MIN_CALLS: usize = 100;
 const TOLERANCE_POINTS: f64 = 3.0;
 
