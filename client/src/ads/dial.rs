@@ -11,9 +11,11 @@ use futures::stream::FuturesUnordered;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::sleep;
-use tonic::transport::{Channel, Endpoint};
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Endpoint;
 
 use super::greeting::greeted;
+use super::token::Bearer;
 use crate::connection::{Tls, TlsError, server_name};
 use crate::xds::bootstrap::{ACCEPTS_PINGS, ChannelCreds, ServerConfig};
 
@@ -38,17 +40,20 @@ const HOST_AGAIN: Duration = Duration::from_secs(1);
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED: Duration = HOST_INTERVAL.saturating_add(HOST_AGAIN.saturating_mul(3));
 
+/// A connection to an xDS server, with its call credentials.
+pub(super) type Channel = InterceptedService<tonic::transport::Channel, Bearer>;
+
 /// A byte stream to an xDS server.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for T {}
 
 /// Opens sockets to xDS servers. Implement it to replace the network, for example in tests.
 pub trait Connect: Send + Sync + 'static {
-    /// Connects to `HOST:PORT`.
+    /// Connects to `HOST:PORT` or `unix:PATH`.
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Stream>>>;
 }
 
-/// Connects over TCP.
+/// Connects over TCP, or to a Unix socket.
 #[derive(Debug, Clone, Copy)]
 pub struct Tcp;
 
@@ -59,6 +64,11 @@ impl Connect for Tcp {
     )]
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
+            // `unix:7444` is a host and a port.
+            #[cfg(unix)]
+            if let Some(path) = address.strip_prefix("unix:").filter(|path| path.parse::<u16>().is_err()) {
+                return Ok(Box::new(tokio::net::UnixStream::connect(path).await?) as Box<dyn Stream>);
+            }
             let addresses: Vec<SocketAddr> = tokio::net::lookup_host(address).await?.collect();
             let stream = first_to_answer(addresses, tokio::net::TcpStream::connect).await?;
             stream.set_nodelay(true)?;
@@ -119,12 +129,13 @@ pub(super) async fn dial(server: ServerConfig, connect: Arc<dyn Connect>) -> Res
         }
     };
     let uri = |scheme: &str| {
-        let uri = format!("{scheme}://{}", server.address());
+        let authority = if server.port == 0 { server.host.clone() } else { server.address() };
+        let uri = format!("{scheme}://{authority}");
         uri.parse::<http::Uri>().map_err(|error| DialError::Transport(error.to_string()))
     };
     // To tonic the connection is plain text, since TLS is made below; requests say what it is.
     let origin = if tls.is_some() { "https" } else { "http" };
-    let (ping_interval, ping_timeout) = if server.features.iter().any(|feature| feature == ACCEPTS_PINGS) {
+    let (ping_interval, ping_timeout) = if server.has_feature(ACCEPTS_PINGS) {
         (FREQUENT_PING_INTERVAL, FREQUENT_PING_TIMEOUT)
     } else {
         (PING_INTERVAL, PING_TIMEOUT)
@@ -146,7 +157,9 @@ pub(super) async fn dial(server: ServerConfig, connect: Arc<dyn Connect>) -> Res
             Ok::<_, io::Error>(TokioIo::new(greeted(stream)))
         }
     });
-    endpoint.connect_with_connector(connector).await.map_err(|error| DialError::Transport(causes(&error)))
+    let channel = endpoint.connect_with_connector(connector).await;
+    let channel = channel.map_err(|error| DialError::Transport(causes(&error)))?;
+    Ok(Channel::new(channel, Bearer::of(&server)))
 }
 
 /// An error with what caused it: tonic's own text is only "transport error".

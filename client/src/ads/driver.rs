@@ -18,11 +18,10 @@ use rand::rngs::StdRng;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::Status;
-use tonic::transport::Channel;
+use tonic::{Code, Status};
 
 use super::backoff::Backoff;
-use super::dial::{Connect, DialError, dial};
+use super::dial::{Channel, Connect, DialError, dial};
 use super::lrs::Reporter;
 use crate::load::LoadRecorder;
 use crate::xds::bootstrap::{Bootstrap, NodeConfig, ServerConfig};
@@ -415,7 +414,12 @@ impl Link {
         // A better server on probation is dialled anew: there is nothing left to keep it waiting for.
         self.dialling = None;
         let reason = error.map_or("closed by the server", Status::message);
-        tracing::debug!(server = self.servers[stream.server].uri, reason, "ADS stream ended");
+        let server = &self.servers[stream.server].uri;
+        if error.is_some_and(|error| matches!(error.code(), Code::Unauthenticated | Code::ResourceExhausted)) {
+            tracing::warn!(server, reason, "ADS stream refused");
+        } else {
+            tracing::debug!(server, reason, "ADS stream ended");
+        }
         let backoff = &mut self.backoffs[stream.server];
         if stream.answered {
             backoff.broke(Instant::now(), &mut self.random);
@@ -440,8 +444,10 @@ fn stream(
 
 /// Whether a server answers, on a stream of its own that ends with the answer.
 async fn answers(channel: &Channel, request: DiscoveryRequest) -> Result<(), String> {
-    let requests = futures::stream::once(std::future::ready(request)).chain(futures::stream::pending());
-    match tokio::time::timeout(PATIENCE, stream(channel.clone(), requests).next()).await {
+    // Dropping the responses does not close an HTTP/2 stream. Dropping this sender does.
+    let (requests, sent) = mpsc::unbounded_channel();
+    let _ = requests.send(request);
+    match tokio::time::timeout(PATIENCE, stream(channel.clone(), UnboundedReceiverStream::new(sent)).next()).await {
         Ok(Some(Ok(_))) => Ok(()),
         Ok(Some(Err(status))) => Err(status.message().to_owned()),
         Ok(None) => Err("the server closed the stream".to_owned()),

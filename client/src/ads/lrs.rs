@@ -16,10 +16,10 @@ use rand::rngs::StdRng;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use super::backoff::Backoff;
+use super::dial::Channel;
 use crate::load::{ClusterReport, LoadRecorder, LocalityReport, MetricSum, REPEATS, ReportedCluster};
 
 /// A server that asks for reports more often gets them as often as this.

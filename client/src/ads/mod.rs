@@ -11,6 +11,7 @@ mod greeting;
 mod lrs;
 mod shared;
 mod status;
+mod token;
 
 #[cfg(test)]
 mod tests;

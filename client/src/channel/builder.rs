@@ -12,7 +12,7 @@ use crate::ads::XdsClient;
 use crate::balancer::{Chosen, PickError};
 use crate::connection::{Dial, Tls};
 use crate::upstream::Upstream;
-use crate::xds::bootstrap::{Bootstrap, BootstrapError};
+use crate::xds::bootstrap::{Bootstrap, BootstrapError, decode};
 use crate::xds::model::Resolution;
 use crate::xds::target::{Target, TargetError};
 
@@ -139,7 +139,7 @@ impl<C> Builder<C> {
             (Some(client), Some(bootstrap)) => (client, bootstrap.listened(target)?),
             (Some(client), None) => (client, target),
             (None, bootstrap) => {
-                let read = || Bootstrap::from_environment(variable, |path| std::fs::read_to_string(path));
+                let read = || Bootstrap::from_environment(variable, |path| decode(&std::fs::read(path)?));
                 let bootstrap = bootstrap.map_or_else(read, Ok)?;
                 let target = bootstrap.listened(target)?;
                 (XdsClient::shared(bootstrap), target)

@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 
 use super::TlsError;
+use crate::xds::bootstrap::decode;
 
 const HTTP2: &[u8] = b"h2";
 
@@ -48,7 +49,8 @@ impl Pem {
         match self {
             Self::Text(_, text) => Ok(text.clone()),
             Self::File(_, path) => match std::fs::read(path) {
-                Ok(bytes) => Ok(bytes.into()),
+                // Text around the PEM sections may be in any encoding.
+                Ok(bytes) => Ok(decode(&bytes).map_or_else(|_| bytes.into(), Bytes::from)),
                 Err(error) => Err(self.wrong(format!("cannot be read: {error}"))),
             },
         }

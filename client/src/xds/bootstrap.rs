@@ -4,6 +4,8 @@
 //! (inline). As in gRPC, unknown fields are ignored. The caller provides access to the environment and files.
 //! Certificate files are read later, when connecting.
 
+mod text;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -12,6 +14,7 @@ use envoy_types::pb::google::protobuf::{ListValue, NullValue, Struct, Value, val
 use serde::Deserialize;
 use serde_json::Value as Json;
 
+pub use self::text::decode;
 use super::target::{Target, TargetError, authority_of, default_template};
 
 /// The environment variable with the path of the bootstrap file.
@@ -45,26 +48,32 @@ pub struct Authority {
 /// libraries ignore it.
 pub const ACCEPTS_PINGS: &str = "portolan_accepts_pings";
 
+/// The prefix of the entry in [`ServerConfig::features`] that holds the token file of `call_creds`.
+const TOKEN_FILE: &str = "portolan_jwt_token_file=";
+
 /// A management server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerConfig {
-    /// The URI as written: `HOST:PORT` or `dns:///HOST:PORT`.
+    /// The URI as written: `HOST:PORT`, `dns:///HOST:PORT`, `unix:PATH` or `unix-abstract:NAME`.
     pub uri: String,
-    /// The URI's host, without IPv6 brackets. The server's certificate must contain this name.
+    /// The URI's host, without IPv6 brackets. The server's certificate must contain this name. For a Unix
+    /// socket it is `localhost`.
     pub host: String,
-    /// The port of the URI.
+    /// The port of the URI; 0 for a Unix socket.
     pub port: u16,
     /// The first supported entry of `channel_creds`.
     pub creds: ChannelCreds,
-    /// The `server_features`, as written.
+    /// The `server_features`, as written, and one more entry if there is a [token file](Self::token_file).
     pub features: Vec<String>,
 }
 
 impl ServerConfig {
-    /// Returns the `HOST:PORT` to connect to.
+    /// Returns the `HOST:PORT` to connect to, or `unix:PATH`. The path of an abstract socket starts with a NUL.
     #[must_use]
     pub fn address(&self) -> String {
-        if self.host.contains(':') {
+        if let Some(path) = socket_path(&self.uri).filter(|_| self.port == 0) {
+            format!("unix:{path}")
+        } else if self.host.contains(':') {
             format!("[{}]:{}", self.host, self.port)
         } else {
             format!("{}:{}", self.host, self.port)
@@ -74,7 +83,18 @@ impl ServerConfig {
     /// Returns whether resources are kept when this server omits them (`ignore_resource_deletion`).
     #[must_use]
     pub fn ignores_deletion(&self) -> bool {
-        self.features.iter().any(|feature| feature == "ignore_resource_deletion")
+        self.has_feature("ignore_resource_deletion")
+    }
+
+    pub(crate) fn has_feature(&self, name: &str) -> bool {
+        self.features.iter().any(|feature| feature.eq_ignore_ascii_case(name))
+    }
+
+    /// Returns the file of the first `jwt_token_file` entry in `call_creds` (gRFC A97). Its token is sent with every
+    /// call to this server, but only over TLS.
+    #[must_use]
+    pub fn token_file(&self) -> Option<&Path> {
+        self.features.iter().rev().find_map(|feature| feature.strip_prefix(TOKEN_FILE)).map(Path::new)
     }
 }
 
@@ -201,6 +221,7 @@ struct RawServer {
     server_uri: String,
     #[serde(default)]
     channel_creds: Vec<RawCreds>,
+    call_creds: Option<Vec<RawCreds>>,
     /// gRPC passes over features that are not strings.
     #[serde(default)]
     server_features: Vec<Json>,
@@ -250,13 +271,14 @@ struct RawAuthority {
 }
 
 impl Bootstrap {
-    /// Loads the bootstrap from the environment. `variable` looks up an environment variable and `read` reads a file.
+    /// Loads the bootstrap from the environment. `variable` looks up an environment variable and `read` reads a file,
+    /// for example with [`decode`].
     pub fn from_environment(
         variable: impl Fn(&str) -> Option<String>,
         read: impl FnOnce(&Path) -> std::io::Result<String>,
     ) -> Result<Self, BootstrapError> {
-        let set = |name| variable(name).filter(|value| !value.is_empty());
-        if let Some(path) = set(FILE_VARIABLE).map(PathBuf::from) {
+        let set = |name| variable(name).filter(|value| !value.trim().is_empty());
+        if let Some(path) = set(FILE_VARIABLE).map(|path| PathBuf::from(path.trim())) {
             let text = read(&path).map_err(|source| BootstrapError::Unreadable { path: path.clone(), source })?;
             return Self::parse(&text, Origin::File(path));
         }
@@ -266,8 +288,8 @@ impl Bootstrap {
 
     /// Parses a bootstrap.
     pub fn parse(text: &str, origin: Origin) -> Result<Self, BootstrapError> {
-        let raw: RawBootstrap = serde_json::from_str(text)
-            .map_err(|source| BootstrapError::Malformed { origin: origin.clone(), source })?;
+        let raw: RawBootstrap =
+            text::deserialize(text).map_err(|source| BootstrapError::Malformed { origin: origin.clone(), source })?;
         let at = Fields { origin };
         if raw.xds_servers.is_empty() {
             return Err(at.wrong(
@@ -359,17 +381,29 @@ impl Fields {
     }
 
     fn server(&self, field: &str, server: RawServer) -> Result<ServerConfig, BootstrapError> {
-        let (host, port) = split_uri(&server.server_uri).ok_or_else(|| {
-            let problem = format!("`{}` is not HOST:PORT, such as portolan.example.com:7444", server.server_uri);
+        let uri = &server.server_uri;
+        let (host, port) = split_uri(uri).or_else(|| socket_path(uri).map(|_| ("localhost", 0))).ok_or_else(|| {
+            let problem = format!("`{uri}` is not HOST:PORT, such as portolan.example.com:7444, or unix:PATH");
             self.wrong(format!("{field}.server_uri"), problem)
         })?;
+        let token_file = self.token_file(&format!("{field}.call_creds"), &server.call_creds.unwrap_or_default())?;
+        let features = server.server_features.iter().filter_map(Json::as_str).map(str::to_owned);
         Ok(ServerConfig {
             host: host.to_owned(),
             port,
             creds: self.creds(&format!("{field}.channel_creds"), server.channel_creds)?,
-            features: server.server_features.into_iter().filter_map(|f| f.as_str().map(str::to_owned)).collect(),
+            features: features.chain(token_file.map(|file| format!("{TOKEN_FILE}{file}"))).collect(),
             uri: server.server_uri,
         })
+    }
+
+    /// As in gRPC, call credentials of an unknown type are ignored.
+    fn token_file(&self, field: &str, offered: &[RawCreds]) -> Result<Option<String>, BootstrapError> {
+        let Some(i) = offered.iter().position(|creds| creds.kind == "jwt_token_file") else { return Ok(None) };
+        match offered[i].config["jwt_token_file"].as_str() {
+            Some(file) if !file.is_empty() => Ok(Some(file.to_owned())),
+            _ => Err(self.wrong(format!("{field}[{i}].config.jwt_token_file"), "required: the path of the token file")),
+        }
     }
 
     fn creds(&self, field: &str, offered: Vec<RawCreds>) -> Result<ChannelCreds, BootstrapError> {
@@ -406,9 +440,23 @@ impl Fields {
     }
 }
 
+fn strip_scheme<'a>(uri: &'a str, scheme: &str) -> Option<&'a str> {
+    uri.split_at_checked(scheme.len()).filter(|(start, _)| start.eq_ignore_ascii_case(scheme)).map(|(_, rest)| rest)
+}
+
+/// The path of `unix:PATH`, `unix:///ABSOLUTE-PATH` or `unix-abstract:NAME`.
+fn socket_path(uri: &str) -> Option<String> {
+    if let Some(name) = strip_scheme(uri, "unix-abstract:") {
+        return (!name.is_empty()).then(|| format!("\0{name}"));
+    }
+    let path = strip_scheme(uri, "unix:")?;
+    let path = path.strip_prefix("//").map_or(Some(path), |path| path.starts_with('/').then_some(path))?;
+    (!path.is_empty()).then(|| path.to_owned())
+}
+
 /// Host and port of `HOST:PORT`, `[V6]:PORT`, or either behind `dns:`, `dns:///` and the like.
 fn split_uri(uri: &str) -> Option<(&str, u16)> {
-    let rest = ["dns:///", "dns:", "ipv4:", "ipv6:"].iter().find_map(|scheme| uri.strip_prefix(scheme)).unwrap_or(uri);
+    let rest = ["dns:///", "dns:", "ipv4:", "ipv6:"].iter().find_map(|scheme| strip_scheme(uri, scheme)).unwrap_or(uri);
     let (host, port) = rest.rsplit_once(':')?;
     let port: u16 = port.parse().ok().filter(|port| *port > 0)?;
     let host = match host.strip_prefix('[') {
@@ -487,6 +535,66 @@ mod tests {
     }
 
     #[test]
+    fn a_bootstrap_is_the_same_however_it_was_saved() {
+        let clean = parse(WHOLE).unwrap();
+        let marked = format!("\u{feff}{}", WHOLE.replace('\n', "\r\n"));
+        assert_eq!(parse(&marked).unwrap(), clean);
+        for text in [WHOLE, &marked] {
+            let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
+            for bytes in [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+                assert_eq!(parse(&decode(&bytes).unwrap()).unwrap(), clean);
+            }
+        }
+        for (standard, typed) in [
+            ("xds_servers", "xdsServers"),
+            ("\"locality\"", "\"Locality \""),
+            ("ca_certificate_file", "CA_CERTIFICATE_FILE"),
+            ("\"tls\"", "\" TLS\""),
+            (":7444", ":7444 "),
+            ("us-east-1a", " us-east-1a\u{a0}"),
+        ] {
+            assert_eq!(parse(&WHOLE.replace(standard, typed)).unwrap(), clean, "{typed}");
+        }
+        let own_names = parse(&WHOLE.replace("team", "Zone").replace("other", "Node")).unwrap();
+        assert!(own_names.node.metadata.unwrap().fields.contains_key("Zone"));
+        assert!(own_names.authorities.contains_key("Node"));
+
+        assert!(decode(b"{\"id\": \"caf\xe9\"}").unwrap_err().to_string().contains("save it as UTF-8"));
+        for (text, hint) in [
+            ("{\n// servers\n}", "line 2 column 1; remove the comment"),
+            ("{“node”: {}}", "straight double quotes"),
+            ("{\u{a0}}", "non-breaking space"),
+            (r#"{"id": "C:\certs"}"#, "each backslash"),
+        ] {
+            let error = parse(text).unwrap_err().to_string();
+            assert!(error.contains(hint), "{error}");
+        }
+    }
+
+    #[test]
+    fn unix_addresses_and_token_files_are_read() {
+        let server = |uri: &str, call_creds: &str| {
+            let creds = format!(r#""channel_creds": [{{"type": "tls"}}], "call_creds": {call_creds}"#);
+            parse(&format!(r#"{{"xds_servers": [{{"server_uri": "{uri}", {creds}}}]}}"#))
+                .map(|it| it.servers[0].clone())
+        };
+        for (uri, address) in [
+            ("unix:xds.sock", "unix:xds.sock"),
+            ("unix:/run/xds", "unix:/run/xds"),
+            ("UNIX:///run/xds", "unix:/run/xds"),
+            ("unix-abstract:xds", "unix:\0xds"),
+        ] {
+            let server = server(uri, "null").unwrap();
+            assert_eq!((server.address().as_str(), server.host.as_str()), (address, "localhost"));
+        }
+        let token = r#"[{"type": "other"}, {"type": "jwt_token_file", "config": {"jwt_token_file": "/token"}}]"#;
+        assert_eq!(server("h:1", token).unwrap().token_file(), Some(Path::new("/token")));
+        assert_eq!(server("h:1", r#"[{"type": "other"}]"#).unwrap().token_file(), None);
+        let error = server("h:1", r#"[{"type": "jwt_token_file"}]"#).unwrap_err().to_string();
+        assert!(error.contains("xds_servers[0].call_creds[0].config.jwt_token_file: required"), "{error}");
+    }
+
+    #[test]
     fn each_mistake_names_its_field_and_its_mend() {
         #[track_caller]
         fn check(text: &str, expected: &str) {
@@ -499,8 +607,18 @@ mod tests {
         check("{", "invalid bootstrap: EOF");
         check("{}", "xds_servers: at least one");
         check(r#"{"xds_servers": [{"channel_creds": []}]}"#, "missing field `server_uri`");
-        for uri in ["nowhere", "host:", "host:0", "host:70000", ":80", "http://h:80", "::1:80", "[no]:80", "unix:/sock"]
-        {
+        for uri in [
+            "nowhere",
+            "host:",
+            "host:0",
+            "host:70000",
+            ":80",
+            "http://h:80",
+            "::1:80",
+            "[no]:80",
+            "unix:",
+            "unix://host/sock",
+        ] {
             check(&server(uri, r#"[{"type": "insecure"}]"#), "xds_servers[0].server_uri: `");
         }
         check(&server("h:1", "[]"), "channel_creds: none of [] is supported");

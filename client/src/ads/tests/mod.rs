@@ -281,6 +281,7 @@ async fn the_next_server_stands_in_until_the_first_is_back() {
     until_address(&mut slot, "10.0.0.7:80").await;
     probe.give(Kind::Listener, "1", vec![listener("l", "r")]);
     let mut back = first.ads().await;
+    probe.closed().await;
     stand_in.closed().await;
     assert_eq!(address(&slot.borrow()).as_deref(), Some("10.0.0.7:80"));
     give_all(&mut back, "8", "10.0.0.8:80").await;
@@ -624,6 +625,60 @@ async fn tls_to_another_name_or_authority_or_without_files_is_an_error_that_says
     assert!(hollow.contains("contains no certificate"), "{hollow}");
     let refused = error("nowhere.test:1", folder.path()).await;
     assert!(refused.contains("nobody listens there"), "{refused}");
+}
+
+fn token_client(network: &Arc<Network>, folder: &Path, channel_creds: &str) -> XdsClient {
+    let server = serde_json::json!({
+        "server_uri": "plane.test:1",
+        "channel_creds": [{"type": channel_creds, "config": {"ca_certificate_file": folder.join("ca.pem")}}],
+        "call_creds": [{"type": "jwt_token_file", "config": {"jwt_token_file": folder.join("token")}}],
+    });
+    let bootstrap = Bootstrap::parse(&serde_json::json!({"xds_servers": [server]}).to_string(), Origin::Variable);
+    XdsClient::with(bootstrap.unwrap(), network.clone(), StdRng::seed_from_u64(1))
+}
+
+#[tokio::test]
+async fn every_stream_carries_the_current_token_over_tls_with_a_ca_alone() {
+    let (authority, folder, network) = (Authority::new(), tempfile::tempdir().unwrap(), Arc::new(Network::default()));
+    std::fs::write(folder.path().join("ca.pem"), format!("\u{feff}{}", authority.issuer.pem())).unwrap();
+    let mut plane = network.plane("plane.test:1", Some(authority.server("plane.test").client_auth_optional(true)));
+    let client = token_client(&network, folder.path(), "tls");
+    let mut slot = watch(&client, "l");
+    let names_the_file = |reason: &str| reason.contains("jwt_token_file") && reason.contains("cannot be read");
+    until(&mut slot, |it| matches!(it, Resolution::NoAnswer(silent) if names_the_file(&silent.to_string()))).await;
+
+    std::fs::write(folder.path().join("token"), "a.first.token\r\n").unwrap();
+    let mut ads = plane.ads().await;
+    give_all_of(&mut ads, "1", reporting_cluster("c"), "10.0.0.1:80").await;
+    assert_eq!(ads.authorization.as_deref(), Some("Bearer a.first.token"));
+    assert_eq!(plane.lrs().await.authorization, ads.authorization);
+
+    std::fs::write(folder.path().join("token"), "a.second.token").unwrap();
+    drop(ads);
+    assert_eq!(plane.ads().await.authorization.as_deref(), Some("Bearer a.second.token"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_is_never_sent_in_plaintext() {
+    let (folder, network) = (tempfile::tempdir().unwrap(), Arc::new(Network::default()));
+    std::fs::write(folder.path().join("token"), "a.secret.token").unwrap();
+    let mut plane = network.plane("plane.test:1", None);
+    let _slot = watch(&token_client(&network, folder.path(), "insecure"), "l");
+    assert_eq!(plane.ads().await.authorization, None);
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn the_real_network_reaches_a_unix_socket() {
+    use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_server::AggregatedDiscoveryServiceServer;
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("xds.sock");
+    let incoming = tokio_stream::wrappers::UnixListenerStream::new(tokio::net::UnixListener::bind(&path).unwrap());
+    let (service, mut plane) = plane::services();
+    let router = tonic::transport::Server::builder().add_service(AggregatedDiscoveryServiceServer::new(service));
+    tokio::spawn(router.serve_with_incoming(incoming));
+    let client = XdsClient::new(bootstrap(&[&format!("unix://{}", path.display())]));
+    resolved(&mut plane, &mut watch(&client, "l")).await;
 }
 
 #[tokio::test]

@@ -96,6 +96,7 @@ pub(super) struct Plane {
 
 /// The test's end of a stream. Dropped, the stream ends.
 pub(super) struct Peer<Q, R> {
+    pub(super) authorization: Option<String>,
     requests: Streaming<Q>,
     responses: mpsc::UnboundedSender<Result<R, Status>>,
 }
@@ -169,7 +170,8 @@ fn accept<Q, R: Send + 'static>(
     test: &mpsc::UnboundedSender<Peer<Q, R>>,
 ) -> Result<Response<Responses<R>>, Status> {
     let (responses, sent) = mpsc::unbounded_channel();
-    let peer = Peer { requests: request.into_inner(), responses };
+    let authorization = request.metadata().get("authorization").map(|value| value.to_str().unwrap().to_owned());
+    let peer = Peer { authorization, requests: request.into_inner(), responses };
     test.send(peer).map_err(|_| Status::unavailable("the test is over"))?;
     Ok(Response::new(UnboundedReceiverStream::new(sent).boxed()))
 }
