@@ -8,6 +8,7 @@ mod callers;
 mod capacity;
 mod endpoints;
 mod history;
+mod identities;
 mod model;
 mod pairs;
 mod path;
@@ -23,8 +24,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use capacity::Capacity;
+use identities::Identities;
 pub use model::{
-    ClientKind, Destination, Destinations, Evidence, Outcome, PathState, PathStatus, Probe, Sample, Source,
+    ClientKind, Destination, Destinations, Evidence, Outcome, PathState, PathStatus, Probe, Sample, Source, Trust,
 };
 use source::{Findings, Paths, Scope};
 use tally::{Signal, Tally};
@@ -82,6 +84,8 @@ pub struct Estimator {
     /// Whether it was resumed since the last step. Trials and tests are not stored, so their limits have changed.
     #[serde(skip)]
     resumed: bool,
+    #[serde(skip)]
+    identities: Identities,
 }
 
 impl Estimator {
@@ -90,6 +94,7 @@ impl Estimator {
         let Some(path) = self.sources.get_mut(source).and_then(|source| source.paths.get_mut(destination)) else {
             return;
         };
+        let sample = self.identities.bound(source, destination, sample);
         path.pending.push(sample);
         if let Some(capacity) = self.capacities.get_mut(destination) {
             capacity.record(&sample);
@@ -100,6 +105,7 @@ impl Estimator {
     pub fn step(&mut self, context: &Context<'_>, now: Duration) -> Outcome {
         let before = (self.limits(), self.estimates());
         self.modes = context.modes;
+        self.identities.age(now);
         let service: Tally = self.all_paths().map(|(.., path)| path.history.baseline()).sum();
         let mut findings = Findings::default();
         let is_pressed = &|to: &Locality| self.capacities.get(to).is_some_and(Capacity::is_pressed);

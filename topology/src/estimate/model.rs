@@ -29,6 +29,10 @@ pub enum ClientKind {
 pub struct Sample {
     /// Identifies the client's report stream within the cluster.
     pub caller: u64,
+    /// Identifies the client's identity, which any number of streams may share.
+    pub identity: u64,
+    /// How far the report is believed.
+    pub trust: Trust,
     /// The kind of client.
     pub kind: ClientKind,
     /// The time that the report covers.
@@ -43,6 +47,20 @@ pub struct Sample {
     pub in_progress: u64,
     /// The mean utilization that servers reported with their responses (ORCA); 1 is saturation.
     pub utilization: Option<f64>,
+}
+
+/// How far a [`Sample`] is believed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Trust {
+    /// It counts as reported, and bounds no other.
+    #[default]
+    Unchecked,
+    /// It counts as reported, and bounds others.
+    Trusted,
+    /// It counts within the range that the other identities report, if there are several or a trusted one.
+    Bounded,
 }
 
 /// A source locality with subscribed clients, as the estimator needs to know it.

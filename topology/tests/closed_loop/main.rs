@@ -9,6 +9,7 @@
 mod capacity;
 mod false_alarms;
 mod faults;
+mod identities;
 mod random;
 mod run;
 mod survey;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use portolan_topology::estimate::{STEP, Sample};
+use portolan_topology::estimate::{STEP, Sample, Trust};
 use portolan_topology::names::Locality;
 use portolan_topology::topology::{Cluster, ControlPlane, Link, Region, Topology, WeightedRegion};
 
@@ -57,6 +57,9 @@ pub struct Caller {
     pub streams: (f64, f64),
     /// Whether it has ever reported a call.
     pub reported: bool,
+    pub identity: (u64, Trust),
+    /// Changes its reports about the first zone.
+    pub edit: fn(&mut Sample),
     flows: Vec<Flow>,
 }
 
@@ -167,7 +170,16 @@ impl World {
 
     pub fn with_callers(mut self, zone: usize, count: usize, rate: f64) -> Self {
         let flows = vec![Flow::default(); self.zones.len()];
-        let caller = || Caller { zone, rate, errors: 0.0, streams: (0.0, 0.0), reported: false, flows: flows.clone() };
+        let caller = || Caller {
+            zone,
+            rate,
+            errors: 0.0,
+            streams: (0.0, 0.0),
+            reported: false,
+            identity: (0, Trust::Unchecked),
+            edit: |_| {},
+            flows: flows.clone(),
+        };
         self.callers.extend((0..count).map(|_| caller()));
         self
     }
@@ -212,6 +224,10 @@ impl World {
                     flow.sample.in_progress = in_progress;
                     (sample.caller, sample.interval) = (index as u64, Duration::from_secs(1));
                     sample.utilization = self.zones[to].orca.then(|| self.zones[to].utilization().min(1.0));
+                    (sample.identity, sample.trust) = caller.identity;
+                    if to == 0 {
+                        (caller.edit)(&mut sample);
+                    }
                     caller.reported = true;
                     report(from, to, sample);
                 }
