@@ -10,11 +10,12 @@ mod state;
 mod strays;
 mod watch;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::StreamExt;
 use jiff::Timestamp;
-use portolan_topology::names::ClusterName;
+use portolan_topology::names::{ClusterName, ZoneName};
 use portolan_topology::service::LocalServices;
 use portolan_topology::topology::Topology;
 use rand::SeedableRng;
@@ -22,7 +23,7 @@ use rand::rngs::StdRng;
 use tokio::sync::watch as slot;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::state::{State, Watched};
+use self::state::{State, Update, Watched};
 use super::{Extension, Source, SourceStatus, publish};
 use crate::catalog::details::Details;
 use crate::gateway_model::extension::Extension as GatewayExtension;
@@ -40,6 +41,8 @@ pub struct KubeSource {
     source: Source,
     extension: Extension,
     notes: slot::Receiver<Arc<Notes>>,
+    /// The zone of each Node.
+    pub(crate) zones: slot::Receiver<Arc<HashMap<String, ZoneName>>>,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -55,10 +58,11 @@ impl KubeSource {
         let source = Source { services: services_out, gateways: gateways_out, status: status_out };
         let (details, gateway_extension) = (slot::Sender::default(), slot::Sender::default());
         let extension = Extension { details: details.subscribe(), gateways: gateway_extension.subscribe() };
-        let slots = Slots { services, gateways, status, notes, details, gateway_extension };
+        let (zones, zones_out) = slot::channel(Arc::default());
+        let slots = Slots { services, gateways, status, notes, zones, details, gateway_extension };
         let updates = watch::all(config, StdRng::from_rng(rng));
         let task = tasks::spawn("Kubernetes source", run(updates, topology, config.cluster.clone(), state, slots));
-        Self { source, extension, notes: notes_out, _task: task }
+        Self { source, extension, notes: notes_out, zones: zones_out, _task: task }
     }
 
     /// What it shows.
@@ -83,6 +87,7 @@ struct Slots {
     gateways: slot::Sender<Arc<GatewayObjects>>,
     status: slot::Sender<Arc<SourceStatus>>,
     notes: slot::Sender<Arc<Notes>>,
+    zones: slot::Sender<Arc<HashMap<String, ZoneName>>>,
     details: slot::Sender<Arc<Details>>,
     gateway_extension: slot::Sender<Arc<GatewayExtension>>,
 }
@@ -108,10 +113,14 @@ async fn run(
             }
         };
         let now = Timestamp::now();
+        let nodes_changed = updates.iter().any(|update| matches!(update, Update::Node(_)));
         for update in updates {
             for told in state.take(update, now) {
                 tracing::warn!("{told}");
             }
+        }
+        if nodes_changed {
+            publish(&slots.zones, state.node_zones().clone());
         }
         let services = state.services();
         publish(&slots.details, state.details());

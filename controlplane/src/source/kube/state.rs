@@ -356,6 +356,10 @@ impl State {
         self.misplaced = nodes.filter_map(|(name, zone)| Some((name.clone(), self.misplaced(zone)?))).collect();
     }
 
+    pub(super) fn node_zones(&self) -> &std::collections::HashMap<String, ZoneName> {
+        &self.around.nodes
+    }
+
     /// What there is to say of a Node in `zone`. One that the topology does not give the cluster is as good as none.
     fn misplaced(&self, zone: &ZoneName) -> Option<String> {
         let wrong = || {
