@@ -18,6 +18,7 @@ pub use crate::kube::api::config::Exporting;
 use crate::kube::api::config::KubeConfig;
 use crate::publishing::PublisherFrom;
 use crate::source::Source;
+pub use crate::xds_common::options::{ReportMode, StatusScope, XdsOptions};
 
 /// Everything that a control plane must be told.
 pub struct Config {
@@ -55,6 +56,8 @@ pub struct Options {
     pub modes: ModeDefaults,
     /// Who may use the admin API.
     pub admin: AdminAccess,
+    /// Who may use the xDS port, and how far clients are trusted.
+    pub xds: XdsOptions,
     /// The cluster's DNS domain, if it is not `cluster.local`.
     pub cluster_domain: Option<String>,
 }

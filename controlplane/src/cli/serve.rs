@@ -29,7 +29,7 @@ use tracing_subscriber::EnvFilter;
 
 use super::{Failure, output};
 use crate::config::{
-    AdminAccess, Config, Exporting, Network, Options, PlaintextPort, SourceFrom, TopologyFrom, XdsPort,
+    AdminAccess, Config, Exporting, Network, Options, PlaintextPort, SourceFrom, TopologyFrom, XdsOptions, XdsPort,
 };
 use crate::kube::client::{self as kube_client, Access};
 use crate::kube::lease::{Claim, Timing};
@@ -128,9 +128,11 @@ pub(super) struct Serve {
     /// A separate CA for the certificates of xDS clients (PEM), so that their issuer cannot create a peer
     #[arg(long, env = "PORTOLAN_XDS_CLIENT_CA", value_name = "FILE", conflicts_with = "dev")]
     xds_client_ca: Option<PathBuf>,
-    /// Whether xDS clients must present a certificate
+    /// Whether xDS clients must present a certificate or, with --xds-token-audience, a token
     #[arg(long, env = "PORTOLAN_XDS_CLIENT_CERTS", value_enum, default_value_t = ClientCerts::Required)]
     xds_client_certs: ClientCerts,
+    #[command(flatten)]
+    xds: XdsOptions,
     /// An additional, plaintext listening address for xDS clients
     #[arg(long, env = "PORTOLAN_XDS_PLAINTEXT_ADDR", value_name = "ADDR")]
     xds_plaintext_addr: Option<SocketAddr>,
@@ -314,6 +316,7 @@ impl Serve {
             );
         }
         self.check_nodes()?;
+        self.xds.check(!of_files, !self.dev)?;
         if of_files && self.export == Export::Declared {
             return Err("--export declared requires --source kube, because exports are read from the API server".into());
         }
@@ -471,6 +474,7 @@ impl Serve {
         Options {
             modes: ModeDefaults::new(self.path_health.into(), self.capacity_estimate.into()),
             admin: self.admin.clone(),
+            xds: self.xds.clone(),
             cluster_domain: self.cluster_domain.clone(),
         }
     }

@@ -43,6 +43,8 @@ use crate::source::{self, Source, damped};
 use crate::tasks::{self, Tasks};
 use crate::topology_file::{TopologyFile, TopologyStatus};
 use crate::xds::server::XdsServer;
+use crate::xds_common::Settings;
+use crate::xds_common::place::NodeZones;
 
 /// The watched topology, certificate and source.
 pub(super) struct Inputs {
@@ -53,7 +55,8 @@ pub(super) struct Inputs {
     pub(super) source: Source,
     source_extension: source::Extension,
     /// Set if the source is Kubernetes: the controllers then run against the same API server.
-    kubernetes: Option<(KubeConfig, watch::Receiver<Arc<Notes>>)>,
+    pub(super) kubernetes: Option<(KubeConfig, watch::Receiver<Arc<Notes>>)>,
+    zones: Option<NodeZones>,
     _watchers: Vec<Box<dyn Send + Sync>>,
 }
 
@@ -80,7 +83,7 @@ impl Inputs {
         let trust_domain: Arc<str> = topology.borrow().name.as_str().into();
         credentials.check(&trust_domain, cluster)?;
         watchers.push(Box::new(tasks::spawn_file_reader("certificate watcher", credentials.clone().keep_current())));
-        let mut kubernetes = None;
+        let (mut kubernetes, mut zones) = (None, None);
         let mut source_extension = source::Extension::default();
         let source = match source {
             SourceFrom::Files(folder) => {
@@ -94,6 +97,7 @@ impl Inputs {
                 let running = KubeSource::start(&kube, topology.clone(), rng);
                 let source = running.source();
                 source_extension = running.extension();
+                zones = Some(running.zones.clone());
                 kubernetes = Some((kube, running.notes()));
                 watchers.push(Box::new(running));
                 source
@@ -108,6 +112,7 @@ impl Inputs {
             source: damped(source),
             source_extension,
             kubernetes,
+            zones,
             _watchers: watchers,
         })
     }
@@ -173,7 +178,8 @@ impl Pipeline {
         synced(source.services.clone(), &readiness);
         readiness.wait_for_publisher(&federation);
 
-        let xds = XdsServer::new(catalog.clone(), topology.clone(), cluster.clone());
+        let settings = Settings::new(options.xds.clone(), inputs.zones.clone());
+        let xds = XdsServer::with(catalog.clone(), topology.clone(), cluster.clone(), settings);
         xds.services().follow_source(options.cluster_domain.as_deref(), inputs.source_extension.details.clone());
         let feedback = feedback::Inputs {
             cluster: cluster.clone(),

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use portolan_federation::net::Listener;
-use portolan_federation::tls::{Credentials, Incoming, Refusals, Rule};
+use portolan_federation::tls::{ClientCertificates, Credentials, Incoming, Refusals, Rule};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -19,6 +19,7 @@ use crate::lrs::service::LoadReports;
 use crate::ports::{Http, Only};
 use crate::tasks;
 use crate::xds::port::Port;
+use crate::xds::port::tokens::Tokens;
 use crate::xds::{grpc_health, grpc_reflection};
 
 pub(super) async fn start(
@@ -31,7 +32,15 @@ pub(super) async fn start(
 ) -> Result<Vec<AbortOnDropHandle<()>>, StartError> {
     let Pipeline { cluster, inputs, catalog, xds, loads, readiness, .. } = pipeline;
     let refusals = Arc::new(Refusals::new("xds"));
-    let rule = match listeners.xds_tls {
+    let tokens = match (&xds.settings().options.token_audience, &inputs.kubernetes, listeners.xds_tls) {
+        (Some(audience), Some((kube, _)), Some(clients)) => {
+            Some(Tokens::start(kube.client.clone(), audience, inputs.trust_domain.clone(), clients, refusals.clone()))
+        }
+        _ => None,
+    };
+    // A token arrives after the handshake.
+    let handshake = if tokens.is_some() { Some(ClientCertificates::Optional) } else { listeners.xds_tls };
+    let rule = match handshake {
         Some(clients) => Rule::Clients { tls: credentials.server(clients)?, trust_domain: inputs.trust_domain.clone() },
         None => Rule::Plain,
     };
@@ -63,13 +72,13 @@ pub(super) async fn start(
     let load_reports = LoadReports::new(loads.clone(), known, counters, inputs.topology.clone(), cluster.clone());
     let xds_services = xds
         .port()
-        .with(load_reports.feeding(pipeline.feedback.feed.clone()).service())
+        .with(load_reports.with(xds.settings().clone()).feeding(pipeline.feedback.feed.clone()).service())
         .with(grpc_health::follow(readiness.clone()).await)
         .with(grpc_reflection::service()?)
         .with(grpc_reflection::old_service()?);
     let (admin_listener, admin_router) = access.serve(listeners.admin.0, &admin, credentials)?;
     let mut servers = vec![
-        serve_xds(&xds_services, listeners.xds.0, rule, refusals.clone(), shutdown),
+        serve_xds(&xds_services.with_tokens(tokens), listeners.xds.0, rule, refusals.clone(), shutdown),
         serve_http("admin server", admin_listener, admin_router, shutdown),
         serve_http("metrics server", listeners.metrics.0, admin::health_router(admin), shutdown),
     ];
