@@ -9,6 +9,7 @@ pub mod crd;
 pub mod events;
 pub mod lease;
 pub(crate) mod silent_replicas;
+pub(crate) mod tokens;
 
 pub use api::client;
 

@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
 use parking_lot::Mutex;
-use portolan_topology::estimate::{ClientKind, Sample};
+use portolan_topology::estimate::{ClientKind, Sample, Trust};
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::topology::Topology;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::demand::{DemandKey, Rates};
+use super::identity::{Claims, Identity};
 use super::store::{INTERVAL, Report};
 use crate::catalog::served::{NameScope, PortRef, Query};
 use crate::resources::class::ClientClass;
@@ -23,6 +25,10 @@ use crate::xds_common::subscribers::{ClientId, Subscribers};
 
 /// The most samples that wait for the next step.
 const MAX_WAITING: usize = 200_000;
+/// The most of them from one identity.
+const MAX_WAITING_OF_ONE: usize = MAX_WAITING / 2;
+/// How often an identity whose demand is bounded is logged.
+const LOG_EVERY: Duration = Duration::from_secs(60);
 /// A report that covers more than this says little about the present, and gives no sample.
 const MAX_SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// Rates are summed as whole thousandths, so that removing a client's rate leaves no remainder.
@@ -96,8 +102,18 @@ pub(crate) struct Feed {
 struct State {
     batches: HashMap<Query, Batch>,
     waiting: usize,
+    waiting_by_identity: HashMap<u64, usize>,
     /// The sum of each open stream's newest rate.
-    rates: HashMap<DemandKey, u128>,
+    rates: HashMap<Claim, u128>,
+    logged: Option<Instant>,
+}
+
+/// The demand of one identity.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Claim {
+    key: DemandKey,
+    identity: Arc<str>,
+    bounded: bool,
 }
 
 impl Feed {
@@ -116,12 +132,36 @@ impl Feed {
     pub(crate) fn take(&self) -> Vec<(Query, Batch)> {
         let mut state = self.state.lock();
         state.waiting = 0;
+        state.waiting_by_identity.clear();
         state.batches.drain().collect()
     }
 
     /// First attempts per second of this cluster's clients, according to the newest report of each.
     pub(crate) fn rates(&self) -> Rates {
-        self.state.lock().rates.iter().map(|(key, rate)| (key.clone(), *rate as f64 / PER_REQUEST)).collect()
+        let State { rates, logged, .. } = &mut *self.state.lock();
+        let mut claims: HashMap<&ServiceId, Claims<'_>> = HashMap::new();
+        for (Claim { key: (service, ..), identity, bounded }, rate) in &*rates {
+            claims.entry(service).or_default().add(identity, *bounded, *rate);
+        }
+        let excessive: HashMap<_, _> =
+            claims.into_iter().filter_map(|(service, claims)| Some((service, claims.excessive()?))).collect();
+        if !excessive.is_empty() && logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+            *logged = Some(Instant::now());
+            for (service, (identity, counted)) in &excessive {
+                tracing::warn!(
+                    %service, identity, counted,
+                    "one identity reports more requests than all others together, and only a fraction counts as \
+                     demand; if they are real, add it to --xds-trusted-reporters",
+                );
+            }
+        }
+        let mut sums: BTreeMap<&DemandKey, u128> = BTreeMap::new();
+        for (Claim { key, identity, .. }, rate) in &*rates {
+            let bound = excessive.get(&key.0).filter(|(name, _)| *name == &**identity);
+            *sums.entry(key).or_default() +=
+                bound.map_or(*rate, |(_, counted)| (*rate as f64 * counted).round() as u128);
+        }
+        sums.into_iter().map(|(key, rate)| (key.clone(), rate as f64 / PER_REQUEST)).collect()
     }
 
     /// How many reports were for a service that their client does not subscribe to.
@@ -129,7 +169,7 @@ impl Feed {
         self.unsubscribed.load(Ordering::Relaxed)
     }
 
-    pub(super) fn caller(self: &Arc<Self>, node: &Node) -> Caller {
+    pub(super) fn caller(self: &Arc<Self>, node: &Node, identity: Identity) -> Caller {
         let kind = match ClientClass::of(node) {
             ClientClass::Envoy => ClientKind::Envoy,
             ClientClass::Portolan => ClientKind::Portolan,
@@ -139,6 +179,7 @@ impl Feed {
             feed: self.clone(),
             number: self.next_caller.fetch_add(1, Ordering::Relaxed),
             kind,
+            identity,
             client: ClientId::of(node),
             is_gateway: node.metadata.as_ref().is_some_and(|metadata| metadata.fields.contains_key(GATEWAY)),
             version: 0,
@@ -154,11 +195,12 @@ pub(super) struct Caller {
     feed: Arc<Feed>,
     number: u64,
     kind: ClientKind,
+    identity: Identity,
     client: ClientId,
     is_gateway: bool,
     version: u64,
     subscriptions: BTreeMap<ServiceId, Vec<Subscription>>,
-    rates: Vec<(DemandKey, u128)>,
+    rates: Vec<(Claim, u128)>,
 }
 
 #[derive(Debug)]
@@ -180,6 +222,8 @@ impl Caller {
         };
         let rate = |calls: &Calls| {
             let key = (calls.name.service.clone(), source.zone.clone(), calls.name.scope);
+            let bounded = self.identity.trust(&calls.name.service) == Trust::Bounded;
+            let key = Claim { key, identity: self.identity.name.clone(), bounded };
             // A first report may cover only an instant.
             let seconds = calls.interval.max(INTERVAL / 2).as_secs_f64();
             (key, (PER_REQUEST * calls.first_attempts.saturating_add(calls.dropped) as f64 / seconds) as u128)
@@ -189,13 +233,16 @@ impl Caller {
         let state = &mut *self.feed.state.lock();
         state.replace_rates(&mut self.rates, rates);
         for calls in counted.into_iter().filter(|calls| calls.interval <= MAX_SAMPLE_INTERVAL) {
-            if calls.samples.is_empty() || state.waiting >= MAX_WAITING {
+            let own = state.waiting_by_identity.entry(self.identity.hash).or_default();
+            if calls.samples.is_empty() || state.waiting >= MAX_WAITING || *own >= MAX_WAITING_OF_ONE {
                 continue;
             }
+            *own += calls.samples.len();
             state.waiting += calls.samples.len();
             let batch = state.batches.entry(calls.name.query(source.clone())).or_default();
             for (destination, mut sample) in calls.samples {
                 (sample.caller, sample.kind) = (self.number, self.kind);
+                (sample.identity, sample.trust) = (self.identity.hash, self.identity.trust(&calls.name.service));
                 batch.push(destination, sample);
             }
         }
@@ -237,7 +284,7 @@ impl Drop for Caller {
 }
 
 impl State {
-    fn replace_rates(&mut self, held: &mut Vec<(DemandKey, u128)>, new: Vec<(DemandKey, u128)>) {
+    fn replace_rates(&mut self, held: &mut Vec<(Claim, u128)>, new: Vec<(Claim, u128)>) {
         for (key, rate) in &new {
             *self.rates.entry(key.clone()).or_default() += rate;
         }

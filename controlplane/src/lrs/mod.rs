@@ -4,6 +4,7 @@
 pub(crate) mod demand;
 pub(crate) mod evidence;
 pub(crate) mod feed;
+mod identity;
 pub mod known;
 pub mod service;
 pub mod store;

@@ -25,12 +25,16 @@ use tokio::time::timeout;
 use tonic::{Response, Status, Streaming};
 
 use super::feed::{Caller, Calls, Feed, UTILIZATION};
+use super::identity::Identity;
 use super::known::Known;
 use super::store::{INTERVAL, LoadKey, LoadStore, MetricSum, Report, Reporter};
 use crate::resources::name::ResourceName;
+use crate::xds_common::Settings;
+use crate::xds_common::budget::Account;
 use crate::xds_common::counters::Counters;
 use crate::xds_common::misuse::ANONYMOUS;
 use crate::xds_common::place::Place;
+use crate::xds_common::principal::Principal;
 
 /// A longer name of a metric is nonsense.
 const MAX_METRIC_NAME: usize = 200;
@@ -54,6 +58,7 @@ pub struct LoadReports {
     topology: watch::Receiver<Arc<Topology>>,
     cluster: ClusterName,
     feed: Option<Arc<Feed>>,
+    settings: Settings,
 }
 
 impl LoadReports {
@@ -67,7 +72,7 @@ impl LoadReports {
         topology: watch::Receiver<Arc<Topology>>,
         cluster: ClusterName,
     ) -> Self {
-        Self { store, known, counters, topology, cluster, feed: None }
+        Self { store, known, counters, topology, cluster, feed: None, settings: Settings::default() }
     }
 
     /// It as a gRPC service.
@@ -81,15 +86,20 @@ impl LoadReports {
         Self { feed: Some(feed), ..self }
     }
 
-    fn client(&self, node: &Node) -> Client {
-        let caller = self.feed.as_ref().map(|feed| feed.caller(node));
-        Client { place: Place::of(node), reporter: self.store.reporter(), caller }
+    pub(crate) fn with(self, settings: Settings) -> Self {
+        Self { settings, ..self }
+    }
+
+    fn client(&self, node: &Node, principal: &Principal, account: Account) -> Client {
+        let identity = Identity::of(principal, self.topology.borrow().name.as_str(), &self.settings.options);
+        let caller = self.feed.as_ref().map(|feed| feed.caller(node, identity));
+        Client { place: Place::of(node, principal), reporter: self.store.reporter_of(account), caller }
     }
 
     /// Takes a request. `None`: the client has sent none for a while, as gRPC does when it makes no calls.
     fn take(&self, client: &mut Client, request: Option<&LoadStatsRequest>) {
         let topology = self.topology.borrow().clone();
-        let Some(source) = client.place.locality(&topology, &self.cluster) else { return };
+        let Some(source) = client.place.locality(&topology, &self.cluster, &self.settings.zones) else { return };
         let mut calls = Vec::new();
         if let Some(request) = request {
             let reports = self.read(request, &source, &topology, &mut calls);
@@ -254,10 +264,11 @@ impl LoadReportingService for LoadReports {
         &self,
         request: tonic::Request<Streaming<LoadStatsRequest>>,
     ) -> Result<Response<Self::StreamLoadStatsStream>, Status> {
+        let (principal, account) = (Principal::of(request.extensions()), Account::of(request.extensions()));
         let requests = request.into_inner();
         let reports = self.clone();
         // One response, after the request that says who it is; from then on the stream only listens.
-        let begin = stream::once(async move { begin(reports, requests).await });
+        let begin = stream::once(async move { begin(reports, requests, &principal, account).await });
         let responses = begin.flat_map(|begun| match begun {
             Ok((reports, client, requests)) => {
                 let first = stream::once(std::future::ready(Ok(settings())));
@@ -286,11 +297,17 @@ type Begun = (LoadReports, Client, Streaming<LoadStatsRequest>);
 /// Waits for the first request, which says who the client is. It is empty but for an Envoy that reported on an earlier stream:
 /// that one tells at once what it has counted since, and forgets it. A stream that does not begin ends with a status, unless
 /// the client went by itself.
-async fn begin(reports: LoadReports, mut requests: Streaming<LoadStatsRequest>) -> Result<Begun, Option<Status>> {
+async fn begin(
+    reports: LoadReports,
+    mut requests: Streaming<LoadStatsRequest>,
+    principal: &Principal,
+    account: Account,
+) -> Result<Begun, Option<Status>> {
     let counters = &reports.counters;
     let first = timeout(ANONYMOUS, requests.message()).await.map_err(|_| Some(counters.refuse_silent()))?;
     let first = first?.ok_or(None)?;
-    let mut client = reports.client(first.node.as_ref().ok_or_else(|| Some(counters.refuse_nameless()))?);
+    let mut client =
+        reports.client(first.node.as_ref().ok_or_else(|| Some(counters.refuse_nameless()))?, principal, account);
     reports.take(&mut client, Some(&first));
     Ok((reports, client, requests))
 }
@@ -341,7 +358,7 @@ mod tests {
         };
         let cluster_stats = vec![of_service("made-up.shop"), of_service("another.shop")];
         let request = LoadStatsRequest { node: None, cluster_stats };
-        reports.take(&mut reports.client(&Node::default()), Some(&request));
+        reports.take(&mut reports.client(&Node::default(), &Principal::default(), Account::default()), Some(&request));
         assert_eq!((reports.store.dropped(), looks.load(Ordering::Relaxed)), (2, 1));
     }
 }

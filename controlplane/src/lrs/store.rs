@@ -4,9 +4,10 @@
 //! said over the time that they cover. A report that covers longer than [`INTERVAL`], since its client could not send any,
 //! counts as those that would have come.
 //! Bounded: what is silent for a window goes at the next look, and there are at most [`MAX_SERIES`] series with
-//! [`MAX_METRICS`] each. No stream can fill them alone.
+//! [`MAX_METRICS`] each. No stream can fill them alone, and each counts against the memory budget of the client that began it.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,6 +18,7 @@ use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use tokio::time::Instant;
 
 use super::window::{WINDOW, Window};
+use crate::xds_common::budget::{Account, Charge};
 
 /// How often clients report.
 pub const INTERVAL: Duration = Duration::from_secs(1);
@@ -29,6 +31,9 @@ const MAX_BY_ONE: usize = MAX_SERIES / 4;
 const ENDPOINTS_PART: usize = 2;
 /// How many metrics of servers a series keeps: servers name them.
 pub const MAX_METRICS: usize = 64;
+/// What a series and a metric cost, in bytes, without the name of the metric.
+const SERIES_BYTES: usize = 1024;
+const METRIC_BYTES: usize = 512;
 
 /// Whose traffic, to where.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -152,12 +157,13 @@ struct Series {
     /// The first second, since the store's origin, that a report covers.
     since: u64,
     counts: Window<Counts>,
-    metrics: BTreeMap<String, Window<MetricSum>>,
+    metrics: BTreeMap<String, (Window<MetricSum>, Charge)>,
     in_progress: u64,
     /// The last second with a report.
     last: u64,
     /// Counts for the client that began it; see [`Reporter::begun`].
     _begun: Arc<()>,
+    _charge: Charge,
 }
 
 /// Whole requests, but for the parts of a report that covers long.
@@ -221,7 +227,11 @@ impl LoadStore {
     /// A client's end of the store. What it has open counts until this goes.
     #[must_use]
     pub fn reporter(self: &Arc<Self>) -> Reporter {
-        Reporter { store: self.clone(), in_progress: BTreeMap::new(), begun: Arc::default() }
+        self.reporter_of(Account::default())
+    }
+
+    pub(super) fn reporter_of(self: &Arc<Self>, account: Account) -> Reporter {
+        Reporter { store: self.clone(), in_progress: BTreeMap::new(), begun: Arc::default(), account }
     }
 
     /// Whether there is a series of `key`.
@@ -229,20 +239,30 @@ impl LoadStore {
         self.series.lock().contains_key(key)
     }
 
-    /// Takes one report, for the `interval` that it covers, of the client that has `begun` so many series. Says whether there
-    /// was room for it.
-    fn add(&self, begun: &Arc<()>, key: &LoadKey, report: Report, interval: Duration) -> bool {
+    /// Takes one report, for the `interval` that it covers, and returns whether there was room for it.
+    fn add(
+        &self,
+        Reporter { begun, account, .. }: &Reporter,
+        key: &LoadKey,
+        report: Report,
+        interval: Duration,
+    ) -> bool {
         let mut series = self.series.lock();
         let now = self.now();
         let part = if key.endpoint.is_some() { ENDPOINTS_PART } else { 1 };
         let is_full = series.len() >= MAX_SERIES / part || Arc::strong_count(begun) > MAX_BY_ONE / part;
-        if is_full && !series.contains_key(key) {
-            self.drop_one();
-            return false;
-        }
+        let one = match series.entry(key.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let Some(charge) = account.charge_spare(SERIES_BYTES).filter(|_| !is_full) else {
+                    self.drop_one();
+                    return false;
+                };
+                new.insert(Series::new(now, begun.clone(), charge))
+            }
+        };
         self.reports.fetch_add(1, Ordering::Relaxed);
-        let one = series.entry(key.clone()).or_insert_with(|| Series::new(now, begun.clone()));
-        if one.add(now, report, interval) > 0 {
+        if one.add(now, report, interval, account) > 0 {
             self.drop_one();
         }
         true
@@ -263,6 +283,7 @@ pub struct Reporter {
     in_progress: BTreeMap<LoadKey, u64>,
     /// Each series that it began holds a copy for as long as it is kept: the count of copies is that of its series, and this.
     begun: Arc<()>,
+    account: Account,
 }
 
 impl Reporter {
@@ -272,7 +293,7 @@ impl Reporter {
         let mut open: BTreeMap<LoadKey, u64> = BTreeMap::new();
         for (key, report, interval) in reports {
             let in_progress = report.in_progress;
-            if self.store.add(&self.begun, &key, report, interval) && in_progress > 0 {
+            if self.store.add(self, &key, report, interval) && in_progress > 0 {
                 // Several clusters of a client may be one service: two of its ports, say.
                 let sum = open.entry(key).or_default();
                 *sum = sum.saturating_add(in_progress);
@@ -305,13 +326,13 @@ impl Drop for Reporter {
 }
 
 impl Series {
-    fn new(now: u64, begun: Arc<()>) -> Self {
+    fn new(now: u64, begun: Arc<()>, charge: Charge) -> Self {
         let (counts, metrics) = (Window::default(), BTreeMap::new());
-        Self { since: now, counts, metrics, in_progress: 0, last: now, _begun: begun }
+        Self { since: now, counts, metrics, in_progress: 0, last: now, _begun: begun, _charge: charge }
     }
 
     /// Adds a report. Says how many of its metrics were left out, because there are too many.
-    fn add(&mut self, now: u64, report: Report, interval: Duration) -> usize {
+    fn add(&mut self, now: u64, report: Report, interval: Duration, account: &Account) -> usize {
         // A client that could not report for minutes tells of them at once. Each part counts where its report would have.
         let reports = interval.div_duration_f64(INTERVAL).round().max(1.0);
         let part = Counts::of(&report, reports);
@@ -325,13 +346,23 @@ impl Series {
         let mut left_out = 0;
         for (name, sum) in report.metrics {
             if self.metrics.len() >= MAX_METRICS && !self.metrics.contains_key(&name) {
-                self.metrics.retain(|_, window| window.recent(now).any(|sum| sum.requests > 0));
+                self.metrics.retain(|_, (window, _)| window.recent(now).any(|sum| sum.requests > 0));
                 if self.metrics.len() >= MAX_METRICS {
                     left_out += 1;
                     continue;
                 }
             }
-            self.metrics.entry(name).or_default().at(now).add(sum);
+            let (window, _) = match self.metrics.entry(name) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    let Some(charge) = account.charge_spare(METRIC_BYTES + new.key().len()) else {
+                        left_out += 1;
+                        continue;
+                    };
+                    new.insert((Window::default(), charge))
+                }
+            };
+            window.at(now).add(sum);
         }
         left_out
     }
@@ -351,7 +382,7 @@ impl Series {
             in_progress: self.in_progress,
             metrics: BTreeMap::new(),
         };
-        for (name, window) in &self.metrics {
+        for (name, (window, _)) in &self.metrics {
             let mut sum = MetricSum::default();
             window.recent(now).for_each(|told| sum.add(told));
             if sum.requests > 0 {

@@ -16,6 +16,7 @@ use super::protocol::Standing;
 use super::protocol::holding::SyncState;
 use crate::resources::class::{ClientClass, version_of};
 use crate::resources::{Kind, Version};
+use crate::xds_common::principal::Principal;
 
 /// How much is kept of each thing that a client says of itself, in bytes: more than any pod is called.
 const LONGEST_WORD: usize = 500;
@@ -27,8 +28,15 @@ const LOG_EVERY: Duration = Duration::from_secs(60);
 pub struct Peer {
     /// Its address.
     pub address: Option<String>,
-    /// The identity in its certificate.
+    /// The identity of its certificate or token.
     pub identity: Option<String>,
+}
+
+impl Peer {
+    pub(super) fn of(principal: &Principal) -> Self {
+        let (address, identity) = (principal.address.as_ref(), principal.identity.as_ref());
+        Self { address: address.map(ToString::to_string), identity: identity.map(ToString::to_string) }
+    }
 }
 
 /// One client's stream, at one moment.
@@ -47,7 +55,7 @@ pub struct ClientState {
     pub version: String,
     /// Its address.
     pub address: Option<String>,
-    /// The identity in its certificate.
+    /// The identity of its certificate or token.
     pub identity: Option<String>,
     /// Where it is taken to be.
     pub locality: Locality,

@@ -19,6 +19,7 @@ use envoy_types::pb::envoy::r#type::matcher::v3::{NodeMatcher, StringMatcher};
 use envoy_types::pb::google::protobuf::{Any, Timestamp as ProtoTimestamp};
 use futures::{Stream, StreamExt};
 use jiff::{SignedDuration, Timestamp};
+use portolan_federation::identity::SpiffeId;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -26,6 +27,8 @@ use super::clients::{ClientState, SubscriptionState};
 use super::protocol::holding::{Holding, SyncState};
 use super::server::XdsServer;
 use crate::resources::{Encoded, Kind};
+use crate::xds_common::options::StatusScope;
+use crate::xds_common::principal::{Principal, namespace_of};
 
 /// How many bytes of contents go into an answer. Tools take 4 MB in one message, and all else needs room in it, too.
 const CONTENTS: usize = 2 << 20;
@@ -49,10 +52,32 @@ impl ClientStatus {
         ClientStatusDiscoveryServiceServer::new(self)
     }
 
-    fn answer(&self, request: &ClientStatusRequest) -> Result<ClientStatusResponse, Status> {
+    /// The clients that `caller` may see. An identity without a namespace sees only itself.
+    fn visible(&self, caller: &Principal) -> Result<Vec<ClientState>, Status> {
+        let shared = &self.server.shared;
+        if shared.settings.options.client_status == StatusScope::All {
+            return Ok(shared.clients.snapshot());
+        }
+        let caller = caller.identity.as_ref().ok_or_else(|| {
+            Status::permission_denied(
+                "client status is limited to the caller's namespace: present a token or a certificate with a SPIFFE ID",
+            )
+        })?;
+        let topology = shared.topology.borrow().clone();
+        let (domain, mut clients) = (topology.name.as_str(), shared.clients.snapshot());
+        if caller.cluster(domain).is_none_or(|cluster| topology.cluster(&cluster).is_none()) {
+            let namespace = namespace_of(caller, domain);
+            let is_visible =
+                |id: SpiffeId| id == *caller || (namespace.is_some() && namespace_of(&id, domain) == namespace);
+            clients.retain(|client| client.identity.as_ref().is_some_and(|id| id.parse().is_ok_and(is_visible)));
+        }
+        Ok(clients)
+    }
+
+    fn answer(&self, request: &ClientStatusRequest, caller: &Principal) -> Result<ClientStatusResponse, Status> {
         let wanted: Vec<Wanted<'_>> = request.node_matchers.iter().map(Wanted::of).collect::<Result<_, _>>()?;
         let (mut room, now) = (CONTENTS, Moment::now());
-        let clients = self.server.clients().snapshot().into_iter();
+        let clients = self.visible(caller)?.into_iter();
         let clients =
             clients.filter(|client| wanted.is_empty() || wanted.iter().any(|wanted| wanted.has(&client.node)));
         let config = clients.map(|client| {
@@ -225,8 +250,8 @@ impl ClientStatusDiscoveryService for ClientStatus {
         &self,
         requests: Request<Streaming<ClientStatusRequest>>,
     ) -> Result<Response<Self::StreamClientStatusStream>, Status> {
-        let this = self.clone();
-        let answers = requests.into_inner().map(move |request| this.answer(&request?));
+        let (this, caller) = (self.clone(), Principal::of(requests.extensions()));
+        let answers = requests.into_inner().map(move |request| this.answer(&request?, &caller));
         Ok(Response::new(answers.boxed()))
     }
 
@@ -234,7 +259,7 @@ impl ClientStatusDiscoveryService for ClientStatus {
         &self,
         request: Request<ClientStatusRequest>,
     ) -> Result<Response<ClientStatusResponse>, Status> {
-        self.answer(request.get_ref()).map(Response::new)
+        self.answer(request.get_ref(), &Principal::of(request.extensions())).map(Response::new)
     }
 }
 

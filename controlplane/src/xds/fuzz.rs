@@ -27,7 +27,9 @@ use crate::lrs::known::IsKnown;
 use crate::lrs::service::LoadReports;
 use crate::lrs::store::LoadStore;
 use crate::resources::{Encoded, Kind, Lookup};
+use crate::xds_common::Settings;
 use crate::xds_common::place::Place;
+use crate::xds_common::principal::Principal;
 
 /// The control plane's cluster, the only one that there is.
 const CLUSTER: &str = "use1-a";
@@ -97,8 +99,10 @@ fn report(content: &[u8]) {
 /// Takes a client for what its node says that it is, as a stream does.
 fn introduce(node: &Node) {
     let own = CLUSTER.parse().expect("it is a name");
-    let locality = Place::of(node).locality(&TOPOLOGY, &own).expect("it is somewhere");
-    Membership::of(node, &Identity::new(node, Peer::default(), locality));
+    let principal = Principal::default();
+    let locality =
+        Place::of(node, &principal).locality(&TOPOLOGY, &own, &Settings::default().zones).expect("it is somewhere");
+    Membership::of(node, &Identity::new(node, Peer::default(), locality), &principal, TOPOLOGY.name.as_str());
 }
 
 /// What only the variant knows.

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
-use envoy_types::pb::google::protobuf::value::Kind as ValueKind;
 
-use super::clients::{Identity, Peer};
+use super::clients::Identity;
 use super::inbox::Inbox;
 use crate::gateway::objects::ObjectName;
 use crate::resources::gateway::GatewayResources;
 use crate::resources::gateway::book::{GatewayBook, GatewayWatch, GatewayWatcher};
 use crate::resources::{Kind, Lookup};
 pub(crate) use crate::xds_common::GATEWAY;
+use crate::xds_common::metadata;
+use crate::xds_common::principal::Principal;
 
 /// What a client says of its gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,16 +24,15 @@ pub(super) struct Membership {
 
 impl Membership {
     /// Of a node, which is taken for `identity`. `None`: it belongs to no gateway.
-    pub(super) fn of(node: &Node, identity: &Identity) -> Option<Self> {
-        let value = node.metadata.as_ref()?.fields.get(GATEWAY)?.kind.as_ref()?;
-        let ValueKind::StringValue(text) = value else { return None };
-        let gateway: ObjectName = text.parse().ok()?;
+    pub(super) fn of(node: &Node, identity: &Identity, principal: &Principal, trust_domain: &str) -> Option<Self> {
+        let gateway: ObjectName = metadata(node, GATEWAY)?.parse().ok()?;
         let peer = &identity.peer;
-        let keys = may_have_keys(&gateway, peer);
+        let keys = may_have_keys(&gateway, principal, trust_domain);
         if !keys {
             tracing::warn!(
                 node = identity.node, %gateway, identity = peer.identity.as_deref(), address = peer.address.as_deref(),
-                "withholding private keys from this client: its certificate must name the gateway or its namespace",
+                "withholding private keys from this client: its identity must be in the trust domain `{trust_domain}`, \
+                 and name the gateway or its namespace",
             );
         }
         Some(Self { gateway, keys })
@@ -48,18 +48,16 @@ impl Membership {
 
 /// Whoever has a certificate of the federation may ask for routes and endpoints; private keys are for the gateway's own
 /// Envoys: `…/gateway/NAMESPACE/NAME`, a workload of the namespace (`…/ns/NAMESPACE/…`), or the certificate of a trial.
-/// Without a certificate, whoever is on this machine.
-fn may_have_keys(gateway: &ObjectName, peer: &Peer) -> bool {
-    let Some(identity) = &peer.identity else {
-        let address = peer.address.as_ref().and_then(|address| address.parse::<std::net::SocketAddr>().ok());
-        return address.is_some_and(|address| address.ip().to_canonical().is_loopback());
+/// The identity must be in `trust_domain`. Without one, whoever is on this machine.
+fn may_have_keys(gateway: &ObjectName, principal: &Principal, trust_domain: &str) -> bool {
+    let Some(identity) = &principal.identity else {
+        return principal.address.is_some_and(|address| address.ip().to_canonical().is_loopback());
     };
-    let path = identity.strip_prefix("spiffe://").and_then(|rest| rest.split_once('/')).map(|(_, path)| path);
-    path.is_some_and(|path| {
-        path == "client/dev"
-            || path == format!("gateway/{gateway}")
-            || path.starts_with(&format!("ns/{}/", gateway.namespace))
-    })
+    let path = identity.path();
+    identity.trust_domain() == trust_domain
+        && (path == "/client/dev"
+            || path == format!("/gateway/{gateway}")
+            || path.starts_with(&format!("/ns/{}/", gateway.namespace)))
 }
 
 /// A client's part in its gateway, for as long as its stream lives.
@@ -100,11 +98,12 @@ mod tests {
     fn keys_are_for_the_gateways_own_envoys() {
         let gateway = "shop/edge".parse().unwrap();
         let of = |identity: Option<&str>, address: &str| {
-            let peer = Peer { address: Some(address.to_owned()), identity: identity.map(str::to_owned) };
-            may_have_keys(&gateway, &peer)
+            let (address, identity) = (address.parse().ok(), identity.map(|it| it.parse().unwrap()));
+            may_have_keys(&gateway, &Principal { address, identity, ..Principal::default() }, "test")
         };
         for identity in ["gateway/shop/edge", "ns/shop/sa/envoy", "client/dev"] {
             assert!(of(Some(&format!("spiffe://test/{identity}")), "10.0.0.1:1"), "{identity}");
+            assert!(!of(Some(&format!("spiffe://other/{identity}")), "127.0.0.1:1"), "{identity}");
         }
         for identity in ["gateway/shop/edge2", "gateway/other/edge", "ns/shopping/sa/envoy", "client/x", "cluster/a"] {
             assert!(!of(Some(&format!("spiffe://test/{identity}")), "127.0.0.1:1"), "{identity}");

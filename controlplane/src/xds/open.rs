@@ -13,13 +13,15 @@ use super::counters::count;
 use super::protocol::holding::Holding;
 use super::server::Shared;
 use crate::resources::Kind;
+use crate::slots::changed;
+use crate::xds_common::place::NodeZones;
 
 /// How often clients that do not read are looked for.
 const CHECK: Duration = Duration::from_secs(5);
 
 /// What all streams have in common.
 pub(super) trait OpenStream: Send + Sync {
-    /// The topology is another.
+    /// The topology or the zone of a Node has changed.
     fn topology_moved(&self);
     /// Who its client is and how it stands; `None` before that is known, and once it was cut off.
     fn shown(&self, now: Instant) -> Option<ClientState>;
@@ -30,15 +32,12 @@ pub(super) trait OpenStream: Send + Sync {
 }
 
 /// Tells the open streams of each new topology, and cuts off clients that do not read, as long as the server is there.
-pub(super) async fn tend(server: Weak<Shared>, mut topology: watch::Receiver<Arc<Topology>>) {
+pub(super) async fn tend(server: Weak<Shared>, mut topology: watch::Receiver<Arc<Topology>>, mut zones: NodeZones) {
     let mut checks = tokio::time::interval(CHECK);
-    let mut topology_lives = true;
     loop {
         let moved = tokio::select! {
-            changed = topology.changed(), if topology_lives => {
-                topology_lives = changed.is_ok();
-                topology_lives
-            }
+            () = changed(&mut topology) => true,
+            () = changed(&mut zones) => true,
             _ = checks.tick() => false,
         };
         let Some(server) = server.upgrade() else { return };

@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use portolan_federation::tls::PeerIdentity;
 use portolan_topology::names::ClusterName;
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
@@ -12,11 +11,10 @@ use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::metadata::MetadataValue;
 use tonic::server::NamedService;
-use tonic::transport::server::TcpConnectInfo;
-use tonic::{Extensions, Status, Streaming};
+use tonic::{Status, Streaming};
 
 use super::body::Responses;
-use super::clients::{ClientsRegistry, Peer};
+use super::clients::ClientsRegistry;
 use super::counters::{Counters, Counts};
 use super::csds::ClientStatus;
 use super::delta::Delta;
@@ -31,6 +29,8 @@ use crate::resources::Kind;
 use crate::resources::cache::ResourceCache;
 use crate::resources::gateway::book::GatewayBook;
 use crate::tasks;
+use crate::xds_common::Settings;
+use crate::xds_common::budget::Budgets;
 use crate::xds_common::subscribers::Subscribers;
 
 /// The header that says how messages are compressed.
@@ -39,7 +39,7 @@ const ENCODING: &str = "grpc-encoding";
 /// The xDS server of one control plane. Clones are the same server.
 #[derive(Clone)]
 pub struct XdsServer {
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
 }
 
 pub(super) struct Shared {
@@ -50,6 +50,8 @@ pub(super) struct Shared {
     pub(super) clients: Arc<ClientsRegistry>,
     pub(super) subscribers: Arc<Subscribers>,
     pub(super) counters: Arc<Counters>,
+    pub(super) settings: Settings,
+    budgets: Arc<Budgets>,
 }
 
 impl std::fmt::Debug for XdsServer {
@@ -63,6 +65,16 @@ impl XdsServer {
     /// It tends its streams in a task of the runtime that it is made in.
     #[must_use]
     pub fn new(catalog: Arc<dyn Catalog>, topology: watch::Receiver<Arc<Topology>>, cluster: ClusterName) -> Self {
+        Self::with(catalog, topology, cluster, Settings::default())
+    }
+
+    pub(crate) fn with(
+        catalog: Arc<dyn Catalog>,
+        topology: watch::Receiver<Arc<Topology>>,
+        cluster: ClusterName,
+        settings: Settings,
+    ) -> Self {
+        let zones = settings.zones.clone();
         let shared = Shared {
             topology: topology.clone(),
             cluster,
@@ -71,19 +83,25 @@ impl XdsServer {
             clients: Arc::default(),
             subscribers: Arc::default(),
             counters: Arc::default(),
+            budgets: Arc::new(Budgets::new(settings.options.client_memory)),
+            settings,
         };
         let shared = Arc::new(shared);
-        tasks::spawn("xDS stream maintenance", open::tend(Arc::downgrade(&shared), topology)).detach();
+        tasks::spawn("xDS stream maintenance", open::tend(Arc::downgrade(&shared), topology, zones)).detach();
         Self { shared }
     }
 
     /// A port with its services: aggregated discovery, endpoints alone, and client status.
     #[must_use]
     pub fn port(&self) -> Port {
-        Port::new(self.shared.counters.clone())
+        Port::with_budgets(self.shared.counters.clone(), self.shared.budgets.clone())
             .with(Aggregated(self.shared.clone()))
             .with(Endpoints(self.shared.clone()))
             .with(ClientStatus::new(self.clone()).service())
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.shared.settings
     }
 
     /// Who is connected.
@@ -132,16 +150,6 @@ impl XdsServer {
     pub fn encodes(&self) -> u64 {
         self.shared.cache.encodes() + self.shared.gateways.encodes()
     }
-}
-
-/// Who is at the other end, from what the listener left with the request.
-fn peer(extensions: &Extensions) -> Peer {
-    if let Some(peer) = extensions.get::<Arc<PeerIdentity>>() {
-        let identity = peer.spiffe.as_ref().map(ToString::to_string);
-        return Peer { address: Some(peer.remote.to_string()), identity };
-    }
-    let address = extensions.get::<TcpConnectInfo>().and_then(TcpConnectInfo::remote_addr);
-    Peer { address: address.map(|address| address.to_string()), identity: None }
 }
 
 /// The aggregated discovery service: all types on one stream.
@@ -215,7 +223,7 @@ fn answer<V: Wire>(shared: &Arc<Shared>, only: Option<Kind>, request: http::Requ
         return refuse(shared, status);
     }
     let requests = Streaming::new_request(Requests::<V>::default(), body, None, None);
-    let stream = ClientStream::<V>::new(shared.clone(), requests, peer(&head.extensions), only);
+    let stream = ClientStream::<V>::new(shared.clone(), requests, &head.extensions, only);
     let mut response = http::Response::new(Body::new(Responses::new(stream)));
     response.headers_mut().insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static("application/grpc"));
     Box::pin(std::future::ready(Ok(response)))

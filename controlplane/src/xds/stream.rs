@@ -3,6 +3,7 @@
 //! It runs inside the transport's own task: there is no task and no channel of its own. The transport asks for a
 //! response when it has room for one; until then changes lie in the [`Inbox`], one latest-wins slot per resource.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -13,7 +14,7 @@ use std::vec;
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
-use tonic::{Status, Streaming};
+use tonic::{Extensions, Status, Streaming};
 use tracing::{debug, warn};
 
 use super::clients::{ClientState, Identity, Peer, Registered, Standings};
@@ -28,14 +29,18 @@ use super::wire::Wire;
 use crate::resources::cache::{Wanted, Watch, Watcher};
 use crate::resources::gateway::is_own;
 use crate::resources::{Kind, Lookup};
+use crate::xds_common::budget::{Account, Charge};
 use crate::xds_common::misuse::ANONYMOUS;
 use crate::xds_common::place::Place;
+use crate::xds_common::principal::Principal;
 use crate::xds_common::subscribers::{ClientId, Subscribed};
 
 /// Changes that come within this time of the last response wait for its end, and go together.
 const BATCH: Duration = Duration::from_millis(20);
 /// A client that takes nothing for so long is cut off.
 pub(super) const STALL: Duration = Duration::from_secs(60);
+/// What a subscribed name costs, in bytes, besides two copies of its text.
+const NAME_BYTES: usize = 512;
 
 /// How a stream ends.
 #[derive(Debug)]
@@ -50,7 +55,8 @@ enum End {
 pub(super) struct ClientStream<V: Wire> {
     shared: Arc<Shared>,
     requests: Streaming<V::Message>,
-    peer: Peer,
+    principal: Arc<Principal>,
+    account: Account,
     /// The one type that it serves, if it does not serve all.
     only: Option<Kind>,
     phase: Phase<V>,
@@ -70,6 +76,8 @@ struct Session<V: Wire> {
     state: Mutex<Option<State<V>>>,
 }
 
+type Watched = (Watch, Option<Subscribed>);
+
 struct State<V: Wire> {
     shared: Arc<Shared>,
     registered: Registered,
@@ -84,7 +92,13 @@ struct State<V: Wire> {
     protocol: Protocol<V>,
     /// The gateway whose Envoy it is.
     membership: Option<Joined>,
-    watches: HashMap<(Kind, Arc<str>), (Watch, Option<Subscribed>)>,
+    /// When the client's certificate or token expires.
+    expires: Option<Instant>,
+    /// Every name that it follows.
+    watches: HashMap<(Kind, Arc<str>), Option<Watched>>,
+    /// What those cost, and how much of that is charged.
+    name_bytes: usize,
+    charge: Charge,
     /// Responses of one flush that the transport has not taken. Nothing newer is flushed before they went.
     waiting: vec::IntoIter<Response>,
     flush_at: Option<Instant>,
@@ -93,8 +107,20 @@ struct State<V: Wire> {
 }
 
 impl<V: Wire> ClientStream<V> {
-    pub(super) fn new(shared: Arc<Shared>, requests: Streaming<V::Message>, peer: Peer, only: Option<Kind>) -> Self {
-        Self { shared, requests, peer, only, phase: Phase::Unknown(None) }
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        requests: Streaming<V::Message>,
+        peer: &Extensions,
+        only: Option<Kind>,
+    ) -> Self {
+        Self {
+            shared,
+            requests,
+            principal: Principal::of(peer),
+            account: Account::of(peer),
+            only,
+            phase: Phase::Unknown(None),
+        }
     }
 
     /// Whether another response of the same flush is ready.
@@ -114,17 +140,18 @@ impl<V: Wire> ClientStream<V> {
             return Poll::Ready(Err(End::Status(counters.refuse_silent())));
         };
         let node = V::node(&first).ok_or_else(|| End::Status(counters.refuse_nameless()))?;
-        let place = Place::of(node);
-        let locality = place.locality(&shared.topology.borrow(), &shared.cluster).ok_or_else(|| {
+        let (place, topology) = (Place::of(node, &self.principal), shared.topology.borrow().clone());
+        let locality = place.locality(&topology, &shared.cluster, &shared.settings.zones).ok_or_else(|| {
             let own = &shared.cluster;
             let why = format!("this control plane's cluster `{own}` is not in the topology");
             End::Status(counters.refuse(Status::unavailable(why)))
         })?;
         count(&counters.streams);
-        let identity = Identity::new(node, std::mem::take(&mut self.peer), locality);
+        let identity = Identity::new(node, Peer::of(&self.principal), locality);
         let inbox = Arc::new(Inbox::default());
         let mut protocol = Protocol::default();
-        let membership = Membership::of(node, &identity).map(|membership| membership.join(&shared.gateways, &inbox));
+        let membership = Membership::of(node, &identity, &self.principal, topology.name.as_str());
+        let membership = membership.map(|membership| membership.join(&shared.gateways, &inbox));
         if membership.is_none() {
             for kind in Kind::ALL.into_iter().filter(|kind| kind.is_complete()) {
                 // Only what a gateway routes to would be an answer to a wildcard.
@@ -146,7 +173,10 @@ impl<V: Wire> ClientStream<V> {
             inbox,
             protocol,
             membership,
+            expires: self.principal.expires,
             watches: HashMap::new(),
+            name_bytes: 0,
+            charge: self.account.charge(0),
             waiting: vec::IntoIter::default(),
             flush_at: None,
             last_flush: None,
@@ -175,6 +205,10 @@ impl<V: Wire> ClientStream<V> {
         };
         state.poll(&mut self.requests, cx)
     }
+}
+
+fn name_bytes(name: &str) -> usize {
+    NAME_BYTES + 2 * name.len()
 }
 
 /// The next request. A frame that is none ends the stream with the transport's status.
@@ -241,6 +275,12 @@ impl<V: Wire> State<V> {
     fn poll(&mut self, requests: &mut Streaming<V::Message>, cx: &mut Context<'_>) -> Poll<Result<Response, End>> {
         loop {
             if let Some(response) = self.waiting.next() {
+                let has_keys = response.kind == Kind::Sds && !response.resources.is_empty();
+                if has_keys && self.expires.is_some_and(|expires| expires <= Instant::now()) {
+                    let why = "private keys are withheld: the client's certificate or token has expired; reconnect with a new one";
+                    warn!(node = self.identity.node, identity = self.identity.peer.identity, "{why}");
+                    return Poll::Ready(Err(End::Status(self.shared.counters.refuse(Status::unauthenticated(why)))));
+                }
                 if self.waiting.len() == 0 {
                     // An idle stream keeps no room for responses.
                     self.waiting = vec::IntoIter::default();
@@ -291,6 +331,10 @@ impl<V: Wire> State<V> {
             Meaning::Stale => count(&counters.stale_requests),
             Meaning::Nack => count(&counters.nacks),
         }
+        // Before the names are watched, which would build their resources.
+        let cost = |names: &[Arc<str>]| names.iter().map(|name| name_bytes(name)).sum::<usize>();
+        let bytes = (self.name_bytes + cost(&changes.added)).saturating_sub(cost(&changes.removed));
+        self.charge.set(bytes).map_err(|status| End::Status(counters.refuse(status)))?;
         self.follow(kind, changes);
         if kind == Kind::Cds || (kind == Kind::Eds && meaning == Meaning::Subscription) {
             // The endpoints that an Envoy asks for say which clusters it has from an earlier stream. Those count until its
@@ -308,10 +352,16 @@ impl<V: Wire> State<V> {
 
     fn follow(&mut self, kind: Kind, changes: Changes) {
         for name in changes.removed {
-            self.watches.remove(&(kind, name));
+            if let Some(((_, name), _)) = self.watches.remove_entry(&(kind, name)) {
+                self.name_bytes -= name_bytes(&name);
+            }
         }
         for name in changes.added {
             self.inbox.forget(kind, &name);
+            if let Entry::Vacant(new) = self.watches.entry((kind, name.clone())) {
+                new.insert(None);
+                self.name_bytes += name_bytes(&name);
+            }
             if kind == Kind::Sds || (self.membership.is_some() && is_own(kind, &name)) {
                 let lookup = self.membership.as_ref().map_or(Lookup::Absent(None), |joined| joined.lookup(kind, &name));
                 self.protocol.update(kind, &name, lookup);
@@ -322,7 +372,7 @@ impl<V: Wire> State<V> {
             self.protocol.update(kind, &name, lookup);
             if let Some(watch) = watch {
                 let subscribed = (kind == Kind::Eds).then(|| self.shared.subscribers.add(self.client, name.clone()));
-                self.watches.insert((kind, name), (watch, subscribed));
+                self.watches.insert((kind, name), Some((watch, subscribed)));
             }
         }
     }
@@ -353,10 +403,11 @@ impl<V: Wire> State<V> {
     fn hear(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
         let Heard { news, moved, gateway } = self.inbox.take(cx.waker());
         if moved {
-            let locality = self.place.locality(&self.shared.topology.borrow(), &self.shared.cluster);
+            let Shared { topology, cluster, settings, .. } = &*self.shared;
+            let locality = self.place.locality(&topology.borrow(), cluster, &settings.zones);
             if locality.as_ref() != Some(&self.identity.locality) {
                 return Err(End::Status(Status::unavailable(
-                    "a topology update changed this client's locality; reconnect",
+                    "a topology or Node update changed this client's locality; reconnect",
                 )));
             }
         }

@@ -32,7 +32,8 @@ macro_rules! counters {
 counters! {
     /// Streams that gave their node.
     streams,
-    /// Streams refused, load reports' too: no node, or none for a minute, too many names, no place in the topology; compressed
+    /// Streams refused, load reports' too: no node, or none for a minute, too many names, no place in the topology, no
+    /// valid token, an exceeded memory budget; compressed
     /// requests, polls, and methods that there are not.
     refused_streams,
     /// Requests taken.

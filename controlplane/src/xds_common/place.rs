@@ -1,26 +1,46 @@
-//! Where a client is: what its node says, as far as the topology bears it out.
+//! Where a client is: what its node says, or the zone of its Kubernetes Node, as far as the topology confirms it.
+
+use std::collections::HashMap;
+use std::sync::Arc;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
 use portolan_topology::names::{ClusterName, Locality, ZoneName};
 use portolan_topology::topology::Topology;
+use tokio::sync::watch;
 
-/// What a node says of its place. Names that are none are as good as not said.
+use super::principal::Principal;
+use super::{KUBERNETES_NODE, metadata};
+
+/// The zone of each Kubernetes Node of this cluster.
+pub(crate) type NodeZones = watch::Receiver<Arc<HashMap<String, ZoneName>>>;
+
+/// The longest name of a Kubernetes Node.
+const MAX_NODE_NAME: usize = 253;
+
+/// What a client says about its locality. Invalid names count as absent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Place {
     cluster: Option<ClusterName>,
     zone: Option<ZoneName>,
+    kubernetes_node: Option<Box<str>>,
 }
 
 impl Place {
-    pub(crate) fn of(node: &Node) -> Self {
+    pub(crate) fn of(node: &Node, principal: &Principal) -> Self {
         let zone = node.locality.as_ref().and_then(|locality| locality.zone.parse().ok());
-        Self { cluster: node.cluster.parse().ok(), zone }
+        let kubernetes_node = principal.node.as_deref().or_else(|| metadata(node, KUBERNETES_NODE));
+        let kubernetes_node = kubernetes_node.filter(|name| name.len() <= MAX_NODE_NAME).map(Box::from);
+        Self { cluster: node.cluster.parse().ok(), zone, kubernetes_node }
     }
 
-    /// The place in `topology`: in the named cluster if that stands there, else in `own`. A zone that the cluster does not
-    /// span falls away. `None`: the topology has not even `own`.
-    pub(crate) fn locality(&self, topology: &Topology, own: &ClusterName) -> Option<Locality> {
+    /// The locality in the named cluster if `topology` has it, else in `own`. Without a zone of that cluster, a client in
+    /// `own` gets the zone of its Kubernetes Node. `None`: `own` is not in the topology.
+    pub(crate) fn locality(&self, topology: &Topology, own: &ClusterName, zones: &NodeZones) -> Option<Locality> {
         let cluster = self.cluster.as_ref().filter(|cluster| topology.cluster(cluster).is_some()).unwrap_or(own);
-        topology.locality(cluster, self.zone.as_ref())
+        let given = topology.locality(cluster, self.zone.as_ref())?;
+        match &self.kubernetes_node {
+            Some(name) if given.zone.is_none() && cluster == own => topology.locality(own, zones.borrow().get(&**name)),
+            _ => Some(given),
+        }
     }
 }

@@ -28,6 +28,7 @@ mod server;
 mod source;
 mod subscriber;
 mod suite;
+mod tokens;
 mod tools;
 mod whole;
 
@@ -74,6 +75,7 @@ fn checks() -> Vec<suite::Check> {
         rolling::checks(),
         nodes::checks(),
         access::checks(),
+        tokens::checks(),
         chart::checks(),
         join::checks(),
     ];

@@ -14,35 +14,45 @@ use hyper::body::{Body as HttpBody, Frame};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::messages::{BadMessage, Messages};
+use super::messages::Messages;
 use super::{Answer, Port};
 use crate::xds::counters::{Counters, count};
+use crate::xds_common::budget::{Account, Charge};
 
-/// Hands a request to its service, and gives what carries the answer back.
+/// What an open call costs besides its headers and messages, in bytes.
+const CALL_BYTES: usize = 4 << 10;
+
+/// Hands a request to its service. The future sends the answer, and returns its status code.
 pub(super) fn begin(
     port: &Port,
     request: Request<RecvStream>,
     respond: SendResponse<Bytes>,
-) -> impl Future<Output = ()> {
+) -> impl Future<Output = Option<Code>> {
     let refused = Arc::new(OnceLock::new());
-    let requests = |stream| Body::new(Requests { stream, messages: Messages::default(), refused: refused.clone() });
-    let answer = port.route(request.map(requests));
-    Call { counters: &port.counters, refused }.relay(answer, respond).map(|relayed| {
-        if let Err(error) = relayed {
-            tracing::debug!(%error, "xDS call aborted");
-        }
-    })
+    let account = Account::of(request.extensions());
+    let (mut charge, buffer) = (account.charge(0), account.charge(0));
+    let headers: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    let requests = |stream| Requests { stream, messages: Messages::default(), buffer, refused: refused.clone() };
+    let answer = match charge.set(CALL_BYTES + headers) {
+        Ok(()) => port.route(request.map(requests).map(Body::new)),
+        Err(status) => port.refuse(status),
+    };
+    let call = Call { counters: &port.counters, refused, charge };
+    call.relay(answer, respond)
+        .map(|relayed| relayed.inspect_err(|error| tracing::debug!(%error, "xDS call aborted")).ok()?)
 }
 
 /// What a client sends, a message at a time.
 struct Requests {
     stream: RecvStream,
     messages: Messages,
-    refused: Arc<OnceLock<BadMessage>>,
+    /// The most that was ever buffered: the decoder keeps its buffer.
+    buffer: Charge,
+    refused: Arc<OnceLock<Status>>,
 }
 
 impl Requests {
-    fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BadMessage>> {
+    fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
         loop {
             if let Some(message) = self.messages.next()? {
                 return Poll::Ready(Ok(Some(message)));
@@ -51,9 +61,10 @@ impl Requests {
                 Some(Ok(piece)) => {
                     // It refuses only more than was read.
                     let _ = self.stream.flow_control().release_capacity(piece.len());
+                    self.buffer.set(self.buffer.bytes().max(self.messages.held() + piece.len()))?;
                     self.messages.push(piece);
                 }
-                None => return Poll::Ready(self.messages.end().map(|()| None)),
+                None => return Poll::Ready(self.messages.end().map(|()| None).map_err(Status::from)),
                 // The client is gone, and has done nothing wrong.
                 Some(Err(_)) => return Poll::Ready(Ok(None)),
             }
@@ -68,7 +79,7 @@ impl HttpBody for Requests {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         Poll::Ready(match ready!(self.poll_message(cx)) {
             Ok(message) => message.map(|message| Ok(Frame::data(message))),
-            Err(bad) => Some(Err(self.refused.get_or_init(|| bad).status())),
+            Err(bad) => Some(Err(self.refused.get_or_init(|| bad).clone())),
         })
     }
 }
@@ -76,11 +87,12 @@ impl HttpBody for Requests {
 struct Call<'a> {
     counters: &'a Counters,
     /// Why its requests were not read on.
-    refused: Arc<OnceLock<BadMessage>>,
+    refused: Arc<OnceLock<Status>>,
+    charge: Charge,
 }
 
 impl Call<'_> {
-    async fn relay(self, mut answer: Answer, mut respond: SendResponse<Bytes>) -> Result<(), h2::Error> {
+    async fn relay(self, mut answer: Answer, mut respond: SendResponse<Bytes>) -> Result<Option<Code>, h2::Error> {
         let (mut body, mut stream) = {
             let Ok(response) = poll_fn(|cx| match respond.poll_reset(cx) {
                 Poll::Ready(reset) => Poll::Ready(Err(broken_off(reset))),
@@ -89,29 +101,31 @@ impl Call<'_> {
             .await?;
             let (mut head, body) = response.into_parts();
             if body.is_end_stream() {
-                self.conclude(&mut head.headers);
-                return respond.send_response(Response::from_parts(head, ()), true).map(drop);
+                let code = self.conclude(&mut head.headers);
+                return respond.send_response(Response::from_parts(head, ()), true).map(|_| code);
             }
             (body, respond.send_response(Response::from_parts(head, ()), false)?)
         };
         drop(answer);
         let mut waiting = None;
-        let mut trailers = poll_fn(|cx| poll_responses(&mut body, &mut waiting, &mut stream, cx)).await?;
-        self.conclude(&mut trailers);
-        stream.send_trailers(trailers)
+        let mut trailers =
+            poll_fn(|cx| poll_responses(&mut body, &mut waiting, &mut stream, self.charge.account(), cx)).await?;
+        let code = self.conclude(&mut trailers);
+        stream.send_trailers(trailers).map(|()| code)
     }
 
     /// Sees to it that a bad message is told and counted alike, whichever service it was for: reflection would end without a
     /// word. INTERNAL is what tonic says of a message that does not decode, and no service here says it of anything else.
-    fn conclude(&self, trailers: &mut HeaderMap) {
+    fn conclude(&self, trailers: &mut HeaderMap) -> Option<Code> {
         if let Some(bad) = self.refused.get() {
             // Our own words are header values.
-            let _ = bad.status().add_header(trailers);
+            let _ = bad.add_header(trailers);
         }
         let code = trailers.get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()));
         if self.refused.get().is_some() || code == Some(Code::Internal) {
             count(&self.counters.bad_frames);
         }
+        code
     }
 }
 
@@ -120,6 +134,7 @@ fn poll_responses(
     body: &mut Body,
     waiting: &mut Option<Bytes>,
     stream: &mut SendStream<Bytes>,
+    account: &Account,
     cx: &mut Context<'_>,
 ) -> Poll<Result<HeaderMap, h2::Error>> {
     loop {
@@ -134,13 +149,30 @@ fn poll_responses(
         };
         // A body of gRPC tells its errors in trailers, and ends with them.
         match frame.and_then(Result::ok).ok_or(Reason::INTERNAL_ERROR)?.into_data() {
-            Ok(piece) => *waiting = Some(piece),
+            Ok(piece) => *waiting = Some(charged(piece, account)),
             Err(trailers) => return Poll::Ready(Ok(trailers.into_trailers().unwrap_or_default())),
         }
         // Whoever waits for a reset is woken by room, too, and would be for each response.
         let _ = stream.poll_reset(&mut Context::from_waker(Waker::noop()));
         stream.reserve_capacity(1);
     }
+}
+
+/// Charges a large response until it has been written. It is never refused, but may cause later requests to be.
+fn charged(piece: Bytes, account: &Account) -> Bytes {
+    struct Charged {
+        piece: Bytes,
+        _charge: Charge,
+    }
+    impl AsRef<[u8]> for Charged {
+        fn as_ref(&self) -> &[u8] {
+            &self.piece
+        }
+    }
+    if piece.len() <= CALL_BYTES {
+        return piece;
+    }
+    Bytes::from_owner(Charged { _charge: account.charge(piece.len()), piece })
 }
 
 fn broken_off(reset: Result<Reason, h2::Error>) -> h2::Error {

@@ -1,5 +1,6 @@
 //! One client's connection and all its calls, in one task. A turn reads what came, lets the calls answer, and writes once.
 
+use std::any::Any;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,16 +13,19 @@ use futures::task::AtomicWaker;
 use futures::{FutureExt, StreamExt};
 use h2::server::Builder;
 use h2::{Ping, PingPong};
+use http::Extensions;
 use portolan_federation::net::Stream;
-use portolan_federation::tls::{KEEPALIVE, KEEPALIVE_TIMEOUT};
+use portolan_federation::tls::{Accepted, KEEPALIVE, KEEPALIVE_TIMEOUT};
 use tokio::task::coop::unconstrained;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use tonic::Code;
 use tonic::transport::server::Connected;
 
 use super::corked::Corked;
 use super::wakeup::Wakeup;
 use super::{Port, call};
+use crate::xds_common::principal::{Principal, instant_of};
 
 /// Streams on one connection; a client that multiplexes many channels uses one or two each.
 pub(super) const MAX_STREAMS: u32 = 10_000;
@@ -52,7 +56,14 @@ enum Broken {
 
 /// Serves a connection to its end. At `shutdown` its client is told to begin no further call.
 pub(super) async fn serve<T: Stream + Connected>(io: T, port: Arc<Port>, shutdown: CancellationToken) {
-    let peer = io.connect_info();
+    let mut peer = Extensions::new();
+    peer.insert(io.connect_info());
+    let mut principal = Principal::of(&peer);
+    if let Some(accepted) = (&io as &dyn Any).downcast_ref::<Accepted>() {
+        Arc::make_mut(&mut principal).expires = accepted.expires().map(instant_of);
+    }
+    peer.insert(port.budgets.account(&principal));
+    peer.insert(principal);
     if let Err(error) = run(&Corked::new(io), peer, &port, &shutdown).await {
         tracing::debug!(%error, "xDS connection closed");
     }
@@ -60,7 +71,7 @@ pub(super) async fn serve<T: Stream + Connected>(io: T, port: Arc<Port>, shutdow
 
 async fn run<T: Stream + Connected>(
     socket: &Corked<T>,
-    peer: T::ConnectInfo,
+    peer: Extensions,
     port: &Port,
     shutdown: &CancellationToken,
 ) -> Result<(), Broken> {
@@ -82,13 +93,19 @@ async fn run<T: Stream + Connected>(
             if !crowded && let Some(cx) = &mut of_frames.take() {
                 while let Poll::Ready(accepted) = http2.poll_accept(cx)? {
                     let Some((mut request, respond)) = accepted else { return Poll::Ready(Ok(())) };
-                    request.extensions_mut().insert(peer.clone());
+                    request.extensions_mut().extend(peer.clone());
                     calls.push(within_turn(call::begin(port, request, respond), &left));
                     of_calls.wake();
                 }
             }
             if let Some(cx) = &mut of_calls.take() {
-                while let Poll::Ready(Some(())) = calls.poll_next_unpin(cx) {}
+                while let Poll::Ready(Some(code)) = calls.poll_next_unpin(cx) {
+                    // Only a new handshake can present a renewed certificate.
+                    if code == Some(Code::Unauthenticated) {
+                        http2.graceful_shutdown();
+                        of_frames.wake();
+                    }
+                }
             }
         }
         // A socket that is full wakes the frames when it has room: they may wait for that, too.
@@ -125,7 +142,7 @@ fn settings() -> Builder {
 
 /// Runs a call as long as the turn has polls `left`. tokio's own budget would not do: h2 spends none of it, and what timers spend
 /// the socket would lack.
-async fn within_turn(call: impl Future<Output = ()>, left: &AtomicUsize) {
+async fn within_turn<T>(call: impl Future<Output = T>, left: &AtomicUsize) -> T {
     let mut call = pin!(unconstrained(call));
     poll_fn(|cx| {
         let Some(fewer) = left.load(Relaxed).checked_sub(1) else {
@@ -135,7 +152,7 @@ async fn within_turn(call: impl Future<Output = ()>, left: &AtomicUsize) {
         left.store(fewer, Relaxed);
         call.as_mut().poll(cx)
     })
-    .await;
+    .await
 }
 
 /// Returns when the client does not answer a ping. One that speaks is asked, too: it may have stopped reading.

@@ -20,12 +20,11 @@ pub(in crate::xds) enum BadMessage {
     Truncated,
 }
 
-impl BadMessage {
-    /// What its client is told.
-    pub(super) fn status(self) -> Status {
-        match self {
-            Self::TooLarge(_) => Status::resource_exhausted(self.to_string()),
-            Self::Malformed | Self::Truncated => Status::internal(self.to_string()),
+impl From<BadMessage> for Status {
+    fn from(bad: BadMessage) -> Self {
+        match bad {
+            BadMessage::TooLarge(_) => Self::resource_exhausted(bad.to_string()),
+            BadMessage::Malformed | BadMessage::Truncated => Self::internal(bad.to_string()),
         }
     }
 }
@@ -37,6 +36,11 @@ pub(in crate::xds) struct Messages {
 }
 
 impl Messages {
+    /// How many bytes it holds.
+    pub(super) fn held(&self) -> usize {
+        self.unread.len()
+    }
+
     /// Takes the next piece.
     pub(in crate::xds) fn push(&mut self, piece: Bytes) {
         if self.unread.is_empty() {

@@ -9,6 +9,7 @@ mod corked;
 pub(super) mod messages;
 #[cfg(test)]
 mod tests;
+pub(crate) mod tokens;
 mod wakeup;
 
 use std::convert::Infallible;
@@ -28,13 +29,19 @@ use tonic::transport::server::Connected;
 use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt};
 
+use self::tokens::Tokens;
 use super::counters::Counters;
+use crate::xds_common::budget::Budgets;
+use crate::xds_common::options::XdsOptions;
+use crate::xds_common::principal::Principal;
 
 /// The gRPC services of a port.
 #[derive(Debug, Clone)]
 pub struct Port {
     services: Vec<(&'static str, AnyService)>,
     counters: Arc<Counters>,
+    budgets: Arc<Budgets>,
+    tokens: Option<Arc<Tokens>>,
 }
 
 type AnyService = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
@@ -45,7 +52,16 @@ impl Port {
     /// One without services. What its clients do wrong is counted in `counters`.
     #[must_use]
     pub fn new(counters: Arc<Counters>) -> Self {
-        Self { services: Vec::new(), counters }
+        Self::with_budgets(counters, Arc::new(Budgets::new(XdsOptions::default().client_memory)))
+    }
+
+    pub(super) fn with_budgets(counters: Arc<Counters>, budgets: Arc<Budgets>) -> Self {
+        Self { services: Vec::new(), counters, budgets, tokens: None }
+    }
+
+    /// The same port, which checks calls without a client certificate against `tokens`.
+    pub(crate) fn with_tokens(&self, tokens: Option<Tokens>) -> Self {
+        Self { tokens: tokens.map(Arc::new), ..self.clone() }
     }
 
     /// With one more service.
@@ -88,12 +104,25 @@ impl Port {
     /// Hands a request to its service. Its path is `/SERVICE/METHOD`.
     fn route(&self, request: Request<Body>) -> Answer {
         let wanted = request.uri().path().split('/').nth(1);
-        match self.services.iter().find(|(name, _)| wanted == Some(name)) {
-            Some((_, service)) => Box::pin(service.clone().oneshot(request)),
-            None => {
-                let status = self.counters.refuse(Status::unimplemented("no such service"));
-                Box::pin(std::future::ready(Ok(status.into_http())))
+        let Some((_, service)) = self.services.iter().find(|(name, _)| wanted == Some(name)) else {
+            return self.refuse(Status::unimplemented("no such service"));
+        };
+        let (service, principal) = (service.clone(), Principal::of(request.extensions()));
+        let Some(tokens) = self.tokens.clone().filter(|_| principal.expires.is_none()) else {
+            return Box::pin(service.oneshot(request));
+        };
+        let counters = self.counters.clone();
+        Box::pin(async move {
+            let (mut head, body) = request.into_parts();
+            match tokens.authenticate(&head.headers, &principal).await {
+                Ok(principal) => drop(head.extensions.insert(Arc::new(principal))),
+                Err(status) => return Ok(counters.refuse(status).into_http()),
             }
-        }
+            service.oneshot(Request::from_parts(head, body)).await
+        })
+    }
+
+    fn refuse(&self, status: Status) -> Answer {
+        Box::pin(std::future::ready(Ok(self.counters.refuse(status).into_http())))
     }
 }

@@ -5,7 +5,7 @@ use envoy_types::pb::envoy::config::endpoint::v3::{ClusterStats, UnnamedEndpoint
 use envoy_types::pb::envoy::service::load_stats::v3::LoadStatsRequest;
 use envoy_types::pb::envoy::service::load_stats::v3::load_reporting_service_client::LoadReportingServiceClient;
 use envoy_types::pb::google::protobuf::{Duration as ProtoDuration, Struct};
-use portolan_topology::estimate::ClientKind;
+use portolan_topology::estimate::{ClientKind, Trust};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -13,20 +13,24 @@ use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::SHOP;
-use super::harness::{Plane, node};
+use super::harness::{Plane, certified, node};
 use super::reports::stats;
 use crate::catalog::served::{NameScope, PortRef};
 use crate::resources::Kind;
-use crate::resources::fixtures::place;
-use crate::xds_common::GATEWAY;
+use crate::resources::fixtures::{place, served};
+use crate::xds_common::options::{ReportMode, XdsOptions};
+use crate::xds_common::{GATEWAY, Settings};
 
 const LOCAL: &str = "checkout.shop.svc.cluster.local:8080";
 
 /// A load report stream.
-struct Reports(mpsc::Sender<LoadStatsRequest>, #[expect(dead_code, reason = "keeps the stream open")] Box<dyn Send>);
+pub(super) struct Reports(
+    mpsc::Sender<LoadStatsRequest>,
+    #[expect(dead_code, reason = "keeps the stream open")] Box<dyn Send>,
+);
 
 impl Reports {
-    async fn open(plane: &Plane, node: Node) -> Self {
+    pub(super) async fn open(plane: &Plane, node: Node) -> Self {
         let (requests, outgoing) = mpsc::channel(4);
         requests.send(LoadStatsRequest { node: Some(node), cluster_stats: Vec::new() }).await.unwrap();
         let mut client = LoadReportingServiceClient::new(plane.channel.clone());
@@ -35,7 +39,7 @@ impl Reports {
         Self(requests, Box::new(responses))
     }
 
-    async fn send(&self, cluster_stats: Vec<ClusterStats>) {
+    pub(super) async fn send(&self, cluster_stats: Vec<ClusterStats>) {
         self.0.send(LoadStatsRequest { node: None, cluster_stats }).await.unwrap();
         sleep(Duration::from_millis(10)).await;
     }
@@ -134,4 +138,43 @@ async fn absurd_reports_are_ignored_and_counted() {
         assert_eq!((plane.loads.invalid(), plane.loads.reports(), rates(&plane)), (count, 0, vec![]));
         assert!(plane.feed.take().iter().all(|(_, batch)| batch.samples.is_empty()), "{count}");
     }
+}
+
+/// The demand, and the trust in the last report, after each identity has reported a rate on each of its streams.
+async fn demand_of(load_reports: ReportMode, callers: &[(&str, usize, u64)]) -> (f64, Trust) {
+    let trusted_reporters = certified("ns/edge/sa/listed").identity.into_iter().collect();
+    let options = XdsOptions { load_reports, trusted_reporters, ..XdsOptions::default() };
+    let mut plane = Plane::with("use1-a", Settings::new(options, None));
+    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    let mut ads = plane.open().await;
+    ads.subscribe(Kind::Eds, &[SHOP]).await;
+    ads.take(Kind::Eds, &[SHOP]).await;
+    let mut open = Vec::new();
+    for (identity, streams, rate) in callers {
+        for zone in ["a", "b"].into_iter().cycle().take(*streams) {
+            plane.connect_as(certified(identity));
+            let reports = Reports::open(&plane, node("", zone)).await;
+            plane.feed.take();
+            reports.send(vec![stats(SHOP, "a", 2 * rate)]).await;
+            open.push(reports);
+        }
+    }
+    (plane.feed.rates().values().sum(), plane.feed.take()[0].1.samples[0].1[0].trust)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bounded_identity_counts_for_no_more_demand_than_all_others() {
+    use ReportMode::{Bounded, Trusted};
+    let (web, cart, own) = (("ns/web/sa/a", 1, 30), ("ns/cart/sa/a", 2, 10), ("ns/shop/sa/a", 1, 40));
+    for streams in [1, 10] {
+        let false_report = ("ns/other/sa/a", streams, 100_000);
+        assert_eq!(demand_of(Bounded, &[web, cart, false_report]).await, (100.0, Trust::Bounded));
+        assert_eq!(demand_of(Bounded, &[own, false_report]).await, (80.0, Trust::Bounded));
+    }
+    let large = |identity| (identity, 1, 1000);
+    assert_eq!(demand_of(Bounded, &[web, cart, own]).await, (90.0, Trust::Trusted));
+    assert_eq!(demand_of(Bounded, &[web, large("ns/other/sa/a")]).await, (1030.0, Trust::Bounded));
+    assert_eq!(demand_of(Bounded, &[web, cart, large("ns/shop/sa/a")]).await, (1050.0, Trust::Trusted));
+    assert_eq!(demand_of(Bounded, &[web, cart, large("ns/edge/sa/listed")]).await, (1050.0, Trust::Trusted));
+    assert_eq!(demand_of(Trusted, &[web, cart, large("ns/other/sa/a")]).await, (1050.0, Trust::Unchecked));
 }

@@ -18,7 +18,7 @@ use crate::resources::gateway::GatewayResources;
 use crate::xds::membership;
 
 /// An Envoy that says that it belongs to `shop/edge`.
-fn envoy() -> Node {
+pub(super) fn envoy() -> Node {
     let gateway = Value { kind: Some(value::Kind::StringValue("shop/edge".to_owned())) };
     let metadata = Struct { fields: [(membership::GATEWAY.to_owned(), gateway)].into() };
     Node { user_agent_name: "envoy".to_owned(), metadata: Some(metadata), ..node("", "a") }
@@ -31,14 +31,28 @@ fn asks(kind: Kind, names: &[&str]) -> DeltaDiscoveryRequest {
 /// A gateway with one route to the port 8080 of a ServiceImport.
 fn leads_to(plane: &Plane, service: &str) {
     let backend = format!("{{group: multicluster.x-k8s.io, kind: ServiceImport, name: {service}, port: 8080}}");
-    let planned = planned(&format!(
-        "{GATEWAY}---
+    serve(
+        plane,
+        &format!(
+            "{GATEWAY}---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata: {{name: r, namespace: shop}}
 spec: {{parentRefs: [{{name: edge}}], rules: [{{backendRefs: [{backend}]}}]}}
 "
-    ));
+        ),
+    );
+}
+
+/// An HTTPS gateway whose Secret `shop/tls` has this key.
+pub(super) fn with_key(plane: &Plane, key: &str) {
+    let gateway = GATEWAY.replace("protocol: HTTP", "protocol: HTTPS, tls: {certificateRefs: [{name: tls}]}");
+    let secret = "apiVersion: v1\nkind: Secret\ntype: kubernetes.io/tls\nmetadata: {name: tls, namespace: shop}";
+    serve(plane, &format!("{gateway}---\n{secret}\nstringData: {{tls.crt: chain, tls.key: {key}}}\n"));
+}
+
+fn serve(plane: &Plane, manifests: &str) {
+    let planned = planned(manifests);
     let resources = |plan| Arc::new(GatewayResources::new(plan, &planned.pending, &|_| Arc::default()));
     let all: BTreeMap<_, _> =
         planned.gateways.iter().map(|(name, plan)| (name.clone(), Some(resources(plan)))).collect();

@@ -3,7 +3,10 @@
 //! In-memory, so that time can be paused: it goes on by itself whenever nobody has anything left to do.
 
 use std::collections::{BTreeSet, HashMap};
+use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use envoy_types::pb::envoy::config::core::v3::{Locality as ProtoLocality, Node};
@@ -14,10 +17,11 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use portolan_topology::names::ServiceId;
 use portolan_topology::topology::Topology;
-use tokio::io::DuplexStream;
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Status, Streaming};
 use tower::service_fn;
@@ -30,7 +34,10 @@ use crate::lrs::store::LoadStore;
 use crate::resources::Kind;
 use crate::resources::fixtures::{Told, served, topology};
 use crate::xds::grpc_reflection;
+use crate::xds::port::Port;
 use crate::xds::server::XdsServer;
+use crate::xds_common::Settings;
+use crate::xds_common::principal::Principal;
 
 /// How many bytes a client takes of a stream without reading them.
 pub(super) const STREAM_WINDOW: u32 = 2 << 20;
@@ -43,6 +50,7 @@ pub(super) struct Plane {
     pub(super) feed: Arc<Feed>,
     /// The services that load reports may be of: `checkout.shop`.
     pub(super) known: Arc<Mutex<BTreeSet<ServiceId>>>,
+    pub(super) port: Port,
     pub(super) channel: Channel,
 }
 
@@ -53,9 +61,13 @@ impl Plane {
 
     /// The control plane of this cluster.
     pub(super) fn of(cluster: &str) -> Self {
+        Self::with(cluster, Settings::default())
+    }
+
+    pub(super) fn with(cluster: &str, settings: Settings) -> Self {
         let catalog = Arc::new(Told::default());
         let topology = watch::Sender::new(Arc::new(topology()));
-        let server = XdsServer::new(catalog.clone(), topology.subscribe(), cluster.parse().unwrap());
+        let server = XdsServer::with(catalog.clone(), topology.subscribe(), cluster.parse().unwrap(), settings.clone());
         let loads = Arc::new(LoadStore::default());
         let known: BTreeSet<ServiceId> = ["checkout.shop".parse().unwrap()].into();
         let known = Arc::new(Mutex::new(known));
@@ -70,22 +82,15 @@ impl Plane {
         let reports =
             LoadReports::new(loads.clone(), is_known, counters, topology.subscribe(), cluster.parse().unwrap());
         let feed = Arc::new(Feed::new(cluster.parse().unwrap(), server.subscribers().clone(), false, 0));
-        let reports = reports.feeding(feed.clone());
-        let (dialled, connections) = mpsc::channel::<std::io::Result<DuplexStream>>(16);
+        let reports = reports.with(settings).feeding(feed.clone());
         let port = server.port().with(reports.service()).with(grpc_reflection::service().unwrap());
-        tokio::spawn(port.serve(ReceiverStream::new(connections), CancellationToken::new()));
-        let dial = service_fn(move |_: Uri| {
-            let dialled = dialled.clone();
-            async move {
-                let (near, far) = tokio::io::duplex(64 << 10);
-                dialled.send(Ok(far)).await.map_err(std::io::Error::other)?;
-                Ok::<_, std::io::Error>(TokioIo::new(near))
-            }
-        });
-        let channel = Endpoint::from_static("http://plane")
-            .initial_stream_window_size(STREAM_WINDOW)
-            .connect_with_connector_lazy(dial);
-        Self { catalog, topology, server, loads, feed, known, channel }
+        let channel = connect(&port, Principal::default());
+        Self { catalog, topology, server, loads, feed, known, port, channel }
+    }
+
+    /// Later streams use a new connection, from `principal`.
+    pub(super) fn connect_as(&mut self, principal: Principal) {
+        self.channel = connect(&self.port, principal);
     }
 
     /// One that serves `checkout.shop` at 10.0.0.1, and a client that has just taken its resource of this kind.
@@ -111,6 +116,58 @@ impl Plane {
     pub(super) async fn reopen(&self, broken: Ads) -> Ads {
         Ads { versions: broken.versions, ..self.open().await }
     }
+}
+
+fn connect(port: &Port, principal: Principal) -> Channel {
+    let (dialled, connections) = mpsc::channel::<io::Result<Pipe>>(16);
+    tokio::spawn(port.clone().serve(ReceiverStream::new(connections), CancellationToken::new()));
+    let dial = service_fn(move |_: Uri| {
+        let (dialled, principal) = (dialled.clone(), Arc::new(principal.clone()));
+        async move {
+            let (near, far) = tokio::io::duplex(64 << 10);
+            dialled.send(Ok(Pipe(far, principal))).await.map_err(io::Error::other)?;
+            Ok::<_, io::Error>(TokioIo::new(near))
+        }
+    });
+    Endpoint::from_static("http://plane").initial_stream_window_size(STREAM_WINDOW).connect_with_connector_lazy(dial)
+}
+
+/// A connection whose handshake is over.
+struct Pipe(DuplexStream, Arc<Principal>);
+
+impl Connected for Pipe {
+    type ConnectInfo = Arc<Principal>;
+
+    fn connect_info(&self) -> Arc<Principal> {
+        self.1.clone()
+    }
+}
+
+impl AsyncRead for Pipe {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Pipe {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
+    }
+}
+
+/// A client whose certificate has this path in the topology's trust domain, and lasts an hour.
+pub(super) fn certified(path: &str) -> Principal {
+    let identity = Some(format!("spiffe://{}/{path}", topology().name).parse().unwrap());
+    let expires = Some(tokio::time::Instant::now() + Duration::from_secs(3600));
+    Principal { address: Some(([10, 0, 0, 1], 1).into()), identity, expires, node: None }
 }
 
 pub(super) fn node(cluster: &str, zone: &str) -> Node {

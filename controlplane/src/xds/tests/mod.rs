@@ -1,11 +1,13 @@
 //! The server with real gRPC between it and its clients.
 
 mod bad_input;
+mod budgets;
 mod compressed;
 mod delta;
 mod feed;
 mod gateway;
 mod harness;
+mod identity;
 mod reports;
 mod routes;
 mod rules;

@@ -1,0 +1,193 @@
+//! Verifies service-account tokens with TokenReviews.
+//!
+//! While the API server is unreachable, earlier verdicts remain in effect, and other tokens are checked against the
+//! cluster's signing keys. The kubelet cannot renew a token then, so expiry is judged by the time of the last contact.
+
+mod jwt;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
+use kube::api::PostParams;
+use kube::{Api, Client};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+
+use self::jwt::{Claims, Keys};
+use super::api::Causes;
+
+/// How long a verdict is reused, and how often the signing keys are read.
+const FRESH: Duration = Duration::from_secs(60);
+/// How long the API server may take, and how long it is left alone after a failure.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// Concurrent reviews of tokens with a known signature, and separately of all others, so that forged tokens delay no
+/// real one.
+const REVIEWS: usize = 16;
+const MAX_VERDICTS: usize = 50_000;
+
+/// The owner of a valid token.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ServiceAccount {
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    /// The Node of the Pod that the token is bound to.
+    pub(crate) node: Option<String>,
+    pub(crate) expires: Timestamp,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum TokenError {
+    #[error("the service-account token is refused: {0}")]
+    Invalid(String),
+    #[error("the service-account token cannot be verified: {0}")]
+    Unverifiable(String),
+}
+
+pub(crate) struct Verifier {
+    client: Client,
+    audience: String,
+    /// For tokens without and with a known signature.
+    reviews: [Semaphore; 2],
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    keys: Arc<Keys>,
+    /// When the API server last answered.
+    contact: Option<Timestamp>,
+    /// When and why it last did not.
+    failure: Option<(Instant, String)>,
+    verdicts: HashMap<String, (Instant, Result<(), TokenError>)>,
+}
+
+impl Verifier {
+    pub(crate) fn new(client: Client, audience: String) -> Self {
+        Self { client, audience, reviews: [(); 2].map(|()| Semaphore::new(REVIEWS)), state: Mutex::default() }
+    }
+
+    /// Keeps the signing keys current, and forgets old verdicts while the API server answers. Never returns.
+    pub(crate) async fn maintain(self: Arc<Self>) {
+        let mut warned = false;
+        loop {
+            let request = http::Request::get("/openid/v1/jwks").body(Vec::new()).expect("the path is valid");
+            let answer = self.ask(self.client.request::<Keys>(request)).await;
+            let pause = if answer.is_ok() { FRESH } else { PATIENCE };
+            if let Ok(keys) = answer {
+                let mut state = self.state.lock();
+                state.verdicts.retain(|_, (at, _)| at.elapsed() < 2 * FRESH);
+                match keys {
+                    Ok(keys) => state.keys = Arc::new(keys),
+                    Err(error) if !std::mem::replace(&mut warned, true) => tracing::warn!(
+                        error,
+                        "cannot read the token signing keys, so new clients will be refused while the API server is \
+                         down: allow get on /openid/v1/jwks in RBAC"
+                    ),
+                    Err(_) => {}
+                }
+            }
+            sleep(pause).await;
+        }
+    }
+
+    pub(crate) async fn verify(&self, token: &str) -> Result<ServiceAccount, TokenError> {
+        let invalid = TokenError::Invalid;
+        let claims = Claims::of(token);
+        let claims =
+            claims.ok_or_else(|| invalid("it is not a JSON Web Token that expires; use a projected token".into()))?;
+        if !claims.audiences.contains(&self.audience) {
+            return Err(invalid(format!("it is for another audience; request it with `audience: {}`", self.audience)));
+        }
+        let owner = claims.subject.strip_prefix("system:serviceaccount:").and_then(|name| name.split_once(':'));
+        let (namespace, name) = owner.ok_or_else(|| invalid("its subject is not a service account".into()))?;
+        self.verdict(token, &claims).await?;
+        Ok(ServiceAccount {
+            namespace: namespace.into(),
+            name: name.into(),
+            node: claims.node,
+            expires: claims.expires,
+        })
+    }
+
+    async fn verdict(&self, token: &str, claims: &Claims) -> Result<(), TokenError> {
+        let (earlier, keys) = {
+            let state = self.state.lock();
+            (state.verdicts.get(token).cloned(), state.keys.clone())
+        };
+        if let Some((at, verdict)) = &earlier
+            && at.elapsed() < FRESH
+            && claims.expires > Timestamp::now()
+        {
+            return verdict.clone();
+        }
+        let signed = keys.signed(token);
+        let _turn = self.reviews[usize::from(signed)].acquire().await;
+        let outage = self.state.lock().failure.clone().filter(|(at, _)| at.elapsed() < PATIENCE);
+        let review = match outage {
+            Some((_, cause)) => Err(cause),
+            None => self.review(token, claims).await,
+        };
+        let mut state = self.state.lock();
+        match review {
+            Ok(verdict) => {
+                let genuine = verdict.is_ok() || (signed && matches!(verdict, Err(TokenError::Invalid(_))));
+                if genuine && (earlier.is_some() || state.verdicts.len() < MAX_VERDICTS) {
+                    state.verdicts.insert(token.to_owned(), (Instant::now(), verdict.clone()));
+                }
+                verdict
+            }
+            Err(cause) => match earlier {
+                _ if state.contact.is_some_and(|contact| claims.expires <= contact) => {
+                    Err(TokenError::Invalid(format!("it expired at {}", claims.expires)))
+                }
+                Some((_, verdict)) => verdict,
+                None if signed => Ok(()),
+                None => Err(TokenError::Unverifiable(format!("the API server is unreachable: {cause}"))),
+            },
+        }
+    }
+
+    /// The outer error is an outage.
+    async fn review(&self, token: &str, claims: &Claims) -> Result<Result<(), TokenError>, String> {
+        let spec = TokenReviewSpec { token: token.to_owned().into(), audiences: Some(vec![self.audience.clone()]) };
+        let (api, review) = (Api::all(self.client.clone()), TokenReview { spec, ..TokenReview::default() });
+        let status = match self.ask(api.create(&PostParams::default(), &review)).await? {
+            Ok(review) => review.status.unwrap_or_default(),
+            Err(error) => {
+                let why = format!("allow the control plane to create tokenreviews in RBAC ({error})");
+                return Ok(Err(TokenError::Unverifiable(why)));
+            }
+        };
+        let confirmed = status.authenticated == Some(true)
+            && status.audiences.is_some_and(|audiences| audiences.contains(&self.audience))
+            && status.user.and_then(|user| user.username).as_ref() == Some(&claims.subject);
+        let why = || status.error.unwrap_or_else(|| "the API server does not accept it".to_owned());
+        Ok(confirmed.then_some(()).ok_or_else(|| TokenError::Invalid(why())))
+    }
+
+    /// Makes a request. The outer error is an outage, and the inner one a refusal of the request itself.
+    async fn ask<T>(&self, request: impl Future<Output = kube::Result<T>>) -> Result<Result<T, String>, String> {
+        let answer = match timeout(PATIENCE, request).await {
+            Ok(Ok(answer)) => Ok(Ok(answer)),
+            Ok(Err(error)) => match &error {
+                kube::Error::Api(status) if matches!(status.code, 400 | 403 | 404) => {
+                    Ok(Err(Causes(&error).to_string()))
+                }
+                _ => Err(Causes(&error).to_string()),
+            },
+            Err(_) => Err(format!("no response within {} s", PATIENCE.as_secs())),
+        };
+        let mut state = self.state.lock();
+        match &answer {
+            Ok(_) => (state.contact, state.failure) = (Some(Timestamp::now()), None),
+            Err(cause) => state.failure = Some((Instant::now(), cause.clone())),
+        }
+        answer
+    }
+}
