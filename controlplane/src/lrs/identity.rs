@@ -37,7 +37,7 @@ impl Identity {
 
     /// A namespace is trusted about its own services.
     pub(super) fn trust(&self, service: &ServiceId) -> Trust {
-        let own = self.namespace.as_deref() == Some(service.namespace.as_str());
+        let own = self.namespace.as_deref() == Some(service.namespace());
         if own && self.trust == Trust::Bounded { Trust::Trusted } else { self.trust }
     }
 }
