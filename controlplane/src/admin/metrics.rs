@@ -99,7 +99,7 @@ impl Admin {
         let ports = [("xds", &self.xds_refusals), ("peer", self.federation.refusals())];
         let refusals = ports.iter().flat_map(|(port, refusals)| {
             let labels = |reason: &'static str| vec![("port", (*port).to_owned()), ("reason", reason.to_owned())];
-            refusals.counts().into_iter().map(move |(refusal, count)| (labels(refusal.label()), count))
+            refusals.labeled_counts().into_iter().map(move |(reason, count)| (labels(reason), count))
         });
         metrics.push(Metric {
             name: "portolan_refused_connections",

@@ -32,8 +32,9 @@ use crate::resources::{Kind, Lookup};
 use crate::xds_common::budget::{Account, Charge};
 use crate::xds_common::misuse::ANONYMOUS;
 use crate::xds_common::place::Place;
-use crate::xds_common::principal::Principal;
+use crate::xds_common::principal::{Principal, namespace_of};
 use crate::xds_common::subscribers::{ClientId, Subscribed};
+use crate::xds_common::{NAMESPACE, metadata};
 
 /// Changes that come within this time of the last response wait for its end, and go together.
 const BATCH: Duration = Duration::from_millis(20);
@@ -41,6 +42,8 @@ const BATCH: Duration = Duration::from_millis(20);
 pub(super) const STALL: Duration = Duration::from_secs(60);
 /// What a subscribed name costs, in bytes, besides two copies of its text.
 const NAME_BYTES: usize = 512;
+/// The longest name of a Kubernetes namespace.
+const MAX_NAMESPACE: usize = 63;
 
 /// How a stream ends.
 #[derive(Debug)]
@@ -86,6 +89,8 @@ struct State<V: Wire> {
     only: Option<Kind>,
     place: Place,
     client: ClientId,
+    /// Where a Service is looked up that the client names without a namespace.
+    namespace: Option<Box<str>>,
     identity: Identity,
     inbox: Arc<Inbox>,
     watcher: Arc<dyn Watcher>,
@@ -148,6 +153,8 @@ impl<V: Wire> ClientStream<V> {
         })?;
         count(&counters.streams);
         let identity = Identity::new(node, Peer::of(&self.principal), locality);
+        let namespace = self.principal.identity.as_ref().and_then(|id| namespace_of(id, id.trust_domain()));
+        let namespace = namespace.or_else(|| metadata(node, NAMESPACE));
         let inbox = Arc::new(Inbox::default());
         let mut protocol = Protocol::default();
         let membership = Membership::of(node, &identity, &self.principal, topology.name.as_str());
@@ -168,6 +175,7 @@ impl<V: Wire> ClientStream<V> {
             only: self.only,
             place,
             client: ClientId::of(node),
+            namespace: namespace.filter(|name| name.len() <= MAX_NAMESPACE).map(Box::from),
             identity,
             watcher: inbox.clone(),
             inbox,
@@ -368,7 +376,7 @@ impl<V: Wire> State<V> {
                 continue;
             }
             let wanted = Wanted { kind, name: &name, client: &self.identity.locality, class: self.identity.class };
-            let (lookup, watch) = self.shared.cache.watch(wanted, &self.watcher);
+            let (lookup, watch) = self.shared.cache.watch_in(wanted, self.namespace.as_deref(), &self.watcher);
             self.protocol.update(kind, &name, lookup);
             if let Some(watch) = watch {
                 let subscribed = (kind == Kind::Eds).then(|| self.shared.subscribers.add(self.client, name.clone()));

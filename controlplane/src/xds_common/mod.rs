@@ -18,6 +18,8 @@ use envoy_types::pb::google::protobuf::value::Kind;
 pub(crate) const GATEWAY: &str = "portolan.dev/gateway";
 /// The key by which a client names the Kubernetes Node that it runs on.
 pub(crate) const KUBERNETES_NODE: &str = "portolan.dev/node";
+/// The key by which a client without an identity names its namespace.
+pub(crate) const NAMESPACE: &str = "portolan.dev/namespace";
 
 /// What the services of the port need besides the topology.
 #[derive(Debug, Clone)]

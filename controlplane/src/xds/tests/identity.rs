@@ -29,7 +29,7 @@ use crate::xds::port::tokens::Tokens;
 use crate::xds_common::options::{StatusScope, XdsOptions};
 use crate::xds_common::place::NodeZones;
 use crate::xds_common::principal::Principal;
-use crate::xds_common::{KUBERNETES_NODE, Settings};
+use crate::xds_common::{KUBERNETES_NODE, NAMESPACE, Settings};
 
 fn plane(options: XdsOptions, zones: Option<NodeZones>) -> Plane {
     let plane = Plane::with("use1-a", Settings::new(options, zones));
@@ -110,6 +110,26 @@ async fn a_client_without_a_zone_follows_its_kubernetes_node() {
     let reports = Reports::open(&plane, on_worker("")).await;
     reports.send(vec![stats(SHOP, "a", 60)]).await;
     assert_eq!(plane.loads.snapshot().loads.into_keys().map(|key| key.source).collect::<Vec<_>>(), [place("b")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bare_name_is_looked_up_in_the_namespace_of_the_identity_or_else_the_metadata() {
+    let mut plane = plane(XdsOptions::default(), None);
+    for (principal, claimed, found) in [
+        (certified("ns/shop/sa/a"), "bank", true),
+        (certified("ns/bank/sa/a"), "shop", false),
+        (Principal::default(), "shop", true),
+    ] {
+        plane.connect_as(principal);
+        let mut ads = plane.open().await;
+        let name = Value { kind: Some(value::Kind::StringValue(claimed.to_owned())) };
+        ads.node.as_mut().unwrap().metadata = Some(Struct { fields: [(NAMESPACE.to_owned(), name)].into() });
+        ads.subscribe(Kind::Lds, &["checkout:8080"]).await;
+        let response = tokio::time::timeout(Duration::from_secs(5), ads.next()).await;
+        let listeners = response.into_iter().flat_map(|response| response.unwrap().resources);
+        let listeners: String = listeners.map(|it| String::from_utf8_lossy(&it.value).into_owned()).collect();
+        assert_eq!(listeners.contains("checkout.shop"), found, "{claimed}: {listeners}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
