@@ -94,10 +94,13 @@ spec:
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
                   zone:
-                    description: A zone, in every cluster that spans it.
-                    maxLength: 63
+                    description: >-
+                      A zone, in every cluster that spans it. Write `REGION:ZONE` if several regions
+                      have a zone of that name.
+                    maxLength: 127
                     nullable: true
-                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    pattern: >-
+                      ^([a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?:)?[A-Za-z0-9]([-_.A-Za-z0-9]{0,61}[A-Za-z0-9])?$
                     type: string
                 type: object
                 x-kubernetes-validations:

@@ -125,7 +125,7 @@ pub struct PlanBasis {
     pub paths: Vec<PathShown>,
     /// The limits that the plan obeys.
     pub limits: Vec<LimitShown>,
-    /// The service's entry in [`Extension::service_notes`].
+    /// The service's entry in [`Extension::service_notes`], and whether terminating endpoints take its calls.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }

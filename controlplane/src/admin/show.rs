@@ -85,13 +85,17 @@ impl Admin {
     /// What the plan for `query` is based on.
     pub(super) fn basis(&self, query: &Query, port: u16) -> PlanBasis {
         let key = PlanKey { service: query.service.clone(), port, scope: query.scope, client: query.client.clone() };
-        let Basis { modes, demand, loads, limits } = self.catalog.basis(&key);
+        let Basis { modes, demand, loads, limits, terminating } = self.catalog.basis(&key);
         let mut paths = self.feedback.paths.borrow().to_vec();
         paths.retain(|it| {
             (&it.service, it.port, it.scope, &it.status.source) == (&key.service, port, key.scope, &key.client)
         });
         let limits = limits.into_iter().map(|(destination, limit)| LimitShown { destination, limit }).collect();
-        PlanBasis { modes, demand, loads, paths, limits, notes: self.notes(&query.service) }
+        let mut notes = self.notes(&query.service);
+        if terminating {
+            notes.push("no endpoint is ready, so terminating endpoints that still serve count as ready".to_owned());
+        }
+        PlanBasis { modes, demand, loads, paths, limits, notes }
     }
 
     pub(super) fn notes(&self, service: &ServiceId) -> Vec<String> {

@@ -103,6 +103,8 @@ pub(crate) struct Basis {
     pub(crate) loads: Vec<Load>,
     /// The limits on the plan's paths, by destination.
     pub(crate) limits: BTreeMap<Locality, Limit>,
+    /// Whether terminating endpoints are served as ready.
+    pub(crate) terminating: bool,
 }
 
 /// The planner's inputs. Without duplicate addresses, they are the same for all clients of one cluster.
@@ -297,9 +299,9 @@ impl Core {
                 load.utilization = load.capacity.filter(|it| *it > 0.0).map(|it| load.requests_per_second / it);
             }
         }
-        let Prepared { assembled, modes, feedback, .. } = prepared;
+        let Prepared { assembled, modes, feedback, terminating, .. } = prepared;
         let limits = feedback.limits.get(&key.client).cloned().unwrap_or_default();
-        Basis { modes, demand: assembled.view.demand.get(&key.client).copied(), loads, limits }
+        Basis { modes, demand: assembled.view.demand.get(&key.client).copied(), loads, limits, terminating }
     }
 
     pub(super) fn usages(&self, now: Duration) -> Usages {

@@ -61,7 +61,15 @@ fn terminating_endpoints_take_calls_only_while_none_is_ready() {
     let answer = world.watch(query("a.shop", "e1/east-a"));
     world.local("a.shop", &[("e1", &["10.0.0.1:80~", "10.0.0.2:80!"])]);
     assert_eq!(shown(&answer.borrow()), ["0 e1/east-a 100% 10.0.0.1:80 10.0.0.2:80!"]);
+    let key = crate::catalog::PlanKey {
+        service: service("a.shop"),
+        port: 80,
+        scope: NameScope::Federation,
+        client: place("e1/east-a"),
+    };
+    assert!(world.core.basis(&key, world.now).terminating);
     world.remote("west-a", "a.shop", WEST);
+    assert!(!world.core.basis(&key, world.now).terminating);
     assert_eq!(shown(&answer.borrow()), ["0 w1/west-a 100% 10.2.0.1:80", "1 e1/east-a 0% 10.0.0.1:80! 10.0.0.2:80!"]);
     let local = Query { scope: NameScope::Cluster, ..query("a.shop", "e1/east-a") };
     assert_eq!(world.shown(local), ["0 e1/east-a 100% 10.0.0.1:80 10.0.0.2:80!"]);

@@ -206,7 +206,7 @@ mod tests {
         for part in ["checkout", "checkout/status"] {
             let event = events.recv().await.unwrap();
             assert_eq!(event["regarding"]["uid"], "u1", "{event}");
-            assert!(event["note"].as_str().unwrap().contains(&format!("/{part}: ")), "{event}");
+            assert!(event["note"].as_str().unwrap().ends_with(&format!("/{part}")), "{event}");
         }
     }
 }
