@@ -447,6 +447,7 @@ fn an_ignored_object_that_looks_meant_for_portolan_gets_a_warning() {
         (object("v1", "service"), "kind `service` of `v1` is ignored; did you mean `Service` of `v1`?"),
         (object("v1", "Service "), "did you mean `Service`"),
         (object("v1", "Sevrice"), "did you mean `Service`"),
+        (object("v1", "Ｓｅｒｖｉｃｅ"), "write it in ASCII letters"),
         (object("V1", "Service"), "did you mean `Service` of `v1`"),
         (object("apps/v1", "Service"), "did you mean `Service` of `v1`"),
         (object("discovery.k8s.io/v1", "EndpointSlices"), "did you mean `EndpointSlice`"),

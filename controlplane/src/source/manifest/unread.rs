@@ -70,6 +70,7 @@ pub(super) fn report(document: &Document, report: &mut Report) {
         (_, "gateway.networking.k8s.io" | "gateway.networking.x-k8s.io", _) if same.is_none() => meant
             .map_or("it is not supported".to_owned(), |(known, _)| format!("the nearest supported kind is `{known}`")),
         (Some((known, own)), ..) => format!("did you mean `{known}` of `{own}`?"),
+        (None, ..) if !kind.is_ascii() => "write it in ASCII letters".to_owned(),
         (None, ..) => return,
     };
     report.warning(span, format!("kind `{kind}` of `{version}` is ignored; {fix}"));
