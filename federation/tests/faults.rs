@@ -235,6 +235,8 @@ async fn replicas_restarted_on_full_disks_serve_what_they_stored_then_publish_an
     sees(&mut b, "a", 3).await;
     for replica in &mut replicas {
         sees(replica, "b", 2).await;
+        let caught_up = tokio::time::timeout(std::time::Duration::from_secs(60), replica.federation.caught_up());
+        caught_up.await.expect("the replica never becomes ready");
     }
     for member in replicas.iter().chain([&b]) {
         let fleet = member.federation.fleet();

@@ -31,6 +31,10 @@ pub(super) struct Followed {
     at: Option<Instant>,
     /// What the clients of the whole cluster come to.
     clients: Option<OfClients>,
+    /// Whether its first batch has been applied.
+    has_state: bool,
+    /// The replicas whose updates were ignored, because they were not known to be the publisher.
+    ignored: BTreeSet<NodeName>,
 }
 
 impl Followed {
@@ -108,7 +112,13 @@ impl Coordinator {
             NodeEvent::Told { node, told } => {
                 // An older publisher may not know yet that it is.
                 if self.publisher.is_none() && self.shared.nodes.follows(&node, self.tenure.newest()) {
+                    if self.followed.ignored.remove(&node) {
+                        self.followed.has_state = false;
+                        self.shared.nodes.follow_anew();
+                    }
                     self.take(told, now);
+                } else {
+                    self.followed.ignored.insert(node);
                 }
             }
             NodeEvent::Follows { node, id, outbox } => {
@@ -175,6 +185,8 @@ impl Coordinator {
                 }
             }
             Told::Clients(clients) => {
+                // The totals of clients end the publisher's first batch.
+                self.followed.has_state = true;
                 self.followed.clients = Some(clients);
                 self.clients_changed();
             }
@@ -184,11 +196,9 @@ impl Coordinator {
     /// Call it when everything received has been handed out.
     pub(super) fn check_caught_up(&self) {
         let follows = || {
-            // The totals of clients end the publisher's first batch.
-            let has_state = self.followed.clients.is_some();
             let reached = self.shared.nodes.publisher().is_some_and(|(node, _)| self.followers.names().contains(&node));
             let is_fresh = |cluster| self.states.get(cluster) == Some(&Liveness::Fresh);
-            has_state && reached && !self.lists.only_from_disk().any(is_fresh)
+            self.followed.has_state && reached && !self.lists.only_from_disk().any(is_fresh)
         };
         if !*self.caught_up.borrow() && (self.publisher.is_some() || follows()) {
             self.caught_up.send_replace(true);

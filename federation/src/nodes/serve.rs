@@ -139,6 +139,8 @@ impl Stream<'_> {
         let mut heartbeat = interval(HEARTBEAT);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut standing = self.shared.nodes.standing();
+        // A follower ignores what arrives before this, and the first tick can be later than the first batch.
+        standing.mark_changed();
         let mut deadline = Instant::now() + SILENCE;
         loop {
             let frames = tokio::select! {

@@ -111,3 +111,26 @@ async fn a_cluster_whose_source_is_not_synced_is_not_lagging() {
         simulation.start("b");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_ignored_the_publisher_asks_for_everything_again() {
+    let mut simulation = Simulation::new(1, &[("a", 1), ("b", 1)]);
+    simulation.site("a").replicas = vec!["0", "1"];
+    simulation.start_all();
+    sleep(SETTLE).await;
+    let follower = follow(&mut simulation, "a").await;
+    let mut anew = follower.shared.nodes.anew.subscribe();
+    sleep(SETTLE).await;
+    assert!(!anew.has_changed().unwrap());
+
+    // A restarted replica reports its stored epoch without the incarnation, until the publisher's next heartbeat.
+    let newest = simulation.running["a"].shared.nodes.standing().borrow().newest.unwrap();
+    for newest in [proto::Publisher { incarnation: 0, ..newest }, newest] {
+        follower.nodes.send(NodeEvent::Standing { newest }).await.unwrap();
+        sleep(SETTLE).await;
+    }
+    assert!(anew.has_changed().unwrap());
+    anew.mark_unchanged();
+    sleep(SETTLE).await;
+    assert!(!anew.has_changed().unwrap(), "once is enough");
+}
