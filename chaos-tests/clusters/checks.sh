@@ -123,12 +123,12 @@ is_not_injected() {
 }
 
 inject() {
-  upgrade east --reuse-values --set injection.enabled=false
+  trap 'upgrade east --reuse-values; save_state' EXIT
+  east delete mutatingadmissionpolicybindings --all
   within 30 is_not_injected
   bash -euxo pipefail -c "$(documented inject)"
   east -n shop rollout status deployment/frontend --timeout 1m
   has 'in west-1' east -n shop exec deployment/frontend -- call xds:///checkout.shop
-  upgrade east --reuse-values --set injection.enabled=true
   announce verified client "it reaches west without the admission policy"
 }
 

@@ -8,6 +8,8 @@ if [ "${1:-}" = --inside ]; then
   unset {http,https,grpc,all}_proxy {HTTP,HTTPS,GRPC,ALL}_PROXY "${!PORTOLAN_@}" "${!HELM_@}"
   mount -t tmpfs -o mode=755 work "$WORK"
   mount -t tmpfs -o mode=755 run /run
+  # Process IDs repeat across namespaces, so names that contain one must not be shared.
+  export TMPDIR=$WORK
   # Only the run's own cgroup is visible, so no container can leave the caller's resource limits.
   umount --recursive --lazy /sys/fs/cgroup
   mount -t cgroup2 cgroup2 /sys/fs/cgroup
