@@ -79,7 +79,10 @@ pub(super) fn as_installed(server: &ApiServer) -> anyhow::Result<PathBuf> {
         context.namespace = Some("portolan".to_owned());
     }
     std::fs::write(&file, serde_json::to_vec(&config)?).with_context(|| file.display().to_string())?;
-    Ok(file)
+    // Renamed, because a replica that is starting may be reading the previous one.
+    let installed = file.with_file_name("kubeconfig-installed");
+    std::fs::rename(&file, &installed).with_context(|| installed.display().to_string())?;
+    Ok(installed)
 }
 
 async fn renders(lab: Lab) -> anyhow::Result<()> {
