@@ -140,6 +140,8 @@ pub struct Wanted<'a> {
 
 /// Keeps a watcher informed until it is dropped.
 pub struct Watch {
+    /// Whether the resource was built for this watch.
+    pub(crate) first: bool,
     topic: Arc<Topic>,
     key: Key,
     number: u64,
@@ -244,9 +246,10 @@ impl ResourceCache {
             });
             let lookup = resource.current.clone();
             let number = self.shared.watches.fetch_add(1, Ordering::Relaxed);
+            let first = resource.watchers.is_empty();
             resource.watchers.insert(number, Listening { watcher: watcher.clone(), heard: resource.revision });
             drop(state);
-            return (lookup, Some(Watch { topic, key, number }));
+            return (lookup, Some(Watch { topic, key, number, first }));
         }
     }
 

@@ -42,6 +42,8 @@ const BATCH: Duration = Duration::from_millis(20);
 pub(super) const STALL: Duration = Duration::from_secs(60);
 /// What a subscribed name costs, in bytes, besides two copies of its text.
 const NAME_BYTES: usize = 512;
+/// What it costs in addition if no other stream had subscribed to it.
+const RESOURCE_BYTES: usize = 2 << 10;
 /// The longest name of a Kubernetes namespace.
 const MAX_NAMESPACE: usize = 63;
 
@@ -219,6 +221,10 @@ fn name_bytes(name: &str) -> usize {
     NAME_BYTES + 2 * name.len()
 }
 
+fn resource_bytes(watched: Option<&Watched>) -> usize {
+    if watched.is_some_and(|(watch, _)| watch.first) { RESOURCE_BYTES } else { 0 }
+}
+
 /// The next request. A frame that is none ends the stream with the transport's status.
 fn poll_request<M>(requests: &mut Streaming<M>, cx: &mut Context<'_>) -> Poll<Result<M, End>> {
     requests.poll_next_unpin(cx).map(|next| match next {
@@ -339,11 +345,8 @@ impl<V: Wire> State<V> {
             Meaning::Stale => count(&counters.stale_requests),
             Meaning::Nack => count(&counters.nacks),
         }
-        // Before the names are watched, which would build their resources.
-        let cost = |names: &[Arc<str>]| names.iter().map(|name| name_bytes(name)).sum::<usize>();
-        let bytes = (self.name_bytes + cost(&changes.added)).saturating_sub(cost(&changes.removed));
-        self.charge.set(bytes).map_err(|status| End::Status(counters.refuse(status)))?;
         self.follow(kind, changes);
+        self.charge.set(self.name_bytes).map_err(|status| End::Status(self.shared.counters.refuse(status)))?;
         if kind == Kind::Cds || (kind == Kind::Eds && meaning == Meaning::Subscription) {
             // The endpoints that an Envoy asks for say which clusters it has from an earlier stream. Those count until its
             // first answer for clusters.
@@ -360,8 +363,8 @@ impl<V: Wire> State<V> {
 
     fn follow(&mut self, kind: Kind, changes: Changes) {
         for name in changes.removed {
-            if let Some(((_, name), _)) = self.watches.remove_entry(&(kind, name)) {
-                self.name_bytes -= name_bytes(&name);
+            if let Some(((_, name), watched)) = self.watches.remove_entry(&(kind, name)) {
+                self.name_bytes -= name_bytes(&name) + resource_bytes(watched.as_ref());
             }
         }
         for name in changes.added {
@@ -380,7 +383,9 @@ impl<V: Wire> State<V> {
             self.protocol.update(kind, &name, lookup);
             if let Some(watch) = watch {
                 let subscribed = (kind == Kind::Eds).then(|| self.shared.subscribers.add(self.client, name.clone()));
-                self.watches.insert((kind, name), Some((watch, subscribed)));
+                let watched = Some((watch, subscribed));
+                self.name_bytes += resource_bytes(watched.as_ref());
+                self.name_bytes -= resource_bytes(self.watches.insert((kind, name), watched).flatten().as_ref());
             }
         }
     }

@@ -36,11 +36,11 @@ async fn subscribe(plane: &mut Plane, identity: &str, count: usize) -> Result<Ad
 #[tokio::test(start_paused = true)]
 async fn a_budget_covers_all_connections_of_one_client_and_no_other() {
     let mut plane = plane(1);
-    let first = subscribe(&mut plane, "ns/shop/sa/a", 1200).await.unwrap();
-    let refused = subscribe(&mut plane, "ns/shop/sa/a", 1200).await.err().unwrap();
+    let first = subscribe(&mut plane, "ns/shop/sa/a", 300).await.unwrap();
+    let refused = subscribe(&mut plane, "ns/shop/sa/a", 500).await.err().unwrap();
     assert_eq!(refused.code(), Code::ResourceExhausted);
     assert!(refused.message().contains("/ns/shop/sa/a at 10.0.0.1 exceeds its memory budget of 1 MiB"), "{refused}");
-    let _other = subscribe(&mut plane, "ns/shop/sa/b", 1200).await.unwrap();
+    let _other = subscribe(&mut plane, "ns/shop/sa/b", 500).await.unwrap();
 
     let mut ordinary = Vec::new();
     for _ in 0..100 {
@@ -48,7 +48,7 @@ async fn a_budget_covers_all_connections_of_one_client_and_no_other() {
     }
     drop(first);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    subscribe(&mut plane, "ns/shop/sa/a", 1200).await.expect("the first stream's memory is free again");
+    subscribe(&mut plane, "ns/shop/sa/a", 700).await.expect("the first stream's memory is free again");
 }
 
 #[tokio::test(start_paused = true)]
@@ -87,5 +87,5 @@ async fn load_reports_use_at_most_half_of_a_budget() {
         reports.send(vec![report]).await;
     }
     assert!((10..20).contains(&plane.loads.snapshot().loads.len()));
-    subscribe(&mut plane, "ns/shop/sa/a", 500).await.unwrap();
+    subscribe(&mut plane, "ns/shop/sa/a", 150).await.unwrap();
 }
