@@ -562,6 +562,8 @@ mod tests {
         assert!(decode(b"{\"id\": \"caf\xe9\"}").unwrap_err().to_string().contains("save it as UTF-8"));
         for (text, hint) in [
             ("{\n// servers\n}", "line 2 column 1; remove the comment"),
+            ("```json\n{}\n```", "Markdown code fence"),
+            ("\r\n", "it is empty"),
             ("{“node”: {}}", "straight double quotes"),
             ("{\u{a0}}", "non-breaking space"),
             (r#"{"id": "C:\certs"}"#, "each backslash"),

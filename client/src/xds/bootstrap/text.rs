@@ -63,8 +63,10 @@ pub(super) fn deserialize<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
 fn with_hint(error: Error, text: &str) -> Error {
     let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
     let hint = match line[line.floor_char_boundary(error.column().saturating_sub(1))..].chars().next() {
+        _ if text.is_empty() => "it is empty, and `portolan bootstrap grpc` prints one",
         _ if error.is_eof() => return error,
         _ if error.to_string().starts_with("invalid escape") => "write each backslash in a path twice",
+        Some('`') => "remove the Markdown code fence",
         Some('/' | '#') => "remove the comment, which JSON does not allow",
         Some('\'' | '“' | '”' | '‘' | '’') => "use straight double quotes",
         Some(space) if space.is_whitespace() && !space.is_ascii() => "replace the non-breaking space with a plain one",
