@@ -63,8 +63,8 @@ impl Load {
         let (input, output) = (open.open_sender(directory.join("in"))?, open.open_receiver(directory.join("out"))?);
         let piped = Piped::new(input, BufReader::new(output).lines());
         let name = directory.file_name().unwrap_or_default().display().to_string();
-        let call = async || piped.call(DEADLINE).await.map(Some).map_err(anyhow::Error::msg);
-        eventually(&format!("a call of {name} succeeds"), FIRST_CALL_WITHIN, || call()).await?;
+        let call = || async { piped.call(DEADLINE).await.map(Some).map_err(anyhow::Error::msg) };
+        eventually(&format!("a call of {name} succeeds"), FIRST_CALL_WITHIN, call).await?;
 
         let (service, began, calls, tasks) =
             (self.service.clone(), self.began, Arc::clone(&self.calls), self.tasks.clone());
