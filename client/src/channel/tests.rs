@@ -239,7 +239,9 @@ async fn a_wrong_target_or_bootstrap_is_refused_with_its_mend() {
     assert!(matches!(error, BootstrapError::Field { .. }), "{error:?}");
     assert_eq!(
         error.to_string(),
-        format!("{nowhere}: xds_servers[0].server_uri: `plane` is not HOST:PORT, such as portolan.example.com:7444")
+        format!(
+            "{nowhere}: xds_servers[0].server_uri: `plane` is not HOST:PORT, such as portolan.example.com:7444, or unix:PATH"
+        )
     );
     let missing = folder.path().join("missing.json").to_str().unwrap().to_owned();
     let error = refused(FILE_VARIABLE, &missing);

@@ -19,7 +19,6 @@ pub(super) struct Callers(BTreeMap<u64, Caller>);
 
 #[derive(Debug, Clone, PartialEq, Default)]
 struct Caller {
-    identity: u64,
     succeeded: f64,
     failed: f64,
     seen: Duration,
@@ -32,25 +31,17 @@ impl Caller {
 }
 
 impl Callers {
-    /// Removes the reports of failing callers, as long as most callers succeed on this path. Each identity has one
-    /// vote, which its callers share.
+    /// Removes the reports of failing callers, as long as most callers succeed on this path.
     pub(super) fn discount(&mut self, samples: &mut Vec<Sample>, now: Duration) {
         for sample in samples.iter().filter(|sample| sample.succeeded > 0 || sample.failed > 0) {
             let caller = self.0.entry(sample.caller).or_default();
             caller.succeeded = caller.succeeded * KEPT + sample.succeeded as f64;
             caller.failed = caller.failed * KEPT + sample.failed as f64;
-            (caller.identity, caller.seen) = (sample.identity, now);
+            caller.seen = now;
         }
         self.0.retain(|_, caller| now < caller.seen + CURRENT);
-        if !self.0.values().any(Caller::is_failing) {
-            return;
-        }
-        let mut votes: BTreeMap<u64, (f64, f64)> = BTreeMap::new();
-        for caller in self.0.values() {
-            let (succeeding, all) = votes.entry(caller.identity).or_default();
-            (*succeeding, *all) = (*succeeding + f64::from(caller.succeeded > caller.failed), *all + 1.0);
-        }
-        if 2.0 * votes.values().map(|(succeeding, all)| succeeding / all).sum::<f64>() > votes.len() as f64 {
+        let succeeding = self.0.values().filter(|caller| caller.succeeded > caller.failed).count();
+        if 2 * succeeding > self.0.len() && succeeding < self.0.len() {
             samples.retain(|sample| !self.0.get(&sample.caller).is_some_and(Caller::is_failing));
         }
     }

@@ -31,9 +31,10 @@ fn local(run: &Run) -> f64 {
 #[test]
 fn false_reports_move_traffic_only_if_they_are_unchecked() {
     let errors: fn(&mut Sample) = |it| (it.issued, it.succeeded, it.failed) = (2000, 1000, 1000);
-    let latency: fn(&mut Sample) = |it| it.in_progress = 50;
+    let outage: fn(&mut Sample) = |it| (it.succeeded, it.failed) = (0, it.issued);
+    let latency: fn(&mut Sample) = |it| it.in_progress += it.issued / 5;
     let utilization: fn(&mut Sample) = |it| it.utilization = Some(20.0);
-    for (edit, orca) in [(errors, false), (latency, false), (utilization, true)] {
+    for (edit, orca) in [(errors, false), (outage, false), (latency, false), (utilization, true)] {
         each_seed(|seed| {
             let [unchecked, bounded] =
                 [Trust::Unchecked, Trust::Bounded].map(|trust| run(seed, trust, orca, Fault::default(), edit));
@@ -42,15 +43,6 @@ fn false_reports_move_traffic_only_if_they_are_unchecked() {
             Ok(())
         });
     }
-}
-
-#[test]
-fn many_streams_do_not_outvote_other_identities() {
-    each_seed(|seed| {
-        let run = run(seed, Trust::Unchecked, false, Fault::default(), |it| (it.succeeded, it.failed) = (0, it.issued));
-        expect!(run, local(&run), > 0.95);
-        Ok(())
-    });
 }
 
 #[test]
