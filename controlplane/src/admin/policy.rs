@@ -88,7 +88,11 @@ async fn history(State(admin): State<Arc<Admin>>, Query(options): Query<HistoryO
     let shown = |change: &Extended<Change>| {
         let Change { revision, key, by, at, object } = &change.base;
         let object = object.as_ref().map(|object| change.extend(object).to_json());
-        json!({"revision": revision, "key": key, "by": by, "verified": change.verified, "at": at, "object": object})
+        let mut shown = json!({"revision": revision, "key": key, "by": by, "at": at, "object": object});
+        if let Some(verified) = &change.verified {
+            shown["verified"] = json!(verified);
+        }
+        shown
     };
     let machine = admin.policy.raft().machine();
     let changes = machine.extended_history().filter(|change| options.key.as_ref().is_none_or(|key| change.key == *key));
