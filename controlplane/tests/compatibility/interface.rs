@@ -78,7 +78,9 @@ fn chart_values_keep_their_defaults_and_are_in_the_schema() {
         }
     }
     let read = |file: &str| std::fs::read_to_string(repository("deploy/helm/portolan").join(file)).unwrap();
-    let released = serde_saphyr::from_str(include_str!("../released/chart-values.yaml")).unwrap();
+    let mut released: Value = serde_saphyr::from_str(include_str!("../released/chart-values.yaml")).unwrap();
+    // An install now gets two replicas. `cargo kube` checks that an upgrade keeps the number that runs.
+    released["replicas"] = Value::Null;
     let schema = serde_json::from_str(&read("values.schema.json")).unwrap();
     check(&released, &serde_saphyr::from_str(&read("values.yaml")).unwrap(), &schema, "");
 }
