@@ -1,5 +1,5 @@
-//! Bounds what one client identity can claim. Its error ratio and latency on a path, and the utilization that it reports for
-//! a destination, are kept within the range that the other identities report.
+//! Bounds what one client identity can claim. Its error ratio on a path, and the utilization that it reports for a
+//! destination, are kept within the range that the other identities report. It is ignored while its latency is far above theirs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +13,8 @@ const MEMORY: Duration = Duration::from_secs(5);
 const WITNESS: f64 = 1.0;
 /// A trusted identity with this many recent calls needs no second witness.
 const SOLE_WITNESS: f64 = 20.0;
+/// The margin for chance, in square roots of events: three standard deviations of a Poisson count.
+const CHANCE: f64 = 1.5;
 const FORGOTTEN: f64 = 0.01;
 
 /// The recent reports of each identity about one service port.
@@ -35,12 +37,19 @@ impl Identities {
         sample.failed = errors.bound_count(&reported, reported.failed, finished as f64).min(finished);
         sample.succeeded = finished - sample.failed;
         let rate = reported.issued as f64 / reported.interval.as_secs_f64().max(f64::EPSILON);
-        sample.in_progress = latency.bound_count(&reported, reported.in_progress, rate.min(1e9));
+        // Calls in progress are too few to stand in for another identity's, so they are only compared.
+        latency.bound(&reported, reported.in_progress as f64, rate.min(1e9));
         if let Some(utilization) = reported.utilization {
             let (levels, calls) = (self.utilization.entry(destination.clone()).or_default(), finished.max(1) as f64);
             sample.utilization = Some(levels.bound(&reported, utilization * calls, calls) / calls);
         }
         sample
+    }
+
+    /// Whether `identity` reports a latency that the others clearly contradict. Its reports are then left out.
+    pub(super) fn is_contradicted(&self, source: &Locality, destination: &Locality, identity: u64) -> bool {
+        let level = || self.paths.get(&(source.clone(), destination.clone()))?[1].0.get(&identity);
+        !self.paths.is_empty() && level().is_some_and(|level| level.contradicted)
     }
 
     pub(super) fn age(&mut self, now: Duration) {
@@ -60,6 +69,8 @@ struct Level {
     events: f64,
     calls: f64,
     trusted: bool,
+    /// Whether it has been above all others beyond chance, and is still above them.
+    contradicted: bool,
     /// The fraction of an event that rounding left over.
     remainder: f64,
 }
@@ -70,6 +81,8 @@ impl Levels {
         let own = self.0.entry(sample.identity).or_default();
         (own.events, own.calls, own.trusted) = (own.events + events, own.calls + calls, sample.trust == Trust::Trusted);
         let (level, trusted) = (own.events / own.calls, own.trusted);
+        let at_least = (own.events.sqrt() - CHANCE).max(0.0).powi(2) / own.calls;
+        let was_contradicted = std::mem::take(&mut own.contradicted);
         let witnesses = || {
             let others = self.0.iter().filter(|(identity, _)| **identity != sample.identity);
             others.map(|(_, other)| other).filter(|other| other.calls >= WITNESS)
@@ -80,6 +93,9 @@ impl Levels {
         let levels = || witnesses().map(|other| other.events / other.calls);
         let (lowest, highest) = (levels().fold(f64::INFINITY, f64::min), levels().fold(0.0, f64::max));
         if level > highest {
+            let together = witnesses().fold((0.0_f64, 0.0), |sum, other| (sum.0 + other.events, sum.1 + other.calls));
+            let contradicted = was_contradicted || (together.0.sqrt() + CHANCE).powi(2) / together.1 < at_least;
+            self.0.entry(sample.identity).or_default().contradicted = contradicted;
             events * highest / level
         } else if level < lowest {
             lowest * calls

@@ -95,7 +95,9 @@ impl Estimator {
             return;
         };
         let sample = self.identities.bound(source, destination, sample);
-        path.pending.push(sample);
+        if !self.identities.is_contradicted(source, destination, sample.identity) {
+            path.pending.push(sample);
+        }
         if let Some(capacity) = self.capacities.get_mut(destination) {
             capacity.record(&sample);
         }
