@@ -152,6 +152,9 @@ pub struct LoadStore {
     invalid: AtomicU64,
 }
 
+// Part of the public API. The `Charge`s hide it from the compiler, but only return their bytes when they are dropped.
+impl std::panic::UnwindSafe for LoadStore {}
+
 #[derive(Debug)]
 struct Series {
     /// The first second, since the store's origin, that a report covers.
