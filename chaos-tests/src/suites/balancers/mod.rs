@@ -25,6 +25,8 @@ use crate::terminal::Terminal;
 const OBJECTIVE_MS: f64 = 600.0;
 /// The fleet sizes. Six fast backends would be fully loaded.
 const SIZES: [usize; 10] = [40, 32, 24, 20, 16, 12, 10, 9, 8, 7];
+/// Load before the first measurement, in which clients open their connections. Envoy opens each on first use.
+const WARM_UP: Duration = Duration::from_secs(6);
 /// The Rust client's default must need at most this fraction of the backends that one connection per client needs.
 const TARGET: f64 = 0.8;
 
@@ -107,6 +109,11 @@ impl Speeds {
             Self::SomeSlow => "every fourth backend at half speed",
         }
     }
+
+    /// How many times as long as a fast one the backend with this index takes.
+    fn slowness(self, backend: usize) -> u32 {
+        if self == Self::SomeSlow && backend % 4 == 3 { 2 } else { 1 }
+    }
 }
 
 /// One strategy's results on one kind of fleet.
@@ -165,6 +172,7 @@ async fn measure(arguments: &Arguments, seed: u64, terminal: &Terminal) -> anyho
         let start = |(speeds, seed)| Rig::start(strategy, speeds, installed, folder.path(), seed);
         let rigs = try_join_all(Speeds::ALL.into_iter().zip([seed, seed.wrapping_add(1)]).map(start)).await?;
         let sweep = async |(mut rig, speeds): (Rig, Speeds)| {
+            rig.measure(SIZES[0], WARM_UP).await?;
             let mut points = Vec::new();
             for size in SIZES {
                 let point = rig.measure(size, Duration::from_secs(arguments.seconds)).await?;

@@ -58,6 +58,7 @@ pub(super) struct Point {
 
 pub(super) struct Rig {
     strategy: Strategy,
+    speeds: Speeds,
     scenario: Arc<Experiment>,
     site: Arc<Site>,
     portolan: Portolan,
@@ -93,7 +94,7 @@ impl Rig {
         }
         let mut backends = Vec::new();
         for (index, backend) in layout.site.backends.iter().enumerate() {
-            let work = if speeds == Speeds::SomeSlow && index % 4 == 3 { 2 * WORK } else { WORK };
+            let work = WORK * speeds.slowness(index);
             let (name, address, work) = (backend.name.clone(), backend.address, work.as_millis());
             let line = format!("backend --name={name} --listen={address} --latency-ms={work} --workers={WORKERS}");
             let (process, _) = launch(&portolan, &paths, &line).start_until(|line| line == LISTENING, PATIENCE).await?;
@@ -101,7 +102,8 @@ impl Rig {
             backends.push((Pod { name, address, zone, readiness: Readiness::Ready }, process));
         }
         let (clients, written) = Default::default();
-        let mut rig = Self { strategy, scenario, site, portolan, paths, fleet, clients, backends, written, seed };
+        let mut rig =
+            Self { strategy, speeds, scenario, site, portolan, paths, fleet, clients, backends, written, seed };
         rig.publish(SIZES[0])?;
         if strategy != Strategy::PerConnection {
             let Self { scenario, portolan, paths, .. } = &rig;
@@ -122,7 +124,7 @@ impl Rig {
         self.publish(size)?;
         let mut direct = Vec::new();
         if self.strategy == Strategy::PerConnection {
-            let chosen = median_assignment(size, &mut StdRng::seed_from_u64(self.seed));
+            let chosen = median_assignment(size, self.speeds, &mut StdRng::seed_from_u64(self.seed));
             let connect = |backend: usize| self.connect_to(self.backends[backend].0.address);
             (self.clients, direct) = try_join_all(chosen.into_iter().map(connect)).await?.into_iter().unzip();
             connected(&self.clients).await?;
@@ -189,16 +191,16 @@ async fn connected(clients: &[Source]) -> anyhow::Result<()> {
 }
 
 /// A random backend for each client, as kube-proxy chooses. Luck decides much, so this is the median of many draws by the
-/// number of clients on the busiest backends.
-fn median_assignment(backends: usize, random: &mut StdRng) -> Vec<usize> {
+/// utilization of the busiest backends.
+fn median_assignment(backends: usize, speeds: Speeds, random: &mut StdRng) -> Vec<usize> {
     const DRAWS: usize = 101;
     let draw = |_| (0..CLIENTS).map(|_| random.random_range(0..backends)).collect();
     let mut draws: Vec<Vec<usize>> = (0..DRAWS).map(draw).collect();
     draws.sort_by_cached_key(|draw| {
-        let mut clients = vec![0; backends];
-        draw.iter().for_each(|backend| clients[*backend] += 1);
-        clients.sort_by_key(|count| std::cmp::Reverse(*count));
-        clients
+        let mut work = vec![0; backends];
+        draw.iter().for_each(|backend| work[*backend] += speeds.slowness(*backend));
+        work.sort_by_key(|work| std::cmp::Reverse(*work));
+        work
     });
     draws.swap_remove(DRAWS / 2)
 }
