@@ -24,6 +24,8 @@ const SECONDS: f64 = 4.0;
 /// A trial ends when it has moved this many seconds' worth of the source's calls, or at least [`LEAST_CALLS`].
 const COSTLIEST: f64 = 12.0;
 const LEAST_CALLS: f64 = 25.0;
+/// The fewest moved calls of a conclusive trial.
+const CONCLUSIVE: f64 = 200.0;
 /// It ends after this long, whatever it has collected.
 const LONGEST: Duration = Duration::from_secs(60);
 /// Own zone, the zone in other clusters, the region, the failover targets.
@@ -129,6 +131,11 @@ impl Trial {
     /// The number of calls that usually tells the two levels apart.
     fn sample(&self) -> f64 {
         12.0 / self.found.comparison.excess().min(1.0)
+    }
+
+    /// Whether it has moved so many calls that chance cannot explain its verdict.
+    pub(super) fn is_conclusive(&self) -> bool {
+        self.cost * self.rate >= (4.0 * self.sample()).max(CONCLUSIVE)
     }
 
     /// Sizes the first stage.

@@ -93,7 +93,11 @@ impl Paths {
             // A short trial may catch no fast call in progress at all.
             let unmeasured = compared.signal == Signal::Latency && compared.reference == 0.0;
             let reference = if unmeasured { trial.found.comparison.reference } else { compared.reference };
-            let compared = Comparison { reference, ..compared };
+            // The first reports may have covered only the fault's first moments.
+            let stayed = path.run.against(&capped.bad, compared.signal);
+            let level =
+                if compared.signal == Signal::Errors && stayed.is_worse(1.0) { stayed.level } else { compared.level };
+            let compared = Comparison { level, reference, ..compared };
             let mut least = 0.0;
             if errors.level < MOSTLY_FAILING {
                 least = capped.share_before.max(path.share) * (1.0 - removable / ready(to)).clamp(0.0, 1.0);
@@ -109,8 +113,9 @@ impl Paths {
     fn lose(&mut self, trial: &Trial, now: Duration) {
         let comparison = trial.found.comparison;
         let (count, recurs) = self.lost.as_ref().map_or((1, false), |lost| (lost.count + 1, lost.recurs));
-        // The first may have been lost by chance, so the second does not wait for the budget.
-        let affordable = Duration::from_secs_f64(if count > 1 || recurs { trial.cost * TRIAL_BUDGET } else { 0.0 });
+        // A small first trial may have been lost by chance, so the second does not wait for the budget.
+        let budgeted = count > 1 || recurs || trial.is_conclusive();
+        let affordable = Duration::from_secs_f64(if budgeted { trial.cost * TRIAL_BUDGET } else { 0.0 });
         let wait = (RETRIAL * (1 << (count - 1).min(2))).max(affordable);
         self.lost = Some(Lost { comparison, count, until: now + wait, suspected: now, recurs });
         let accept = !is_mostly_failing(&comparison) && (!trial.found.established || count >= TRIALS);
