@@ -26,14 +26,17 @@ impl Exports {
         Self { synced: true, all: true, services: Arc::default() }
     }
 
+    /// Whether the others are told of the service `id`.
+    pub(crate) fn contains(&self, id: &ServiceId) -> bool {
+        if self.all { (id.namespace(), id.name()) != API_SERVER } else { self.services.contains_key(id) }
+    }
+
     /// The part of `services` that the others are told of.
     pub(crate) fn of(&self, services: &Arc<LocalServices>) -> Arc<LocalServices> {
-        let told = |id: &ServiceId| (id.namespace(), id.name()) != API_SERVER;
-        let is_exported = |id: &ServiceId| if self.all { told(id) } else { self.services.contains_key(id) };
-        if self.synced && services.services.keys().all(is_exported) {
+        if self.synced && services.services.keys().all(|id| self.contains(id)) {
             return services.clone();
         }
-        let exported = services.services.iter().filter(|(id, _)| is_exported(id));
+        let exported = services.services.iter().filter(|(id, _)| self.contains(id));
         Arc::new(LocalServices {
             synced: services.synced && self.synced,
             services: exported.map(|(id, service)| (id.clone(), service.clone())).collect(),

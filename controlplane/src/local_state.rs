@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_federation::model::{Local, PolicyStanding};
-use portolan_federation::policy;
-use portolan_topology::names::ZoneName;
+use portolan_federation::{policy, tracked};
+use portolan_topology::changes::Selection;
+use portolan_topology::names::{ServiceId, ZoneName};
 use portolan_topology::service::{EndpointsByZone, LocalService, LocalServices};
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
@@ -13,6 +14,7 @@ use tokio::sync::watch;
 use crate::catalog::Demand;
 use crate::exports::Exports;
 use crate::slots::changed;
+use crate::source::Changes;
 use crate::tasks;
 use crate::xds::clients::ClientsRegistry;
 
@@ -21,9 +23,7 @@ const COUNT_EVERY: Duration = Duration::from_secs(2);
 
 /// Where it comes from.
 pub(crate) struct Inputs {
-    /// The cluster's services.
-    pub(crate) services: watch::Receiver<Arc<LocalServices>>,
-    /// Which of them are for others, and what is said of those.
+    /// What is said of the services that are exported.
     pub(crate) exports: watch::Receiver<Arc<Exports>>,
     /// What its clients ask for.
     pub(crate) demand: watch::Receiver<Arc<Demand>>,
@@ -35,16 +35,15 @@ pub(crate) struct Inputs {
     pub(crate) policy: watch::Receiver<policy::Standing>,
 }
 
-/// What is told, always the newest, until nobody listens.
+/// What is told besides the services, always the newest, until nobody listens.
 pub(crate) fn start(of: Inputs) -> watch::Receiver<Arc<Local>> {
-    let Inputs { mut services, mut exports, mut demand, mut nacked, mut topology, mut policy } = of;
+    let Inputs { mut exports, mut demand, mut nacked, mut topology, mut policy } = of;
     let (slot, receiver) = watch::channel(Arc::default());
     tasks::spawn("local state", async move {
         loop {
-            let exported = exports.borrow_and_update().clone();
             let local = Local {
-                services: with_dns_label_zones(exported.of(&services.borrow_and_update())),
-                exports: exported.services.clone(),
+                services: Arc::default(),
+                exports: exports.borrow_and_update().services.clone(),
                 demand: demand
                     .borrow_and_update()
                     .iter()
@@ -58,7 +57,6 @@ pub(crate) fn start(of: Inputs) -> watch::Receiver<Arc<Local>> {
             };
             slot.send_replace(Arc::new(local));
             tokio::select! {
-                () = changed(&mut services) => {}
                 () = changed(&mut exports) => {}
                 () = changed(&mut demand) => {}
                 () = changed(&mut nacked) => {}
@@ -72,24 +70,49 @@ pub(crate) fn start(of: Inputs) -> watch::Receiver<Arc<Local>> {
     receiver
 }
 
-/// Release 0.1.0 rejects a whole endpoint list if one of its zones is not a DNS label, so zones are sent as DNS labels.
-fn with_dns_label_zones(mut local: Arc<LocalServices>) -> Arc<LocalServices> {
-    let is_plain = |service: &Arc<LocalService>| {
-        service
-            .endpoints
-            .values()
-            .all(|zones| zones.iter().filter_map(|(zone, _)| zone.as_ref()).all(ZoneName::is_dns_label))
-    };
-    if !local.services.values().all(is_plain) {
-        let renamed = |zones: &EndpointsByZone| -> EndpointsByZone {
-            zones.iter().map(|(zone, endpoints)| (dns_label(zone.as_ref()), endpoints.clone())).collect()
-        };
-        for service in Arc::make_mut(&mut local).services.values_mut().filter(|service| !is_plain(service)) {
-            let endpoints = service.endpoints.iter().map(|(port, zones)| (*port, renamed(zones))).collect();
-            Arc::make_mut(service).endpoints = endpoints;
+/// The `services` that are exported, as they are published, until nobody listens.
+pub(crate) fn exported(mut services: Changes, mut exports: watch::Receiver<Arc<Exports>>) -> Changes {
+    let slot = tracked::Sender::<LocalServices, ServiceId>::default();
+    let receiver = slot.subscribe();
+    tasks::spawn("exported services", async move {
+        let mut applied: Option<Arc<Exports>> = None;
+        loop {
+            let current = exports.borrow_and_update().clone();
+            let same_exports = applied.replace(current.clone()).is_some_and(|before| Arc::ptr_eq(&before, &current));
+            let (part, changed) = services.read(|local, changed| {
+                let changed = if same_exports { changed } else { Selection::all() };
+                let selected: Vec<_> = match changed.keys() {
+                    Some(ids) => ids.iter().filter_map(|id| local.services.get_key_value(id)).collect(),
+                    None => local.services.iter().collect(),
+                };
+                let exported = selected.into_iter().filter(|(id, _)| current.contains(id));
+                let services = exported.map(|(id, service)| (id.clone(), with_dns_label_zones(service))).collect();
+                (LocalServices { synced: local.synced && current.synced, services }, changed)
+            });
+            slot.edit(|published| published.catch_up(&part, &changed));
+            drop(part);
+            tokio::select! {
+                () = services.next() => {}
+                () = crate::slots::changed(&mut exports) => {}
+                () = slot.closed() => return,
+            }
         }
+    })
+    .detach();
+    receiver
+}
+
+/// Release 0.1.0 rejects a whole endpoint list if one of its zones is not a DNS label, so zones are sent as DNS labels.
+fn with_dns_label_zones(service: &Arc<LocalService>) -> Arc<LocalService> {
+    let mut zones = service.endpoints.values().flat_map(|zones| zones.iter().filter_map(|(zone, _)| zone.as_ref()));
+    if zones.all(ZoneName::is_dns_label) {
+        return service.clone();
     }
-    local
+    let renamed = |zones: &EndpointsByZone| -> EndpointsByZone {
+        zones.iter().map(|(zone, endpoints)| (dns_label(zone.as_ref()), endpoints.clone())).collect()
+    };
+    let endpoints = service.endpoints.iter().map(|(port, zones)| (*port, renamed(zones))).collect();
+    Arc::new(LocalService { endpoints, ..LocalService::clone(service) })
 }
 
 fn dns_label(zone: Option<&ZoneName>) -> Option<ZoneName> {
@@ -122,14 +145,10 @@ mod tests {
         let zones = ["AD_1", "b"].map(|zone| (zone.parse().ok(), vec![ready("10.0.0.1:80")])).into();
         let (id, endpoints) = ("a.shop".parse().unwrap(), [(80, zones)].into());
         let service = LocalService { id, ports: Vec::new(), endpoints, capacity: None, warmup: None };
-        let local = LocalServices { synced: true, services: [(service.id.clone(), Arc::new(service))].into() };
-        let published = with_dns_label_zones(Arc::new(local));
-        let zones = published
-            .services
-            .values()
-            .flat_map(|service| service.endpoints[&80].iter().filter_map(|(zone, _)| zone.as_ref()));
+        let published = with_dns_label_zones(&Arc::new(service));
+        let zones = published.endpoints[&80].iter().filter_map(|(zone, _)| zone.as_ref());
         let zones: Vec<_> = zones.map(ZoneName::as_str).collect();
         assert!(matches!(zones[..], [first, "b"] if first.starts_with("ad-1-")), "{zones:?}");
-        assert!(Arc::ptr_eq(&with_dns_label_zones(published.clone()), &published));
+        assert!(Arc::ptr_eq(&with_dns_label_zones(&published), &published));
     }
 }

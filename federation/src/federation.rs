@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_server::AggregatedDiscoveryServiceServer;
 use futures::StreamExt;
-use portolan_topology::names::{ClusterName, NodeName, ServicePort};
+use portolan_topology::names::{ClusterName, NodeName, ServiceId, ServicePort};
+use portolan_topology::service::LocalServices;
 use portolan_topology::topology::{Extension, Topology};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -23,7 +24,7 @@ use crate::exchange::Exchange;
 use crate::fleet::Fleet;
 use crate::gossip::node::Ground;
 use crate::lists::serve::ListService;
-use crate::model::{Local, NodeShown, Remote, Unreachable};
+use crate::model::{Local, NodeShown, Part, Remote, Unreachable, Wanted};
 use crate::net::{Listener, Net};
 use crate::nodes::{self, Demand, NodeService, Nodes, RelayLayer, SeatCourier, place_of};
 use crate::peers::budget::{Budget, GOSSIP_FRAME};
@@ -36,6 +37,7 @@ use crate::replicas::Replicas;
 use crate::store::Records;
 use crate::supervisor::{Progress, Supervisor, TaskFailure};
 use crate::tls::{Accepted, Credentials, Incoming, KEEPALIVE, KEEPALIVE_TIMEOUT, Refusals, Rule};
+use crate::tracked;
 
 /// Where the peer port is.
 pub enum PeerPort {
@@ -78,7 +80,7 @@ impl Default for Options {
 /// A running federation. Dropping it ends it.
 pub struct Federation {
     commands: mpsc::UnboundedSender<Command>,
-    remote: watch::Receiver<Arc<Remote>>,
+    remote: tracked::Receiver<Remote, Part>,
     peer_addr: SocketAddr,
     refusals: Arc<Refusals>,
     policy: Policy,
@@ -99,9 +101,21 @@ impl Federation {
         let _ = self.commands.send(Command::Publish(local));
     }
 
+    /// Publishes these services instead of those given to [`Federation::publish`], which must be called as well. A change
+    /// then costs the same however many services there are.
+    pub fn publish_services(&self, services: tracked::Receiver<LocalServices, ServiceId>) {
+        let _ = self.commands.send(Command::PublishServices(services));
+    }
+
     /// What the other clusters tell, always the newest.
     #[must_use]
     pub fn remote(&self) -> watch::Receiver<Arc<Remote>> {
+        self.remote.snapshots()
+    }
+
+    /// Like [`Federation::remote`], with the parts that have changed.
+    #[must_use]
+    pub fn remote_changes(&self) -> tracked::Receiver<Remote, Part> {
         self.remote.clone()
     }
 
@@ -109,6 +123,11 @@ impl Federation {
     /// earlier one.
     pub fn want(&self, wanted: watch::Receiver<BTreeSet<ServicePort>>) {
         let _ = self.commands.send(Command::Want(wanted));
+    }
+
+    /// Like [`Federation::want`], for the lists of some regions only. A later call of either replaces an earlier one.
+    pub fn want_from(&self, wanted: watch::Receiver<Wanted>) {
+        let _ = self.commands.send(Command::WantFrom(wanted));
     }
 
     /// Takes into account which clusters leave the calls of clients open, as their load reports say: what is silent itself
@@ -148,10 +167,16 @@ impl Federation {
         self.shared.nodes.shown()
     }
 
-    /// The clusters that this node calls in vain. Their endpoint lists stay as they were, even if gossip comes from them.
+    /// The clusters that this node cannot dial. Their endpoint lists are updated only through [`Federation::tunnels`].
     #[must_use]
     pub fn unreachable(&self) -> BTreeMap<ClusterName, Unreachable> {
         self.shared.links.unreachable()
+    }
+
+    /// The unreachable clusters whose endpoint lists arrive through another cluster, and that cluster.
+    #[must_use]
+    pub fn tunnels(&self) -> BTreeMap<ClusterName, ClusterName> {
+        self.shared.links.tunnels()
     }
 
     /// The current value of [`Options::topology`].
@@ -314,7 +339,9 @@ pub async fn start_with(
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .layer(RelayLayer::new(shared.clone()))
-        .add_service(PeerServer::new(PeerService::new(shared.clone())).max_decoding_message_size(GOSSIP_FRAME))
+        .add_service(
+            PeerServer::new(PeerService::new(shared.clone(), net.clone())).max_decoding_message_size(GOSSIP_FRAME),
+        )
         .add_service(PolicyGroupServer::new(PolicyService::new(policy.clone())))
         .add_service(
             NodeServer::new(NodeService::new(shared.clone(), policy.clone(), node_events.clone()))
@@ -334,6 +361,7 @@ pub async fn start_with(
         supervisor.spawn_fallible("Raft member", policy.clone().panicked()),
         supervisor.spawn("replica follower", following),
         supervisor.spawn_fallible("peer server", server),
+        supervisor.spawn("peer tunnels", peers::keep_tunnels(shared.clone(), credentials.clone(), remote.snapshots())),
         supervisor.spawn("peer dialer", peers::keep_dialled(shared.clone(), net, credentials, dial_rng)),
         supervisor.spawn("federation coordinator", coordinator.run(inputs)),
     ];

@@ -24,9 +24,11 @@ pub const POLICY_ZONE_NAMES: &str = "policy-zone-names";
 pub const EXCHANGE: &str = "exchange";
 /// Plans follow path health and capacity estimates, where these are enforced.
 pub const FEEDBACK: &str = "feedback";
+/// The peer port forwards connections between two clusters that cannot reach each other.
+pub const TUNNEL: &str = "tunnel";
 /// The features that this control plane advertises.
 pub const FEATURES: &[&str] =
-    &[POLICY_CHUNKED_APPEND, POLICY_RESTORE, POLICY_FEEDBACK_FIELDS, EXCHANGE, FEEDBACK, POLICY_ZONE_NAMES];
+    &[POLICY_CHUNKED_APPEND, POLICY_RESTORE, POLICY_FEEDBACK_FIELDS, EXCHANGE, FEEDBACK, POLICY_ZONE_NAMES, TUNNEL];
 
 /// The only release that does not advertise its version.
 const FIRST_RELEASE: &str = "0.1.0";

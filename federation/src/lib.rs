@@ -35,6 +35,7 @@ mod replicas;
 mod store;
 pub mod supervisor;
 pub mod tls;
+pub mod tracked;
 
 pub use coordinator::simulated::{GossipMessage, SimulatedMember};
 pub use error::StartError;

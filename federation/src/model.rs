@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use portolan_topology::names::{ClusterName, NodeName, ServiceId, ServicePort, ZoneName};
+use portolan_topology::changes::Selection;
+use portolan_topology::names::{ClusterName, NodeName, RegionName, ServiceId, ServicePort, ZoneName};
 use portolan_topology::service::{EndpointCounts, EndpointsByZone, Export, LocalServices, Port};
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,21 @@ pub struct Remote {
     pub lists: BTreeMap<(ClusterName, ServicePort), Arc<RemoteList>>,
 }
 
+/// A part of [`Remote`] that changes on its own.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Part {
+    /// Whether a cluster is listed, and its fields other than services and demand.
+    Cluster(ClusterName),
+    /// A cluster's entry for one service, and its demand for that service.
+    Service(ClusterName, ServiceId),
+    /// An endpoint list.
+    List(ClusterName, ServicePort),
+}
+
+/// The endpoint lists to fetch: for each service port, those of the clusters in the selected regions.
+pub type Wanted = BTreeMap<ServicePort, Selection<RegionName>>;
+
 /// Another cluster.
 #[derive(Debug, Clone)]
 pub struct RemoteCluster {
@@ -65,6 +81,33 @@ pub struct RemoteCluster {
     pub demand: BTreeMap<(ServiceId, Option<ZoneName>), f64>,
     /// How many of its control plane's clients refuse what they were sent; `None`: it does not say.
     pub nacked: Option<u32>,
+}
+
+impl RemoteCluster {
+    /// Its clients' demand for `service`, by source zone.
+    pub fn demand_for<'a>(&'a self, service: &'a ServiceId) -> impl Iterator<Item = (&'a Option<ZoneName>, f64)> {
+        let from = self.demand.range((service.clone(), None)..);
+        from.take_while(move |((of, _), _)| of == service).map(|((_, zone), rate)| (zone, *rate))
+    }
+
+    /// Replaces its entry for the service `id` and the demand for it, sorted by zone. Returns whether either differs.
+    pub fn set_service(
+        &mut self,
+        id: &ServiceId,
+        service: Option<RemoteService>,
+        demand: Vec<(Option<ZoneName>, f64)>,
+    ) -> bool {
+        let before: Vec<_> = self.demand_for(id).map(|(zone, rate)| (zone.clone(), rate)).collect();
+        let differs = before != demand || self.services.get(id) != service.as_ref();
+        if differs {
+            for (zone, _) in before {
+                self.demand.remove(&(id.clone(), zone));
+            }
+            self.demand.extend(demand.into_iter().map(|(zone, rate)| ((id.clone(), zone), rate)));
+            portolan_topology::changes::put(&mut self.services, id.clone(), service);
+        }
+        differs
+    }
 }
 
 /// Where a cluster stands in the Raft group.

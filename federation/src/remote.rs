@@ -1,9 +1,9 @@
 //! Converts a cluster's gossiped state into the snapshot that the rest of the control plane reads. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use portolan_topology::names::ClusterName;
+use portolan_topology::names::{ClusterName, ServiceId};
 use portolan_topology::service::{EndpointCounts, Export, ExportedPort, Port};
 use portolan_topology::view::Liveness;
 use tokio::time::Instant;
@@ -15,66 +15,73 @@ use crate::model::{Fact, PolicyStanding, RemoteCluster, RemoteService, Role};
 use crate::proto;
 use crate::proto::value::Body;
 
-/// A cluster as its facts, its liveness and its last heartbeat make it now. `before` is what it was.
+/// A cluster with the services and demand that it had `before`, and everything else up to date.
 pub(crate) fn cluster(
     name: &ClusterName,
+    before: Option<RemoteCluster>,
     facts: &Facts,
     liveness: Liveness,
     heard: Option<Instant>,
-    before: Option<&RemoteCluster>,
-    now: Instant,
 ) -> RemoteCluster {
-    let version = facts.version();
-    let mut cluster = RemoteCluster {
+    let (version, about) = (facts.version(), about(facts));
+    let (services, demand) = before.map(|before| (before.services, before.demand)).unwrap_or_default();
+    RemoteCluster {
         name: name.clone(),
         liveness,
         heard,
         complete: facts.complete(),
         version: (version.epoch, version.sequence),
-        topology_hash: None,
-        policy: None,
-        services: BTreeMap::new(),
-        demand: BTreeMap::new(),
-        nacked: None,
-    };
-    let none = || RemoteService { ports: Vec::new(), zones: BTreeMap::new(), export: None };
-    for (key, body) in facts.live() {
-        match (key, body) {
-            (Key::Fact(service, zone), Body::Counts(counts)) => {
-                let before = counts.recovering_millis.and_then(|_| before?.services.get(service)?.zones.get(zone));
-                let service = cluster.services.entry(service.clone()).or_insert_with(none);
-                service.zones.insert(zone.clone(), fact(counts, before, now));
-            }
-            (Key::Ports(service), Body::Ports(ports)) => {
-                let service = cluster.services.entry(service.clone()).or_insert_with(none);
-                service.ports = self::ports(ports);
-                service.export = ports.export.as_ref().map(export);
-            }
-            (Key::Demand(service, zone), Body::Demand(demand)) if demand.requests_per_second.is_finite() => {
-                cluster.demand.insert((service.clone(), zone.clone()), demand.requests_per_second.max(0.0));
-            }
-            (Key::About, Body::About(about)) => {
-                cluster.topology_hash = Some(about.topology_hash);
-                cluster.policy = about.policy.as_ref().and_then(policy);
-                cluster.nacked = about.nacked;
-            }
-            _ => {}
-        }
+        topology_hash: about.map(|about| about.topology_hash),
+        policy: about.and_then(|about| policy(about.policy.as_ref()?)),
+        services,
+        demand,
+        nacked: about.and_then(|about| about.nacked),
     }
-    // Facts without ports are the half of a service whose other half is on its way.
-    cluster.services.retain(|_, service| !service.ports.is_empty());
-    cluster
+}
+
+/// Updates the service `id` of `cluster` and the demand for it, and returns whether either differs.
+pub(crate) fn update_service(cluster: &mut RemoteCluster, id: &ServiceId, facts: &Facts, now: Instant) -> bool {
+    let before = cluster.services.get(id);
+    let zones = facts.live_from(Key::Fact(id.clone(), None)).map_while(|value| match value {
+        (Key::Fact(of, zone), Body::Counts(counts)) if of == id => {
+            Some((zone.clone(), fact(counts, before.and_then(|before| before.zones.get(zone)), now)))
+        }
+        _ => None,
+    });
+    // Facts without ports belong to a service whose ports have not arrived yet.
+    let service = match facts.get(&Key::Ports(id.clone())) {
+        Some(Body::Ports(said)) => {
+            Some(RemoteService { ports: ports(said), zones: zones.collect(), export: said.export.as_ref().map(export) })
+        }
+        _ => None,
+    };
+    let demand = facts.live_from(Key::Demand(id.clone(), None)).map_while(|value| match value {
+        (Key::Demand(of, zone), Body::Demand(demand)) if of == id => Some((zone.clone(), demand.requests_per_second)),
+        _ => None,
+    });
+    let demand = demand.filter(|(_, rate)| rate.is_finite()).map(|(zone, rate)| (zone, rate.max(0.0)));
+    cluster.set_service(id, service.filter(|service| !service.ports.is_empty()), demand.collect())
+}
+
+/// Every service that `facts` or `cluster` mention.
+pub(crate) fn all_services(cluster: &RemoteCluster, facts: &Facts) -> BTreeSet<ServiceId> {
+    let listed = cluster.services.keys().chain(cluster.demand.keys().map(|(service, _)| service));
+    listed.chain(facts.live().filter_map(|(key, _)| key.service())).cloned().collect()
+}
+
+fn about(facts: &Facts) -> Option<&proto::About> {
+    let Body::About(about) = facts.get(&Key::About)? else { return None };
+    Some(about)
 }
 
 /// The build that the cluster advertises, once its description of itself has arrived.
 pub(crate) fn build(facts: &Facts) -> Option<Build> {
-    let Body::About(about) = facts.get(&Key::About)? else { return None };
-    Some(Build::from_proto(about.build.clone()))
+    about(facts).map(|about| Build::from_proto(about.build.clone()))
 }
 
 /// Whether the cluster says itself that it cannot serve.
 pub(crate) fn says_failed(facts: &Facts) -> bool {
-    facts.live().any(|(_, body)| matches!(body, Body::About(about) if about.failed))
+    about(facts).is_some_and(|about| about.failed)
 }
 
 fn fact(counts: &proto::Counts, before: Option<&Fact>, now: Instant) -> Fact {
@@ -141,7 +148,7 @@ mod tests {
             let value = proto::Value::decode(raw.as_slice()).unwrap();
             facts.apply(Incoming { key: said.key, value, raw: raw.into() });
         }
-        cluster(&"a".parse().unwrap(), &facts, Liveness::Fresh, None, None, Instant::now())
+        cluster(&"a".parse().unwrap(), None, &facts, Liveness::Fresh, None)
     }
 
     #[test]

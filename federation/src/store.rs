@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use portolan_topology::names::ClusterName;
 use prost::Message;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, Journal};
 use crate::error::StartError;
 use crate::gossip::facts::{Facts, Incoming, split};
+use crate::gossip::key::Key;
 use crate::gossip::value;
 use crate::proto;
 use crate::proto::value::Body;
@@ -21,6 +23,15 @@ const FACTS: &str = "facts/";
 
 /// A record to write; without bytes, to remove.
 pub(crate) type Record = (String, Option<Vec<u8>>);
+
+/// A write of one cluster's facts.
+pub(crate) struct FactsWrite {
+    pub(crate) cluster: ClusterName,
+    pub(crate) journal: Journal,
+    /// Whether `bytes` has all values, or only those that are new.
+    pub(crate) whole: bool,
+    pub(crate) bytes: Vec<u8>,
+}
 
 /// The records, as the coordinator uses them.
 #[derive(Clone)]
@@ -35,11 +46,10 @@ impl Records {
 
     /// The highest epoch that our cluster is known to have published with, 0 if none.
     pub(crate) fn epoch(&self) -> Result<u64, StartError> {
-        let failed = |source| StartError::Disk { record: EPOCH.to_owned(), source };
-        let Some(bytes) = self.disk.read(EPOCH).map_err(failed)? else { return Ok(0) };
+        let Some(bytes) = self.disk.read(EPOCH).map_err(failed(EPOCH))? else { return Ok(0) };
         match proto::StoredEpoch::decode(&*bytes) {
             Ok(stored) if stored.format == FORMAT => Ok(stored.epoch),
-            _ => Err(failed(io::Error::new(
+            _ => Err(failed(EPOCH)(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "it is corrupt or from a newer version; delete it, and the epoch will be recovered from peers",
             ))),
@@ -54,11 +64,11 @@ impl Records {
     /// What was known of every cluster. A damaged record is as good as none: the others say it again.
     pub(crate) fn facts(&self) -> Result<BTreeMap<ClusterName, Facts>, StartError> {
         let mut known = BTreeMap::new();
-        for (record, bytes) in self.all(FACTS)? {
+        for record in self.disk.list(FACTS).map_err(failed(FACTS))? {
             let Some(cluster) = record.strip_prefix(FACTS).and_then(|name| ClusterName::new(name).ok()) else {
                 continue;
             };
-            match read_facts(&bytes) {
+            match read_facts(&Journal::read(&*self.disk, &record).map_err(failed(&record))?) {
                 Ok(facts) => drop(known.insert(cluster, facts)),
                 Err(error) => tracing::warn!(record, error, "ignoring an unreadable record in the data directory"),
             }
@@ -66,19 +76,19 @@ impl Records {
         Ok(known)
     }
 
-    /// The record of what is known of `cluster`.
-    pub(crate) fn facts_record(cluster: &ClusterName, facts: &Facts) -> Record {
-        let (facts, records) = split(facts.raw());
-        let stored = proto::StoredFacts { format: FORMAT, facts, records };
-        (format!("{FACTS}{cluster}"), Some(stored.encode_to_vec()))
+    /// A writer of the facts of `cluster`.
+    pub(crate) fn facts_journal(cluster: &ClusterName) -> Journal {
+        Journal::new(format!("{FACTS}{cluster}"))
+    }
+
+    /// The stored form of gossiped values.
+    pub(crate) fn encode_facts<'a>(values: impl Iterator<Item = (&'a Key, &'a Bytes)>) -> Vec<u8> {
+        let (facts, records) = split(values);
+        proto::StoredFacts { format: FORMAT, facts, records }.encode_to_vec()
     }
 
     /// All records that begin with `prefix`.
     pub(crate) fn all(&self, prefix: &str) -> Result<Vec<(String, Vec<u8>)>, StartError> {
-        let failed = |record: &str| {
-            let record = record.to_owned();
-            move |source| StartError::Disk { record, source }
-        };
         let mut all = Vec::new();
         for record in self.disk.list(prefix).map_err(failed(prefix))? {
             if let Some(bytes) = self.disk.read(&record).map_err(failed(&record))? {
@@ -88,28 +98,52 @@ impl Records {
         Ok(all)
     }
 
-    /// Writes records, or removes those without bytes, on a blocking thread. Stops at the first error.
-    pub(crate) async fn write(&self, mut records: Vec<Record>) -> io::Result<()> {
-        // Removals come first, because they free space on a full disk.
-        records.sort_by_key(|(_, bytes)| bytes.is_some());
+    /// Writes `facts` and `records`, or removes those without bytes, on a blocking thread. Stops at the first error.
+    /// Returns the journals if there was none.
+    pub(crate) async fn write(
+        &self,
+        mut records: Vec<Record>,
+        facts: Vec<FactsWrite>,
+    ) -> io::Result<Vec<(ClusterName, Journal)>> {
+        // Removals come first, because they free space on a full disk. The epoch is next, and may fit when nothing else does.
+        records.sort_by_key(|(record, bytes)| (bytes.is_some(), record != EPOCH));
         let disk = self.disk.clone();
         let write = move || {
-            records.into_iter().try_for_each(|(record, bytes)| match bytes {
+            let mut records = records.into_iter().peekable();
+            let write = |(record, bytes): Record| match bytes {
                 Some(bytes) => disk.write(&record, &bytes),
                 None => disk.remove(&record),
-            })
+            };
+            while let Some(record) = records.next_if(|(record, bytes)| bytes.is_none() || record == EPOCH) {
+                write(record)?;
+            }
+            let journals = facts.into_iter().map(|FactsWrite { cluster, mut journal, whole, bytes }| {
+                journal.write(&*disk, whole, &mut |file| file.write_all(&bytes)).map(|()| (cluster, journal))
+            });
+            let journals = journals.collect::<io::Result<_>>()?;
+            records.try_for_each(write).map(|()| journals)
         };
         tokio::task::spawn_blocking(write).await.map_err(io::Error::other)?
     }
 }
 
-fn read_facts(bytes: &[u8]) -> Result<Facts, String> {
-    let stored = proto::StoredFacts::decode(bytes).map_err(|error| error.to_string())?;
-    if stored.format != FORMAT {
-        return Err(format!("it has format {}; this version reads {FORMAT}", stored.format));
+fn failed(record: &str) -> impl FnOnce(io::Error) -> StartError + use<> {
+    let record = record.to_owned();
+    move |source| StartError::Disk { record, source }
+}
+
+/// Reads a record and its changes.
+fn read_facts(parts: &[Vec<u8>]) -> Result<Facts, String> {
+    let mut values = Vec::new();
+    for bytes in parts {
+        let stored = proto::StoredFacts::decode(&bytes[..]).map_err(|error| error.to_string())?;
+        if stored.format != FORMAT {
+            return Err(format!("it has format {}; this version reads {FORMAT}", stored.format));
+        }
+        values.extend(stored.facts.into_iter().chain(stored.records));
     }
     let mut facts = Facts::default();
-    for fact in stored.facts.into_iter().chain(stored.records) {
+    for fact in values {
         let key = fact.key.parse().map_err(|error| format!("{error}"))?;
         let mut value = value::decode(&fact.value).map_err(|error| error.to_string())?;
         // A place that was back for a minute then has been for longer now, and nobody knows how much.
@@ -125,14 +159,13 @@ fn read_facts(bytes: &[u8]) -> Result<Facts, String> {
 mod tests {
     use super::*;
     use crate::disk::MemoryDisk;
-    use crate::gossip::key::Key;
 
     #[tokio::test]
     async fn a_failed_write_does_not_block_the_removals_that_free_space() {
         let disk = Arc::new(MemoryDisk::default());
         disk.write("lists/obsolete", b"x").unwrap();
         let records = vec![("not a valid name".to_owned(), Some(Vec::new())), ("lists/obsolete".to_owned(), None)];
-        assert!(Records::new(disk.clone()).write(records).await.is_err());
+        assert!(Records::new(disk.clone()).write(records, Vec::new()).await.is_err());
         assert_eq!(disk.read("lists/obsolete").unwrap(), None);
     }
 
@@ -150,7 +183,6 @@ mod tests {
         };
         let mut facts = Facts::default();
         facts.apply(Incoming { key: key.clone(), raw: value.encode_to_vec().into(), value });
-        let (_, record) = Records::facts_record(&ClusterName::new("a").unwrap(), &facts);
-        assert_eq!(read_facts(&record.unwrap()).unwrap().get(&key), Some(&Body::Counts(counts)));
+        assert_eq!(read_facts(&[Records::encode_facts(facts.raw())]).unwrap().get(&key), Some(&Body::Counts(counts)));
     }
 }

@@ -1,7 +1,7 @@
-//! Computes the differences between two sorted maps.
+//! Computes the differences between two sorted maps, and keeps a copy of a map up to date.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An entry that is not what it was.
 #[derive(Debug)]
@@ -37,6 +37,97 @@ pub fn changes<'a, K: Ord, V>(
     steps.filter(move |change| !change.before.zip(change.now).is_some_and(|(before, now)| same(before, now)))
 }
 
+/// Some keys, or all. The default has none.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Selection<K>(Option<BTreeSet<K>>);
+
+impl<K> Default for Selection<K> {
+    fn default() -> Self {
+        Self(Some(BTreeSet::new()))
+    }
+}
+
+impl<K: Ord> Selection<K> {
+    /// Every key.
+    #[must_use]
+    pub const fn all() -> Self {
+        Self(None)
+    }
+
+    /// The keys, unless it has all.
+    #[must_use]
+    pub fn keys(&self) -> Option<&BTreeSet<K>> {
+        self.0.as_ref()
+    }
+
+    /// Whether it has no key.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.keys().is_some_and(BTreeSet::is_empty)
+    }
+
+    /// Whether it has `key`.
+    #[must_use]
+    pub fn contains(&self, key: &K) -> bool {
+        self.keys().is_none_or(|keys| keys.contains(key))
+    }
+
+    /// Adds `key`, and returns whether it is new.
+    pub fn insert(&mut self, key: K) -> bool {
+        self.0.as_mut().is_some_and(|keys| keys.insert(key))
+    }
+
+    /// Adds the keys of `other`, and returns whether any is new.
+    pub fn add(&mut self, other: &Self) -> bool
+    where
+        K: Clone,
+    {
+        match other.keys() {
+            Some(keys) => keys.iter().fold(false, |grew, key| self.insert(key.clone()) | grew),
+            None => self.0.take().is_some(),
+        }
+    }
+}
+
+impl<K: Ord> FromIterator<K> for Selection<K> {
+    fn from_iter<I: IntoIterator<Item = K>>(keys: I) -> Self {
+        Self(Some(keys.into_iter().collect()))
+    }
+}
+
+/// The keys `among` the selected ones whose entries differ. The cost is in proportion to the selection.
+#[must_use]
+pub fn differing<K: Ord + Clone, V: PartialEq>(a: &BTreeMap<K, V>, b: &BTreeMap<K, V>, among: &Selection<K>) -> Vec<K> {
+    match among.keys() {
+        Some(keys) => keys.iter().filter(|key| a.get(key) != b.get(key)).cloned().collect(),
+        None => changes(a, b, V::eq).map(|change| change.key.clone()).collect(),
+    }
+}
+
+/// Sets or removes an entry, and returns the previous value.
+pub fn put<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) -> Option<V> {
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    }
+}
+
+/// Updates `copy` from `original`, which differs only `among` the selected keys. Returns each changed key with its previous
+/// value.
+pub fn catch_up<K: Ord + Clone, V: PartialEq + Clone>(
+    copy: &mut BTreeMap<K, V>,
+    original: &BTreeMap<K, V>,
+    among: &Selection<K>,
+) -> Vec<(K, Option<V>)> {
+    if copy.is_empty() && among.keys().is_none() {
+        // A clone takes half the memory of a map that was filled in order.
+        copy.clone_from(original);
+        return original.keys().map(|key| (key.clone(), None)).collect();
+    }
+    let keys = differing(copy, original, among).into_iter();
+    keys.map(|key| (key.clone(), put(copy, key.clone(), original.get(&key).cloned()))).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -60,5 +151,14 @@ mod tests {
         ];
         assert_eq!(told(&before, &now), expected);
         assert!(told(&now, &now).is_empty());
+    }
+
+    #[test]
+    fn a_copy_catches_up_on_the_selected_keys_only() {
+        let (mut copy, original) =
+            (Map::from([(1, "a"), (2, "b"), (3, "c")]), Map::from([(2, "B"), (3, "c"), (4, "d")]));
+        assert_eq!(catch_up(&mut copy, &original, &[1, 3, 7].into_iter().collect()), [(1, Some("a"))]);
+        assert_eq!(catch_up(&mut copy, &original, &Selection::all()), [(2, Some("b")), (4, None)]);
+        assert_eq!(copy, original);
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::changes::{Selection, catch_up};
 use crate::flat_map::FlatMap;
 use crate::names::{ServiceId, ZoneName};
 
@@ -137,6 +138,18 @@ pub struct LocalServices {
     pub synced: bool,
     /// The services by id.
     pub services: BTreeMap<ServiceId, Arc<LocalService>>,
+}
+
+impl LocalServices {
+    /// Updates this copy from `original`, which differs only `among` the selected services. Returns those that changed, or
+    /// all if [`LocalServices::synced`] did.
+    pub fn catch_up(&mut self, original: &Self, among: &Selection<ServiceId>) -> Selection<ServiceId> {
+        let changed = catch_up(&mut self.services, &original.services, among);
+        if std::mem::replace(&mut self.synced, original.synced) != original.synced {
+            return Selection::all();
+        }
+        changed.into_iter().map(|(id, _)| id).collect()
+    }
 }
 
 /// Endpoint counts of one place: what gossip carries of it.

@@ -108,6 +108,9 @@ pub struct Extension {
     /// Port conflicts, unknown zones and Service fields that do not apply, by service. Only `status` has them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub service_notes: BTreeMap<ServiceId, Vec<String>>,
+    /// The unreachable clusters whose endpoint lists arrive through another cluster, and that cluster.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tunnels: BTreeMap<ClusterName, ClusterName>,
 }
 
 /// The fields that `GET /api/v1/explain/SERVICE` adds to [`Explained`]: what the plan is based on.

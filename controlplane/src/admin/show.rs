@@ -30,7 +30,7 @@ impl Admin {
     pub(super) fn status(&self) -> Extended<Status> {
         let inputs = self.catalog.inputs();
         let service_notes = notes::all(&inputs, &self.xds.services().details());
-        let extension = Extension { service_notes, ..self.extension(&inputs) };
+        let extension = Extension { service_notes, tunnels: self.federation.tunnels(), ..self.extension(&inputs) };
         let standing = self.federation.policy().standing().borrow().clone();
         let mut source = self.source.status.borrow().as_ref().clone();
         for (kind, why) in self.forbidden.kinds().borrow().iter() {
@@ -85,7 +85,7 @@ impl Admin {
     /// What the plan for `query` is based on.
     pub(super) fn basis(&self, query: &Query, port: u16) -> PlanBasis {
         let key = PlanKey { service: query.service.clone(), port, scope: query.scope, client: query.client.clone() };
-        let Basis { modes, demand, loads, limits, terminating } = self.catalog.basis(&key);
+        let Basis { modes, demand, loads, limits, terminating, further_regions } = self.catalog.basis(&key);
         let mut paths = self.feedback.paths.borrow().to_vec();
         paths.retain(|it| {
             (&it.service, it.port, it.scope, &it.status.source) == (&key.service, port, key.scope, &key.client)
@@ -94,6 +94,11 @@ impl Admin {
         let mut notes = self.notes(&query.service);
         if terminating {
             notes.push("no endpoint is ready, so terminating endpoints that still serve count as ready".to_owned());
+        }
+        if further_regions > 0 {
+            notes.push(format!(
+                "more distant regions that are not served until a failover needs them: {further_regions}"
+            ));
         }
         PlanBasis { modes, demand, loads, paths, limits, notes }
     }
@@ -391,7 +396,7 @@ mod tests {
         let rate = |service: &str, rate| ((service.parse().unwrap(), None), rate);
         let demand = Demand::from([rate("checkout.shop", 50.0), rate("cart.shop", 20_000.0)]);
         let shown = |inputs: &Inputs| {
-            let usages = usages(inputs, &Default::default(), Timestamp::UNIX_EPOCH);
+            let usages = usages(inputs, &Default::default(), |_| None);
             ["use1-a", "use1-b"].map(|name| utilization(&usages, &name.parse().unwrap()))
         };
         fn remote(inputs: &mut Inputs) -> &mut RemoteCluster {

@@ -8,14 +8,12 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use portolan_federation::model::Remote;
-use portolan_topology::changes::{Change, changes};
+use portolan_federation::model::RemoteList;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::policy::Warmup;
-use portolan_topology::service::{Endpoint, EndpointCounts, EndpointsByZone, Health, LocalServices};
+use portolan_topology::service::{Endpoint, EndpointCounts, EndpointsByZone, Health, LocalService};
 
 use super::assemble::Assembled;
 
@@ -29,7 +27,7 @@ const STEPS: u32 = 20;
 const SHORTEST_STEP: Duration = Duration::from_secs(1);
 
 /// The endpoints that came while somebody was looking.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Arrivals {
     ports: HashMap<ServicePort, HashMap<(ClusterName, SocketAddr), Arrival>>,
 }
@@ -48,38 +46,34 @@ pub(super) struct Aged {
 }
 
 impl Arrivals {
-    /// Compares two snapshots of our own cluster's services.
-    pub(super) fn local(&mut self, cluster: &ClusterName, old: &LocalServices, new: &LocalServices, now: Duration) {
-        if !old.synced {
-            return;
-        }
+    /// Compares two versions of a service of our own cluster, whose source is synced.
+    pub(super) fn local(
+        &mut self,
+        cluster: &ClusterName,
+        before: Option<&LocalService>,
+        service: Option<&LocalService>,
+        now: Duration,
+    ) {
+        let Some(any) = service.or(before) else { return };
         let nothing = EndpointsByZone::default();
-        for Change { key: id, before, now: service } in changes(&old.services, &new.services, Arc::ptr_eq) {
-            let Some(service) = service else {
-                self.ports.retain(|port, all| {
-                    if port.service == *id {
-                        all.retain(|(of, _), _| of != cluster);
-                    }
-                    !all.is_empty()
-                });
-                continue;
-            };
-            for (port, endpoints) in &service.endpoints {
-                let before = before.and_then(|before| before.endpoints.get(port)).unwrap_or(&nothing);
-                self.note(port_of(id, *port), cluster, before, endpoints, now);
-            }
+        for (port, _) in &any.endpoints {
+            let [old, new] = [before, service].map(|it| it.and_then(|it| it.endpoints.get(port)).unwrap_or(&nothing));
+            self.note(port_of(&any.id, *port), cluster, old, new, now);
         }
     }
 
-    /// Compares two snapshots of what other clusters list. A list that is not whole tells nobody who is new.
-    pub(super) fn remote(&mut self, old: &Remote, new: &Remote, now: Duration) {
-        let nothing = EndpointsByZone::default();
-        for Change { key: (cluster, port), before, now: list } in changes(&old.lists, &new.lists, Arc::ptr_eq) {
-            // Who was new goes with a list that nobody wants any more.
-            if let Some(before) = before.filter(|before| before.synced || list.is_none()) {
-                let listed = list.map_or(&nothing, |list| &list.endpoints);
-                self.note(port.clone(), cluster, &before.endpoints, listed, now);
-            }
+    /// Compares two versions of another cluster's list. A list that is not whole tells nobody who is new.
+    pub(super) fn remote(
+        &mut self,
+        (cluster, port): &(ClusterName, ServicePort),
+        before: Option<&RemoteList>,
+        list: Option<&RemoteList>,
+        now: Duration,
+    ) {
+        // Who was new goes with a list that nobody wants any more.
+        if let Some(before) = before.filter(|before| before.synced || list.is_none()) {
+            let nothing = EndpointsByZone::default();
+            self.note(port.clone(), cluster, &before.endpoints, list.map_or(&nothing, |list| &list.endpoints), now);
         }
     }
 

@@ -1,31 +1,39 @@
 //! The catalog's heart: questions, the plans that answer them, and what must be planned again when something changes.
 //! Pure and synchronous: snapshots and time are handed in, answers go out through latest-wins slots.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_topology::feedback::{Feedback, Limit, Mode, Modes};
+use portolan_federation::model::{Part, Remote};
+use portolan_topology::changes::{Selection, catch_up, differing};
+use portolan_topology::feedback::Modes;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
-use portolan_topology::plan::{Load, Paced, Plan, PlannedLocality, Reason, Solution, Tier, pace_with, target};
-use portolan_topology::policy::{EffectivePolicy, PolicyObject, Warmup};
-use portolan_topology::service::Endpoint;
-use portolan_topology::topology::Topology;
-use portolan_topology::view::ServiceView;
+use portolan_topology::plan::{Paced, Plan, pace_with, target};
+use portolan_topology::policy::{EffectivePolicy, PolicyObject};
+use portolan_topology::service::{Endpoint, LocalServices};
+use portolan_topology::view::{Liveness, ServiceView};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::arrivals::Arrivals;
 use super::assemble::{Assembled, Waiting, assemble};
-use super::distinct::{Duplicate, has_duplicates, keep_nearest};
-use super::findings::{AllFindings, Controls, Findings};
-use super::inputs::{Affected, Inputs, demand_changes, local_changes, remote_changes};
+use super::backlog::{Backlog, Priority};
+use super::distinct::Duplicate;
+use super::findings::{Controls, Findings};
+use super::horizon::{self, Horizon};
+use super::inputs::{Inputs, RemoteChange, update_remote};
+use super::observer::{Observer, Replanned};
+use super::planner::{Basis, Planner, Prepared};
 use super::plans::{Planned, Plans};
-use super::resolve::{FIRST_ANSWER, Meaning, SETTLE, all_heard, port_name, resolve};
+use super::policies;
+use super::resolve::{FIRST_ANSWER, Meaning, SETTLE, all_heard, resolve};
 use super::served::{NameScope, Query, Served, ServedService};
-use super::terminating;
-use super::usage::{Usages, usages};
+
+/// A batch of planning ends once its plans have this many localities together, which takes about 10 ms. Subscriptions and
+/// new inputs get their turn between batches.
+const BATCH: usize = 2000;
 
 /// For how long the pace of a plan is remembered that nobody asks for.
 const REMEMBERED: Duration = Duration::from_secs(3600);
@@ -93,42 +101,6 @@ pub(crate) struct Subscription {
     pub(crate) modes: Modes,
 }
 
-/// The figures behind a plan.
-#[derive(Debug, Clone)]
-pub(crate) struct Basis {
-    pub(crate) modes: Modes,
-    /// The first attempts per second of the clients in the plan's locality.
-    pub(crate) demand: Option<f64>,
-    /// The load of all sources on each destination.
-    pub(crate) loads: Vec<Load>,
-    /// The limits on the plan's paths, by destination.
-    pub(crate) limits: BTreeMap<Locality, Limit>,
-    /// Whether terminating endpoints are served as ready.
-    pub(crate) terminating: bool,
-}
-
-/// The planner's inputs. Without duplicate addresses, they are the same for all clients of one cluster.
-struct Prepared {
-    assembled: Assembled,
-    policy: EffectivePolicy,
-    modes: Modes,
-    feedback: Feedback,
-    /// The demand for the cluster-local name, by source, unless it is in the view.
-    local_demand: BTreeMap<Locality, f64>,
-    duplicates: Vec<Duplicate>,
-    /// When a warm-up next changes them.
-    changes_in: Option<Duration>,
-    /// Whether terminating endpoints are served as ready.
-    terminating: bool,
-}
-
-impl Prepared {
-    fn solve<'a>(&'a self, topology: &'a Topology) -> Solution<'a> {
-        Solution::new(&self.assembled.view, topology, &self.policy, &self.feedback)
-            .with_cluster_local(&self.local_demand)
-    }
-}
-
 /// A plan as remembered: its pace, and when somebody last asked.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Remembered {
@@ -146,11 +118,9 @@ impl Remembered {
 
 /// The catalog, without its clock and its inputs' streams.
 pub(super) struct Core {
-    inputs: Inputs,
+    pub(super) planner: Planner,
     started: Duration,
     settled: bool,
-    /// What the wall clock read last, and when that was.
-    wall: (Duration, Duration),
     /// When the next Drain begins or ends by itself, by the wall clock.
     policy_change: Option<Duration>,
     /// When questions that nobody asks any more are looked for next.
@@ -159,13 +129,15 @@ pub(super) struct Core {
     slots: BTreeMap<ServiceId, HashMap<Query, watch::Sender<Served>>>,
     pub(super) plans: Plans,
     remembered: HashMap<PlanKey, Remembered>,
-    arrivals: Arrivals,
-    /// What has changed and is not planned again yet.
-    affected: Affected,
-    findings: AllFindings,
-    controls: Controls,
+    backlog: Backlog,
     /// See [`Core::take_planned`].
-    planned: BTreeSet<ServiceId>,
+    pub(super) planned: BTreeSet<ServiceId>,
+    /// How many times a service has been planned.
+    pub(super) replans: u64,
+    pub(super) observers: Vec<Arc<dyn Observer>>,
+    /// The plans and local services that differ from what is on disk.
+    pub(super) unsaved_plans: BTreeSet<PlanKey>,
+    pub(super) unsaved_services: Selection<ServiceId>,
 }
 
 impl Core {
@@ -173,10 +145,9 @@ impl Core {
     pub(super) fn new(inputs: Inputs, remembered: HashMap<PlanKey, Remembered>, now: Duration) -> Self {
         let mut core = Self {
             plans: Plans::new(inputs.cluster.clone()),
-            inputs,
+            planner: Planner::new(inputs, now),
             started: now,
             settled: false,
-            wall: (now, now),
             policy_change: None,
             sweep: now + SWEEP,
             slots: BTreeMap::new(),
@@ -184,11 +155,12 @@ impl Core {
                 .into_iter()
                 .map(|(key, Remembered { paced, used })| (key, Remembered { paced: paced.after_restart(now), used }))
                 .collect(),
-            arrivals: Arrivals::default(),
-            affected: Affected::nothing(),
-            findings: AllFindings::default(),
-            controls: Controls::default(),
+            backlog: Backlog::default(),
             planned: BTreeSet::new(),
+            replans: 0,
+            observers: Vec::new(),
+            unsaved_plans: BTreeSet::new(),
+            unsaved_services: Selection::all(),
         };
         core.policy_change = core.next_policy_change(now);
         core
@@ -196,52 +168,118 @@ impl Core {
 
     /// What the plans are made from.
     pub(super) fn inputs(&self) -> &Inputs {
-        &self.inputs
+        &self.planner.inputs
     }
 
-    /// Takes over new snapshots, and answers anew whatever they concern.
+    /// Takes over whole snapshots, and plans a batch of what they concern.
+    #[cfg(test)]
     pub(super) fn update(&mut self, inputs: Inputs, now: Duration) {
-        let old = std::mem::replace(&mut self.inputs, inputs);
-        let new = &self.inputs;
-        let same_policy = match (&old.policy, &new.policy) {
-            (Some(old), Some(new)) => Arc::ptr_eq(old, new),
-            (None, None) => true,
-            _ => false,
-        };
-        if !same_policy {
+        self.take_local(&inputs.local, &Selection::all(), now);
+        self.take_remote(&inputs.remote, &Selection::all(), now);
+        self.take_settings(inputs, now);
+        self.work(now);
+    }
+
+    /// Takes over the topology, policy, demand and gateways of `new`.
+    pub(super) fn take_settings(&mut self, new: Inputs, now: Duration) {
+        let Inputs { topology, policy, demand, gateways, .. } = new;
+        let old = self.inputs();
+        let moved = !Arc::ptr_eq(&old.topology, &topology) && old.topology != topology;
+        if moved || old.gateways != gateways || old.policy.is_some() != policy.is_some() {
+            self.queue_all(|_| true, now);
+        }
+        if !Arc::ptr_eq(&self.inputs().demand, &demand) {
+            for (service, _) in differing(&self.inputs().demand, &demand, &Selection::all()) {
+                self.queue(&service, Priority::Bulk, now);
+            }
+        }
+        if self.inputs().policy.as_ref().map(Arc::as_ptr) != policy.as_ref().map(Arc::as_ptr) {
+            if let Some((before, policy)) = self.planner.replace_policy(policy.clone()).zip(policy) {
+                self.queue_all(policies::concerned(&before, &policy), now);
+            }
             self.policy_change = self.next_policy_change(now);
         }
-        let new = &self.inputs;
-        if !same_policy || old.topology != new.topology || old.gateways != new.gateways {
-            self.affected.add(Affected::All);
+        let inputs = &mut self.planner.inputs;
+        (inputs.topology, inputs.demand, inputs.gateways) = (topology, demand, gateways);
+    }
+
+    /// Takes over the local services, which differ only `among` the selected ones.
+    pub(super) fn take_local(&mut self, new: &LocalServices, among: &Selection<ServiceId>, now: Duration) {
+        if among.is_empty() {
+            return;
         }
-        if !Arc::ptr_eq(&old.local, &new.local) {
-            self.arrivals.local(&new.cluster, &old.local, &new.local, now);
-            self.affected.add(local_changes(&old.local, &new.local));
+        let local = Arc::make_mut(&mut self.planner.inputs.local);
+        let was_synced = std::mem::replace(&mut local.synced, new.synced);
+        for (id, before) in catch_up(&mut local.services, &new.services, among) {
+            if was_synced {
+                let Planner { arrivals, inputs, .. } = &mut self.planner;
+                arrivals.local(&inputs.cluster, before.as_deref(), new.services.get(&id).map(Arc::as_ref), now);
+            }
+            self.queue(&id, Priority::Urgent, now);
+            self.unsaved_services.insert(id);
         }
-        if !Arc::ptr_eq(&old.demand, &new.demand) {
-            self.affected.add(demand_changes(&old.demand, &new.demand));
+        if was_synced != new.synced {
+            self.queue_all(|_| true, now);
         }
-        if !Arc::ptr_eq(&old.remote, &new.remote) {
-            self.arrivals.remote(&old.remote, &new.remote, now);
-            self.affected.add(remote_changes(&old.remote, &new.remote));
+    }
+
+    /// Takes over the state of the other clusters, which differs only `among` the selected parts.
+    pub(super) fn take_remote(&mut self, new: &Remote, among: &Selection<Part>, now: Duration) {
+        if among.is_empty() {
+            return;
         }
-        self.answer_affected(now);
+        for change in update_remote(Arc::make_mut(&mut self.planner.inputs.remote), new, among) {
+            match change {
+                RemoteChange::Trust(cluster) => {
+                    if new.clusters.get(&cluster).is_none_or(|it| it.liveness == Liveness::Failed) {
+                        for (key, _) in self.plans.iter().filter(|(_, planned)| planned.sends_to(&cluster)) {
+                            self.backlog.push(&key.service, Priority::Urgent, now);
+                        }
+                    }
+                    self.queue_all(|_| true, now);
+                }
+                RemoteChange::Endpoints(service) => self.queue(&service, Priority::Urgent, now),
+                RemoteChange::Demand(service) => self.queue(&service, Priority::Bulk, now),
+                RemoteChange::List(key, before) => {
+                    self.planner.arrivals.remote(&key, before.as_deref(), new.lists.get(&key).map(Arc::as_ref), now);
+                    self.queue(&key.1.service, Priority::Urgent, now);
+                }
+            }
+        }
     }
 
     pub(super) fn set_findings(&mut self, findings: Vec<(ClusterName, ServiceId, Findings)>, now: Duration) {
-        let changed = findings.into_iter().filter_map(|(cluster, service, findings)| {
-            self.findings.set(cluster, &service, findings).then_some(service)
-        });
-        self.affected.add(Affected::Services(changed.collect()));
-        self.answer_affected(now);
+        for (cluster, service, findings) in findings {
+            let priority = if cluster == self.inputs().cluster { Priority::Urgent } else { Priority::Bulk };
+            if self.planner.findings.set(cluster, &service, findings) {
+                self.queue(&service, priority, now);
+            }
+        }
+        self.work(now);
     }
 
     pub(super) fn set_controls(&mut self, controls: Controls, now: Duration) {
-        if !std::mem::replace(&mut self.controls, controls).is_same(&self.controls) {
-            self.affected.add(Affected::All);
-            self.answer_affected(now);
+        let before = self.planner.replace_controls(controls.clone());
+        if (before.old_cluster, &before.overrides) != (controls.old_cluster, &controls.overrides) {
+            self.queue_all(|_| true, now);
+        } else if !Arc::ptr_eq(&before.policy, &controls.policy) {
+            self.queue_all(policies::concerned(&before.policy, &controls.policy), now);
         }
+        self.work(now);
+    }
+
+    fn queue(&mut self, service: &ServiceId, priority: Priority, now: Duration) {
+        if self.slots.contains_key(service) {
+            self.backlog.push(service, priority, now);
+        }
+    }
+
+    /// Queues every watched service that is `concerned` as bulk work.
+    fn queue_all(&mut self, concerned: impl Fn(&ServiceId) -> bool, now: Duration) {
+        self.slots
+            .keys()
+            .filter(|it| concerned(it))
+            .for_each(|service| self.backlog.push(service, Priority::Bulk, now));
     }
 
     /// The subscriptions of each service that was planned, or lost a subscriber, since the last call.
@@ -261,85 +299,50 @@ impl Core {
         Some(port)
     }
 
-    /// The requests per second that other clusters are planned to send to each locality of `key`'s port. Calls that enter
-    /// through this cluster's gateways are left out, because the gateways report them here.
-    pub(super) fn remote_loads(&self, key: &PlanKey, now: Duration) -> BTreeMap<Locality, f64> {
-        let Inputs { cluster, topology, .. } = &self.inputs;
-        let first = (key.service.clone(), None);
-        let mut demands = self.inputs.others().filter_map(|other| other.demand.range(&first..).next());
-        let local_demand = self.findings.local_demand(&self.inputs, &key.service);
-        if !demands.any(|((service, _), _)| *service == key.service)
-            && local_demand.keys().all(|it| it.cluster == *cluster)
-        {
-            return BTreeMap::new();
-        }
-        let key = PlanKey { scope: NameScope::Federation, ..key.clone() };
-        let network = |name: &ClusterName| topology.cluster(name).map(|cluster| &cluster.network);
-        let loads = self.prepare(&key, now, Waiting::Counted).solve(topology).loads();
-        let remote = |load: &Load| {
-            let counts = |source: &ClusterName| {
-                let forwarded = network(source) != network(cluster);
-                source != cluster && !(forwarded && load.locality.cluster == *cluster)
-            };
-            let inflows = load.sources.iter().filter(|inflow| counts(&inflow.source.cluster));
-            (load.locality.clone(), inflows.map(|inflow| inflow.requests_per_second).sum())
-        };
-        loads.iter().map(remote).collect()
-    }
-
     pub(super) fn basis(&self, key: &PlanKey, now: Duration) -> Basis {
-        let mut prepared = self.prepare(key, now, Waiting::Counted);
-        let mut loads = prepared.solve(&self.inputs.topology).loads();
-        if prepared.modes.capacity == Mode::Observe {
-            // The plan ignores the estimates, but they are shown.
-            prepared.feedback.estimates = self.findings.estimates(&self.inputs, &key.service, Some(key.port));
-            let estimated = prepared.solve(&self.inputs.topology).loads();
-            for (load, estimated) in loads.iter_mut().zip(estimated) {
-                (load.capacity, load.capacity_source) = (estimated.capacity, estimated.capacity_source);
-                load.utilization = load.capacity.filter(|it| *it > 0.0).map(|it| load.requests_per_second / it);
-            }
-        }
-        let Prepared { assembled, modes, feedback, terminating, .. } = prepared;
-        let limits = feedback.limits.get(&key.client).cloned().unwrap_or_default();
-        Basis { modes, demand: assembled.view.demand.get(&key.client).copied(), loads, limits, terminating }
-    }
-
-    pub(super) fn usages(&self, now: Duration) -> Usages {
-        usages(&self.inputs, &self.findings, timestamp(self.wall_at(now)))
+        let unwatched =
+            || self.plan(std::slice::from_ref(key), now, Waiting::Counted).pop().map(|it| it.further_regions);
+        let further_regions = self.plans.get(key).map(|planned| planned.further_regions).or_else(unwatched);
+        self.planner.basis(key, further_regions.unwrap_or_default(), now)
     }
 
     /// The wall clock reads `wall` now. It may be set while we run: it says which drains are in force, and nothing else.
     pub(super) fn read_wall(&mut self, wall: Duration, now: Duration) {
-        self.wall = (wall, now);
+        self.planner.wall = (wall, now);
     }
 
-    /// Does what the time asks for.
+    /// Does what the time asks for, and plans a batch.
     pub(super) fn tick(&mut self, now: Duration) {
-        self.affected.add(Affected::Services(self.plans.take_due(now)));
-        if !self.settled && now >= self.started + SETTLE {
-            self.settled = true;
-            self.affected.add(Affected::All);
-        }
-        if now >= self.sweep || self.policy_change.is_some_and(|at| at <= self.wall_at(now)) {
-            let next = self.next_policy_change(now);
-            // Another one than before: its time has come, or the clock was set back.
-            if std::mem::replace(&mut self.policy_change, next) != next {
-                self.affected.add(Affected::All);
-            }
-        }
-        self.answer_affected(now);
+        self.queue_due(now);
+        self.work(now);
         if now >= self.sweep {
             self.sweep = now + SWEEP;
             self.forget(now);
         }
     }
 
+    fn queue_due(&mut self, now: Duration) {
+        self.plans.take_due(now).iter().for_each(|service| self.queue(service, Priority::Bulk, now));
+        if !self.settled && now >= self.started + SETTLE {
+            self.settled = true;
+            self.queue_all(|_| true, now);
+        }
+        if now >= self.sweep || self.policy_change.is_some_and(|at| at <= self.planner.wall_at(now)) {
+            let next = self.next_policy_change(now);
+            // Another one than before: its time has come, or the clock was set back.
+            if std::mem::replace(&mut self.policy_change, next) != next {
+                self.queue_all(|_| true, now);
+            }
+        }
+    }
+
     /// When [`Core::tick`] must be called next, at the latest.
     pub(super) fn next_tick(&self) -> Duration {
         let settle = (!self.settled).then_some(self.started + SETTLE);
-        let (wall, read) = self.wall;
+        let (wall, read) = self.planner.wall;
         let policy_change = self.policy_change.map(|at| read + at.saturating_sub(wall));
-        let times = self.plans.next_wake().into_iter().chain(settle).chain(policy_change);
+        let backlog = (!self.backlog.is_empty()).then_some(Duration::ZERO);
+        let times = self.plans.next_wake().into_iter().chain(settle).chain(policy_change).chain(backlog);
         times.fold(self.sweep, Duration::min)
     }
 
@@ -351,8 +354,11 @@ impl Core {
             return slot.subscribe();
         }
         // The plan is made anew for this question alone. What is due in it must reach the others, too.
-        self.tick(now);
-        self.replan([&query], now);
+        self.queue_due(now);
+        if let Some(since) = self.backlog.remove(&query.service) {
+            self.answer_again(query.service.clone(), since, now);
+        }
+        self.replan([&query], now, now);
         let served = self.answer(&query, now);
         self.plans.publish_wanted();
         let (slot, receiver) = watch::channel(served);
@@ -365,11 +371,16 @@ impl Core {
         self.plans.wanted()
     }
 
-    /// The pace of every plan, to go on from after a restart.
+    /// The pace of one plan, to go on from after a restart. It was used `now` if it is watched.
+    pub(super) fn remembered(&self, key: &PlanKey, now: Duration) -> Option<Remembered> {
+        let watched = self.plans.get(key).map(|plan| Remembered { paced: plan.paced.clone(), used: now });
+        watched.or_else(|| self.remembered.get(key).cloned())
+    }
+
+    /// The same of every plan.
     pub(super) fn to_remember(&self, now: Duration) -> BTreeMap<PlanKey, Remembered> {
-        let live = self.plans.iter().map(|(key, plan)| (key, Remembered { paced: plan.paced.clone(), used: now }));
-        let old = self.remembered.iter().map(|(key, remembered)| (key, remembered.clone()));
-        old.chain(live).map(|(key, remembered)| (key.clone(), remembered)).collect()
+        let keys = self.plans.iter().map(|(key, _)| key).chain(self.remembered.keys());
+        keys.filter_map(|key| Some((key.clone(), self.remembered(key, now)?))).collect()
     }
 
     /// What a client is served under `query`, or would be; `None` if the name means nothing.
@@ -387,7 +398,8 @@ impl Core {
         }
         let planned = self.plan(&[key], now, Waiting::Counted).pop()?;
         let waiting = BTreeSet::new();
-        Some(Explanation { port, plan: planned.paced.plan, watched: false, duplicates: planned.duplicates, waiting })
+        let plan = horizon::trim(&planned.paced.plan, |locality| planned.regions.contains(&locality.region));
+        Some(Explanation { port, plan, watched: false, duplicates: planned.duplicates, waiting })
     }
 
     /// The addresses that stand in two localities of some plan.
@@ -402,7 +414,7 @@ impl Core {
     /// What `query` is answered from, without a plan.
     pub(super) fn endpoints(&self, query: &Query, now: Duration) -> Option<Listed> {
         let Meaning::Port(port) = self.resolve(query, now) else { return None };
-        let Assembled { endpoints, waiting, .. } = assemble(&self.inputs, &plan_key(query, port), Waiting::LeftOut);
+        let Assembled { endpoints, waiting, .. } = assemble(self.inputs(), &plan_key(query, port), Waiting::LeftOut);
         Some(Listed { port, endpoints, waiting })
     }
 
@@ -412,35 +424,34 @@ impl Core {
     }
 
     fn resolve(&self, query: &Query, now: Duration) -> Meaning {
-        resolve(&self.inputs, query, now.saturating_sub(self.started))
+        resolve(self.inputs(), query, now.saturating_sub(self.started))
     }
 
-    fn answer_affected(&mut self, now: Duration) {
-        let affected = std::mem::replace(&mut self.affected, Affected::nothing());
-        let services: Vec<ServiceId> = match affected {
-            Affected::All => self.slots.keys().cloned().collect(),
-            Affected::Services(services) => {
-                services.into_iter().filter(|service| self.slots.contains_key(service)).collect()
-            }
-        };
-        for service in services {
-            let Some(slots) = self.slots.remove(&service) else { continue };
-            self.replan(slots.keys(), now);
-            for (query, slot) in &slots {
-                let served = self.answer(query, now);
-                slot.send_if_modified(|current| {
-                    let differs = *current != served;
-                    *current = served;
-                    differs
-                });
-            }
-            self.slots.insert(service, slots);
+    /// Plans a batch of the backlog.
+    pub(super) fn work(&mut self, now: Duration) {
+        let mut localities = 0;
+        while localities < BATCH
+            && let Some((service, since)) = self.backlog.pop()
+        {
+            localities += self.answer_again(service, since, now);
         }
         self.plans.publish_wanted();
     }
 
-    /// Plans `queries` again, with one solve for each port, scope and client cluster.
-    fn replan<'a>(&mut self, queries: impl IntoIterator<Item = &'a Query>, now: Duration) {
+    /// Plans a service that has waited `since` then, and updates its answers. Returns how many localities its plans have.
+    fn answer_again(&mut self, service: ServiceId, since: Duration, now: Duration) -> usize {
+        let Some(slots) = self.slots.remove(&service) else { return 0 };
+        let localities = self.replan(slots.keys(), since, now);
+        for (query, slot) in &slots {
+            let served = self.answer(query, now);
+            slot.send_if_modified(|current| std::mem::replace(current, served) != *current);
+        }
+        self.slots.insert(service, slots);
+        localities
+    }
+
+    /// Plans `queries` of one service again, with one solve for each port, scope and client cluster.
+    fn replan<'a>(&mut self, queries: impl IntoIterator<Item = &'a Query>, since: Duration, now: Duration) -> usize {
         let mut groups: BTreeMap<_, BTreeSet<PlanKey>> = BTreeMap::new();
         for query in queries {
             self.planned.insert(query.service.clone());
@@ -449,14 +460,28 @@ impl Core {
                 groups.entry(group).or_default().insert(plan_key(query, port));
             }
         }
+        self.replans += 1;
+        let (mut localities, mut replanned) = (1, Vec::new());
         for keys in groups.into_values().map(Vec::from_iter) {
             for (planned, key) in self.plan(&keys, now, Waiting::LeftOut).into_iter().zip(keys) {
+                localities += planned.paced.plan.priorities.iter().map(Vec::len).sum::<usize>();
+                let before = self.plans.get(&key);
+                if before.is_none_or(|before| !before.paced.resumes_like(&planned.paced)) {
+                    self.unsaved_plans.insert(key.clone());
+                }
                 if !planned.unanswered {
                     self.remembered.remove(&key);
+                    let before = before.filter(|before| !before.unanswered).map(|before| before.served.clone());
+                    if before.as_ref() != Some(&planned.served) {
+                        let (after, waited) = (planned.served.clone(), now.saturating_sub(since));
+                        replanned.push(Replanned { key: key.clone(), before, after, waited });
+                    }
                 }
                 self.plans.insert(key, planned, now);
             }
         }
+        self.observers.iter().for_each(|observer| observer.replanned(&replanned));
+        localities
     }
 
     /// The answer to `query`, from the plan in effect.
@@ -475,57 +500,41 @@ impl Core {
     /// The plans of `keys`, which differ only in the client's zone.
     fn plan(&self, keys: &[PlanKey], now: Duration, waiting: Waiting) -> Vec<Planned> {
         let Some(first) = keys.first() else { return Vec::new() };
-        let prepared = self.prepare(first, now, waiting);
-        if !prepared.duplicates.is_empty() && keys.len() > 1 {
+        let complete = self.planner.prepare(first, now, Waiting::Counted);
+        if !complete.duplicates.is_empty() && keys.len() > 1 {
             // Which locality keeps a duplicate address depends on the zone.
             return keys.chunks(1).flat_map(|key| self.plan(key, now, waiting)).collect();
         }
-        let solution = prepared.solve(&self.inputs.topology);
-        keys.iter().map(|key| self.pace(key, &solution.plan(&key.client), &prepared, now)).collect()
-    }
-
-    fn prepare(&self, key: &PlanKey, now: Duration, waiting: Waiting) -> Prepared {
-        let Inputs { cluster, topology, policy, .. } = &self.inputs;
-        let port = port_name(&self.inputs, key);
-        let policy = policy.as_ref().map(|policy| policy.effective(&key.service, port, timestamp(self.wall_at(now))));
-        let mut policy = policy.unwrap_or_default();
-        // What the cluster's own Service says stands where no policy says anything.
-        let annotated = || self.inputs.local.services.get(&key.service)?.warmup;
-        let window = |window| Warmup { window, ..Warmup::default() };
-        policy.warmup = policy.warmup.or_else(|| annotated().map(window));
-        if key.client.cluster == *cluster {
-            policy.drains.extend(self.controls.overrides.drains(&key.service));
-        }
-        let mut assembled = assemble(&self.inputs, key, waiting);
-        let sharded = assembled.endpoints.values().flatten().any(|endpoint| endpoint.shard.is_some());
-        let modes = self.controls.modes(&key.service, port, sharded);
-        policy.apply_modes(modes);
-        let feedback = self.findings.feedback(&self.inputs, key, modes);
-        let mut local_demand = self.findings.local_demand(&self.inputs, &key.service);
-        if key.scope == NameScope::Cluster {
-            // This view has one cluster, and all of that cluster's calls compete for it.
-            let demand = &mut assembled.view.demand;
-            for (source, rate) in std::mem::take(&mut local_demand) {
-                *demand.entry(source).or_default() += rate;
+        let (topology, missing) = (&self.inputs().topology, &complete.assembled.waiting);
+        let (solution, listed) = (complete.solve(topology), OnceCell::new());
+        let listed_solution = OnceCell::new();
+        let plan = |key: &PlanKey| {
+            let wanted = solution.plan(&key.client);
+            let horizon = complete.horizon(&wanted);
+            if waiting == Waiting::Counted || !missing.iter().any(|locality| horizon.contains(&locality.region)) {
+                return self.pace(key, &wanted, &complete, horizon, false, now);
             }
-            demand.retain(|source, _| source.cluster == key.client.cluster);
-        }
-        let mut duplicates = Vec::new();
-        if has_duplicates(&assembled.endpoints) {
-            let wanted = target(&assembled.view, &key.client, topology, &policy);
-            duplicates = keep_nearest(&mut assembled, &wanted);
-        }
-        let aged = policy.warmup.and_then(|warmup| self.arrivals.age(&assembled, &key.service_port(), &warmup, now));
-        let changes_in = aged.map(|aged| {
-            assembled = aged.assembled;
-            aged.changes_in
-        });
-        let terminating = terminating::fall_back(&mut assembled, &key.client, topology, &policy);
-        Prepared { assembled, policy, modes, feedback, local_demand, duplicates, changes_in, terminating }
+            // Until the lists within the horizon have arrived, the plan uses only endpoints that are here.
+            let awaits_share =
+                wanted.priorities.iter().flatten().any(|it| it.share > 0.0 && missing.contains(&it.locality));
+            let listed: &Prepared = listed.get_or_init(|| self.planner.prepare(first, now, Waiting::LeftOut));
+            let interim = listed_solution.get_or_init(|| listed.solve(topology)).plan(&key.client);
+            let horizon = horizon.into_iter().chain(listed.horizon(&interim)).collect();
+            self.pace(key, &interim, listed, horizon, awaits_share, now)
+        };
+        keys.iter().map(plan).collect()
     }
 
-    /// Moves the plan of `key` toward `wanted`.
-    fn pace(&self, key: &PlanKey, wanted: &Plan, prepared: &Prepared, now: Duration) -> Planned {
+    /// Moves the plan of `key` toward `wanted`. `awaits_share`: a locality will get a share once its endpoints arrive.
+    fn pace(
+        &self,
+        key: &PlanKey,
+        wanted: &Plan,
+        prepared: &Prepared,
+        mut horizon: Horizon,
+        awaits_share: bool,
+        now: Duration,
+    ) -> Planned {
         let Prepared { assembled, policy, modes, feedback, duplicates, changes_in, .. } = prepared;
         // No client has seen a plan that was withheld, so nothing ramps from it.
         let before = self.plans.get(key).filter(|planned| !planned.unanswered);
@@ -535,45 +544,47 @@ impl Core {
         };
         let previous = before.map(|planned| &planned.paced).or(resumed.as_ref());
         let (paced, due_in) = pace_with(previous, wanted, &assembled.view, policy, feedback, now);
-        let served = serve(key, &paced.plan, assembled, policy, before.map(|planned| planned.served.as_ref()));
+        let in_use = paced.plan.priorities.iter().flatten().filter(|place| place.share > 0.0);
+        horizon.extend(in_use.map(|place| place.locality.region.clone()));
+        let waiting: BTreeSet<_> =
+            assembled.waiting.iter().filter(|it| horizon.contains(&it.region)).cloned().collect();
+        // A plan on its way may still name what is gone.
+        let listed =
+            horizon::trim(&paced.plan, |it| horizon.contains(&it.region) && assembled.endpoints.contains_key(it));
+        let served = serve(key, listed, assembled, policy, before.map(|planned| planned.served.as_ref()));
         // The wait begins with the first who needs the lists. If it began anew with each question, a client could be
         // told of a cluster and then get no answer about it.
         let since = self.plans.wanted_since(&key.service_port()).unwrap_or(now);
-        let withheld_until = if served.endpoints.is_empty() && !assembled.waiting.is_empty() {
+        let withheld_until = if served.endpoints.is_empty() && !waiting.is_empty() {
             Some(since + SETTLE)
         } else if before.is_some() {
             None
         } else {
             let stranded = prepared.terminating || !served.is_usable();
-            if assembled.awaits_serving && (stranded || self.awaits_share(key, wanted, &assembled.waiting, now)) {
+            if assembled.awaits_serving && !waiting.is_empty() && (stranded || awaits_share) {
                 Some(since + FIRST_ANSWER)
             } else {
-                let unheard = stranded && key.scope == NameScope::Federation && !all_heard(&self.inputs);
+                let unheard = stranded && key.scope == NameScope::Federation && !all_heard(self.inputs());
                 unheard.then(|| self.started + FIRST_ANSWER)
             }
         };
         let settles_in = withheld_until.map(|until| until.saturating_sub(now)).filter(|left| !left.is_zero());
         let wake = due_in.into_iter().chain(*changes_in).chain(settles_in).min().map(|due_in| now + due_in);
+        let regions = assembled.view.localities.keys().chain(&assembled.waiting).map(|locality| &locality.region);
+        let further_regions = regions.filter(|region| !horizon.contains(region)).collect::<BTreeSet<_>>().len();
+        let everywhere = self.inputs().topology.regions.iter().all(|region| horizon.contains(&region.name));
         Planned {
+            regions: if everywhere { Selection::all() } else { horizon.into_iter().collect() },
+            further_regions,
             paced,
             wake,
             served: Arc::new(served),
             modes: *modes,
             duplicates: duplicates.clone(),
-            waiting: assembled.waiting.clone(),
+            waiting,
             other_ports: assembled.other_ports.clone(),
             unanswered: settles_in.is_some(),
         }
-    }
-
-    /// Whether one of the `waiting` localities will get a share once its endpoints arrive. `wanted` is the plan without them.
-    fn awaits_share(&self, key: &PlanKey, wanted: &Plan, waiting: &BTreeSet<Locality>, now: Duration) -> bool {
-        let is_settled = |it: &PlannedLocality| it.because == Reason::Nearest && it.tier == Tier::Zone;
-        if wanted.priorities.first().is_some_and(|first| first.iter().all(is_settled)) {
-            return false;
-        }
-        let complete = self.prepare(key, now, Waiting::Counted).solve(&self.inputs.topology).plan(&key.client);
-        complete.priorities.iter().flatten().any(|it| it.share > 0.0 && waiting.contains(&it.locality))
     }
 
     /// Lets go of questions that nobody asks any more, and of plans that answer none.
@@ -591,21 +602,17 @@ impl Core {
             }
         }
         for (key, planned) in self.plans.take_unused(&used) {
+            self.unsaved_plans.insert(key.clone());
             self.remembered.insert(key, Remembered { paced: planned.paced, used: now });
         }
-        self.remembered.retain(|_, remembered| now < remembered.used + REMEMBERED);
-    }
-
-    /// What the wall clock shows at `now`.
-    fn wall_at(&self, now: Duration) -> Duration {
-        let (wall, read) = self.wall;
-        wall + now.saturating_sub(read)
+        let expired = self.remembered.extract_if(|_, remembered| now >= remembered.used + REMEMBERED);
+        self.unsaved_plans.extend(expired.map(|(key, _)| key));
     }
 
     /// When the next Drain begins or ends by itself, by the wall clock.
     fn next_policy_change(&self, now: Duration) -> Option<Duration> {
-        let after = self.wall_at(now);
-        let objects = self.inputs.policy.iter().flat_map(|policy| policy.objects.values());
+        let after = self.planner.wall_at(now);
+        let objects = self.inputs().policy.iter().flat_map(|policy| policy.objects.values());
         let times = objects.filter_map(|stored| match &stored.object {
             PolicyObject::Drain(drain) => Some([drain.spec.start_time, drain.spec.end_time]),
             PolicyObject::TrafficPolicy(_) => None,
@@ -627,21 +634,15 @@ fn plan_key(query: &Query, port: u16) -> PlanKey {
     PlanKey { service: query.service.clone(), port, scope: query.scope, client: query.client.clone() }
 }
 
-/// What is served of `plan`: the localities whose endpoints are here, with those endpoints. Endpoints that did not
-/// change are the same allocation as `before`.
+/// `plan` with its endpoints. Those that did not change are the same allocation as `before`.
 fn serve(
     key: &PlanKey,
-    plan: &Plan,
+    mut plan: Plan,
     assembled: &Assembled,
     policy: &EffectivePolicy,
     before: Option<&ServedService>,
 ) -> ServedService {
-    let mut plan = plan.clone();
-    // A plan on its way may still name what is gone. Its share is everybody else's at once.
-    for priority in &mut plan.priorities {
-        priority.retain(|planned| assembled.endpoints.contains_key(&planned.locality));
-    }
-    plan.priorities.retain(|priority| !priority.is_empty());
+    // The share of a locality that was left out is everybody else's at once.
     if let Some(first) = plan.priorities.first_mut() {
         let sum: f64 = first.iter().map(|planned| planned.share).sum();
         if sum > 0.0 && (sum - 1.0).abs() > 1e-9 {

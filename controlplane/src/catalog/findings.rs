@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::core::PlanKey;
 use super::inputs::Inputs;
+use super::policies::Index;
 use super::served::NameScope;
 use crate::overrides::Active;
 
@@ -53,19 +54,18 @@ pub(crate) struct Controls {
 }
 
 impl Controls {
-    pub(super) fn modes(&self, service: &ServiceId, port: Option<&str>, sharded: bool) -> Modes {
-        self.overrides.modes(service, self.policy.modes(service, port, self.defaults, self.old_cluster, sharded))
-    }
-
-    /// Whether both give the same modes and drains. A policy change that sets no mode arrives through [`Inputs::policy`].
-    pub(super) fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.policy, &other.policy)
-            && (self.old_cluster, &self.overrides) == (other.old_cluster, &other.overrides)
+    /// `index` is that of [`Controls::policy`].
+    pub(super) fn modes(&self, index: &Index, service: &ServiceId, port: Option<&str>, sharded: bool) -> Modes {
+        let mut relevant = Extended::from(index.relevant(&self.policy, service));
+        let extensions =
+            relevant.objects.keys().filter_map(|key| Some((key.clone(), *self.policy.extensions.get(key)?)));
+        relevant.extensions = extensions.collect();
+        self.overrides.modes(service, relevant.modes(service, port, self.defaults, self.old_cluster, sharded))
     }
 }
 
 /// The findings of all clusters, including this one.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct AllFindings(BTreeMap<ServiceId, BTreeMap<ClusterName, Findings>>);
 
 impl AllFindings {

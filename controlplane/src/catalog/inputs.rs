@@ -1,15 +1,16 @@
-//! Everything that the catalog joins, as immutable snapshots, and what a new snapshot changes.
+//! Everything that the catalog joins, and how its copy of the remote state is updated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use portolan_federation::model::{Remote, RemoteCluster};
-use portolan_topology::changes::changes;
-use portolan_topology::names::{ClusterName, ServiceId, ZoneName};
+use portolan_federation::model::{Part, Remote, RemoteCluster, RemoteList};
+use portolan_topology::changes::{Change, Selection, changes, differing, put};
+use portolan_topology::names::{ClusterName, ServiceId, ServicePort, ZoneName};
 use portolan_topology::policy::PolicySet;
-use portolan_topology::service::LocalServices;
+use portolan_topology::service::{EndpointsByZone, LocalServices};
 use portolan_topology::topology::Topology;
+use portolan_topology::view::Liveness;
 
 /// First attempts per second of a cluster's clients, by service and source zone.
 pub type Demand = BTreeMap<(ServiceId, Option<ZoneName>), f64>;
@@ -40,69 +41,83 @@ impl Inputs {
     }
 }
 
-/// Which services a change concerns.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Affected {
-    All,
-    Services(BTreeSet<ServiceId>),
+/// What [`update_remote`] has changed.
+pub(super) enum RemoteChange {
+    /// A cluster has come or gone, or is trusted differently. That concerns every service: it decides what is absent.
+    Trust(ClusterName),
+    Endpoints(ServiceId),
+    Demand(ServiceId),
+    /// A list, with what it was.
+    List((ClusterName, ServicePort), Option<Arc<RemoteList>>),
 }
 
-impl Affected {
-    pub(super) fn nothing() -> Self {
-        Self::Services(BTreeSet::new())
-    }
-
-    pub(super) fn add(&mut self, other: Self) {
-        match (&mut *self, other) {
-            (Self::All, _) => {}
-            (_, Self::All) => *self = Self::All,
-            (Self::Services(services), Self::Services(more)) => services.extend(more),
-        }
-    }
-}
-
-/// The services that `new` shows otherwise than `old`.
-pub(super) fn local_changes(old: &LocalServices, new: &LocalServices) -> Affected {
-    if old.synced != new.synced {
-        return Affected::All;
-    }
-    Affected::Services(changed_keys(&old.services, &new.services, |a, b| Arc::ptr_eq(a, b) || a == b))
-}
-
-/// The services whose demand differs.
-pub(super) fn demand_changes(old: &Demand, new: &Demand) -> Affected {
-    let keys = changed_keys(old, new, |a, b| a.to_bits() == b.to_bits());
-    Affected::Services(keys.into_iter().map(|(service, _)| service).collect())
-}
-
-/// The services of which other clusters tell something new. A cluster that comes, goes or is trusted differently
-/// concerns everything: it decides what is known to be absent.
-pub(super) fn remote_changes(old: &Remote, new: &Remote) -> Affected {
-    let mut services = BTreeSet::new();
-    for name in changed_keys(&old.clusters, &new.clusters, Arc::ptr_eq) {
-        match (old.clusters.get(&name), new.clusters.get(&name)) {
-            (Some(old), Some(new)) if old.liveness == new.liveness && old.complete == new.complete => {
-                services.extend(cluster_changes(old, new));
+/// Updates `copy` from `original`, which differs only `among` the selected parts.
+pub(super) fn update_remote(copy: &mut Remote, original: &Remote, among: &Selection<Part>) -> Vec<RemoteChange> {
+    let mut changed = Vec::new();
+    for part in among.keys().cloned().unwrap_or_else(|| differing_parts(copy, original)) {
+        match part {
+            Part::Cluster(name) => {
+                let (before, now) = (copy.clusters.remove(&name), original.clusters.get(&name));
+                if before.as_deref().map(trust) != now.map(|now| trust(now)) {
+                    changed.push(RemoteChange::Trust(name.clone()));
+                }
+                let updated = |now: &Arc<RemoteCluster>| match before.filter(|before| !Arc::ptr_eq(before, now)) {
+                    Some(before) => {
+                        let RemoteCluster { name, services, demand, .. } = Arc::unwrap_or_clone(before);
+                        Arc::new(RemoteCluster { name, services, demand, ..**now })
+                    }
+                    None => now.clone(),
+                };
+                put(&mut copy.clusters, name, now.map(updated));
             }
-            _ => return Affected::All,
+            Part::Service(name, id) => {
+                let (Some(own), Some(now)) = (copy.clusters.get_mut(&name), original.clusters.get(&name)) else {
+                    continue;
+                };
+                if Arc::ptr_eq(own, now) {
+                    continue;
+                }
+                let (service, demand) =
+                    (now.services.get(&id), now.demand_for(&id).map(|(zone, rate)| (zone.clone(), rate)));
+                let endpoints_differ = own.services.get(&id) != service;
+                if Arc::make_mut(own).set_service(&id, service.cloned(), demand.collect()) {
+                    changed.push(if endpoints_differ { RemoteChange::Endpoints(id) } else { RemoteChange::Demand(id) });
+                }
+            }
+            Part::List(name, port) => {
+                let key = (name, port);
+                let now = original.lists.get(&key);
+                let before = put(&mut copy.lists, key.clone(), now.cloned());
+                // A publisher that restarts sends the same endpoints with a new version.
+                if before.as_deref().map(content) != now.map(|now| content(now)) {
+                    changed.push(RemoteChange::List(key, before));
+                }
+            }
+            _ => {}
         }
     }
-    services.extend(changed_keys(&old.lists, &new.lists, Arc::ptr_eq).into_iter().map(|(_, port)| port.service));
-    Affected::Services(services)
+    changed
 }
 
-fn cluster_changes(old: &RemoteCluster, new: &RemoteCluster) -> BTreeSet<ServiceId> {
-    let mut services = changed_keys(&old.services, &new.services, |a, b| a == b);
-    let demand = changed_keys(&old.demand, &new.demand, |a, b| a.to_bits() == b.to_bits());
-    services.extend(demand.into_iter().map(|(service, _)| service));
-    services
+/// Plans treat a suspect cluster like a fresh one.
+fn trust(cluster: &RemoteCluster) -> (Liveness, bool) {
+    (if cluster.liveness == Liveness::Suspect { Liveness::Fresh } else { cluster.liveness }, cluster.complete)
 }
 
-/// The keys that stand in one map alone, or whose values differ.
-fn changed_keys<K: Ord + Clone, V>(
-    old: &BTreeMap<K, V>,
-    new: &BTreeMap<K, V>,
-    same: impl Fn(&V, &V) -> bool,
-) -> BTreeSet<K> {
-    changes(old, new, same).map(|change| change.key.clone()).collect()
+fn content(list: &RemoteList) -> (bool, &EndpointsByZone) {
+    (list.synced, &list.endpoints)
+}
+
+fn differing_parts(a: &Remote, b: &Remote) -> BTreeSet<Part> {
+    let mut parts = BTreeSet::new();
+    for Change { key: name, before, now } in changes(&a.clusters, &b.clusters, Arc::ptr_eq) {
+        parts.insert(Part::Cluster(name.clone()));
+        let Some((a, b)) = before.zip(now) else { continue };
+        let demand = differing(&a.demand, &b.demand, &Selection::all()).into_iter().map(|(service, _)| service);
+        let services = differing(&a.services, &b.services, &Selection::all()).into_iter().chain(demand);
+        parts.extend(services.map(|id| Part::Service(name.clone(), id)));
+    }
+    let lists = changes(&a.lists, &b.lists, Arc::ptr_eq).map(|change| change.key.clone());
+    parts.extend(lists.map(|(name, port)| Part::List(name, port)));
+    parts
 }

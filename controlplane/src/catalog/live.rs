@@ -1,15 +1,16 @@
 //! The catalog at work: takes snapshots from the streams, wakes for timers, remembers plans on disk.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use portolan_federation::disk::Disk;
-use portolan_federation::model::Remote;
+use portolan_federation::model::{Part, Remote, Wanted};
 use portolan_federation::net::Net;
+use portolan_federation::tracked;
+use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::policy::PolicySet;
 use portolan_topology::service::{LocalService, LocalServices};
@@ -18,19 +19,21 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::core::{Basis, Core, Explanation, Listed, PlanKey, Subscription, since_epoch, timestamp};
+use super::core::{Core, Explanation, Listed, PlanKey, Subscription, since_epoch};
 use super::distinct::Duplicate;
 use super::findings::{Controls, Findings};
 use super::memory::{Last, logged};
+use super::observer::Observer;
+use super::planner::{Basis, Planner};
+use super::saver::Saver;
 use super::served::{Catalog, Query, Served};
 use super::usage::Usages;
 use super::{Demand, Inputs, gateways, memory};
+use crate::slots::changed;
 use crate::tasks::{self, Tasks};
 
 /// How long changes to plans gather before they are written.
 const SAVE_AFTER: Duration = Duration::from_secs(2);
-/// How long our own services, of which there may be megabytes, are not written again.
-const SPARE: Duration = Duration::from_secs(10);
 
 /// Where the catalog's inputs come from.
 #[derive(Debug, Clone)]
@@ -157,13 +160,13 @@ impl LiveCatalog {
 
     /// Replaces the findings of clusters, and plans the services again whose findings differ.
     pub(crate) fn set_findings(&self, findings: Vec<(ClusterName, ServiceId, Findings)>) {
-        self.core.lock().set_findings(findings, self.clock.now());
+        self.step(|core, now| core.set_findings(findings, now));
         self.asked.notify_one();
     }
 
-    /// Replaces the modes and local overrides, and plans everything again if they differ.
+    /// Replaces the modes and local overrides, and plans the services again that they concern.
     pub(crate) fn set_controls(&self, controls: Controls) {
-        self.core.lock().set_controls(controls, self.clock.now());
+        self.step(|core, now| core.set_controls(controls, now));
         self.asked.notify_one();
     }
 
@@ -179,7 +182,7 @@ impl LiveCatalog {
 
     /// The requests per second that other clusters are planned to send to each locality of `key`'s port.
     pub(crate) fn remote_loads(&self, key: &PlanKey) -> BTreeMap<Locality, f64> {
-        self.core.lock().remote_loads(key, self.clock.now())
+        self.core.lock().planner.remote_loads(key, self.clock.now())
     }
 
     /// The figures behind the plan of `key`.
@@ -189,11 +192,59 @@ impl LiveCatalog {
 
     /// Demand and capacity by service and cluster.
     pub(crate) fn usages(&self) -> Usages {
-        self.core.lock().usages(self.clock.now())
+        self.core.lock().planner.usages(self.clock.now())
+    }
+
+    /// The lists that plans need, with the regions to fetch them from.
+    pub(crate) fn wanted_from(&self) -> watch::Receiver<Wanted> {
+        self.core.lock().plans.wanted_from()
+    }
+
+    /// Reads the inputs without keeping them, which would make the next change copy them.
+    pub(crate) fn with_inputs<R>(&self, read: impl FnOnce(&Inputs) -> R) -> R {
+        read(self.core.lock().inputs())
+    }
+
+    /// A copy of everything that plans are made from, and the catalog's time.
+    pub(crate) fn planner(&self) -> (Planner, Duration) {
+        (self.core.lock().planner.clone(), self.clock.now())
+    }
+
+    /// Reports every change of what is served to `observer`.
+    pub(crate) fn observe(&self, observer: Arc<dyn Observer>) {
+        self.core.lock().observers.push(observer);
+    }
+
+    /// Runs a `step` that may plan, and tells the observers.
+    fn step<R>(&self, step: impl FnOnce(&mut Core, Duration) -> R) -> R {
+        let mut core = self.core.lock();
+        // Read under the lock, so that the core is never told an earlier time than before.
+        let (now, replans) = (self.clock.now(), core.replans);
+        let result = step(&mut core, now);
+        if core.replans > replans {
+            let took = self.clock.now() - now;
+            core.observers.iter().for_each(|observer| observer.planned(took));
+        }
+        // The next batch must not overtake subscriptions that are waiting.
+        MutexGuard::unlock_fair(core);
+        result
     }
 
     /// Answers anew whenever something changes, until `shutdown`. Plans are on disk when it returns.
-    pub async fn run(self: Arc<Self>, mut streams: Streams, net: Arc<dyn Net>, shutdown: CancellationToken) {
+    pub async fn run(self: Arc<Self>, streams: Streams, net: Arc<dyn Net>, shutdown: CancellationToken) {
+        let (local, remote) = (streams.local.clone().into(), streams.remote.clone().into());
+        self.follow(streams, local, remote, net, shutdown).await;
+    }
+
+    /// Like [`LiveCatalog::run`], with `local` and `remote` in place of those of `streams`.
+    pub(crate) async fn follow(
+        self: Arc<Self>,
+        mut streams: Streams,
+        mut local: tracked::Receiver<LocalServices, ServiceId>,
+        mut remote: tracked::Receiver<Remote, Part>,
+        net: Arc<dyn Net>,
+        shutdown: CancellationToken,
+    ) {
         let (resolved, mut gateways) = watch::channel(Arc::default());
         let resolver = gateways::run(self.cluster.clone(), net, streams.topology.clone(), resolved);
         let _resolver = Tasks::current().spawn_finite("gateway resolver", resolver);
@@ -203,37 +254,36 @@ impl LiveCatalog {
         let ended = ended.drop_guard();
         loop {
             let timer = self.next_tick();
-            let changed = tokio::select! {
+            tokio::select! {
                 () = shutdown.cancelled() => break,
-                true = next(&mut streams.local) => true,
-                true = next(&mut streams.remote) => true,
-                true = next(&mut streams.policy) => true,
-                true = next(&mut streams.topology) => true,
-                true = next(&mut streams.demand) => true,
-                true = next(&mut gateways) => true,
-                () = self.asked.notified() => false,
-                () = tokio::time::sleep_until(timer) => {
-                    let mut core = self.core.lock();
-                    // Read under the lock, so that the core is never told an earlier time than before.
-                    let now = self.clock.now();
-                    core.read_wall(self.clock.wall(), now);
-                    core.tick(now);
-                    false
-                }
-            };
-            if changed {
-                let inputs = Inputs {
-                    cluster: self.cluster.clone(),
-                    topology: streams.topology.borrow_and_update().clone(),
-                    local: completed(streams.local.borrow_and_update().clone(), &mut self.last.lock()),
-                    remote: streams.remote.borrow_and_update().clone(),
-                    policy: streams.policy.borrow_and_update().clone(),
-                    demand: streams.demand.borrow_and_update().clone(),
-                    gateways: gateways.borrow_and_update().clone(),
-                };
-                self.core.lock().update(inputs, self.clock.now());
+                () = local.next() => {}
+                () = remote.next() => {}
+                () = changed(&mut streams.policy) => {}
+                () = changed(&mut streams.topology) => {}
+                () = changed(&mut streams.demand) => {}
+                () = changed(&mut gateways) => {}
+                () = self.asked.notified() => {}
+                () = tokio::time::sleep_until(timer) => {}
             }
+            let settings = Inputs {
+                cluster: self.cluster.clone(),
+                topology: streams.topology.borrow_and_update().clone(),
+                policy: streams.policy.borrow_and_update().clone(),
+                demand: streams.demand.borrow_and_update().clone(),
+                gateways: gateways.borrow_and_update().clone(),
+                local: Arc::default(),
+                remote: Arc::default(),
+            };
+            self.step(|core, now| {
+                local.read(|shown, changed| self.take_local(core, shown, &changed, now));
+                remote.read(|remote, changed| core.take_remote(remote, &changed, now));
+                core.take_settings(settings, now);
+                core.read_wall(self.clock.wall(), now);
+                core.tick(now);
+            });
             self.unsaved.notify_one();
+            // A long backlog must not hold up the other tasks of this thread.
+            tokio::task::yield_now().await;
         }
         drop(ended);
         if let Err(error) = keeper.await {
@@ -241,50 +291,32 @@ impl LiveCatalog {
         }
     }
 
+    fn take_local(&self, core: &mut Core, shown: &Arc<LocalServices>, changed: &Selection<ServiceId>, now: Duration) {
+        let mut last = self.last.lock();
+        if last.is_some() && !changed.is_empty() {
+            core.take_local(&completed(shown.clone(), &mut last), &Selection::all(), now);
+        } else {
+            core.take_local(shown, changed, now);
+        }
+    }
+
     /// Writes what changes, some time after it did, and all that is left once this has `ended`.
     async fn keep(self: Arc<Self>, ended: CancellationToken) {
-        let mut saved = Saved::default();
+        let mut saver = Some(Saver::new(self.disk.clone(), self.clock.now()));
         let gathered = async || {
             self.unsaved.notified().await;
             tokio::time::sleep(SAVE_AFTER).await;
         };
-        while ended.run_until_cancelled(gathered()).await.is_some() {
-            self.save(&mut saved, SPARE).await;
+        while let Some(next) = saver {
+            let last = ended.run_until_cancelled(gathered()).await.is_none();
+            saver = next.save(&self.core, self.clock.now(), last).await.filter(|_| !last);
         }
-        self.save(&mut saved, Duration::ZERO).await;
     }
 
     fn next_tick(&self) -> Instant {
         let at = self.core.lock().next_tick();
         Instant::now() + at.saturating_sub(self.clock.now())
     }
-
-    /// Writes the plans, and our own services if they are others than those `saved` and were not written within `spare`.
-    async fn save(&self, saved: &mut Saved, spare: Duration) {
-        let now = self.clock.now();
-        let (plans, local) = {
-            let core = self.core.lock();
-            (core.to_remember(now), core.inputs().local.clone())
-        };
-        // What is not whole must not replace what was.
-        let due = local.synced && !Arc::ptr_eq(&local, &saved.services) && now >= saved.at + spare;
-        let changed = due.then(|| local.clone());
-        let disk = self.disk.clone();
-        let save = move || {
-            logged(memory::save_plans(disk.as_ref(), plans));
-            changed.is_some_and(|it| logged(memory::save_services(disk.as_ref(), &it, timestamp(now))).is_some())
-        };
-        if let Ok(true) = tokio::task::spawn_blocking(save).await {
-            *saved = Saved { services: local, at: now };
-        }
-    }
-}
-
-/// Our own services as they are on disk, and since when.
-#[derive(Default)]
-struct Saved {
-    services: Arc<LocalServices>,
-    at: Duration,
 }
 
 /// What our own source shows. Before it has been read whole, what it showed `last` stands for what it does not show yet.
@@ -306,16 +338,8 @@ fn completed(shown: Arc<LocalServices>, last: &mut Option<Last>) -> Arc<LocalSer
 
 impl Catalog for LiveCatalog {
     fn watch(&self, query: Query) -> watch::Receiver<Served> {
-        let receiver = self.core.lock().watch(query, self.clock.now());
+        let receiver = self.step(|core, now| core.watch(query, now));
         self.asked.notify_one();
         receiver
-    }
-}
-
-/// Waits for the next value. A stream whose sender is gone has said its last word: it is never ready again.
-async fn next<T>(stream: &mut watch::Receiver<T>) -> bool {
-    match stream.changed().await {
-        Ok(()) => true,
-        Err(_) => pending().await,
     }
 }

@@ -1,5 +1,5 @@
-//! What the catalog remembers over a restart: the pace of each plan, and what our own source showed last. Each is one
-//! record with a format version.
+//! What the catalog remembers over a restart: the pace of each plan, and what our own source showed last. Each is a
+//! JSON record with a format version, followed by its changes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_federation::disk::Disk;
+use portolan_federation::disk::{Disk, Journal};
+use portolan_topology::changes::Selection;
 use portolan_topology::names::{ServiceId, ZoneName};
 use portolan_topology::plan::Paced;
 use portolan_topology::service::{Endpoint, EndpointsByZone, LocalService, LocalServices, Port};
@@ -26,8 +27,9 @@ pub(crate) struct Record {
     pub(crate) lost: &'static str,
 }
 
-const PLANS: Record = Record { name: "plans", lost: "after a restart, traffic shifts in progress are not resumed" };
-const SERVICES: Record =
+pub(super) const PLANS: Record =
+    Record { name: "plans", lost: "after a restart, traffic shifts in progress are not resumed" };
+pub(super) const SERVICES: Record =
     Record { name: "services", lost: "after a restart, local endpoints are not served until the source has synced" };
 
 /// Why a record cannot be used. The catalog goes on without it.
@@ -53,27 +55,59 @@ struct Header {
     format: u32,
 }
 
-pub(crate) fn read<T: DeserializeOwned>(disk: &dyn Disk, record: Record) -> Result<Option<T>, MemoryError> {
-    let Some(bytes) = disk.read(record.name).map_err(|error| MemoryError::Read(record, error))? else {
-        return Ok(None);
-    };
+/// A record that a [`Writer`] wrote, followed by its changes.
+pub(crate) fn read_all<T: DeserializeOwned>(disk: &dyn Disk, record: Record) -> Result<Vec<T>, MemoryError> {
+    let parts = Journal::read(disk, record.name).map_err(|error| MemoryError::Read(record, error))?;
+    parts.into_iter().map(|bytes| parse(record, &bytes)).collect()
+}
+
+fn parse<T: DeserializeOwned>(record: Record, bytes: &[u8]) -> Result<T, MemoryError> {
     let malformed = |error| MemoryError::Malformed(record, error);
-    let Header { format: found } = serde_json::from_slice(&bytes).map_err(malformed)?;
+    let Header { format: found } = serde_json::from_slice(bytes).map_err(malformed)?;
     if found != FORMAT {
         return Err(MemoryError::Format { record, found });
     }
-    serde_json::from_slice(&bytes).map(Some).map_err(malformed)
+    serde_json::from_slice(bytes).map_err(malformed)
 }
 
-pub(crate) fn write(disk: &dyn Disk, record: Record, content: &impl Serialize) -> Result<(), MemoryError> {
-    let mut written = |file: &mut dyn io::Write| serde_json::to_writer(file, content).map_err(io::Error::from);
-    disk.write_from(record.name, &mut written).map_err(|error| MemoryError::Write(record, error))
+fn to_json(file: &mut dyn io::Write, content: &impl Serialize) -> io::Result<()> {
+    let mut file = io::BufWriter::new(file);
+    serde_json::to_writer(&mut file, content)?;
+    io::Write::flush(&mut file)
 }
 
+/// Writes a record whole or as changes; see [`Journal`].
+#[derive(Debug)]
+pub(crate) struct Writer {
+    record: Record,
+    journal: Journal,
+}
+
+impl Writer {
+    pub(crate) fn new(record: Record) -> Self {
+        Self { record, journal: Journal::new(record.name) }
+    }
+
+    pub(crate) fn needs_whole(&self) -> bool {
+        self.journal.needs_whole()
+    }
+
+    pub(crate) fn write(&mut self, disk: &dyn Disk, whole: bool, content: &impl Serialize) -> Result<(), MemoryError> {
+        let written = self.journal.write(disk, whole, &mut |file| to_json(file, content));
+        written.map_err(|error| MemoryError::Write(self.record, error))
+    }
+}
+
+/// All plans, or those that have changed.
 #[derive(Serialize, Deserialize)]
-struct Plans {
+pub(super) struct Plans {
     format: u32,
     plans: Vec<PlanEntry>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    removed: Vec<PlanKey>,
+    /// Every watched plan was in use at this time, including those of earlier writes.
+    #[serde(default)]
+    saved: Duration,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -82,17 +116,36 @@ struct PlanEntry {
     key: PlanKey,
     paced: Paced,
     used: Duration,
+    #[serde(default)]
+    watched: bool,
+}
+
+impl Plans {
+    /// A plan without a value was removed.
+    pub(super) fn new(plans: impl IntoIterator<Item = (PlanKey, Option<Remembered>)>, now: Duration) -> Self {
+        let mut record = Self { format: FORMAT, plans: Vec::new(), removed: Vec::new(), saved: now };
+        for (key, plan) in plans {
+            match plan {
+                Some(Remembered { paced, used }) => {
+                    record.plans.push(PlanEntry { key, paced, used, watched: used == now })
+                }
+                None => record.removed.push(key),
+            }
+        }
+        record
+    }
 }
 
 pub(super) fn load_plans(disk: &dyn Disk) -> Result<HashMap<PlanKey, Remembered>, MemoryError> {
-    let plans = read::<Plans>(disk, PLANS)?.map_or_else(Vec::new, |record| record.plans);
-    let remembered = |entry: PlanEntry| (entry.key, Remembered { paced: entry.paced, used: entry.used });
-    Ok(plans.into_iter().map(remembered).collect())
-}
-
-pub(super) fn save_plans(disk: &dyn Disk, plans: BTreeMap<PlanKey, Remembered>) -> Result<(), MemoryError> {
-    let entry = |(key, Remembered { paced, used })| PlanEntry { key, paced, used };
-    write(disk, PLANS, &Plans { format: FORMAT, plans: plans.into_iter().map(entry).collect() })
+    let (mut entries, mut last) = (HashMap::new(), Duration::ZERO);
+    for Plans { plans, removed, saved, .. } in read_all(disk, PLANS)? {
+        removed.iter().for_each(|key| drop(entries.remove(key)));
+        entries.extend(plans.into_iter().map(|entry| (entry.key.clone(), entry)));
+        last = saved;
+    }
+    let remembered =
+        |PlanEntry { key, paced, used, watched }| (key, Remembered { paced, used: if watched { last } else { used } });
+    Ok(entries.into_values().map(remembered).collect())
 }
 
 /// What our own source showed last.
@@ -107,19 +160,37 @@ pub(super) struct Last {
 struct Services {
     saved: Timestamp,
     services: Vec<ServiceEntry>,
+    #[serde(default)]
+    removed: Vec<ServiceId>,
 }
 
-/// The same to be written, an entry at a time.
+/// The same to be written, an entry at a time: all services, or those that have changed.
 #[derive(Serialize)]
-struct ServicesNow<'a> {
+pub(super) struct ServicesNow {
     format: u32,
     saved: Timestamp,
     #[serde(serialize_with = "entries")]
-    services: &'a LocalServices,
+    services: Vec<Arc<LocalService>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    removed: Vec<ServiceId>,
 }
 
-fn entries<S: Serializer>(services: &&LocalServices, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(services.services.values().map(|service| ServiceEntry::from(service.as_ref())))
+impl ServicesNow {
+    pub(super) fn new(local: &LocalServices, among: &Selection<ServiceId>, saved: Timestamp) -> Self {
+        let all = &local.services;
+        let (services, removed) = match among.keys() {
+            Some(ids) => (
+                ids.iter().filter_map(|id| all.get(id).cloned()).collect(),
+                ids.iter().filter(|id| !all.contains_key(id)).cloned().collect(),
+            ),
+            None => (all.values().cloned().collect(), Vec::new()),
+        };
+        Self { format: FORMAT, saved, services, removed }
+    }
+}
+
+fn entries<S: Serializer>(services: &[Arc<LocalService>], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(services.iter().map(|service| ServiceEntry::from(service.as_ref())))
 }
 
 #[derive(Serialize, Deserialize)]
@@ -164,11 +235,12 @@ impl From<ServiceEntry> for LocalService {
 }
 
 pub(super) fn load_services(disk: &dyn Disk) -> Result<Option<Last>, MemoryError> {
-    let Some(Services { saved, services }) = read(disk, SERVICES)? else { return Ok(None) };
-    let service = |entry: ServiceEntry| (entry.id.clone(), Arc::new(entry.into()));
-    Ok(Some(Last { saved, services: services.into_iter().map(service).collect() }))
-}
-
-pub(super) fn save_services(disk: &dyn Disk, services: &LocalServices, saved: Timestamp) -> Result<(), MemoryError> {
-    write(disk, SERVICES, &ServicesNow { format: FORMAT, saved, services })
+    let mut last: Option<Last> = None;
+    for Services { saved, services, removed } in read_all(disk, SERVICES)? {
+        let mut all = last.map(|last| last.services).unwrap_or_default();
+        removed.iter().for_each(|id| drop(all.remove(id)));
+        all.extend(services.into_iter().map(|entry| (entry.id.clone(), Arc::new(entry.into()))));
+        last = Some(Last { saved, services: all });
+    }
+    Ok(last)
 }

@@ -5,29 +5,36 @@
 
 mod arrivals;
 mod assemble;
+mod backlog;
 mod core;
 pub(crate) mod details;
 mod distinct;
 pub(crate) mod findings;
 mod gateways;
+mod horizon;
 mod inputs;
 mod live;
 pub(crate) mod memory;
 pub(crate) mod notes;
+pub(crate) mod observer;
+pub(crate) mod planner;
 mod plans;
+mod policies;
 mod ports;
 mod resolve;
 #[cfg(test)]
 mod restart_tests;
+mod saver;
 pub mod served;
 mod terminating;
 #[cfg(test)]
 mod tests;
 pub(crate) mod usage;
 
-pub(crate) use self::core::{Basis, Subscription};
+pub(crate) use self::core::Subscription;
 pub use self::core::{Explanation, Listed, PlanKey, intended};
 pub use distinct::Duplicate;
 pub use inputs::{Demand, Inputs};
 pub use live::{LiveCatalog, Streams};
+pub(crate) use planner::Basis;
 pub use resolve::port_name;

@@ -1,13 +1,14 @@
 //! The plans in force, with what follows from all of them: which endpoint lists of other clusters they need, and which
 //! is due first. Both are kept as plans come and go, so that no change costs a look at every plan. Pure.
 
-use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use portolan_federation::model::Wanted;
+use portolan_topology::changes::Selection;
 use portolan_topology::feedback::Modes;
-use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
+use portolan_topology::names::{ClusterName, Locality, RegionName, ServiceId, ServicePort};
 use portolan_topology::plan::Paced;
 use tokio::sync::watch;
 
@@ -24,10 +25,20 @@ pub(super) struct Planned {
     pub(super) modes: Modes,
     pub(super) duplicates: Vec<Duplicate>,
     pub(super) waiting: BTreeSet<Locality>,
+    /// The regions that are served, and how many others have endpoints.
+    pub(super) regions: Selection<RegionName>,
+    pub(super) further_regions: usize,
     /// The other numbers that clusters have for the port.
     pub(super) other_ports: BTreeSet<u16>,
     /// Endpoints that it needs are not here, and the wait for it is not over: questions are left unanswered.
     pub(super) unanswered: bool,
+}
+
+impl Planned {
+    /// Whether a locality of `cluster` has a share.
+    pub(super) fn sends_to(&self, cluster: &ClusterName) -> bool {
+        self.paced.plan.priorities.iter().flatten().any(|place| place.share > 0.0 && place.locality.cluster == *cluster)
+    }
 }
 
 /// All plans that answer questions.
@@ -37,11 +48,12 @@ pub(super) struct Plans {
     plans: HashMap<PlanKey, Planned>,
     /// The plans that wake, by when.
     wakes: BTreeSet<(Duration, PlanKey)>,
-    /// The lists that plans need, and since when.
-    since: HashMap<ServicePort, Duration>,
-    /// The same lists, as those who fetch them see it.
+    /// The lists that plans need: since when, and from which regions.
+    needed: HashMap<ServicePort, (Duration, Selection<RegionName>)>,
+    /// The same lists, as those who fetch them see it, without and with their regions.
     wanted: watch::Sender<BTreeSet<ServicePort>>,
-    /// The lists that `wanted` is still without.
+    wanted_from: watch::Sender<Wanted>,
+    /// The lists that are out of date in those two.
     unpublished: Vec<ServicePort>,
 }
 
@@ -52,7 +64,8 @@ impl Plans {
             cluster,
             plans: HashMap::new(),
             wakes: BTreeSet::new(),
-            since: HashMap::new(),
+            needed: HashMap::new(),
+            wanted_from: watch::Sender::default(),
             wanted: watch::Sender::default(),
             unpublished: Vec::new(),
         }
@@ -71,9 +84,13 @@ impl Plans {
         self.wanted.subscribe()
     }
 
+    pub(super) fn wanted_from(&self) -> watch::Receiver<Wanted> {
+        self.wanted_from.subscribe()
+    }
+
     /// Since when some plan has needed the lists of `port`.
     pub(super) fn wanted_since(&self, port: &ServicePort) -> Option<Duration> {
-        self.since.get(port).copied()
+        self.needed.get(port).map(|(since, _)| *since)
     }
 
     /// When the first plan is due.
@@ -84,9 +101,9 @@ impl Plans {
     /// Puts a plan in force, in place of the one before it. [`Plans::publish_wanted`] tells of the lists that it needs.
     pub(super) fn insert(&mut self, key: PlanKey, planned: Planned, now: Duration) {
         for list in needed_lists(&self.cluster, &key, &planned) {
-            if let Entry::Vacant(new) = self.since.entry(list) {
-                self.unpublished.push(new.key().clone());
-                new.insert(now);
+            let (_, regions) = self.needed.entry(list.clone()).or_insert_with(|| (now, Selection::default()));
+            if regions.add(&planned.regions) {
+                self.unpublished.push(list);
             }
         }
         let wake = planned.wake;
@@ -105,7 +122,12 @@ impl Plans {
     /// Tells of the lists that new plans need: of all together, since each telling wakes those who fetch them.
     pub(super) fn publish_wanted(&mut self) {
         if !self.unpublished.is_empty() {
-            self.wanted.send_modify(|wanted| wanted.extend(self.unpublished.drain(..)));
+            let regions =
+                self.unpublished.iter().filter_map(|list| Some((list.clone(), self.needed.get(list)?.1.clone())));
+            self.wanted_from.send_modify(|wanted| wanted.extend(regions));
+            self.wanted.send_if_modified(|wanted| {
+                self.unpublished.drain(..).fold(false, |new, list| wanted.insert(list) | new)
+            });
         }
     }
 
@@ -128,14 +150,19 @@ impl Plans {
     pub(super) fn take_unused(&mut self, used: &HashSet<PlanKey>) -> Vec<(PlanKey, Planned)> {
         let unused = self.plans.extract_if(|key, _| !used.contains(key)).collect();
         self.wakes.retain(|(_, key)| used.contains(key));
-        let needed: HashSet<ServicePort> =
-            self.plans.iter().flat_map(|(key, planned)| needed_lists(&self.cluster, key, planned)).collect();
-        self.since.retain(|port, _| needed.contains(port));
+        let mut needed = Wanted::new();
+        for (key, planned) in &self.plans {
+            for list in needed_lists(&self.cluster, key, planned) {
+                needed.entry(list).or_default().add(&planned.regions);
+            }
+        }
+        self.needed.retain(|port, (_, regions)| needed.get(port).inspect(|now| regions.clone_from(now)).is_some());
         self.wanted.send_if_modified(|wanted| {
             let before = wanted.len();
-            wanted.retain(|port| needed.contains(port));
+            wanted.retain(|port| needed.contains_key(port));
             wanted.len() < before
         });
+        self.wanted_from.send_if_modified(|wanted| std::mem::replace(wanted, needed) != *wanted);
         unused
     }
 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use portolan_topology::names::ClusterName;
+use portolan_topology::names::{ClusterName, ServicePort};
 use portolan_topology::service::Port;
 use portolan_topology::view::Liveness;
 
@@ -58,9 +58,12 @@ fn find(inputs: &Inputs, query: &Query) -> Option<u16> {
         (query.scope == NameScope::Cluster || is_same() == Some(number)).then_some(number)
     });
     found.or_else(|| {
-        let listed = inputs.remote.lists.iter().filter(|((cluster, port), list)| {
-            in_scope(cluster) && port.service == query.service && list.endpoints.values().any(|all| !all.is_empty())
+        let clusters = inputs.topology.clusters().map(|cluster| &cluster.name).filter(|name| in_scope(name));
+        let lists = clusters.flat_map(|cluster| {
+            let key = |port| (cluster.clone(), ServicePort { service: query.service.clone(), port });
+            inputs.remote.lists.range(key(u16::MIN)..=key(u16::MAX))
         });
+        let listed = lists.filter(|(_, list)| list.endpoints.values().any(|all| !all.is_empty()));
         let ports = listed.map(|((_, port), _)| port.port);
         match &query.port {
             PortRef::First => ports.min(),

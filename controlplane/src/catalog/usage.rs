@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
 use portolan_topology::names::{ClusterName, ServiceId};
 use portolan_topology::policy::Capacity;
 use portolan_topology::service::EndpointCounts;
@@ -23,7 +22,11 @@ pub(crate) struct Usage {
 /// The usage of every service that some cluster's clients call.
 pub(crate) type Usages = BTreeMap<ServiceId, BTreeMap<ClusterName, Usage>>;
 
-pub(crate) fn usages(inputs: &Inputs, findings: &AllFindings, now: Timestamp) -> Usages {
+pub(crate) fn usages(
+    inputs: &Inputs,
+    findings: &AllFindings,
+    configured: impl Fn(&ServiceId) -> Option<Capacity>,
+) -> Usages {
     let mut usages = Usages::new();
     let mut add_demand = |service: &ServiceId, cluster: &ClusterName, rate: f64| {
         *usages.entry(service.clone()).or_default().entry(cluster.clone()).or_default().demand.get_or_insert(0.0) +=
@@ -40,8 +43,7 @@ pub(crate) fn usages(inputs: &Inputs, findings: &AllFindings, now: Timestamp) ->
             .for_each(|(from, rate)| add_demand(service, &from.cluster, *rate));
     }
     for (id, clusters) in &mut usages {
-        let configured = inputs.policy.as_ref().and_then(|policy| policy.effective(id, None, now).capacity);
-        let configured = configured.and_then(|capacity| match capacity {
+        let configured = configured(id).and_then(|capacity| match capacity {
             Capacity::RequestsPerSecond(rate) => Some(rate),
             Capacity::ConcurrentRequests(_) => None,
         });

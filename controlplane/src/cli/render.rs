@@ -186,8 +186,12 @@ fn notes(status: &Status, extension: &Extension) -> Vec<String> {
         let unreachable = status.unreachable.get(&cluster.name).filter(|it| it.seconds >= RESTARTS);
         if let Some(it) = unreachable.filter(|_| cluster.state == Liveness::Fresh) {
             let since = age(it.seconds.saturating_mul(1_000));
+            let lists = extension
+                .tunnels
+                .get(&cluster.name)
+                .map_or("are not updated".to_owned(), |via| format!("come through {via}"));
             notes.push(format!(
-                "{}: heartbeats arrive, but {} has been unreachable for {since}, so its endpoint lists are not updated: \
+                "{}: heartbeats arrive, but {} has been unreachable for {since}, so its endpoint lists {lists}: \
                  {}. Check its controlPlane.address in the topology, and that firewalls allow connections from this cluster",
                 cluster.name,
                 it.address,

@@ -1,18 +1,20 @@
-//! The stage's two records in the data directory: the state of each port, and demand. Each is written only after it changed.
+//! The stage's two records in the data directory: the state of each port, and demand. Only what has changed is written.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use portolan_federation::disk::Disk;
 use portolan_federation::exchange::Entries;
+use portolan_topology::changes::{Selection, differing};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::task::JoinHandle;
 
 use super::port::{PortKey, State};
-use crate::catalog::memory::{self, FORMAT, Record, logged};
+use crate::catalog::memory::{self, FORMAT, Record, Writer, logged};
 use crate::lrs::demand::{DemandKey, Rates};
 
 const PORTS: Record =
@@ -22,16 +24,20 @@ const DEMAND: Record = Record { name: "demand", lost: "after a restart, demand i
 /// The shortest time between two writes.
 const WRITE_EVERY: Duration = Duration::from_secs(2);
 
+/// All states, or those that have changed; `null` removes one.
 #[derive(Serialize, Deserialize)]
 struct Ports<T> {
     format: u32,
-    ports: T,
+    ports: BTreeMap<String, Option<T>>,
 }
 
+/// All demand, or the series that have changed.
 #[derive(Serialize, Deserialize)]
 struct Demand {
     format: u32,
     demand: Vec<(DemandKey, f64)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    removed: Vec<DemandKey>,
 }
 
 pub(super) struct Records {
@@ -41,23 +47,61 @@ pub(super) struct Records {
     /// The demand, if it has changed since the last write.
     pub(super) demand: Option<Rates>,
     next_write: Duration,
+    /// Locked by the one write that runs.
+    written: Arc<Mutex<Written>>,
     writing: Option<JoinHandle<()>>,
+}
+
+/// Each record's writer, and what it wrote.
+struct Written {
+    ports: (Writer, Entries),
+    demand: (Writer, Rates),
+}
+
+impl Written {
+    fn write_ports(&mut self, disk: &dyn Disk, all: Entries) {
+        let (writer, before) = &mut self.ports;
+        let whole = writer.needs_whole();
+        let names: Vec<String> =
+            if whole { all.keys().cloned().collect() } else { differing(before, &all, &Selection::all()) };
+        let ports = names.iter().map(|name| (name.clone(), all.get(name).and_then(raw)));
+        logged(writer.write(disk, whole, &Ports { format: FORMAT, ports: ports.collect() }));
+        *before = all;
+    }
+
+    fn write_demand(&mut self, disk: &dyn Disk, all: Rates) {
+        let (writer, before) = &mut self.demand;
+        let whole = writer.needs_whole();
+        let keys = if whole { all.keys().cloned().collect() } else { differing(before, &all, &Selection::all()) };
+        let demand = keys.iter().filter_map(|key| Some((key.clone(), *all.get(key)?))).collect();
+        let removed = keys.into_iter().filter(|key| !all.contains_key(key)).collect();
+        logged(writer.write(disk, whole, &Demand { format: FORMAT, demand, removed }));
+        *before = all;
+    }
 }
 
 impl Records {
     pub(super) fn new(disk: Arc<dyn Disk>) -> Self {
-        Self { disk, ports_changed: false, demand: None, next_write: Duration::ZERO, writing: None }
+        let written =
+            Written { ports: (Writer::new(PORTS), Entries::new()), demand: (Writer::new(DEMAND), Rates::new()) };
+        let written = Arc::new(Mutex::new(written));
+        Self { disk, ports_changed: false, demand: None, next_write: Duration::ZERO, written, writing: None }
     }
 
     pub(super) fn load_ports(&self) -> Vec<(PortKey, State)> {
-        let record = logged(memory::read::<Ports<BTreeMap<String, State>>>(&*self.disk, PORTS)).flatten();
-        let ports = record.into_iter().flat_map(|record| record.ports);
-        ports.filter_map(|(name, state)| Some((PortKey::parse(&name)?, state))).collect()
+        let records = logged(memory::read_all::<Ports<State>>(&*self.disk, PORTS)).unwrap_or_default();
+        let mut ports = BTreeMap::new();
+        records.into_iter().for_each(|record| ports.extend(record.ports));
+        ports.into_iter().filter_map(|(name, state)| Some((PortKey::parse(&name)?, state?))).collect()
     }
 
     pub(super) fn load_demand(&self) -> Rates {
-        let record = logged(memory::read::<Demand>(&*self.disk, DEMAND)).flatten();
-        record.into_iter().flat_map(|record| record.demand).filter(|(_, rate)| *rate >= 0.0).collect()
+        let mut rates = Rates::new();
+        for Demand { demand, removed, .. } in logged(memory::read_all(&*self.disk, DEMAND)).unwrap_or_default() {
+            removed.iter().for_each(|key| _ = rates.remove(key));
+            rates.extend(demand.into_iter().filter(|(_, rate)| *rate >= 0.0));
+        }
+        rates
     }
 
     /// Starts to write what has changed, unless a write is recent or still running. `ports` has each state as JSON.
@@ -67,17 +111,12 @@ impl Records {
             return;
         }
         let ports = std::mem::take(&mut self.ports_changed).then(|| ports.clone());
-        let (disk, demand) = (self.disk.clone(), self.demand.take());
+        let (disk, written, demand) = (self.disk.clone(), self.written.clone(), self.demand.take());
         self.next_write = now + WRITE_EVERY;
         self.writing = Some(tokio::task::spawn_blocking(move || {
-            if let Some(ports) = &ports {
-                let ports: BTreeMap<_, _> =
-                    ports.iter().filter_map(|(name, state)| Some((name, raw(state)?))).collect();
-                logged(memory::write(&*disk, PORTS, &Ports { format: FORMAT, ports }));
-            }
-            if let Some(demand) = demand {
-                logged(memory::write(&*disk, DEMAND, &Demand { format: FORMAT, demand: demand.into_iter().collect() }));
-            }
+            let mut written = written.lock();
+            ports.into_iter().for_each(|ports| written.write_ports(&*disk, ports));
+            demand.into_iter().for_each(|demand| written.write_demand(&*disk, demand));
         }));
     }
 

@@ -32,6 +32,8 @@ use crate::slots::changed;
 const ORIGIN: Duration = Duration::from_secs(366 * 24 * 3600);
 /// How often the baselines of ports with traffic are saved and shared, and unused ports are dropped.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(30);
+/// The most baselines that one checkpoint saves. With more ports, they take turns.
+const CHECKPOINT_PORTS: usize = 50;
 /// How often the figures of unhealthy paths are updated for `status`.
 const SHOW_EVERY: Duration = Duration::from_secs(1);
 
@@ -57,6 +59,8 @@ pub(super) struct Stage {
     records: Records,
     dirty: Dirty,
     next_checkpoint: Duration,
+    /// The last port whose baseline was saved.
+    checkpointed: Option<PortKey>,
     next_show: Duration,
     demand: watch::Sender<Arc<Demand>>,
     paths: watch::Sender<Arc<Vec<PathShown>>>,
@@ -92,6 +96,7 @@ impl Stage {
             records,
             dirty: Dirty::default(),
             next_checkpoint: ORIGIN + CHECKPOINT_EVERY,
+            checkpointed: None,
             next_show: ORIGIN,
             demand: watch::Sender::default(),
             paths: watch::Sender::default(),
@@ -124,6 +129,8 @@ impl Stage {
                 () = changed(&mut overrides) => self.update_controls(),
             }
         }
+        self.checkpoint(usize::MAX, self.now());
+        self.publish(self.now());
         self.records.close(&self.states).await;
     }
 
@@ -162,7 +169,7 @@ impl Stage {
             self.judge(now);
         }
         if now >= self.next_checkpoint {
-            self.checkpoint(now);
+            self.checkpoint(CHECKPOINT_PORTS, now);
         }
         self.publish(now);
         self.records.save(&self.states, now);
@@ -289,14 +296,17 @@ impl Stage {
         self.probes.start(&self.ports, now);
     }
 
-    fn checkpoint(&mut self, now: Duration) {
+    fn checkpoint(&mut self, most: usize, now: Duration) {
         self.next_checkpoint = now + CHECKPOINT_EVERY;
         let judges = self.replicas.judges();
         // A follower keeps the publisher's states, for clients that may come to it.
         let expired = |port: &Port| port.has_expired(now) && (judges || port.state == State::default());
         self.dirty.ports.extend(self.ports.extract_if(.., |_, port| expired(port)).map(|(key, _)| key));
-        let busy = self.ports.iter().filter(|(_, port)| judges && port.has_traffic(now));
-        self.dirty.ports.extend(busy.map(|(key, _)| key.clone()));
+        let busy = self.ports.iter().filter(|(_, port)| judges && port.has_traffic(now)).map(|(key, _)| key);
+        let (later, earlier): (Vec<_>, Vec<_>) = busy.partition(|key| Some(*key) > self.checkpointed.as_ref());
+        let turn: Vec<PortKey> = later.into_iter().chain(earlier).take(most).cloned().collect();
+        self.checkpointed = turn.last().cloned();
+        self.dirty.ports.extend(turn);
     }
 
     /// Passes what has changed to the catalog, the other clusters, the other replicas and the admin API.

@@ -9,15 +9,17 @@ use portolan_topology::names::{ServiceId, ZoneName};
 use crate::catalog::served::NameScope;
 
 /// A service, the zone of its callers, and the scope of the name that they call.
-pub(crate) type DemandKey = (ServiceId, Option<ZoneName>, NameScope);
+pub type DemandKey = (ServiceId, Option<ZoneName>, NameScope);
 /// Requests per second.
-pub(crate) type Rates = BTreeMap<DemandKey, f64>;
+pub type Rates = BTreeMap<DemandKey, f64>;
 
 /// The time constant of the average.
 const SMOOTHING: Duration = Duration::from_secs(8);
 /// A rate has stepped if it leaves the average by this fraction, and by [`NOISE`] standard deviations of a Poisson count.
 const STEP: f64 = 0.3;
 const NOISE: f64 = 4.0;
+/// A small Poisson count has a long upper tail, so a step up must be larger by this many requests.
+const TAIL: f64 = 4.0;
 /// After a step, every client has reported the new rate within this time.
 const SETTLE: Duration = Duration::from_secs(2);
 /// A step down must last this long: reports also pause while clients reconnect.
@@ -25,17 +27,18 @@ const FALL_AFTER: Duration = Duration::from_secs(3);
 /// How long after a restart the saved demand does not fall. Clients reconnect with backoff.
 const RECONNECT: Duration = Duration::from_secs(20);
 /// The average is published when it leaves the published value by this fraction, or by [`DRIFT`] once that value is
-/// [`DRIFT_AFTER`] old, and by more than [`LEAST_CHANGE`] requests per second.
+/// [`DRIFT_AFTER`] old, and by more than [`LEAST_CHANGE`] requests per second and [`BAND`] of its own standard deviations.
 const CHANGE: f64 = 0.1;
 const DRIFT: f64 = 0.03;
 const DRIFT_AFTER: Duration = Duration::from_secs(15);
 const LEAST_CHANGE: f64 = 1.0;
+const BAND: f64 = 4.5;
 /// A series without calls ends when its average is below this.
 const IDLE: f64 = 0.05;
 
 /// The demand of one replica's clients.
 #[derive(Debug)]
-pub(crate) struct Meter {
+pub struct Meter {
     series: BTreeMap<DemandKey, Series>,
     updated: Duration,
 }
@@ -43,6 +46,8 @@ pub(crate) struct Meter {
 #[derive(Debug)]
 struct Series {
     average: f64,
+    /// Of the rates around the average.
+    variance: f64,
     /// When the rate last stepped.
     stepped: Duration,
     /// Since when the rate has been a step below the average.
@@ -55,7 +60,8 @@ struct Series {
 
 impl Meter {
     /// A meter that continues from the demand that was `saved` before a restart.
-    pub(crate) fn new(saved: Rates, now: Duration) -> Self {
+    #[must_use]
+    pub fn new(saved: Rates, now: Duration) -> Self {
         let resumed = |rate| Series {
             stepped: now.saturating_sub(SMOOTHING),
             held_until: now + RECONNECT,
@@ -65,7 +71,7 @@ impl Meter {
     }
 
     /// Takes the current rates, and returns whether [`Meter::demand`] has changed.
-    pub(crate) fn update(&mut self, mut rates: Rates, now: Duration) -> bool {
+    pub fn update(&mut self, mut rates: Rates, now: Duration) -> bool {
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.updated, now));
         let mut changed = false;
         self.series.retain(|key, series| {
@@ -80,14 +86,24 @@ impl Meter {
         changed
     }
 
-    pub(crate) fn demand(&self) -> impl Iterator<Item = (&DemandKey, f64)> {
+    /// The demand to publish.
+    pub fn demand(&self) -> impl Iterator<Item = (&DemandKey, f64)> {
         self.series.iter().map(|(key, series)| (key, series.published))
     }
 }
 
 impl Series {
     fn new(rate: f64, now: Duration) -> Self {
-        Self { average: rate, stepped: now, low_since: None, held_until: now, published: rate, published_at: now }
+        let variance = rate / 4.0;
+        Self {
+            average: rate,
+            variance,
+            stepped: now,
+            low_since: None,
+            held_until: now,
+            published: rate,
+            published_at: now,
+        }
     }
 
     fn smooth(&mut self, rate: f64, elapsed: Duration, now: Duration) {
@@ -99,10 +115,11 @@ impl Series {
         if self.low_since.is_some_and(|since| now < since + FALL_AFTER) {
             return;
         }
-        if (rate - self.average).abs() > step {
+        if rate < self.average - step || rate > self.average + step.max(NOISE * self.average.max(1.0).sqrt() + TAIL) {
             (self.average, self.stepped, self.low_since) = (rate, now, None);
             return;
         }
+        self.variance += elapsed.div_duration_f64(SMOOTHING).min(1.0) * ((rate - self.average).powi(2) - self.variance);
         // The average covers only the time since the step.
         let covered = now.saturating_sub(self.stepped + SETTLE).min(SMOOTHING);
         let weight =
@@ -112,7 +129,11 @@ impl Series {
 
     fn publish(&mut self, now: Duration) -> bool {
         let fraction = if now >= self.published_at + DRIFT_AFTER { DRIFT } else { CHANGE };
-        let due = (self.average - self.published).abs() > (fraction * self.published).max(LEAST_CHANGE);
+        // The noise is taken to be that of a Poisson count, unless the rates are clearly steadier.
+        let reports = 1.0 + now.saturating_sub(self.stepped).min(2 * (SMOOTHING + SETTLE)).as_secs_f64();
+        let noise = if self.stepped == now { 0.0 } else { (self.average.min(4.0 * self.variance) / reports).sqrt() };
+        let due =
+            (self.average - self.published).abs() > (fraction * self.published).max(LEAST_CHANGE).max(BAND * noise);
         if due {
             (self.published, self.published_at) = (self.average, now);
         }
@@ -188,5 +209,17 @@ mod tests {
         assert_eq!(follow(1000.0, reconnecting), [1000.0; 38]);
         assert_eq!(follow(1000.0, [0.0; 25])[24], 0.0, "they never return");
         assert_eq!(follow(1000.0, [2000.0]), [2000.0], "it may rise");
+    }
+
+    #[test]
+    fn poisson_arrivals_rarely_change_it() {
+        let mut rng = StdRng::seed_from_u64(1);
+        for rate in [2.0, 10.0, 100.0] {
+            let mut count = || (0..1000).filter(|_| rng.random_bool(rate / 1000.0)).count() as f64;
+            let demand = &follow(0.0, (0..3660).map(|_| count()).collect::<Vec<_>>())[60..];
+            let changes = demand.windows(2).filter(|pair| pair[0] != pair[1]).count();
+            assert!(changes <= 12, "{changes} changes in an hour at {rate} a second");
+            assert!(demand.iter().all(|it| (it - rate).abs() < 1.5 * rate.sqrt()), "at {rate} a second: {demand:?}");
+        }
     }
 }

@@ -8,17 +8,17 @@ use portolan_topology::service::LocalServices;
 
 use crate::catalog::LiveCatalog;
 
-/// Looks up which services there are now. That may wait for a lock: once does for a whole request.
+/// Returns the lookup for one request.
 pub type Known = Arc<dyn Fn() -> IsKnown + Send + Sync>;
 
-/// Says whether there was such a service when they were looked up.
+/// Says whether there is such a service.
 pub type IsKnown = Box<dyn Fn(&ServiceId) -> bool>;
 
 /// Those that `catalog` knows, from before a restart, too.
 pub(crate) fn to(catalog: Arc<LiveCatalog>) -> Known {
     Arc::new(move || -> IsKnown {
-        let inputs = catalog.inputs();
-        Box::new(move |service| is_known(&inputs.local, &inputs.remote, service))
+        let catalog = catalog.clone();
+        Box::new(move |service| catalog.with_inputs(|inputs| is_known(&inputs.local, &inputs.remote, service)))
     })
 }
 

@@ -1,7 +1,8 @@
 //! The load reporting service (LRS). [`service`] receives client reports. [`store`] keeps the last seconds of them, for
 //! `portolan loads` and as evidence of cluster failures. Those of subscribed clients also feed path health and demand.
 
-pub(crate) mod demand;
+#[doc(hidden)] // For `portolan-chaos simulate`.
+pub mod demand;
 pub(crate) mod evidence;
 pub(crate) mod feed;
 mod identity;

@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use portolan_federation::disk::Disk;
+use portolan_federation::model::Wanted;
 use portolan_federation::net::Net;
 use portolan_federation::tls::Credentials;
 use portolan_federation::{Federation, policy};
+use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, NodeName, ServicePort};
 use portolan_topology::policy::PolicySet;
 use portolan_topology::service::LocalServices;
@@ -39,7 +41,7 @@ use crate::readiness::Readiness;
 use crate::slots::changed;
 use crate::source::files::FilesSource;
 use crate::source::kube::KubeSource;
-use crate::source::{self, Source, damped};
+use crate::source::{self, Changes, Source, damp};
 use crate::tasks::{self, Tasks};
 use crate::topology_file::{TopologyFile, TopologyStatus};
 use crate::xds::server::XdsServer;
@@ -53,6 +55,8 @@ pub(super) struct Inputs {
     pub(super) topology_status: watch::Receiver<Arc<TopologyStatus>>,
     pub(super) trust_domain: Arc<str>,
     pub(super) source: Source,
+    /// The services of `source`, with their changes.
+    services: Changes,
     source_extension: source::Extension,
     /// Set if the source is Kubernetes: the controllers then run against the same API server.
     pub(super) kubernetes: Option<(KubeConfig, watch::Receiver<Arc<Notes>>)>,
@@ -104,12 +108,14 @@ impl Inputs {
             }
             SourceFrom::Given(source) => source,
         };
+        let (source, services) = damp(source, source_extension.services.take());
         Ok(Self {
             topology,
             topology_extension,
             topology_status,
             trust_domain,
-            source: damped(source),
+            source,
+            services,
             source_extension,
             kubernetes,
             zones,
@@ -172,8 +178,10 @@ impl Pipeline {
         };
         let catalog = LiveCatalog::new(cluster.clone(), &streams, disk.clone(), Timestamp::now);
         let (imported, imports) = watch::channel(BTreeSet::new());
-        federation.want(both(catalog.wanted(), imports));
-        let catalog_task = tasks::spawn("catalog", catalog.clone().run(streams, net.clone(), shutdown.clone()));
+        federation.want_from(both(catalog.wanted_from(), imports));
+        let (local, remote) = (inputs.services.clone(), federation.remote_changes());
+        let catalog_task =
+            tasks::spawn("catalog", catalog.clone().follow(streams, local, remote, net.clone(), shutdown.clone()));
         let readiness = Readiness::new();
         synced(source.services.clone(), &readiness);
         readiness.wait_for_publisher(&federation);
@@ -196,8 +204,8 @@ impl Pipeline {
         let (feedback, feedback_task) = feedback::start(feedback, shutdown.clone());
         let (nacked_slot, nacked) = watch::channel(0);
         tasks::spawn("NACK counter", local_state::count_nacked(xds.clients().clone(), nacked_slot)).detach();
+        federation.publish_services(local_state::exported(inputs.services.clone(), exports.clone()));
         federation.publish(local_state::start(local_state::Inputs {
-            services: source.services.clone(),
             exports: exports.clone(),
             demand: feedback.demand.clone(),
             nacked,
@@ -278,13 +286,14 @@ fn synced(mut services: watch::Receiver<Arc<LocalServices>>, readiness: &Readine
 
 /// What clients ask for, and what is imported into our Kubernetes.
 fn both(
-    mut asked: watch::Receiver<BTreeSet<ServicePort>>,
+    mut asked: watch::Receiver<Wanted>,
     mut imported: watch::Receiver<BTreeSet<ServicePort>>,
-) -> watch::Receiver<BTreeSet<ServicePort>> {
-    let (slot, receiver) = watch::channel(BTreeSet::new());
+) -> watch::Receiver<Wanted> {
+    let (slot, receiver) = watch::channel(Wanted::new());
     tasks::spawn("wanted endpoint lists", async move {
         loop {
-            let wanted = asked.borrow_and_update().union(&imported.borrow_and_update()).cloned().collect();
+            let mut wanted = asked.borrow_and_update().clone();
+            wanted.extend(imported.borrow_and_update().iter().map(|port| (port.clone(), Selection::all())));
             slot.send_if_modified(|before| {
                 let changed = *before != wanted;
                 *before = wanted;

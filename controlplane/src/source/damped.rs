@@ -8,22 +8,28 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::flap::Damper;
-use super::{Source, SourceStatus};
+use super::{Changes, Services, Source, SourceStatus, publish};
 use crate::tasks::Tasks;
 
 /// `source`, with flapping endpoints held back. Ends with it, or when nobody listens.
 #[must_use]
 pub fn damped(source: Source) -> Source {
-    let Source { mut services, gateways, mut status } = source;
-    let origin = Instant::now();
-    let mut damper = Damper::default();
-    let first = damper.take(&services.borrow_and_update(), Duration::ZERO);
-    let (services_slot, services_out) = watch::channel(first);
+    damp(source, None).0
+}
+
+/// Like [`damped`], from the source's `changes` if it knows them. Also returns the changes of the result.
+pub(crate) fn damp(source: Source, changes: Option<Changes>) -> (Source, Changes) {
+    let Source { services, gateways, mut status } = source;
+    let mut services = changes.unwrap_or_else(|| services.into());
+    let (origin, mut damper, services_slot) = (Instant::now(), Damper::default(), Services::default());
+    services.read(|local, changed| damper.take(local, &changed, Duration::ZERO));
+    services_slot.edit(|shown| damper.show(shown, Duration::ZERO));
+    let services_out = services_slot.subscribe();
     let (status_slot, status_out) = watch::channel(status.borrow_and_update().clone());
     Tasks::current()
         .spawn_finite("flap damping", async move {
             loop {
-                let next = damper.next(origin.elapsed()).map(|at| origin + at);
+                let next = damper.next().map(|at| origin + at);
                 let released = async {
                     match next {
                         Some(at) => tokio::time::sleep_until(at).await,
@@ -31,38 +37,29 @@ pub fn damped(source: Source) -> Source {
                     }
                 };
                 tokio::select! {
-                    changed = services.changed() => if changed.is_err() { return },
+                    open = services.changed() => if !open { return },
                     changed = status.changed() => if changed.is_err() { return },
                     () = released => {}
                     () = services_slot.closed() => return,
                 }
                 let now = origin.elapsed();
-                let shown = damper.take(&services.borrow_and_update(), now);
-                services_slot.send_if_modified(|current| {
-                    let differs = *current != shown;
-                    *current = shown;
-                    differs
-                });
-                let shown = with_held(&status.borrow_and_update(), &damper, now);
-                status_slot.send_if_modified(|current| {
-                    let differs = **current != shown;
-                    if differs {
-                        *current = Arc::new(shown);
-                    }
-                    differs
-                });
+                services.read(|local, changed| damper.take(local, &changed, now));
+                if damper.is_due(now) {
+                    services_slot.edit(|shown| damper.show(shown, now));
+                }
+                publish(&status_slot, with_held(&status.borrow_and_update(), &damper));
             }
         })
         .detach();
-    Source { services: services_out, gateways, status: status_out }
+    (Source { services: services_out.snapshots(), gateways, status: status_out }, services_out)
 }
 
 /// The source's status, with what is held back.
-fn with_held(status: &SourceStatus, damper: &Damper, now: Duration) -> SourceStatus {
+fn with_held(status: &Arc<SourceStatus>, damper: &Damper) -> Arc<SourceStatus> {
     let mut status = status.clone();
-    for (service, address) in damper.held(now).into_keys() {
+    for (service, address) in damper.held() {
         let held = format!("{address} is flapping and is temporarily treated as not ready");
-        let told = status.warnings.entry(service.to_string()).or_default();
+        let told = Arc::make_mut(&mut status).warnings.entry(service.to_string()).or_default();
         if !told.is_empty() {
             told.push('\n');
         }

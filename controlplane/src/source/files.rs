@@ -1,5 +1,5 @@
-//! The `files` source: watches a folder of manifests. The file system's events make it look soon, and a look at every
-//! few seconds makes up for events that were lost.
+//! The `files` source: watches a folder of manifests. The file system's events make it read the files that they name,
+//! and a listing every few seconds makes up for events that were lost.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use notify::event::{EventKind, ModifyKind, RenameMode};
 use notify::{RecommendedWatcher, RecursiveMode, Watcher};
-use portolan_topology::service::LocalServices;
+use parking_lot::Mutex;
+use portolan_topology::changes::Selection;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::folder::Folder;
 use super::listing::{Lister, is_manifest};
-use super::{Extension, Source, SourceStatus, publish};
+use super::{Extension, Services, Source, SourceStatus, publish};
 use crate::catalog::details::Details;
 use crate::gateway_model::extension::Extension as GatewayExtension;
 use crate::gateway_model::objects::GatewayObjects;
@@ -28,7 +29,7 @@ const EVENTS: usize = 64;
 const QUIET: Duration = Duration::from_millis(20);
 /// A folder that is never quiet is read this often.
 const NEVER_QUIET: Duration = Duration::from_millis(200);
-/// How often the folder is read without an event.
+/// How often the whole folder is listed.
 const RESCAN: Duration = Duration::from_secs(2);
 
 /// What happened in the folder, as far as it concerns what is read of it.
@@ -54,6 +55,14 @@ impl Event {
             _ => Some(Self::Part),
         }
     }
+}
+
+/// Where the watcher puts what it sees.
+#[derive(Clone)]
+struct Inbox {
+    events: mpsc::Sender<Event>,
+    /// The manifests that events have named; all, if one named anything else.
+    files: Arc<Mutex<Selection<String>>>,
 }
 
 /// Why the folder cannot be a source.
@@ -83,18 +92,23 @@ impl FilesSource {
         let unreadable = |source| FilesError::Unreadable { folder: folder.clone(), source };
         std::fs::read_dir(&folder).map_err(unreadable)?;
         let (events, seen) = mpsc::channel(EVENTS);
+        let events = Inbox { events, files: Arc::default() };
         // The watch begins before the first look, so that nothing falls between the two.
         let watcher = watch_folder(&folder, &events);
         let state = Folder::new(folder.display().to_string());
-        let read = look(Read { lister: Lister::default(), state }, folder.clone()).await;
-        let state = &read.state;
-        let (services, services_out) = watch::channel(state.services());
+        let mut read = look(Read { lister: Lister::default(), state }, folder.clone(), Selection::all()).await;
+        let (state, services) = (&mut read.state, Services::default());
+        show(state, &services);
         let (status, status_out) = watch::channel(Arc::new(state.status()));
         let (gateways, gateways_out) = watch::channel(state.gateways());
-        let source = Source { services: services_out, gateways: gateways_out, status: status_out };
+        let source = Source { services: services.subscribe().snapshots(), gateways: gateways_out, status: status_out };
         let details = watch::Sender::new(state.details());
         let gateway_extension = watch::Sender::new(state.gateway_extension());
-        let extension = Extension { details: details.subscribe(), gateways: gateway_extension.subscribe() };
+        let extension = Extension {
+            services: Some(services.subscribe()),
+            details: details.subscribe(),
+            gateways: gateway_extension.subscribe(),
+        };
         let shown = Shown { services, gateways, status, details, gateway_extension };
         let task = tasks::spawn_file_reader("files source", run(folder, read, (events, seen), watcher, shown));
         Ok(Self { source, extension, _task: task })
@@ -113,7 +127,7 @@ impl FilesSource {
 
 /// What the source shows.
 struct Shown {
-    services: watch::Sender<Arc<LocalServices>>,
+    services: Services,
     gateways: watch::Sender<Arc<GatewayObjects>>,
     status: watch::Sender<Arc<SourceStatus>>,
     details: watch::Sender<Arc<Details>>,
@@ -123,14 +137,14 @@ struct Shown {
 async fn run(
     folder: PathBuf,
     mut read: Read,
-    (events, mut seen): (mpsc::Sender<Event>, mpsc::Receiver<Event>),
+    (events, mut seen): (Inbox, mpsc::Receiver<Event>),
     mut watcher: Option<RecommendedWatcher>,
     shown: Shown,
 ) {
-    let mut inode = identity(&folder);
+    let (mut inode, mut rescan) = (identity(&folder), Instant::now() + RESCAN);
     loop {
         // `events` is held here, so `seen` never ends.
-        if let Ok(Some(event)) = tokio::time::timeout(RESCAN, seen.recv()).await {
+        if let Ok(Some(event)) = tokio::time::timeout_at(rescan, seen.recv()).await {
             // What has come until now is all read by the next look.
             let mut whole = event == Event::Whole;
             while let Ok(event) = seen.try_recv() {
@@ -142,25 +156,40 @@ async fn run(
         }
         // A folder that was replaced under its name has a new identity, and the old watch is deaf.
         let now = identity(&folder);
+        let mut files = std::mem::take(&mut *events.files.lock());
         if watcher.is_none() || now != inode {
-            watcher = watch_folder(&folder, &events);
-            inode = now;
+            (watcher, inode, files) = (watch_folder(&folder, &events), now, Selection::all());
         }
-        read = look(read, folder.clone()).await;
-        let state = &read.state;
+        if Instant::now() >= rescan {
+            (files, rescan) = (Selection::all(), Instant::now() + RESCAN);
+        }
+        read = look(read, folder.clone(), files).await;
+        let state = &mut read.state;
         publish(&shown.details, state.details());
-        publish(&shown.services, state.services());
+        show(state, &shown.services);
         publish(&shown.gateway_extension, state.gateway_extension());
         publish(&shown.gateways, state.gateways());
         publish(&shown.status, state.status());
     }
 }
 
+fn show(state: &mut Folder, services: &Services) {
+    let changed = state.take_changed();
+    if !changed.is_empty() {
+        services.edit(|shown| shown.catch_up(&state.services(), &changed));
+    }
+}
+
 /// Watches the folder; `None` where that cannot be done: the regular look must do.
-fn watch_folder(folder: &Path, events: &mpsc::Sender<Event>) -> Option<RecommendedWatcher> {
-    let (events, own) = (events.clone(), folder.to_owned());
-    let handler = move |event| {
+fn watch_folder(folder: &Path, events: &Inbox) -> Option<RecommendedWatcher> {
+    let (Inbox { events, files }, own) = (events.clone(), folder.to_owned());
+    let handler = move |event: notify::Result<notify::Event>| {
+        let name = event.as_ref().ok().and_then(|event| match &event.paths[..] {
+            [path] if is_manifest(path) => Some(path.file_name()?.to_str()?.to_owned()),
+            _ => None,
+        });
         if let Some(event) = Event::of(&own, event) {
+            files.lock().add(&name.map_or(Selection::all(), |name| [name].into_iter().collect()));
             // A full channel holds some that will be heard.
             let _ = events.try_send(event);
         }
@@ -192,11 +221,16 @@ struct Read {
     state: Folder,
 }
 
-async fn look(mut read: Read, folder: PathBuf) -> Read {
+async fn look(mut read: Read, folder: PathBuf, files: Selection<String>) -> Read {
     // Reading and parsing block; a panic in there would be a bug of ours, and is passed on.
     let looked = tokio::task::spawn_blocking(move || {
-        let listing = read.lister.list(&folder).map_err(|error| format!("{}: {error}", folder.display()));
-        for refused in read.state.take(listing) {
+        let refused = match files.keys().and_then(|names| read.lister.reread(&folder, names)) {
+            Some(files) => read.state.take_some(files),
+            None => {
+                read.state.take(read.lister.list(&folder).map_err(|error| format!("{}: {error}", folder.display())))
+            }
+        };
+        for refused in refused {
             tracing::warn!("{refused}\nThe last valid content remains in effect.");
         }
         read

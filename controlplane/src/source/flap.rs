@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use portolan_topology::changes::{Change, changes};
+use portolan_topology::changes::{Selection, catch_up};
 use portolan_topology::names::ServiceId;
 use portolan_topology::service::{EndpointsByZone, Health, LocalService, LocalServices};
 
@@ -17,6 +17,7 @@ const FIRST: Duration = Duration::from_secs(10);
 const LONGEST: Duration = Duration::from_secs(5 * 60);
 /// What has been quiet for this long is forgotten.
 const FORGET: Duration = Duration::from_secs(10 * 60);
+const PRUNE_EVERY: Duration = Duration::from_secs(10);
 
 /// What an endpoint has been through.
 #[derive(Debug, Default)]
@@ -32,53 +33,71 @@ struct Past {
 /// Holds flapping endpoints back.
 #[derive(Debug, Default)]
 pub(super) struct Damper {
-    given: Arc<LocalServices>,
-    shown: Arc<LocalServices>,
+    given: LocalServices,
     pasts: HashMap<(ServiceId, SocketAddr), Past>,
+    /// The endpoints that are held back, and until when.
+    held: BTreeMap<(ServiceId, SocketAddr), Duration>,
+    /// The services that may differ from what was shown.
+    stale: Selection<ServiceId>,
+    /// When `pasts` is pruned next.
+    prune_at: Duration,
 }
 
 impl Damper {
-    /// What is to be shown of `local` at `now`. Services that did not change keep their allocation.
-    pub(super) fn take(&mut self, local: &Arc<LocalServices>, now: Duration) -> Arc<LocalServices> {
-        for Change { key: id, before, now: service } in changes(&self.given.services, &local.services, Arc::ptr_eq) {
-            let Some((before, service)) = before.zip(service) else { continue };
-            for address in turned_unready(before, service) {
-                self.pasts.entry((id.clone(), address)).or_default().down(now);
-            }
+    /// Takes the source's services, which differ only `among` the selected ones.
+    pub(super) fn take(&mut self, local: &LocalServices, among: &Selection<ServiceId>, now: Duration) {
+        if now >= self.prune_at {
+            self.prune_at = now + PRUNE_EVERY;
+            self.pasts.retain(|_, past| past.downs.back().is_some_and(|last| now < *last + FORGET));
         }
-        self.given = local.clone();
-        self.show(now)
+        if std::mem::replace(&mut self.given.synced, local.synced) != local.synced {
+            self.stale = Selection::all();
+        }
+        for (id, before) in catch_up(&mut self.given.services, &local.services, among) {
+            let unready = before.zip(local.services.get(&id)).map(|(before, service)| turned_unready(&before, service));
+            for key in unready.into_iter().flatten().map(|address| (id.clone(), address)) {
+                let past = self.pasts.entry(key.clone()).or_default();
+                past.down(now);
+                self.held.extend((now < past.until).then_some((key, past.until)));
+            }
+            self.stale.insert(id);
+        }
     }
 
-    /// What is to be shown of what was taken last, at a later moment.
-    pub(super) fn show(&mut self, now: Duration) -> Arc<LocalServices> {
-        self.pasts.retain(|_, past| past.downs.back().is_some_and(|last| now < *last + FORGET));
-        let mut held: BTreeMap<&ServiceId, BTreeSet<SocketAddr>> = BTreeMap::new();
-        for ((id, address), _) in self.pasts.iter().filter(|(_, past)| now < past.until) {
-            held.entry(id).or_default().insert(*address);
-        }
-        // Nothing is held back as a rule: then what was given is shown as it is, and costs nothing.
-        let mut shown = self.given.clone();
-        for (id, held) in held {
-            let Some(service) = self.given.services.get(id) else { continue };
-            let changed = without(service, |address| held.contains(&address));
-            let same = self.shown.services.get(id).filter(|same| ***same == changed).cloned();
-            let changed = same.unwrap_or_else(|| Arc::new(changed));
-            Arc::make_mut(&mut shown).services.insert(id.clone(), changed);
-        }
-        self.shown = shown.clone();
-        shown
+    /// Updates `shown` to what is to be shown at `now`, and returns the services that changed.
+    pub(super) fn show(&mut self, shown: &mut LocalServices, now: Duration) -> Selection<ServiceId> {
+        let mut stale = std::mem::take(&mut self.stale);
+        self.held.extract_if(.., |_, until| *until <= now).for_each(|((id, _), _)| _ = stale.insert(id));
+        let held: BTreeSet<&ServiceId> = self.held.keys().map(|(id, _)| id).filter(|id| stale.contains(id)).collect();
+        let held = held.into_iter().filter_map(|id| {
+            let damped =
+                without(self.given.services.get(id)?, |address| self.held.contains_key(&(id.clone(), address)));
+            Some((id.clone(), Arc::new(damped)))
+        });
+        let mut wanted = match stale.keys() {
+            Some(ids) => {
+                let services = ids.iter().filter_map(|id| Some((id.clone(), self.given.services.get(id)?.clone())));
+                LocalServices { synced: self.given.synced, services: services.collect() }
+            }
+            None => self.given.clone(),
+        };
+        wanted.services.extend(held);
+        shown.catch_up(&wanted, &stale)
+    }
+
+    /// Whether [`Damper::show`] may have something to do.
+    pub(super) fn is_due(&self, now: Duration) -> bool {
+        !self.stale.is_empty() || self.next().is_some_and(|at| at <= now)
     }
 
     /// When the next endpoint is let back.
-    pub(super) fn next(&self, now: Duration) -> Option<Duration> {
-        self.pasts.values().map(|past| past.until).filter(|until| *until > now).min()
+    pub(super) fn next(&self) -> Option<Duration> {
+        self.held.values().min().copied()
     }
 
-    /// The endpoints that are held back, and until when.
-    pub(super) fn held(&self, now: Duration) -> BTreeMap<(ServiceId, SocketAddr), Duration> {
-        let held = self.pasts.iter().filter(|(_, past)| now < past.until);
-        held.map(|(key, past)| (key.clone(), past.until)).collect()
+    /// The endpoints that are held back.
+    pub(super) fn held(&self) -> impl Iterator<Item = &(ServiceId, SocketAddr)> {
+        self.held.keys()
     }
 }
 
@@ -133,6 +152,22 @@ mod tests {
     const A: &str = "10.0.0.1:80";
     const B: &str = "10.0.0.2:80";
 
+    /// A damper with what it shows.
+    #[derive(Default)]
+    struct Damper(super::Damper, LocalServices);
+
+    impl Damper {
+        fn take(&mut self, local: &LocalServices, now: Duration) -> LocalServices {
+            self.0.take(local, &Selection::all(), now);
+            self.show(now)
+        }
+
+        fn show(&mut self, now: Duration) -> LocalServices {
+            self.0.show(&mut self.1, now);
+            self.1.clone()
+        }
+    }
+
     fn services(ready: &[(&str, bool)]) -> Arc<LocalServices> {
         let id: ServiceId = "a.shop".parse().unwrap();
         let endpoint = |(address, ready): &(&str, bool)| Endpoint {
@@ -176,10 +211,10 @@ mod tests {
         assert_eq!(flap(&mut Damper::default(), &[0, 5, 11]), [A, B], "the first is too long ago");
         let mut damper = Damper::default();
         assert_eq!(flap(&mut damper, &[0, 5, 10]), [B]);
-        assert_eq!(damper.next(at(10)), Some(at(20)));
+        assert_eq!(damper.0.next(), Some(at(20)));
         assert_eq!(ready(&damper.show(at(19))), [B]);
         assert_eq!(ready(&damper.show(at(20))), [A, B]);
-        assert_eq!(damper.next(at(20)), None);
+        assert_eq!(damper.0.next(), None);
     }
 
     #[test]
@@ -188,13 +223,13 @@ mod tests {
         let mut now = 0;
         for penalty in [10, 20, 40, 80, 160, 300, 300] {
             flap(&mut damper, &[now, now + 1, now + 2]);
-            assert_eq!(damper.next(at(now + 2)), Some(at(now + 2 + penalty)));
+            assert_eq!(damper.0.next(), Some(at(now + 2 + penalty)));
             now += 2 + penalty;
         }
         now += 601;
         damper.show(at(now));
         flap(&mut damper, &[now, now + 1, now + 2]);
-        assert_eq!(damper.next(at(now + 2)), Some(at(now + 12)));
+        assert_eq!(damper.0.next(), Some(at(now + 12)));
     }
 
     #[test]
@@ -202,7 +237,7 @@ mod tests {
         let mut damper = Damper::default();
         flap(&mut damper, &[0, 1, 2]);
         flap(&mut damper, &[11]);
-        assert_eq!(damper.next(at(11)), Some(at(21)));
+        assert_eq!(damper.0.next(), Some(at(21)));
     }
 
     #[test]

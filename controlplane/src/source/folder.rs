@@ -3,21 +3,27 @@
 //! A file that does not parse keeps its last good content. A file that is gone takes its objects with it, and a folder
 //! that cannot be listed changes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use portolan_topology::changes::{Selection, put};
 use portolan_topology::document;
+use portolan_topology::names::ServiceId;
 use portolan_topology::service::LocalServices;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::SourceStatus;
 use super::manifest::{self, Joined, Manifest};
+use super::objects::Surroundings;
 use crate::catalog::details::Details;
 use crate::gateway_model::extension::Extension;
 use crate::gateway_model::objects::GatewayObjects;
 
 /// What one listing found: each file's name once, and what it holds.
 pub(super) type Listing<'a> = Box<dyn Iterator<Item = (String, Content)> + 'a>;
+
+/// The services whose EndpointSlices have other content, each with one of the files that changed.
+type ChangedSlices = BTreeMap<ServiceId, String>;
 
 /// A file's content.
 #[derive(Debug)]
@@ -53,7 +59,13 @@ pub(super) struct Folder {
     error: Option<String>,
     /// Objects that stand in several files.
     repeated: Vec<(String, String)>,
+    /// The files with an error or a warning.
+    noted: BTreeSet<Box<str>>,
+    /// The files of each service that has objects in several.
+    spread: BTreeMap<ServiceId, Vec<String>>,
+    around: Surroundings,
     services: Arc<LocalServices>,
+    changed: Selection<ServiceId>,
     gateways: Arc<GatewayObjects>,
     details: Arc<Details>,
     gateway_extension: Arc<Extension>,
@@ -67,14 +79,18 @@ impl Folder {
             listed: false,
             error: None,
             repeated: Vec::new(),
+            noted: BTreeSet::new(),
+            spread: BTreeMap::new(),
+            around: Surroundings::default(),
             services: Arc::default(),
+            changed: Selection::default(),
             gateways: Arc::default(),
             details: Arc::default(),
             gateway_extension: Arc::default(),
         }
     }
 
-    /// Takes over a listing. Says which files are newly refused, with the reason, for the log.
+    /// Takes over a listing of all files. Says which are newly refused, with the reason, for the log.
     pub(super) fn take(&mut self, listing: Result<Listing<'_>, String>) -> Vec<String> {
         let listing = match listing {
             Ok(listing) => listing,
@@ -86,37 +102,82 @@ impl Folder {
         };
         self.error = None;
         self.listed = true;
-        let (mut changed, mut refused) = (0, Vec::new());
-        for (name, content) in listing {
-            let path = format!("{}/{name}", self.name);
-            let file = self.files.entry(name.into()).or_default();
-            file.listed = true;
-            let error_before = file.error.clone();
-            changed += usize::from(file.look(&path, content));
-            if file.error != error_before {
-                refused.extend(file.error.clone().map(String::from));
-            }
+        self.files.values_mut().for_each(|file| file.listed = false);
+        let (mut changed, refused) = self.look(listing);
+        if self.files.extract_if(.., |_, file| !file.listed).count() > 0 {
+            self.noted.retain(|name| self.files.contains_key(name));
+            changed = None;
         }
-        let gone = self.files.extract_if(.., |_, file| !std::mem::take(&mut file.listed)).count();
-        if changed + gone > 0 || !self.services.synced {
-            self.rejoin();
-        }
+        self.rejoin(changed);
         refused
     }
 
-    fn rejoin(&mut self) {
-        let good = self.files.iter().filter_map(|(name, file)| Some((&**name, file.good.as_ref()?)));
-        let Joined { services, details, repeated } = manifest::join_all(good, &self.services.services);
-        self.repeated = repeated;
+    /// Like [`Folder::take`], for some of the files.
+    pub(super) fn take_some(&mut self, files: Listing<'_>) -> Vec<String> {
+        let (changed, refused) = self.look(files);
+        self.rejoin(changed);
+        refused
+    }
+
+    fn look(&mut self, files: Listing<'_>) -> (Option<ChangedSlices>, Vec<String>) {
+        let (mut changed, mut refused) = (Some(ChangedSlices::new()), Vec::new());
+        for (name, content) in files {
+            let file = self.files.entry(name.as_str().into()).or_default();
+            file.listed = true;
+            if matches!(content, Content::Same) {
+                continue;
+            }
+            let error_before = file.error.clone();
+            match (file.look(&format!("{}/{name}", self.name), content), &mut changed) {
+                (Some(services), Some(changed)) => changed.extend(services.into_iter().map(|id| (id, name.clone()))),
+                _ => changed = None,
+            }
+            if file.error != error_before {
+                refused.extend(file.error.clone().map(String::from));
+            }
+            self.noted.remove(name.as_str());
+            self.noted.extend((file.error.is_some() || !file.warnings.is_empty()).then(|| name.into()));
+        }
+        (changed, refused)
+    }
+
+    /// Joins the services whose slices have `changed`, or everything if more has.
+    fn rejoin(&mut self, changed: Option<ChangedSlices>) {
+        let is_simple =
+            |changed: &ChangedSlices| self.services.synced && (changed.is_empty() || self.repeated.is_empty());
+        let Some(changed) = changed.filter(is_simple) else { return self.rejoin_all() };
+        for (id, file) in changed {
+            let names = self.spread.get(&id).map_or(std::slice::from_ref(&file), Vec::as_slice);
+            let manifests: Vec<_> =
+                names.iter().filter_map(|name| self.files.get(name.as_str())?.good.as_ref()).collect();
+            let Some((service, details)) = manifest::rejoin(&id, &manifests, &self.around) else { continue };
+            if details.as_ref() != self.details.services.get(&id).map(Arc::as_ref) {
+                put(&mut Arc::make_mut(&mut self.details).services, id.clone(), details.map(Arc::new));
+            }
+            if service.as_ref() != self.services.services.get(&id).map(Arc::as_ref) {
+                put(&mut Arc::make_mut(&mut self.services).services, id.clone(), service.map(Arc::new));
+                self.changed.insert(id);
+            }
+        }
+    }
+
+    fn rejoin_all(&mut self) {
+        let good = || self.files.iter().filter_map(|(name, file)| Some((&**name, file.good.as_ref()?)));
+        let Joined { services, details, repeated, around } = manifest::join_all(good(), &self.services.services);
+        let mut mentions: Vec<_> =
+            good().flat_map(|(name, it)| it.mentions().into_iter().map(move |id| (id, name))).collect();
+        mentions.sort_unstable();
+        let spread = mentions.chunk_by(|a, b| a.0 == b.0).filter(|files| files.len() > 1);
+        self.spread = spread
+            .map(|files| (files[0].0.clone(), files.iter().map(|(_, name)| (*name).to_owned()).collect()))
+            .collect();
+        (self.repeated, self.around) = (repeated, around);
         // What a file that never parsed would have held is not known: until then absence means nothing.
         let synced = self.services.synced || (self.listed && self.files.values().all(|file| file.good.is_some()));
         self.details = Arc::new(Details { synced, services: details });
         let good = self.files.values().filter_map(|file| file.good.as_ref());
         self.gateway_extension = Arc::new(manifest::gateway::join_extensions(good, &services));
-        let services = LocalServices { synced, services };
-        if *self.services != services {
-            self.services = Arc::new(services);
-        }
+        (self.services, self.changed) = (Arc::new(LocalServices { synced, services }), Selection::all());
         let good = self.files.iter().filter_map(|(name, file)| Some((&**name, file.good.as_ref()?.gateways()?)));
         let (gateways, repeated) = manifest::gateway::join(good, synced);
         self.repeated.extend(repeated);
@@ -127,6 +188,11 @@ impl Folder {
 
     pub(super) fn services(&self) -> Arc<LocalServices> {
         self.services.clone()
+    }
+
+    /// The services that may have changed since the last call.
+    pub(super) fn take_changed(&mut self) -> Selection<ServiceId> {
+        std::mem::take(&mut self.changed)
     }
 
     pub(super) fn gateways(&self) -> Arc<GatewayObjects> {
@@ -143,11 +209,12 @@ impl Folder {
 
     pub(super) fn status(&self) -> SourceStatus {
         let path = |name: &str| format!("{}/{name}", self.name);
+        let noted = || self.noted.iter().filter_map(|name| self.files.get_key_value(name));
         let mut errors: BTreeMap<_, _> =
-            self.files.iter().filter_map(|(name, file)| Some((path(name), file.error.clone()?.into()))).collect();
+            noted().filter_map(|(name, file)| Some((path(name), file.error.clone()?.into()))).collect();
         errors.extend(self.error.clone().map(|error| (self.name.clone(), error)));
         let mut warnings: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        let of_files = self.files.iter().flat_map(|(name, file)| file.warnings.iter().map(move |text| (&**name, text)));
+        let of_files = noted().flat_map(|(name, file)| file.warnings.iter().map(move |text| (&**name, text)));
         let repeated = self.repeated.iter().map(|(name, text)| (&**name, text));
         for (name, text) in of_files.chain(repeated) {
             warnings.entry(path(name)).or_default().push(text.clone());
@@ -164,33 +231,34 @@ impl Folder {
 }
 
 impl File {
-    /// Looks at the file's content; says whether what counts has changed.
-    fn look(&mut self, path: &str, content: Content) -> bool {
+    /// Looks at the file's content. Returns the services whose slices have changed, or `None` if more has.
+    fn look(&mut self, path: &str, content: Content) -> Option<Vec<ServiceId>> {
+        let unchanged = Some(Vec::new());
         let bytes = match content {
-            Content::Same => return false,
+            Content::Same => return unchanged,
             Content::Bytes(bytes) => bytes,
             Content::Unreadable(error) => {
                 self.seen = None;
                 self.error = Some(error.into());
-                return false;
+                return unchanged;
             }
         };
         let hash = xxh3_64(&bytes);
         if self.seen == Some(hash) {
-            return false;
+            return unchanged;
         }
         self.seen = Some(hash);
         match read(path, &bytes, self.good.is_some()) {
             Ok((manifest, warnings)) => {
                 self.error = None;
-                let changed = self.good.as_ref() != Some(&manifest) || self.warnings != warnings;
+                let changed = self.good.as_ref().and_then(|before| before.changed_slices(&manifest));
                 self.warnings = warnings;
                 self.good = Some(manifest);
                 changed
             }
             Err(error) => {
                 self.error = Some(error.into());
-                false
+                unchanged
             }
         }
     }
@@ -208,8 +276,6 @@ fn read(path: &str, bytes: &[u8], has_content: bool) -> Result<(Manifest, Box<[S
 
 #[cfg(test)]
 mod tests {
-    use portolan_topology::names::ServiceId;
-
     use super::*;
 
     fn listing(files: &[(&str, &str)]) -> Result<Listing<'static>, String> {
@@ -290,5 +356,41 @@ mod tests {
         let after = folder.services();
         let a: ServiceId = "a.shop".parse().unwrap();
         assert!(Arc::ptr_eq(&before.services[&a], &after.services[&a]));
+    }
+
+    #[test]
+    fn a_changed_slice_joins_only_its_service_and_gives_what_a_fresh_folder_gives() {
+        let slice = |name: &str, of: &str, host: u8| {
+            format!(
+                "{{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, ports: [{{port: 80}}], \
+                 metadata: {{name: {name}, namespace: shop, labels: {{kubernetes.io/service-name: {of}}}}}, \
+                 endpoints: [{{addresses: [10.0.0.{host}], hostname: h{host}}}]}}"
+            )
+        };
+        let with_slice = |name: &str, host| format!("{}\n---\n{}", service(name), slice(name, name, host));
+        let mut files = BTreeMap::from([
+            ("a.yaml", with_slice("a", 1)),
+            ("a-2.yaml", slice("a-2", "a", 2)),
+            ("b.yaml", with_slice("b", 3)),
+        ]);
+        let whole = |files: &BTreeMap<&str, String>| {
+            let mut folder = Folder::new("m".into());
+            folder.take(listing(&files.iter().map(|(name, text)| (*name, text.as_str())).collect::<Vec<_>>()));
+            folder.take_changed();
+            folder
+        };
+        let mut folder = whole(&files);
+        let only = |name: &str| Selection::from_iter([name.parse().unwrap()]);
+        for (file, text, changed) in [
+            ("a-2.yaml", slice("a-2", "a", 4), only("a.shop")),
+            ("b.yaml", with_slice("b", 5), only("b.shop")),
+            ("a-2.yaml", slice("a-2", "b", 4), Selection::all()),
+            ("a-2.yaml", slice("a-2", "b", 6), only("b.shop")),
+        ] {
+            folder.take_some(listing(&[(file, &text)]).unwrap());
+            files.insert(file, text);
+            assert_eq!(folder.take_changed(), changed);
+            assert_eq!((folder.services(), folder.details()), (whole(&files).services(), whole(&files).details()));
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Lists a folder's manifests, and reads those that may have changed: so that one change among thousands of files costs
 //! no more than one file.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -81,6 +82,17 @@ impl Lister {
                 .iter_mut()
                 .filter_map(move |(name, known)| Some((name.to_string(), read(&folder.join(&**name), known, now)?))),
         ))
+    }
+
+    /// Reads only these files. `None` if one of them is new or gone, which takes a listing.
+    pub(super) fn reread(&mut self, folder: &Path, names: &BTreeSet<String>) -> Option<Listing<'static>> {
+        let files = names.iter().map(|name| {
+            let at = self.files.binary_search_by_key(&name.as_str(), |(known, _)| known).ok()?;
+            // Whatever happens, the next listing reads it again.
+            self.files[at].1 = None;
+            Some((name.clone(), read(&folder.join(name), &mut None, Instant::now())?))
+        });
+        Some(Box::new(files.collect::<Option<Vec<_>>>()?.into_iter()))
     }
 }
 

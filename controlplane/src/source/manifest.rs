@@ -7,7 +7,7 @@
 pub mod gateway;
 mod unread;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -129,6 +129,7 @@ pub(super) struct Joined {
     pub details: BTreeMap<ServiceId, Arc<ServiceDetails>>,
     /// Warnings about duplicate objects and slices without a Service, by file.
     pub repeated: Vec<(String, String)>,
+    pub around: Surroundings,
 }
 
 /// Like [`join`], with the details of the services.
@@ -157,13 +158,46 @@ pub(super) fn join_all<'a>(manifests: impl IntoIterator<Item = (&'a str, &'a Man
         let id = &service.id;
         let its = slices.partition_point(|it| it.service < *id)..slices.partition_point(|it| it.service <= *id);
         let slices = &slices[its];
-        details.extend(details::of(service, slices).map(|found| (id.clone(), Arc::new(found))));
-        let service = (!service.unapplied.alias).then(|| around.local_service(service, slices))?;
+        let (service, found) = join_one(service, slices, &around);
+        details.extend(found.map(|found| (id.clone(), Arc::new(found))));
+        let service = service?;
         let same = before.get(id).filter(|before| ***before == service).cloned();
         Some((id.clone(), same.unwrap_or_else(|| Arc::new(service))))
     };
     let services = services.into_iter().filter_map(local).collect();
-    Joined { services, details, repeated: files.repeated }
+    Joined { services, details, repeated: files.repeated, around }
+}
+
+/// A service, unless it is only an alias, and its details if it has any.
+type JoinedService = (Option<LocalService>, Option<ServiceDetails>);
+
+fn join_one(service: &Service, slices: &[&Slice], around: &Surroundings) -> JoinedService {
+    ((!service.unapplied.alias).then(|| around.local_service(service, slices)), details::of(service, slices))
+}
+
+/// Joins one service from the `manifests` that mention it, which repeat no object.
+pub(super) fn rejoin(id: &ServiceId, manifests: &[&Manifest], around: &Surroundings) -> Option<JoinedService> {
+    let service = manifests.iter().flat_map(|it| &it.services).find(|service| service.id == *id)?;
+    let mut slices: Vec<_> = manifests.iter().flat_map(|it| &it.slices).filter(|(_, it)| it.service == *id).collect();
+    slices.sort_by_key(|(name, _)| name);
+    Some(join_one(service, &slices.into_iter().map(|(_, slice)| slice).collect::<Vec<_>>(), around))
+}
+
+impl Manifest {
+    /// The services that it has a Service or EndpointSlice of.
+    pub(super) fn mentions(&self) -> BTreeSet<&ServiceId> {
+        self.services.iter().map(|service| &service.id).chain(self.slices.iter().map(|(_, it)| &it.service)).collect()
+    }
+
+    /// The services whose slices differ in `now`; `None` if more than the content of slices differs.
+    pub(super) fn changed_slices(&self, now: &Self) -> Option<Vec<ServiceId>> {
+        let Self { services, slices, pods, nodes, gateways, extension } = self;
+        let pairs = || slices.iter().zip(&now.slices);
+        let is_same = (services, pods, nodes, gateways, extension, slices.len())
+            == (&now.services, &now.pods, &now.nodes, &now.gateways, &now.extension, now.slices.len())
+            && pairs().all(|((name, slice), (other, now))| name == other && slice.service == now.service);
+        is_same.then(|| pairs().filter(|(before, now)| before != now).map(|((_, it), _)| it.service.clone()).collect())
+    }
 }
 
 /// Files that are joined, and what there is to tell of each.

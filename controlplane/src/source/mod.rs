@@ -11,12 +11,15 @@ mod listing;
 pub mod manifest;
 mod objects;
 
+pub(crate) use damped::damp;
 pub use damped::damped;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use portolan_federation::tracked;
+use portolan_topology::names::ServiceId;
 use portolan_topology::service::LocalServices;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -36,9 +39,15 @@ pub struct Source {
     pub status: watch::Receiver<Arc<SourceStatus>>,
 }
 
+/// Local services, with the ones that have changed.
+pub(crate) type Changes = tracked::Receiver<LocalServices, ServiceId>;
+type Services = tracked::Sender<LocalServices, ServiceId>;
+
 /// The outputs of a source that were added after 0.1.0. Each is updated before its counterpart in [`Source`].
 #[derive(Debug, Clone)]
 pub(crate) struct Extension {
+    /// The same as [`Source::services`], if the source knows what changes.
+    pub(crate) services: Option<Changes>,
     pub(crate) details: watch::Receiver<Arc<Details>>,
     pub(crate) gateways: watch::Receiver<Arc<GatewayExtension>>,
 }
@@ -47,7 +56,11 @@ pub(crate) struct Extension {
 impl Default for Extension {
     fn default() -> Self {
         let details = Details { synced: true, ..Details::default() };
-        Self { details: watch::channel(Arc::new(details)).1, gateways: watch::channel(Arc::default()).1 }
+        Self {
+            services: None,
+            details: watch::channel(Arc::new(details)).1,
+            gateways: watch::channel(Arc::default()).1,
+        }
     }
 }
 

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use portolan_topology::names::{ClusterName, NodeName, ServicePort};
+use portolan_topology::names::{ClusterName, NodeName};
 
-use crate::gossip::facts::{Facts, Incoming};
+use crate::gossip::facts::Facts;
 use crate::gossip::key::Key;
+use crate::lists::resource::Place;
 use crate::lists::subscribe::ListEvent;
+use crate::model::Wanted;
 use crate::nodes::frames::{self, Needs};
 use crate::nodes::{OfClients, Outbox};
 use crate::proto::follow_response::Frame;
@@ -46,9 +48,11 @@ impl Followers {
     }
 
     /// What a node needs now; the lists that it did not need before, if the stream is its last one.
-    pub(super) fn needs(&mut self, node: &NodeName, id: u64, needs: Needs) -> Option<BTreeSet<ServicePort>> {
+    pub(super) fn needs(&mut self, node: &NodeName, id: u64, needs: Needs) -> Option<Wanted> {
         let follower = self.all.get_mut(node).filter(|follower| follower.id == id)?;
-        let new = needs.lists.difference(&follower.needs.lists).cloned().collect();
+        let grew =
+            |(port, regions): &(&_, &_)| follower.needs.lists.get(port).cloned().unwrap_or_default().add(regions);
+        let new = needs.lists.iter().filter(grew).map(|(port, regions)| (port.clone(), regions.clone())).collect();
         follower.needs = needs;
         Some(new)
     }
@@ -58,13 +62,15 @@ impl Followers {
         self.all.keys().cloned().collect()
     }
 
-    /// The lists that their clients want.
-    pub(super) fn lists(&self) -> impl Iterator<Item = &ServicePort> {
-        self.all.values().flat_map(|follower| &follower.needs.lists)
+    /// Adds the lists that their clients want to `wanted`.
+    pub(super) fn add_lists(&self, wanted: &mut Wanted) {
+        for (port, regions) in self.all.values().flat_map(|follower| &follower.needs.lists) {
+            wanted.entry(port.clone()).or_default().add(regions);
+        }
     }
 
     /// The lists that `node`'s clients want.
-    pub(super) fn lists_of(&self, node: &NodeName) -> BTreeSet<ServicePort> {
+    pub(super) fn lists_of(&self, node: &NodeName) -> Wanted {
         self.all.get(node).map(|follower| follower.needs.lists.clone()).unwrap_or_default()
     }
 
@@ -95,17 +101,22 @@ impl Followers {
         }
     }
 
-    /// Tells those of a list who want it.
-    pub(super) fn tell_list(&mut self, event: &ListEvent, frame: &Frame) {
+    /// Tells each node those of these lists, which are from `place`, that it wants.
+    pub(super) fn tell_lists(&mut self, events: &[ListEvent], place: &Place) {
         self.all.retain(|_, follower| {
-            !follower.needs.lists.contains(&event.port) || follower.outbox.try_send(vec![frame.clone()]).is_ok()
+            let wanted = events.iter().filter(|event| {
+                let regions = follower.needs.lists.get(&event.port).zip(place.region.as_ref());
+                regions.is_some_and(|(regions, region)| regions.contains(region))
+            });
+            let batch: Vec<Frame> = wanted.map(|event| frames::list(event, place)).collect();
+            batch.is_empty() || follower.outbox.try_send(batch).is_ok()
         });
     }
 
     /// A value is new; it is told with the next batch.
-    pub(super) fn news(&mut self, cluster: &ClusterName, incoming: &Incoming) {
+    pub(super) fn news(&mut self, cluster: &ClusterName, key: &Key, raw: &Bytes) {
         if !self.all.is_empty() {
-            self.news.entry(cluster.clone()).or_default().push((incoming.key.clone(), incoming.raw.clone()));
+            self.news.entry(cluster.clone()).or_default().push((key.clone(), raw.clone()));
         }
     }
 

@@ -7,6 +7,7 @@ mod evidence;
 mod followers;
 #[cfg(any(test, feature = "fuzz"))]
 pub(crate) mod fuzz;
+mod merge;
 mod nodes;
 mod save;
 pub(crate) mod simulated;
@@ -19,34 +20,38 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use portolan_topology::names::{ClusterName, NodeName, ServicePort};
+use portolan_topology::changes::Selection;
+use portolan_topology::names::{ClusterName, NodeName, ServiceId, ServicePort};
+use portolan_topology::service::LocalServices;
 use portolan_topology::view::Liveness;
 use rand::rngs::StdRng;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
+use crate::disk::Journal;
 use crate::error::StartError;
 use crate::exchange::Snapshot;
 use crate::fleet::Build;
 use crate::gossip::facts::Facts;
 use crate::gossip::lag::Lag;
 use crate::gossip::node::{Change, Ground, Node, Seen};
-use crate::gossip::publish::{Published, Publisher};
+use crate::gossip::publish::{Published, Publisher, State};
 use crate::lists::keep::Lists;
-use crate::lists::subscribe::{ListEvent, Subscriptions};
+use crate::lists::subscribe::{Response, Subscriptions};
 use crate::liveness::{Monitor, Round};
-use crate::model::{Local, Remote, RemoteCluster};
+use crate::model::{Local, Part, Remote, Wanted};
 use crate::net::Net;
 use crate::nodes::frames::Needs;
-use crate::nodes::{Demand, Election, NeedsSlot, NodeEvent, OfClients, Tenure};
+use crate::nodes::{Demand, Election, NeedsSlot, NodeEvent, Tenure};
 use crate::peers::{PeerEvent, Remembered, Shared};
 use crate::store::Records;
 use crate::supervisor::{Progress, joined};
-use crate::{proto, remote};
+use crate::{proto, tracked};
 use followers::Followers;
+use merge::Changed;
 use nodes::Followed;
-use save::Saved;
+use save::{Saved, Unsaved};
 
 /// How often gossip's heartbeats are read, states are judged and disagreement is looked for.
 const LOOK: Duration = Duration::from_millis(250);
@@ -60,11 +65,15 @@ const RAISE_EVERY: Duration = Duration::from_secs(1);
 const EPOCH_WAIT: Duration = Duration::from_secs(2);
 /// What changes within this time is handed out together.
 const BATCH: Duration = Duration::from_millis(10);
+/// The most gossiped values that are merged before other work gets its turn.
+const BURST: usize = 1024;
 
 /// What the owner of a federation asks for.
 pub(crate) enum Command {
     Publish(watch::Receiver<Arc<Local>>),
+    PublishServices(tracked::Receiver<LocalServices, ServiceId>),
     Want(watch::Receiver<BTreeSet<ServicePort>>),
+    WantFrom(watch::Receiver<Wanted>),
     Heed(watch::Receiver<BTreeSet<ClusterName>>),
     Succeeded(BTreeSet<ClusterName>),
 }
@@ -105,14 +114,15 @@ pub(crate) struct Coordinator {
     states: BTreeMap<ClusterName, Liveness>,
     /// Heartbeats as gossip showed them last.
     heartbeats: BTreeMap<ClusterName, (proto::Publisher, u64)>,
-    clusters: BTreeMap<ClusterName, Arc<RemoteCluster>>,
     /// The records of the other clusters.
     remote_records: Snapshot<ClusterName>,
     /// Clusters whose snapshot is out of date.
-    changed: BTreeSet<ClusterName>,
+    changed: BTreeMap<ClusterName, Changed>,
     /// Clusters whose facts are newer than their record.
-    unsaved: BTreeSet<ClusterName>,
-    remote: watch::Sender<Arc<Remote>>,
+    unsaved: BTreeMap<ClusterName, Unsaved>,
+    /// The writers of those records, except while they write.
+    journals: BTreeMap<ClusterName, Journal>,
+    remote: tracked::Sender<Remote, Part>,
     tenure: Tenure,
     /// What this node says of its cluster; `None`: another node publishes.
     publisher: Option<Publisher>,
@@ -122,7 +132,10 @@ pub(crate) struct Coordinator {
     /// What is to be said has changed.
     republish: bool,
     local: Arc<Local>,
-    own_wanted: BTreeSet<ServicePort>,
+    /// The services to publish, and those of them that have changed since they were.
+    services: LocalServices,
+    unpublished: Selection<ServiceId>,
+    own_wanted: Wanted,
     /// What the clients of the whole cluster ask for.
     demand: watch::Sender<Arc<Demand>>,
     /// How many of them refuse what they were sent.
@@ -131,9 +144,9 @@ pub(crate) struct Coordinator {
     needs: watch::Sender<Arc<Needs>>,
     followers: Followers,
     followed: Followed,
-    published: watch::Sender<Arc<Published>>,
+    published: tracked::Sender<Published, ServiceId>,
     lists: Lists,
-    list_events: mpsc::Receiver<ListEvent>,
+    list_events: mpsc::Receiver<Response>,
     probes: JoinSet<(ClusterName, Round)>,
     /// At most one write at a time: a slow disk holds up nobody.
     saving: JoinSet<Saved>,
@@ -157,12 +170,13 @@ impl Coordinator {
         records: Records,
         memory: Memory,
         rng: StdRng,
-    ) -> Result<(Self, watch::Receiver<Arc<Remote>>), StartError> {
+    ) -> Result<(Self, tracked::Receiver<Remote, Part>), StartError> {
         let tenure = Tenure::new(shared.nodes.position(), records.epoch()?);
         let facts = records.facts()?;
-        let (events, list_events) = mpsc::channel(64);
+        let (events, list_events) = mpsc::channel(8);
         let lists = Lists::load(&records, Subscriptions::new(shared.clone(), events), Instant::now())?;
-        let (remote, receiver) = watch::channel(Arc::default());
+        let remote = tracked::Sender::default();
+        let receiver = remote.subscribe();
         let mut coordinator = Self {
             shared,
             net,
@@ -175,10 +189,10 @@ impl Coordinator {
             hanging: watch::channel(BTreeSet::new()).1,
             states: BTreeMap::new(),
             heartbeats: BTreeMap::new(),
-            clusters: BTreeMap::new(),
             remote_records: Snapshot::default(),
-            changed: BTreeSet::new(),
-            unsaved: BTreeSet::new(),
+            changed: BTreeMap::new(),
+            unsaved: BTreeMap::new(),
+            journals: BTreeMap::new(),
             remote,
             tenure,
             publisher: None,
@@ -186,13 +200,15 @@ impl Coordinator {
             epoch_unsaved: false,
             republish: false,
             local: Arc::default(),
-            own_wanted: BTreeSet::new(),
+            services: LocalServices::default(),
+            unpublished: Selection::all(),
+            own_wanted: Wanted::new(),
             demand: watch::Sender::default(),
             nacked: watch::Sender::default(),
             needs: watch::Sender::new(Arc::new(Needs { build: Build::own(), ..Needs::default() })),
             followers: Followers::default(),
             followed: Followed::default(),
-            published: watch::Sender::default(),
+            published: tracked::Sender::default(),
             lists,
             list_events,
             probes: JoinSet::new(),
@@ -215,7 +231,10 @@ impl Coordinator {
         let Inputs { mut commands, mut peers, gossip: (ground, mut changes), mut nodes, mut election } = inputs;
         let mut topology = self.shared.topology.clone();
         let mut local: Option<watch::Receiver<Arc<Local>>> = None;
+        let mut has_local = false;
+        let mut services: Option<tracked::Receiver<LocalServices, ServiceId>> = None;
         let mut wanted: Option<watch::Receiver<BTreeSet<ServicePort>>> = None;
+        let mut wanted_from: Option<watch::Receiver<Wanted>> = None;
         let mut own_records = self.shared.nodes.exchange.own_records();
         let mut look = interval(LOOK);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -236,11 +255,16 @@ impl Coordinator {
                 Some(command) = commands.recv() => match command {
                     Command::Publish(mut receiver) => {
                         receiver.mark_changed();
-                        local = Some(receiver);
+                        (local, has_local) = (Some(receiver), true);
                     }
+                    Command::PublishServices(receiver) => services = Some(receiver),
                     Command::Want(mut receiver) => {
                         receiver.mark_changed();
-                        wanted = Some(receiver);
+                        (wanted, wanted_from) = (Some(receiver), None);
+                    }
+                    Command::WantFrom(mut receiver) => {
+                        receiver.mark_changed();
+                        (wanted, wanted_from) = (None, Some(receiver));
                     }
                     Command::Heed(receiver) => self.hanging = receiver,
                     Command::Succeeded(clusters) => {
@@ -261,28 +285,35 @@ impl Coordinator {
                 Some(change) = changes.recv() => {
                     self.apply(change);
                     // The rest of a burst, so that it makes one snapshot.
-                    while let Ok(change) = changes.try_recv() {
-                        self.apply(change);
-                    }
-                    if let Some(node) = &node {
+                    std::iter::from_fn(|| changes.try_recv().ok()).take(BURST).for_each(|change| self.apply(change));
+                    if let Some(node) = node.as_ref().filter(|_| changes.len() < BURST) {
                         node.fetch_more();
                     }
                 }
                 () = next(&mut local) => if let Some(local) = &mut local {
-                    self.local = local.borrow_and_update().clone();
-                    self.republish = true;
-                    self.clients_changed();
+                    let local = local.borrow_and_update().clone();
+                    if services.is_none() {
+                        self.take_services(&local.services, &Selection::all());
+                    }
+                    self.take_local(local);
+                },
+                () = next_tracked(&mut services), if has_local => if let Some(services) = &mut services {
+                    // An inventory must not be published without the demand and exports that go with it.
+                    if let Some(local) = local.as_mut().filter(|local| local.has_changed().unwrap_or(true)) {
+                        self.take_local(local.borrow_and_update().clone());
+                    }
+                    services.read(|services, changed| self.take_services(services, &changed));
                 },
                 () = next(&mut wanted) => if let Some(wanted) = &mut wanted {
+                    self.own_wanted = wanted.borrow_and_update().iter().map(|port| (port.clone(), Selection::all())).collect();
+                    self.want();
+                },
+                () = next(&mut wanted_from) => if let Some(wanted) = &mut wanted_from {
                     self.own_wanted = wanted.borrow_and_update().clone();
                     self.want();
                 },
                 Ok(()) = own_records.changed() => self.republish = true,
-                Some(event) = self.list_events.recv() => {
-                    self.tell_list(&event);
-                    let facts = self.facts.get(&event.cluster);
-                    self.lists.receive(event, facts, Instant::now());
-                }
+                Some(response) = self.list_events.recv() => self.receive_lists(response),
                 Some(probed) = self.probes.join_next() => if let Some((cluster, round)) = joined(probed) {
                     let now = Instant::now();
                     let hangs = self.hanging.borrow().contains(&cluster);
@@ -327,7 +358,7 @@ impl Coordinator {
                 self.republish = true;
             }
             if std::mem::take(&mut self.republish) {
-                self.publish(node.as_mut()).await;
+                self.publish(node.as_mut(), Instant::now()).await;
             }
         }
     }
@@ -350,19 +381,32 @@ impl Coordinator {
         }
     }
 
-    async fn publish(&mut self, node: Option<&mut Node>) {
-        let OfClients { demand, nacked } = self.total();
+    fn take_local(&mut self, local: Arc<Local>) {
+        self.local = local;
+        self.republish = true;
+        self.clients_changed();
+    }
+
+    fn take_services(&mut self, services: &LocalServices, among: &Selection<ServiceId>) {
+        self.unpublished.add(&self.services.catch_up(services, among));
+        self.republish = true;
+    }
+
+    async fn publish(&mut self, node: Option<&mut Node>, now: Instant) {
         let (Some(node), Some(publisher)) = (node, &mut self.publisher) else { return };
         // The run at hand speaks for the last epoch; all is said again once that of the next has begun.
         if self.raised.is_some() {
             return;
         }
-        let local = Local { demand, nacked, ..Local::clone(&self.local) };
-        let now = Instant::now();
+        let (demand, nacked) = (self.demand.borrow().clone(), *self.nacked.borrow());
+        let state =
+            State { local: &self.local, services: &self.services, changed: &self.unpublished, demand: &demand, nacked };
         publisher.advertise(self.build.to_proto());
         publisher.set_records(self.shared.nodes.exchange.own_records().borrow().clone());
-        node.set(|set| publisher.tell(&local, now, set)).await;
-        self.published.send_replace(Arc::new(publisher.published(&local)));
+        let mut changed = Selection::default();
+        node.set(|set| changed = publisher.tell(&state, now, set)).await;
+        self.unpublished = Selection::default();
+        self.published.edit(|published| publisher.refresh(published, &self.services, changed));
     }
 
     fn peer_event(&mut self, event: PeerEvent) {
@@ -386,27 +430,6 @@ impl Coordinator {
         if self.monitor.heard(cluster, Instant::now()) || self.states.get(cluster) != Some(&Liveness::Fresh) {
             self.judge(Instant::now());
         }
-    }
-
-    fn apply(&mut self, change: Change) {
-        // Gossip relays: it may bring what left the topology, or ourselves.
-        let known = self.states.contains_key(&change.cluster);
-        let Some(incoming) = change.read().filter(|_| known) else { return };
-        let facts = self.facts.entry(change.cluster.clone()).or_default();
-        if facts.apply(incoming.clone()) {
-            self.followers.news(&change.cluster, &incoming);
-            self.facts_changed(&change.cluster);
-        }
-    }
-
-    fn facts_changed(&mut self, cluster: &ClusterName) {
-        let Some(facts) = self.facts.get(cluster) else { return };
-        if let Some(publisher) = facts.publisher() {
-            self.memory.0.lock().insert(cluster.clone(), publisher);
-        }
-        self.monitor.says_failed(cluster, remote::says_failed(facts));
-        self.changed.insert(cluster.clone());
-        self.unsaved.insert(cluster.clone());
     }
 
     /// Reads gossip's heartbeats, and the whole state of those whose facts went on disagreeing.
@@ -441,10 +464,7 @@ impl Coordinator {
                 continue;
             }
             self.disagree.insert(cluster.clone(), now);
-            if facts.reconcile(node.state(&cluster, publisher).await) {
-                self.followers.all_is_news(&cluster);
-                self.facts_changed(&cluster);
-            }
+            self.reconcile(&cluster, node.state(&cluster, publisher).await);
         }
     }
 
@@ -459,7 +479,7 @@ impl Coordinator {
         for (cluster, state) in &states {
             if self.states.get(cluster) != Some(state) {
                 tracing::info!(%cluster, ?state, "cluster liveness changed");
-                self.changed.insert(cluster.clone());
+                self.changed.entry(cluster.clone()).or_default();
             }
         }
         self.states = states;
@@ -472,54 +492,14 @@ impl Coordinator {
         self.judge(Instant::now());
         self.facts.retain(|cluster, _| self.states.contains_key(cluster));
         self.list_fleet();
-        self.clusters.retain(|cluster, _| self.states.contains_key(cluster));
-        self.lists.retain(|cluster| self.states.contains_key(cluster));
-        for cluster in self.facts.keys().cloned().collect::<Vec<_>>() {
-            self.facts_changed(&cluster);
-        }
+        let others = topology.clusters().filter(|cluster| self.states.contains_key(&cluster.name));
+        self.lists.follow(others.map(|cluster| (cluster.name.clone(), cluster.region.clone())).collect());
         // A cluster that left must leave the snapshot as well.
-        self.changed.extend(self.states.keys().cloned());
+        for cluster in self.states.keys().chain(&before).cloned().collect::<Vec<_>>() {
+            self.everything_changed(&cluster);
+        }
         if self.states.keys().any(|cluster| !before.contains(cluster)) {
             self.shared.nodes.follow_anew();
-        }
-    }
-
-    /// Hands out a new snapshot; what did not change is shared with the last one.
-    fn hand_out(&mut self) {
-        let nothing = Facts::default();
-        let changed = std::mem::take(&mut self.changed);
-        for cluster in &changed {
-            let facts = self.facts.get(cluster);
-            self.lists.facts_changed(cluster, facts, Instant::now());
-            self.lists.subscribe(cluster, facts);
-        }
-        self.hand_out_records(&changed);
-        for cluster in changed {
-            let Some(state) = self.states.get(&cluster) else { continue };
-            let facts = self.facts.get(&cluster).unwrap_or(&nothing);
-            self.edit_status(&cluster, |status| status.build = remote::build(facts));
-            let (heard, before) = (self.monitor.last_heard(&cluster), self.clusters.get(&cluster).map(AsRef::as_ref));
-            let known = remote::cluster(&cluster, facts, *state, heard, before, Instant::now());
-            self.clusters.insert(cluster, Arc::new(known));
-        }
-        self.tell_news();
-        let lists = self.lists.hand_out();
-        self.remote.send_replace(Arc::new(Remote { clusters: self.clusters.clone(), lists }));
-    }
-
-    /// Hands out the records of the other clusters, if those of the `changed` ones differ or a cluster has left.
-    fn hand_out_records(&mut self, changed: &BTreeSet<ClusterName>) {
-        let owners = &mut self.remote_records.owners;
-        let before = owners.len();
-        owners.retain(|cluster, _| self.facts.contains_key(cluster));
-        let mut differs = owners.len() < before;
-        for cluster in changed {
-            let Some(facts) = self.facts.get(cluster).filter(|facts| facts.publisher().is_some()) else { continue };
-            differs |= !owners.contains_key(cluster);
-            differs |= owners.entry(cluster.clone()).or_default().replace(facts.records());
-        }
-        if differs {
-            self.shared.nodes.exchange.set_records(&self.remote_records);
         }
     }
 
@@ -549,7 +529,7 @@ impl Coordinator {
     }
 
     /// What is published, for those who serve it.
-    pub(crate) fn published(&self) -> watch::Receiver<Arc<Published>> {
+    pub(crate) fn published(&self) -> tracked::Receiver<Published, ServiceId> {
         self.published.subscribe()
     }
 }
@@ -562,6 +542,13 @@ async fn next<T>(receiver: &mut Option<watch::Receiver<T>>) {
                 *receiver = None;
             }
         }
+        None => std::future::pending().await,
+    }
+}
+
+async fn next_tracked<T, K: Ord>(receiver: &mut Option<tracked::Receiver<T, K>>) {
+    match receiver {
+        Some(receiver) => receiver.next().await,
         None => std::future::pending().await,
     }
 }

@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use portolan_topology::names::{ClusterName, NodeName, ServicePort};
+use portolan_topology::names::{ClusterName, NodeName};
 use portolan_topology::view::Liveness;
 use rand::RngExt;
 use tokio::time::Instant;
 
 use super::{Coordinator, RAISE_EVERY};
-use crate::fleet::Build;
 use crate::gossip::publish::Publisher;
-use crate::lists::subscribe::ListEvent;
+use crate::lists::subscribe::Response;
 use crate::liveness::StateOf;
+use crate::model::Wanted;
 use crate::nodes::frames::{self, FactsOf, Needs};
 use crate::nodes::{Election, NodeEvent, OfClients, Told, place_of};
 use crate::proto;
@@ -100,7 +100,7 @@ impl Coordinator {
                 self.raised.get_or_insert(now + RAISE_EVERY);
             }
         }
-        self.lists.ask(ours.is_some());
+        self.lists.ask(ours.is_some(), &self.facts, now);
         self.want();
         self.clients_changed();
     }
@@ -155,18 +155,10 @@ impl Coordinator {
                 if !self.states.contains_key(&cluster) {
                     return;
                 }
-                let held = self.facts.entry(cluster.clone()).or_default();
-                let changed = if whole {
-                    held.reconcile(facts)
+                if whole {
+                    self.reconcile(&cluster, facts);
                 } else {
-                    let mut changed = false;
-                    for fact in facts {
-                        changed |= held.apply(fact);
-                    }
-                    changed
-                };
-                if changed {
-                    self.facts_changed(&cluster);
+                    facts.into_iter().for_each(|fact| self.apply_value(&cluster, fact));
                 }
             }
             Told::States(states) => {
@@ -231,11 +223,13 @@ impl Coordinator {
         }
     }
 
-    /// Another cluster said something of a list.
-    pub(super) fn tell_list(&mut self, event: &ListEvent) {
-        if !self.followers.names().is_empty() {
-            let frame = frames::list(event, &place_of(&self.shared.topology.borrow(), &event.cluster));
-            self.followers.tell_list(event, &frame);
+    /// Takes another cluster's lists, and passes them to the followers that want them.
+    pub(super) fn receive_lists(&mut self, response: Response) {
+        let place = place_of(&self.shared.topology.borrow(), &response.cluster);
+        let events = self.lists.resolve(response);
+        self.followers.tell_lists(&events, &place);
+        for event in events {
+            self.lists.receive(event, self.facts.get(&place.cluster), Instant::now());
         }
     }
 
@@ -247,7 +241,7 @@ impl Coordinator {
         frames::states(&states.collect::<Vec<_>>())
     }
 
-    fn list_frames(&self, lists: &BTreeSet<ServicePort>) -> Vec<Frame> {
+    fn list_frames(&self, lists: &Wanted) -> Vec<Frame> {
         let topology = self.shared.topology.borrow().clone();
         let said = self.lists.said(lists);
         said.iter().map(|event| frames::list(event, &place_of(&topology, &event.cluster))).collect()
@@ -257,13 +251,13 @@ impl Coordinator {
     pub(super) fn want(&mut self) {
         let mut wanted = self.own_wanted.clone();
         if self.publisher.is_some() {
-            wanted.extend(self.followers.lists().cloned());
+            self.followers.add_lists(&mut wanted);
         }
-        self.lists.want(wanted, Instant::now());
-        for cluster in self.states.keys() {
-            self.lists.subscribe(cluster, self.facts.get(cluster));
-        }
-        self.need();
+        self.lists.want(wanted, &self.facts, Instant::now());
+        // The other replicas are also told what is held from before, for the clients that may come.
+        let mut lists = self.own_wanted.clone();
+        self.lists.add_held(&mut lists);
+        self.need(|needs| &mut needs.lists, lists);
     }
 
     /// What the clients of the whole cluster come to has changed, or who counts it.
@@ -274,7 +268,7 @@ impl Coordinator {
             (None, Some(followed)) => total.clone_from(followed),
             (None, None) => {}
         }
-        self.need();
+        self.need(|needs| &mut needs.clients, self.own_clients());
         let OfClients { demand: asked, nacked: refusing } = total;
         let demand = self.demand.send_if_modified(|demand| {
             let differs = **demand != asked;
@@ -291,16 +285,11 @@ impl Coordinator {
         }
     }
 
-    /// Tells the other nodes what our own clients need, or will be served if they come: what is held from before.
-    fn need(&self) {
+    /// Tells the other nodes a new `value` of one `field` of what this one needs.
+    fn need<T: PartialEq>(&self, field: fn(&mut Needs) -> &mut T, value: T) {
         self.needs.send_if_modified(|needs| {
-            let lists = self.own_wanted.iter().chain(self.lists.ports()).cloned().collect();
-            let now = Needs { lists, clients: self.own_clients(), build: Build::own() };
-            let differs = **needs != now;
-            if differs {
-                *needs = Arc::new(now);
-            }
-            differs
+            let field = field(Arc::make_mut(needs));
+            std::mem::replace(field, value) != *field
         });
     }
 

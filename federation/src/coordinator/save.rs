@@ -1,14 +1,20 @@
 //! What the coordinator knows, to the disk: facts, lists and the epoch. At most one write at a time: a slow disk holds up nobody.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use bytes::Bytes;
 use portolan_topology::names::ClusterName;
 
 use super::Coordinator;
+use crate::disk::Journal;
+use crate::gossip::key::Key;
 use crate::lists::keep::ListKey;
-use crate::store::Records;
+use crate::store::{FactsWrite, Records};
 use crate::supervisor::joined;
+
+/// The values of a cluster that are newer than its record; `None` if the record must be written whole.
+pub(super) type Unsaved = Option<BTreeMap<Key, Bytes>>;
 
 /// What was written, and how that went.
 pub(super) struct Saved {
@@ -16,7 +22,7 @@ pub(super) struct Saved {
     lists: BTreeSet<ListKey>,
     /// Whether the epoch is among it.
     epoch: bool,
-    outcome: io::Result<()>,
+    outcome: io::Result<Vec<(ClusterName, Journal)>>,
 }
 
 impl Coordinator {
@@ -26,18 +32,22 @@ impl Coordinator {
         }
         let epoch = std::mem::take(&mut self.epoch_unsaved);
         let unsaved = std::mem::take(&mut self.unsaved);
-        let facts = unsaved.iter().filter_map(|cluster| Some(Records::facts_record(cluster, self.facts.get(cluster)?)));
-        // The epoch comes first: a disk that is nearly full may have room for that.
-        let first = epoch.then(|| Records::epoch_record(self.tenure.newest().epoch));
-        let mut records: Vec<_> = first.into_iter().chain(facts).collect();
-        let topology = self.shared.topology.borrow().clone();
-        let (lists, list_records) = self.lists.unsaved(|cluster| Some(topology.cluster(cluster)?.region.clone()));
-        records.extend(list_records);
-        if records.is_empty() {
+        let mut facts = Vec::new();
+        for (cluster, new) in &unsaved {
+            let Some(all) = self.facts.get(cluster) else { continue };
+            let journal = self.journals.remove(cluster).unwrap_or_else(|| Records::facts_journal(cluster));
+            let new = new.as_ref().filter(|_| !journal.needs_whole());
+            let bytes = new.map_or_else(|| Records::encode_facts(all.raw()), |new| Records::encode_facts(new.iter()));
+            facts.push(FactsWrite { cluster: cluster.clone(), journal, whole: new.is_none(), bytes });
+        }
+        let (lists, mut records) = self.lists.unsaved();
+        records.extend(epoch.then(|| Records::epoch_record(self.tenure.newest().epoch)));
+        if records.is_empty() && facts.is_empty() {
             return;
         }
-        let store = self.records.clone();
-        self.saving.spawn(async move { Saved { outcome: store.write(records).await, facts: unsaved, lists, epoch } });
+        let (store, clusters) = (self.records.clone(), unsaved.into_keys().collect());
+        self.saving
+            .spawn(async move { Saved { outcome: store.write(records, facts).await, facts: clusters, lists, epoch } });
     }
 
     /// Writes the epoch now. If this is cancelled, the epoch is still written in the background.
@@ -48,7 +58,12 @@ impl Coordinator {
         self.epoch_unsaved = false;
         let (store, record) = (self.records.clone(), Records::epoch_record(self.tenure.newest().epoch));
         self.saving.spawn(async move {
-            Saved { outcome: store.write(vec![record]).await, facts: [].into(), lists: [].into(), epoch: true }
+            Saved {
+                outcome: store.write(vec![record], Vec::new()).await,
+                facts: [].into(),
+                lists: [].into(),
+                epoch: true,
+            }
         });
         self.finish_saving().await;
     }
@@ -65,13 +80,16 @@ impl Coordinator {
             (false, Err(error)) => {
                 tracing::warn!(%error, "cannot write remote state to the data directory; serving it from memory")
             }
-            (true, Ok(())) => tracing::info!("remote state is written to the data directory again"),
+            (true, Ok(_)) => tracing::info!("remote state is written to the data directory again"),
             _ => {}
         }
-        if saved.outcome.is_err() {
-            self.epoch_unsaved |= saved.epoch;
-            self.unsaved.extend(saved.facts);
-            self.lists.save_again(saved.lists);
+        match saved.outcome {
+            Ok(journals) => self.journals.extend(journals),
+            Err(_) => {
+                self.epoch_unsaved |= saved.epoch;
+                self.unsaved.extend(saved.facts.into_iter().map(|cluster| (cluster, None)));
+                self.lists.save_again(saved.lists);
+            }
         }
     }
 }

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
+use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, NodeName};
 use portolan_topology::topology::Topology;
 use prost::Message;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{Coordinator, Memory};
@@ -20,9 +22,8 @@ use crate::gossip::node::{Change, Ground, Node, ROUND};
 use crate::model::{Local, Remote};
 use crate::net::TokioNet;
 use crate::nodes::Election;
-use crate::peers::{HEARTBEAT, Links, Shared};
+use crate::peers::{HEARTBEAT, Links, Shared, compression};
 use crate::proto::GossipFrame;
-use crate::proto::gossip_frame::Frame;
 use crate::replicas::Replicas;
 use crate::store::Records;
 use crate::supervisor::Supervisor;
@@ -57,6 +58,8 @@ pub struct SimulatedMember {
     /// What gossip learns.
     changes: mpsc::UnboundedReceiver<Change>,
     remote: watch::Receiver<Arc<Remote>>,
+    /// Advances by [`SimulatedMember::ROUND`] with each round.
+    now: Instant,
 }
 
 impl SimulatedMember {
@@ -79,17 +82,22 @@ impl SimulatedMember {
         let node = coordinator.join(&ground).await.context("cannot start gossip")?;
         // chitchat begins with a round, for which it knows one seed alone. That message is lost.
         outbox.recv().await;
-        Ok(Self { shared, others, coordinator, node, outbox, changes, remote })
+        Ok(Self { shared, others, coordinator, node, outbox, changes, remote, now: Instant::now() })
     }
 
     /// Tells the others what the cluster has from now on.
     pub async fn tell(&mut self, local: Arc<Local>) {
-        self.coordinator.local = local;
-        self.coordinator.publish(Some(&mut self.node)).await;
+        self.coordinator.take_services(&local.services, &Selection::all());
+        self.coordinator.take_local(local);
+        self.coordinator.publish(Some(&mut self.node), self.now).await;
     }
 
     /// Makes a round: gives the first message of each of its exchanges.
     pub async fn round(&mut self) -> Vec<GossipMessage> {
+        self.now += ROUND;
+        if self.coordinator.publisher.as_ref().is_some_and(|publisher| publisher.is_due(self.now)) {
+            self.coordinator.publish(Some(&mut self.node), self.now).await;
+        }
         let peers: Vec<_> = self.others.sample(&mut self.coordinator.rng, PEERS).cloned().collect();
         let mut messages = Vec::new();
         for peer in peers {
@@ -115,6 +123,8 @@ impl SimulatedMember {
         }
         if !self.coordinator.changed.is_empty() {
             self.coordinator.hand_out();
+            // There is no disk to save them to.
+            self.coordinator.unsaved.clear();
         }
         let answer = self.outbox.try_recv().ok()?;
         Some(self.message(from, answer))
@@ -135,7 +145,7 @@ impl SimulatedMember {
     }
 
     fn message(&self, to: ClusterName, bytes: Bytes) -> GossipMessage {
-        let size = on_the_wire(&self.shared.frame(Frame::Gossip(bytes.clone())));
+        let size = on_the_wire(&self.shared.frame(compression::frame(bytes.clone())));
         GossipMessage { from: self.shared.cluster.clone(), to, size, bytes }
     }
 }
@@ -164,7 +174,9 @@ pub(super) fn unconnected(
         fleet: watch::Sender::default(),
         supervisor: Supervisor::default(),
     });
-    Ok(Coordinator::new(shared, Arc::new(TokioNet), Records::new(Arc::new(disk)), memory, rng)?)
+    let (coordinator, remote) =
+        Coordinator::new(shared, Arc::new(TokioNet), Records::new(Arc::new(disk)), memory, rng)?;
+    Ok((coordinator, remote.snapshots()))
 }
 
 /// The bytes of a frame on its connection, without TCP's headers: gRPC puts 5 before it, and HTTP/2 and TLS 9 and 22 around

@@ -7,8 +7,7 @@ mod status;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use portolan_topology::names::ServiceId;
-use portolan_topology::service::{LocalService, LocalServices, Port};
+use portolan_topology::service::{LocalService, Port};
 use portolan_topology::topology::Topology;
 use rand::distr::{Alphanumeric, SampleString};
 use rand::{RngExt, SeedableRng};
@@ -69,7 +68,7 @@ impl Network {
                     let _ = peer.events.try_send(PeerEvent::Heard { cluster, remembered });
                 }
                 None => {
-                    let hello = proto::Hello { topology_hash: 7, remembered };
+                    let hello = proto::Hello { topology_hash: 7, remembered, decompresses: false };
                     let _ = peer.events.try_send(PeerEvent::Hello { cluster, hello });
                 }
             }
@@ -178,7 +177,7 @@ impl Simulation {
         let inputs = Inputs { commands, peers, gossip, nodes, election: watch::channel(election).1 };
         let progress = coordinator.progress();
         let tasks = vec![shared.supervisor.spawn("coordinator", coordinator.run(inputs))];
-        Replica { shared, remote, nodes: node_events, progress, tasks }
+        Replica { shared, remote: remote.snapshots(), nodes: node_events, progress, tasks }
     }
 
     /// Starts or restarts a cluster's publisher.

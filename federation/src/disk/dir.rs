@@ -118,7 +118,11 @@ impl Disk for DirDisk {
 
     fn list(&self, prefix: &str) -> io::Result<Vec<String>> {
         let mut records = Vec::new();
-        collect(&self.root.join(RECORDS), "", &mut records)?;
+        match prefix.rsplit_once('/').and_then(|(folder, _)| Some((folder, self.path(folder).ok()?))) {
+            Some((folder, path)) if path.is_dir() => collect(&path, &format!("{folder}/"), &mut records)?,
+            Some(_) => {}
+            None => collect(&self.root.join(RECORDS), "", &mut records)?,
+        }
         records.retain(|record| record.starts_with(prefix));
         records.sort();
         Ok(records)

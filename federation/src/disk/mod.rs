@@ -2,6 +2,7 @@
 //! can run many control planes in one process and simulate crashes.
 
 mod dir;
+mod journal;
 mod memory;
 mod sled_files;
 mod sled_store;
@@ -10,6 +11,7 @@ use std::io;
 use std::sync::Arc;
 
 pub use dir::{DirDisk, DirDiskError};
+pub use journal::Journal;
 pub use memory::{MemoryDisk, MemoryStore};
 pub use sled_store::SledStore;
 

@@ -53,6 +53,11 @@ impl Topics {
         entries.collect()
     }
 
+    /// The payload of `key` in `topic`.
+    pub(crate) fn get(&self, topic: &str, key: &str) -> Option<&Bytes> {
+        self.0.get(topic)?.get(key)
+    }
+
     /// Applies the result of [`Topics::since`].
     pub(crate) fn apply(&mut self, changes: Vec<proto::TopicEntry>) {
         for proto::TopicEntry { topic, key, payload } in changes {

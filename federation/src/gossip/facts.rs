@@ -2,7 +2,7 @@
 //!
 //! Pure: no clock, no I/O. Whatever the order, who has received everything holds the same.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use portolan_topology::names::ServiceId;
@@ -19,7 +19,7 @@ pub(crate) struct Held {
     /// As it was received: fields that only a newer peer knows are kept.
     pub(crate) raw: Bytes,
     /// `None`: removed.
-    pub(crate) body: Option<Body>,
+    pub(crate) body: Option<Box<Body>>,
 }
 
 /// The facts of one cluster.
@@ -36,6 +36,10 @@ pub(crate) struct Facts {
     floor: Version,
     /// The same for records. They may be missing while the rest is complete, if that came through release 0.1.0.
     record_floor: Version,
+    /// The held keys that a floor will make obsolete: removals, and values that came after a newer epoch had.
+    passing: BTreeSet<Key>,
+    /// The newest version that is held.
+    newest: Version,
 }
 
 /// A value to take in.
@@ -49,13 +53,20 @@ pub(crate) struct Incoming {
 impl Facts {
     /// Takes a value in, and says whether it changed anything.
     pub(crate) fn apply(&mut self, incoming: Incoming) -> bool {
+        self.apply_noting(incoming, &mut |_| {})
+    }
+
+    /// Like [`Facts::apply`], and calls `note` with every key whose value changes.
+    pub(crate) fn apply_noting(&mut self, incoming: Incoming, note: &mut dyn FnMut(&Key)) -> bool {
         let floor = if incoming.key.is_record() { self.record_floor } else { self.floor };
         if version(&incoming.value) <= floor {
             return false;
         }
+        let key = incoming.key.clone();
         let changed = self.take(incoming);
         if changed {
-            self.settle();
+            note(&key);
+            self.settle(note);
         }
         changed
     }
@@ -70,7 +81,7 @@ impl Facts {
         }
         if newest.epoch == self.publisher.epoch {
             // What that state does not have any more was removed, unless it is newer than the state.
-            let known: std::collections::BTreeSet<_> = all.iter().map(|incoming| incoming.key.clone()).collect();
+            let known: BTreeSet<_> = all.iter().map(|incoming| incoming.key.clone()).collect();
             let gone: Vec<_> = self
                 .held
                 .iter()
@@ -90,7 +101,9 @@ impl Facts {
         for incoming in all {
             self.take(incoming);
         }
-        self.settle();
+        self.settle(&mut |_| {});
+        let inventory = self.inventory.as_ref().map(|(held, _)| held.version);
+        self.newest = self.held.values().map(|held| held.version).chain(inventory).max().unwrap_or_default();
         *self != before
     }
 
@@ -110,14 +123,14 @@ impl Facts {
     }
 
     /// What the newest publisher's inventory lists, if it has arrived.
-    fn listed(&self) -> Option<&Sum> {
+    pub(crate) fn listed(&self) -> Option<&Sum> {
         self.inventory.as_ref().filter(|(held, _)| held.version.epoch == self.publisher.epoch).map(|(_, sum)| sum)
     }
 
     /// The records, as (topic, key, payload).
     pub(crate) fn records(&self) -> impl Iterator<Item = (&str, &str, &Bytes)> {
-        self.held.range(Key::Record(String::new(), String::new())..).filter_map(|(key, held)| match (key, &held.body) {
-            (Key::Record(topic, key), Some(Body::Record(payload))) => Some((topic.as_str(), key.as_str(), payload)),
+        self.live_from(Key::Record(String::new(), String::new())).filter_map(|value| match value {
+            (Key::Record(topic, key), Body::Record(payload)) => Some((topic.as_str(), key.as_str(), payload)),
             _ => None,
         })
     }
@@ -136,18 +149,22 @@ impl Facts {
 
     /// The newest version that was heard of.
     pub(crate) fn version(&self) -> Version {
-        let inventory = self.inventory.as_ref().map(|(held, _)| held.version);
-        self.held.values().map(|held| held.version).chain(inventory).max().unwrap_or_default()
+        self.newest
     }
 
     /// What is held and not removed.
     pub(crate) fn live(&self) -> impl Iterator<Item = (&Key, &Body)> {
-        self.held.iter().filter_map(|(key, held)| Some((key, held.body.as_ref()?)))
+        self.held.iter().filter_map(|(key, held)| Some((key, held.body.as_deref()?)))
+    }
+
+    /// The same from the key `first` on.
+    pub(crate) fn live_from(&self, first: Key) -> impl Iterator<Item = (&Key, &Body)> {
+        self.held.range(first..).filter_map(|(key, held)| Some((key, held.body.as_deref()?)))
     }
 
     /// What is held for a key and not removed.
     pub(crate) fn get(&self, key: &Key) -> Option<&Body> {
-        self.held.get(key)?.body.as_ref()
+        self.held.get(key)?.body.as_deref()
     }
 
     /// What `service`'s facts come to; `None`: it has none.
@@ -158,7 +175,7 @@ impl Facts {
             if service_of_fact(key) != Some(service) {
                 break;
             }
-            if let Some(Body::Counts(counts)) = &held.body {
+            if let Some(Body::Counts(counts)) = held.body.as_deref() {
                 stamp.get_or_insert_with(ServiceStamp::default).add(held.version, counts.total);
             }
         }
@@ -196,22 +213,27 @@ impl Facts {
                 return false;
             }
             let sum = Sum::of_inventory(inventory);
-            self.inventory = Some((Held { version, raw, body: value.body }, sum));
+            self.inventory = Some((Held { version, raw, body: None }, sum));
+            self.newest = self.newest.max(version);
             return true;
         }
         if self.held.get(&key).is_some_and(|held| held.version >= version) || !fits(&key, value.body.as_ref()) {
             return false;
         }
         self.forget(&key);
-        let body = value.body.filter(|body| !matches!(body, Body::Removed(_)));
+        let body = value.body.filter(|body| !matches!(body, Body::Removed(_))).map(Box::new);
         if body.is_some() && version.epoch == self.publisher.epoch {
             self.sum.add(&key, version.sequence);
+        } else {
+            self.passing.insert(key.clone());
         }
+        self.newest = self.newest.max(version);
         self.held.insert(key, Held { version, raw, body });
         true
     }
 
     fn forget(&mut self, key: &Key) {
+        self.passing.remove(key);
         if let Some(held) = self.held.remove(key)
             && held.body.is_some()
             && held.version.epoch == self.publisher.epoch
@@ -222,20 +244,32 @@ impl Facts {
 
     /// Once the newest inventory agrees, what is older than its epoch goes, and removals need no memory: whatever is
     /// not newer is known.
-    fn settle(&mut self) {
+    fn settle(&mut self, note: &mut dyn FnMut(&Key)) {
         if !self.agrees() {
             return;
         }
         let Some((inventory, _)) = &self.inventory else { return };
-        self.floor = inventory.version;
+        let new_epoch = std::mem::replace(&mut self.floor, inventory.version).epoch != inventory.version.epoch;
         if self.records_agree() {
             self.record_floor = self.floor;
         }
         let (epoch, floor, record_floor) = (self.floor.epoch, self.floor, self.record_floor);
-        self.held.retain(|key, held| {
+        let is_obsolete = |key: &Key, held: &Held| {
             let floor = if key.is_record() { record_floor } else { floor };
-            held.version.epoch == epoch && (held.body.is_some() || held.version > floor)
-        });
+            held.version.epoch != epoch || (held.body.is_none() && held.version <= floor)
+        };
+        let obsolete: Vec<Key> = if new_epoch {
+            self.held.iter().filter(|(key, held)| is_obsolete(key, held)).map(|(key, _)| key.clone()).collect()
+        } else {
+            let passing = self.passing.iter();
+            passing.filter(|key| self.held.get(key).is_some_and(|held| is_obsolete(key, held))).cloned().collect()
+        };
+        for key in obsolete {
+            self.passing.remove(&key);
+            if self.held.remove(&key).is_some_and(|held| held.body.is_some()) {
+                note(&key);
+            }
+        }
     }
 }
 

@@ -26,6 +26,14 @@ impl Key {
     pub(crate) fn is_record(&self) -> bool {
         matches!(self, Self::Record(..))
     }
+
+    /// The service that it is about.
+    pub(crate) fn service(&self) -> Option<&ServiceId> {
+        match self {
+            Self::Fact(service, _) | Self::Ports(service) | Self::Demand(service, _) => Some(service),
+            Self::About | Self::Inventory | Self::Record(..) => None,
+        }
+    }
 }
 
 /// The text is no key that we know. A newer peer may have more kinds: such keys are left alone.

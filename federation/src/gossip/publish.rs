@@ -2,14 +2,18 @@
 //!
 //! Nothing is said of services before the source has been read completely: an inventory of a half-read source would
 //! make the others forget the rest.
+//!
+//! Gossip delivers a cluster's values in order. Health is therefore published first and at once, and demand at a limited rate,
+//! so that health never waits behind a burst of demand.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use portolan_topology::changes::{Change, changes};
+use portolan_topology::changes::{Change, Selection, catch_up, changes, differing, put};
 use portolan_topology::names::ServiceId;
 use portolan_topology::policy::Failback;
-use portolan_topology::service::{EndpointCounts, Export, ExportedPort, LocalServices};
+use portolan_topology::service::{EndpointCounts, Export, ExportedPort, LocalService, LocalServices};
 use prost::Message;
 use tokio::time::Instant;
 
@@ -17,8 +21,13 @@ use super::key::Key;
 use super::value::{FORMAT, MAX_BODY_LEN, ServiceStamp, Sum, Version, service_of_fact};
 use crate::exchange::{MAX_RECORD, MAX_RECORD_KEY, Topics};
 use crate::model::{Local, PolicyStanding, Role};
+use crate::nodes::Demand;
 use crate::proto;
 use crate::proto::value::Body;
+
+/// The most changes of demand that are published in each period.
+const DEMAND_LIMIT: usize = 100;
+const DEMAND_PERIOD: Duration = super::node::ROUND;
 
 /// A value to set.
 #[derive(Debug, Clone, PartialEq)]
@@ -30,23 +39,38 @@ pub(crate) struct Outgoing {
 /// The newest state as published: what endpoint lists are made from.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Published {
-    pub(crate) services: Arc<LocalServices>,
-    newest: Newest,
+    /// Whether the source has been read completely.
+    pub(crate) synced: bool,
+    /// Each service, with the sequence of its newest fact.
+    services: BTreeMap<ServiceId, (Arc<LocalService>, u64)>,
     /// The epoch in which it was said.
     epoch: u64,
 }
 
-/// The sequence of each service's newest fact.
-type Newest = Arc<BTreeMap<ServiceId, u64>>;
-
 impl Published {
+    pub(crate) fn service(&self, id: &ServiceId) -> Option<&Arc<LocalService>> {
+        self.services.get(id).map(|(service, _)| service)
+    }
+
     /// What the facts of `service` come to. Without any, the epoch alone tells how new that is.
     pub(crate) fn stamp(&self, service: &ServiceId) -> ServiceStamp {
-        let sequence = self.newest.get(service).copied().unwrap_or_default();
-        let listed = self.services.services.get(service).and_then(|service| service.of_first_port());
+        let sequence = self.services.get(service).map_or(0, |(_, sequence)| *sequence);
+        let listed = self.service(service).and_then(|service| service.of_first_port());
         let count = listed.into_iter().flat_map(|zones| zones.values()).map(|endpoints| endpoints.len() as u64).sum();
         ServiceStamp { version: Version { epoch: self.epoch, sequence }, count }
     }
+}
+
+/// The cluster's current state.
+pub(crate) struct State<'a> {
+    /// Everything that the other fields do not replace.
+    pub(crate) local: &'a Local,
+    pub(crate) services: &'a LocalServices,
+    /// The services that may have changed since the last [`Publisher::tell`].
+    pub(crate) changed: &'a Selection<ServiceId>,
+    /// The totals of all replicas' clients.
+    pub(crate) demand: &'a Arc<Demand>,
+    pub(crate) nacked: u32,
 }
 
 /// The publisher of one epoch.
@@ -54,8 +78,14 @@ impl Published {
 pub(crate) struct Publisher {
     publisher: proto::Publisher,
     sequence: u64,
-    /// The state that was told last.
-    last: Local,
+    /// The services, exports and demand as they were published. They stay while the source is not synced.
+    services: LocalServices,
+    exports: Arc<BTreeMap<ServiceId, Export>>,
+    demand: Demand,
+    /// The newest demand, once all of it has been published.
+    demand_done: Option<Arc<Demand>>,
+    /// When the current period of the limit on demand ends, and how many changes it has left.
+    demand_allowance: Option<(Instant, usize)>,
     /// What the cluster's replicas run.
     build: Option<proto::Build>,
     /// The last published description of the cluster itself.
@@ -66,7 +96,6 @@ pub(crate) struct Publisher {
     last_records: Topics,
     /// By which sequence each of its values was said.
     said: BTreeMap<Key, u64>,
-    newest: Newest,
     sum: Sum,
     /// The places that lost all of their ready endpoints, and since when they have some again.
     lost: BTreeMap<Key, Option<Instant>>,
@@ -78,13 +107,16 @@ impl Publisher {
         Self {
             publisher,
             sequence: 0,
-            last: Local::default(),
+            services: LocalServices::default(),
+            exports: Arc::default(),
+            demand: Demand::new(),
+            demand_done: None,
+            demand_allowance: None,
             build: None,
             about: None,
             records: Topics::default(),
             last_records: Topics::default(),
             said: BTreeMap::new(),
-            newest: Newest::default(),
             sum: Sum::default(),
             lost: BTreeMap::new(),
         }
@@ -105,33 +137,69 @@ impl Publisher {
         self.records = records;
     }
 
-    /// Whether there is something to say though nothing changed: a place has recovered.
+    /// Whether there is something to publish though nothing changed: a place has recovered, or demand has waited.
     pub(crate) fn is_due(&self, at: Instant) -> bool {
-        self.recovered(at).next().is_some()
+        self.recovered(at).next().is_some() || (self.services.synced && self.demand_done.is_none())
     }
 
-    /// Brings what was said up to `local`: hands each value to `set`, the inventory last. Nothing changed, nothing to set.
-    pub(crate) fn tell(&mut self, local: &Local, at: Instant, set: &mut dyn FnMut(Outgoing)) {
-        let before = std::mem::take(&mut self.last);
-        let mut now = local.clone();
-        if !local.services.synced {
-            // Not read completely: what was said of services stands.
-            now.services = before.services.clone();
-            now.exports = before.exports.clone();
-            now.demand = before.demand.clone();
-        }
+    /// Hands each value that has changed to `set`, the inventory last. Returns the services whose lists may differ.
+    pub(crate) fn tell(
+        &mut self,
+        state: &State<'_>,
+        at: Instant,
+        set: &mut dyn FnMut(Outgoing),
+    ) -> Selection<ServiceId> {
         let first = self.sequence;
-        let about = Some(about(&now, self.build.clone()));
+        let about = Some(about(state.local, state.nacked, self.build.clone()));
         if self.about != about {
             self.about.clone_from(&about);
             set(self.say(Key::About, about));
         }
-        // What shares its allocation with what it was is as it was.
-        let services = changes(&before.services.services, &now.services.services, Arc::ptr_eq).map(|change| change.key);
-        let exports = (!Arc::ptr_eq(&before.exports, &now.exports))
-            .then(|| changes(&before.exports, &now.exports, PartialEq::eq).map(|change| change.key));
-        for id in services.chain(exports.into_iter().flatten()).collect::<BTreeSet<_>>() {
-            let (said, sayable) = (facts(&before, id), facts(&now, id));
+        let synced = state.services.synced;
+        let newly_synced = synced && !self.services.synced;
+        let mut changed = if newly_synced { Selection::all() } else { state.changed.clone() };
+        if synced {
+            self.publish_services(state, &mut changed, at, set);
+        }
+        for (key, id) in self.recovered(at).collect::<Vec<_>>() {
+            self.lost.remove(&key);
+            if let Some(body) = facts(self.services.services.get(&id), &self.exports).remove(&key) {
+                set(self.say(key, Some(body)));
+                changed.insert(id);
+            }
+        }
+        if synced {
+            self.publish_demand(state.demand, newly_synced, at, set);
+        }
+        self.publish_records(set);
+        // One that says nothing else once it is synced is told apart by this from one that has read nothing yet.
+        if synced && (self.sequence > first || newly_synced) {
+            let value = self.value(self.sum.to_inventory());
+            set(Outgoing { key: Key::Inventory, value });
+        }
+        changed
+    }
+
+    /// Publishes the `changed` services, to which it adds those whose export differs.
+    fn publish_services(
+        &mut self,
+        state: &State<'_>,
+        changed: &mut Selection<ServiceId>,
+        at: Instant,
+        set: &mut dyn FnMut(Outgoing),
+    ) {
+        self.services.synced = true;
+        let mut before = BTreeMap::from_iter(catch_up(&mut self.services.services, &state.services.services, changed));
+        let exports = std::mem::replace(&mut self.exports, state.local.exports.clone());
+        if !Arc::ptr_eq(&exports, &self.exports) {
+            for id in differing(&exports, &self.exports, &Selection::all()) {
+                changed.insert(id.clone());
+                before.entry(id).or_insert_with_key(|id| self.services.services.get(id).cloned());
+            }
+        }
+        for (id, before) in before {
+            let (said, sayable) =
+                (facts(before.as_ref(), &exports), facts(self.services.services.get(&id), &self.exports));
             let ports = Key::Ports(id.clone());
             let lacks_ports = |facts: &BTreeMap<Key, Body>| !facts.is_empty() && !facts.contains_key(&ports);
             if lacks_ports(&sayable) && !lacks_ports(&said) {
@@ -143,7 +211,7 @@ impl Publisher {
             }
             for Change { key, before, now } in changes(&said, &sayable, PartialEq::eq) {
                 if let Some(Body::Ports(proto::Ports { export: None, .. })) = now
-                    && local.exports.contains_key(id)
+                    && self.exports.contains_key(&id)
                 {
                     tracing::warn!(
                         service = %id,
@@ -154,26 +222,32 @@ impl Publisher {
                 let body = self.aged(key, before, now, at);
                 set(self.say(key.clone(), body));
             }
-            self.note_newest(id);
         }
-        for (key, id) in self.recovered(at).collect::<Vec<_>>() {
-            self.lost.remove(&key);
-            if let Some(body) = facts(&now, &id).remove(&key) {
-                set(self.say(key, Some(body)));
-                self.note_newest(&id);
-            }
+    }
+
+    /// Publishes the largest changes that the limit allows. The `first` inventory of an epoch must cover all demand, because
+    /// it makes other clusters drop the rest.
+    fn publish_demand(&mut self, demand: &Arc<Demand>, first: bool, at: Instant, set: &mut dyn FnMut(Outgoing)) {
+        if self.demand_done.as_ref().is_some_and(|done| Arc::ptr_eq(done, demand)) {
+            return;
         }
-        for Change { key: (service, zone), now, .. } in changes(&before.demand, &now.demand, PartialEq::eq) {
-            let demand = now.map(|rate| Body::Demand(proto::Demand { requests_per_second: *rate }));
-            set(self.say(Key::Demand(service.clone(), zone.clone()), demand));
+        let mut changed = differing(&self.demand, demand, &Selection::all());
+        let current = self.demand_allowance.filter(|(ends, _)| at < *ends);
+        let (ends, left) = current.unwrap_or((at + DEMAND_PERIOD, DEMAND_LIMIT));
+        let fits = first || changed.len() <= left;
+        if !fits {
+            let size = |key: &_| (self.demand.get(key).unwrap_or(&0.0) - demand.get(key).unwrap_or(&0.0)).abs();
+            changed.sort_by(|a, b| size(b).total_cmp(&size(a)));
+            changed.truncate(left);
         }
-        self.publish_records(set);
-        // One that says nothing else once it is synced is told apart by this from one that has read nothing yet.
-        if local.services.synced && (self.sequence > first || !before.services.synced) {
-            let value = self.value(self.sum.to_inventory());
-            set(Outgoing { key: Key::Inventory, value });
+        self.demand_done = fits.then(|| demand.clone());
+        self.demand_allowance = Some((ends, left.saturating_sub(changed.len())));
+        for key in changed {
+            let rate = demand.get(&key).copied();
+            put(&mut self.demand, key.clone(), rate);
+            let body = rate.map(|requests_per_second| Body::Demand(proto::Demand { requests_per_second }));
+            set(self.say(Key::Demand(key.0, key.1), body));
         }
-        self.last = now;
     }
 
     fn publish_records(&mut self, set: &mut dyn FnMut(Outgoing)) {
@@ -189,17 +263,28 @@ impl Publisher {
         }
     }
 
-    /// What [`Publisher::tell`] sets, all at once.
-    #[cfg(test)]
-    pub(crate) fn update(&mut self, local: &Local) -> Vec<Outgoing> {
-        let mut outgoing = Vec::new();
-        self.tell(local, Instant::now(), &mut |value| outgoing.push(value));
-        outgoing
-    }
-
-    /// What was said of each service's endpoints.
-    pub(crate) fn published(&self, local: &Local) -> Published {
-        Published { services: local.services.clone(), newest: self.newest.clone(), epoch: self.publisher.epoch }
+    /// Updates the `changed` services of `published`, and returns those whose lists may differ.
+    pub(crate) fn refresh(
+        &self,
+        published: &mut Published,
+        services: &LocalServices,
+        mut changed: Selection<ServiceId>,
+    ) -> Selection<ServiceId> {
+        if (published.epoch, published.synced) != (self.publisher.epoch, services.synced) {
+            (published.epoch, published.synced, changed) = (self.publisher.epoch, services.synced, Selection::all());
+        }
+        let entry = |id: &ServiceId| {
+            let facts = self.said.range(Key::Fact(id.clone(), None)..);
+            let newest = facts.take_while(|(key, _)| service_of_fact(key) == Some(id)).map(|(_, sequence)| *sequence);
+            Some((services.services.get(id)?.clone(), newest.max().unwrap_or_default()))
+        };
+        match changed.keys() {
+            Some(ids) => ids.iter().for_each(|id| drop(put(&mut published.services, id.clone(), entry(id)))),
+            None => {
+                published.services = services.services.keys().filter_map(|id| Some((id.clone(), entry(id)?))).collect()
+            }
+        }
+        changed
     }
 
     /// What there is to say of a key now; of a place that recovers, for how long it has been back. That is not said again as
@@ -246,17 +331,6 @@ impl Publisher {
         Outgoing { key, value }
     }
 
-    fn note_newest(&mut self, service: &ServiceId) {
-        let facts = self.said.range(Key::Fact(service.clone(), None)..);
-        let facts = facts.take_while(|(key, _)| service_of_fact(key) == Some(service));
-        let newest = facts.map(|(_, sequence)| *sequence).max();
-        let all = Arc::make_mut(&mut self.newest);
-        match newest {
-            Some(newest) => all.insert(service.clone(), newest),
-            None => all.remove(service),
-        };
-    }
-
     fn value(&mut self, body: Body) -> proto::Value {
         self.sequence += 1;
         proto::Value {
@@ -269,7 +343,7 @@ impl Publisher {
     }
 }
 
-fn about(local: &Local, build: Option<proto::Build>) -> Body {
+fn about(local: &Local, nacked: u32, build: Option<proto::Build>) -> Body {
     let role = |role| match role {
         Role::Leader => proto::Role::Leader,
         Role::Voter => proto::Role::Voter,
@@ -281,7 +355,7 @@ fn about(local: &Local, build: Option<proto::Build>) -> Body {
         topology_hash: local.topology_hash,
         policy,
         failed: local.failed,
-        nacked: Some(local.nacked),
+        nacked: Some(nacked),
         build,
     })
 }
@@ -302,12 +376,13 @@ fn export(export: &Export) -> proto::Export {
 }
 
 /// What is to be said of a service, if there is one. Its facts count the endpoints of its first port.
-fn facts(local: &Local, id: &ServiceId) -> BTreeMap<Key, Body> {
+fn facts(service: Option<&Arc<LocalService>>, exports: &BTreeMap<ServiceId, Export>) -> BTreeMap<Key, Body> {
     let mut facts = BTreeMap::new();
-    let Some(service) = local.services.services.get(id) else { return facts };
+    let Some(service) = service else { return facts };
+    let id = &service.id;
     let ports = service.ports.iter();
     let ports = ports.map(|port| proto::Port { number: port.number.into(), name: port.name.clone() }).collect();
-    let mut ports = proto::Ports { ports, export: local.exports.get(id).map(export) };
+    let mut ports = proto::Ports { ports, export: exports.get(id).map(export) };
     // Clients need the ports; the export is for ServiceImports alone.
     if ports.encoded_len() > MAX_BODY_LEN {
         ports.export = None;
@@ -327,12 +402,32 @@ fn facts(local: &Local, id: &ServiceId) -> BTreeMap<Key, Body> {
     facts
 }
 
+/// Forms that take a whole snapshot.
+#[cfg(test)]
+impl Publisher {
+    fn tell_all(&mut self, local: &Local, at: Instant, set: &mut dyn FnMut(Outgoing)) {
+        let (changed, demand) = (&Selection::all(), &Arc::new(local.demand.clone()));
+        self.tell(&State { local, services: &local.services, changed, demand, nacked: local.nacked }, at, set);
+    }
+
+    pub(crate) fn update(&mut self, local: &Local) -> Vec<Outgoing> {
+        let mut outgoing = Vec::new();
+        self.tell_all(local, Instant::now(), &mut |value| outgoing.push(value));
+        outgoing
+    }
+
+    pub(crate) fn published(&self, local: &Local) -> Published {
+        let mut published = Published::default();
+        self.refresh(&mut published, &local.services, Selection::all());
+        published
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::num::NonZeroU32;
-    use std::time::Duration;
 
-    use portolan_topology::service::{Endpoint, Health, LocalService, Port};
+    use portolan_topology::service::{Endpoint, Health, Port};
 
     use super::*;
     use crate::gossip::facts::{Facts, Incoming};
@@ -413,7 +508,7 @@ mod tests {
         ] {
             let (at, mut ages) = (start + Duration::from_secs(seconds), Vec::new());
             assert_eq!(publisher.is_due(at), seconds == 120);
-            publisher.tell(&local(ready), at, &mut |outgoing| {
+            publisher.tell_all(&local(ready), at, &mut |outgoing| {
                 if let Some(Body::Counts(counts)) = outgoing.value.body {
                     ages.push(counts.recovering_millis);
                 }
@@ -452,5 +547,29 @@ mod tests {
             assert_eq!((there("small.media"), there("turn.media")), (true, ports < 1000));
             assert_eq!(seen.stamp(&turn), Some(publisher.published(&local).stamp(&turn)), "its lists are believed");
         }
+    }
+
+    #[test]
+    fn a_burst_of_demand_is_spread_out_with_the_largest_changes_first() {
+        let local = |factor: f64| {
+            let series = |n: u32| ((format!("s{n}.shop").parse().unwrap(), None), factor * f64::from(n));
+            let services = Arc::new(LocalServices { synced: true, ..LocalServices::default() });
+            Local { services, demand: (1..=250).map(series).collect(), ..Local::default() }
+        };
+        let (mut publisher, start) = (Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 }), Instant::now());
+        let mut publish = |factor, periods: u32| {
+            let (at, mut rates) = (start + DEMAND_PERIOD * periods, Vec::new());
+            publisher.tell_all(&local(factor), at, &mut |outgoing| {
+                if let Some(Body::Demand(demand)) = outgoing.value.body {
+                    rates.push(demand.requests_per_second / factor);
+                }
+            });
+            (rates.len(), rates.into_iter().fold(0.0, f64::max), publisher.is_due(at))
+        };
+        assert_eq!(publish(1.0, 0), (250, 250.0, false), "the first inventory covers everything");
+        assert_eq!(publish(2.0, 1), (100, 250.0, true));
+        assert_eq!(publish(2.0, 1), (0, 0.0, true));
+        assert_eq!(publish(2.0, 2), (100, 150.0, true));
+        assert_eq!(publish(2.0, 3), (50, 50.0, false));
     }
 }

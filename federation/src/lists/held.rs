@@ -105,11 +105,7 @@ impl HeldList {
         } else {
             merged(&self.list.endpoints, list.endpoints)
         };
-        for (zone, endpoints) in &endpoints {
-            for endpoint in endpoints {
-                self.leaving.retain(|(z, leaving), _| z != zone || leaving.address != endpoint.address);
-            }
-        }
+        self.leaving.retain(|(zone, leaving), _| !has(&endpoints, zone, leaving));
         let next = List { endpoints, ..list };
         if next != self.list {
             self.list = next;
@@ -157,20 +153,20 @@ impl HeldList {
 
     /// More than half removed at once: perhaps not what was meant.
     fn remember_bulk_removal(&mut self, next: &EndpointsByZone, now: Instant) {
-        let has = |zone: &Option<ZoneName>, endpoint: &Endpoint| {
-            next.get(zone).is_some_and(|endpoints| {
-                endpoints.binary_search_by_key(&endpoint.address, |endpoint| endpoint.address).is_ok()
-            })
-        };
         let all = || self.list.endpoints.iter().flat_map(|(zone, endpoints)| endpoints.iter().map(move |e| (zone, e)));
         let removed: Vec<_> = all()
-            .filter(|(zone, endpoint)| !has(zone, endpoint))
+            .filter(|(zone, endpoint)| !has(next, zone, endpoint))
             .map(|(zone, endpoint)| ((zone.clone(), endpoint.clone()), now + LAST_RESORT))
             .collect();
         if removed.len() * 2 > all().count() {
             self.leaving.extend(removed);
         }
     }
+}
+
+/// Whether `all` has the address of `endpoint` in `zone`.
+fn has(all: &EndpointsByZone, zone: &Option<ZoneName>, endpoint: &Endpoint) -> bool {
+    all.get(zone).is_some_and(|listed| listed.binary_search_by_key(&endpoint.address, |it| it.address).is_ok())
 }
 
 /// `before` with what `said` adds or changes.

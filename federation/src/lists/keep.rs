@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use envoy_types::pb::envoy::service::discovery::v3::Resource;
-use portolan_topology::names::{ClusterName, RegionName, ServicePort};
+use portolan_topology::changes::{Selection, differing, put};
+use portolan_topology::names::{ClusterName, RegionName, ServiceId, ServicePort};
 use portolan_topology::service::Health;
 use prost::Message;
 use rand::rngs::StdRng;
@@ -15,11 +16,11 @@ use tokio::time::Instant;
 
 use super::held::{Gossiped, HeldList};
 use super::resource::{self, List, Place};
-use super::subscribe::{ListEvent, Subscriptions};
+use super::subscribe::{ListEvent, Response, Subscriptions, Update};
 use crate::error::StartError;
 use crate::gossip::facts::Facts;
 use crate::gossip::key::Key;
-use crate::model::RemoteList;
+use crate::model::{RemoteList, Wanted};
 use crate::proto;
 use crate::proto::value::Body;
 use crate::store::{Record, Records};
@@ -35,13 +36,17 @@ pub(crate) type ListKey = (ClusterName, ServicePort);
 /// All lists of other clusters.
 pub(crate) struct Lists {
     held: BTreeMap<ListKey, Entry>,
-    wanted: BTreeSet<ServicePort>,
+    wanted: Wanted,
+    /// The region of every other cluster.
+    regions: BTreeMap<ClusterName, RegionName>,
     subscriptions: Subscriptions,
     /// Whether the other clusters are asked: they are by the node that publishes.
     asks: bool,
-    snapshot: BTreeMap<ListKey, Arc<RemoteList>>,
     unsaved: BTreeSet<ListKey>,
-    changed: bool,
+    /// The lists that have changed since they were handed out.
+    changed: BTreeSet<ListKey>,
+    /// [`Lists::tick`] has nothing to do before this time.
+    due: Option<Instant>,
 }
 
 struct Entry {
@@ -54,17 +59,28 @@ struct Entry {
     from_disk: bool,
 }
 
+impl Entry {
+    /// When a last resort ends, or the list is dropped.
+    fn due(&self) -> Option<Instant> {
+        self.list.next().into_iter().chain(self.unwanted.map(|since| since + UNWANTED)).min()
+    }
+}
+
+/// The facts of every other cluster.
+type AllFacts = BTreeMap<ClusterName, Facts>;
+
 impl Lists {
     /// Reads the records. What was held is seen at once.
     pub(crate) fn load(records: &Records, subscriptions: Subscriptions, now: Instant) -> Result<Self, StartError> {
         let mut lists = Self {
             held: BTreeMap::new(),
-            wanted: BTreeSet::new(),
+            wanted: Wanted::new(),
+            regions: BTreeMap::new(),
             subscriptions,
             asks: false,
-            snapshot: BTreeMap::new(),
             unsaved: BTreeSet::new(),
-            changed: true,
+            changed: BTreeSet::new(),
+            due: None,
         };
         for (record, bytes) in records.all(RECORDS)? {
             let cluster = record.strip_prefix(RECORDS).and_then(|rest| ClusterName::new(rest.split_once('/')?.0).ok());
@@ -82,30 +98,42 @@ impl Lists {
     }
 
     /// Wants these and no others.
-    pub(crate) fn want(&mut self, wanted: BTreeSet<ServicePort>, now: Instant) {
-        for ((_, port), entry) in &mut self.held {
-            entry.unwanted = if wanted.contains(port) { None } else { entry.unwanted.or(Some(now)) };
+    pub(crate) fn want(&mut self, wanted: Wanted, facts: &AllFacts, now: Instant) {
+        let changed = differing(&std::mem::replace(&mut self.wanted, wanted), &self.wanted, &Selection::all());
+        for cluster in self.regions.keys().cloned().collect::<Vec<_>>() {
+            self.review(&cluster, changed.clone(), facts.get(&cluster), now);
         }
-        self.wanted = wanted;
     }
 
     /// From now on the other clusters are asked, or not.
-    pub(crate) fn ask(&mut self, asks: bool) {
+    pub(crate) fn ask(&mut self, asks: bool, facts: &AllFacts, now: Instant) {
         self.asks = asks;
+        for cluster in self.regions.keys().cloned().collect::<Vec<_>>() {
+            self.facts_changed(&cluster, facts.get(&cluster), &Selection::all(), now);
+        }
     }
 
-    /// What was said of these lists last, everywhere.
-    pub(crate) fn said(&self, lists: &BTreeSet<ServicePort>) -> Vec<ListEvent> {
-        let said = |((cluster, port), entry): (&ListKey, &Entry)| {
-            let list = entry.list.said().map(|list| (list.clone(), entry.version.clone()));
-            ListEvent { cluster: cluster.clone(), port: port.clone(), list }
-        };
-        self.held.iter().filter(|((_, port), _)| lists.contains(port)).map(said).collect()
+    /// What was said last of the selected lists.
+    pub(crate) fn said(&self, lists: &Wanted) -> Vec<ListEvent> {
+        let mut said = Vec::new();
+        for (port, regions) in lists {
+            for (cluster, _) in self.regions.iter().filter(|(_, region)| regions.contains(region)) {
+                said.extend(self.held.get(&(cluster.clone(), port.clone())).map(|entry| {
+                    let list = entry.list.said().map(|list| (list.clone(), entry.version.clone()));
+                    ListEvent { cluster: cluster.clone(), port: port.clone(), list }
+                }));
+            }
+        }
+        said
     }
 
-    /// The ports whose lists are held.
-    pub(crate) fn ports(&self) -> impl Iterator<Item = &ServicePort> {
-        self.held.keys().map(|(_, port)| port)
+    /// Adds the lists that are held to `wanted`.
+    pub(crate) fn add_held(&self, wanted: &mut Wanted) {
+        for (cluster, port) in self.held.keys() {
+            if let Some(region) = self.regions.get(cluster) {
+                wanted.entry(port.clone()).or_default().insert(region.clone());
+            }
+        }
     }
 
     /// The cluster of each list that was read from disk and has not been received since.
@@ -113,31 +141,61 @@ impl Lists {
         self.held.iter().filter(|(_, entry)| entry.from_disk).map(|((cluster, _), _)| cluster)
     }
 
-    /// Asks `cluster` for what is wanted and stands in its facts, and for what is held, wanted or not: the next client must not
-    /// get an old list.
-    pub(crate) fn subscribe(&mut self, cluster: &ClusterName, facts: Option<&Facts>) {
-        let held = &self.held;
-        let there = self.wanted.iter().filter(|port| facts.is_some_and(|facts| has_port(facts, port)));
-        let known = held.keys().filter(|(of, _)| of == cluster).map(|(_, port)| port);
-        let names = there.chain(known).filter(|_| self.asks).map(ToString::to_string).collect();
-        self.subscriptions.want(cluster, names, || {
-            let of_cluster = held.iter().filter(|((of, _), entry)| of == cluster && !entry.version.is_empty());
-            of_cluster.map(|((_, port), entry)| (port.to_string(), entry.version.clone())).collect()
+    fn is_wanted(&self, cluster: &ClusterName, port: &ServicePort) -> bool {
+        self.wanted.get(port).zip(self.regions.get(cluster)).is_some_and(|(regions, region)| regions.contains(region))
+    }
+
+    /// Decides whether `cluster` is asked for each of `ports`. It is for what is wanted and stands in its facts, and for what
+    /// is held, wanted or not: the next client must not get an old list.
+    fn review(&mut self, cluster: &ClusterName, ports: Vec<ServicePort>, facts: Option<&Facts>, now: Instant) {
+        let mut lists = Vec::new();
+        for port in ports {
+            let (wanted, key) = (self.is_wanted(cluster, &port), (cluster.clone(), port));
+            let mut asked = wanted && facts.is_some_and(|facts| has_port(facts, &key.1));
+            if let Some(entry) = self.held.get_mut(&key) {
+                entry.unwanted = if wanted { None } else { entry.unwanted.or(Some(now)) };
+                self.due = self.due.into_iter().chain(entry.due()).min();
+                asked = true;
+            }
+            lists.push((key.1, asked && self.asks));
+        }
+        self.subscriptions.update(cluster, lists, |port| {
+            Some(self.held.get(&(cluster.clone(), port.clone()))?.version.clone()).filter(|version| !version.is_empty())
         });
     }
 
-    /// Forgets the clusters of which `known` is false. Their records stay: a topology may be put right.
-    pub(crate) fn retain(&mut self, known: impl Fn(&ClusterName) -> bool) {
-        self.held.retain(|(cluster, _), _| known(cluster));
-        self.snapshot.retain(|(cluster, _), _| known(cluster));
-        self.subscriptions.retain(known);
-        self.changed = true;
+    /// Takes the other clusters and their regions, and forgets the rest. Their records stay: a topology may be put right.
+    pub(crate) fn follow(&mut self, regions: BTreeMap<ClusterName, RegionName>) {
+        let gone = self.held.extract_if(.., |(cluster, _), _| !regions.contains_key(cluster));
+        self.changed.extend(gone.map(|(key, _)| key));
+        self.subscriptions.retain(|cluster| regions.contains_key(cluster));
+        self.regions = regions;
+    }
+
+    /// The whole lists that a response amounts to. One whose patch does not apply is asked for again.
+    pub(crate) fn resolve(&self, Response { cluster, updates }: Response) -> Vec<ListEvent> {
+        let resolve = |(port, update): (ServicePort, Update)| {
+            let list = match update {
+                Update::Whole(list, version) => Some((list, version)),
+                Update::Patch(patch, version) => {
+                    let base = self.held.get(&(cluster.clone(), port.clone())).and_then(|entry| entry.list.said());
+                    let Some(list) = base.and_then(|base| patch.apply(&base.endpoints, &version)) else {
+                        self.subscriptions.renew(&cluster, port);
+                        return None;
+                    };
+                    Some((list, version))
+                }
+                Update::Removed => None,
+            };
+            Some(ListEvent { cluster: cluster.clone(), port, list })
+        };
+        updates.into_iter().filter_map(resolve).collect()
     }
 
     /// A cluster said something of a list.
     pub(crate) fn receive(&mut self, event: ListEvent, facts: Option<&Facts>, now: Instant) {
         let ListEvent { cluster, port, list } = event;
-        let wanted = self.wanted.contains(&port);
+        let wanted = self.is_wanted(&cluster, &port);
         let gossiped = gossiped(facts, &port);
         let key = (cluster, port);
         let mut entry = self.held.remove(&key).unwrap_or_else(|| Entry {
@@ -161,53 +219,80 @@ impl Lists {
         self.put(&key, entry);
     }
 
-    /// The facts of `cluster` changed: what was not believed may be now.
-    pub(crate) fn facts_changed(&mut self, cluster: &ClusterName, facts: Option<&Facts>, now: Instant) {
-        let keys: Vec<_> = self.held.keys().filter(|(of, _)| of == cluster).cloned().collect();
-        for key in keys {
-            self.judge(&key, facts, now);
-        }
-    }
-
-    /// What only the time changes: last resorts that end, and lists that nobody wanted for long. Says whether there were any of
-    /// those: they need not be asked for any more.
-    pub(crate) fn tick(&mut self, clusters: &BTreeMap<ClusterName, Facts>, now: Instant) -> bool {
-        let due = self.held.iter().filter(|(_, entry)| entry.list.next().is_some_and(|at| at <= now));
-        for key in due.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            self.judge(&key, clusters.get(&key.0), now);
-        }
-        let old = |entry: &Entry| entry.unwanted.is_some_and(|since| now.duration_since(since) >= UNWANTED);
-        let old: Vec<_> = self.held.iter().filter(|(_, entry)| old(entry)).map(|(key, _)| key.clone()).collect();
-        for key in &old {
-            self.held.remove(key);
-            self.snapshot.remove(key);
-            self.unsaved.insert(key.clone());
-            self.changed = true;
-        }
-        !old.is_empty()
-    }
-
-    /// Whether the snapshot changed since it was handed out last.
-    pub(crate) fn has_changed(&self) -> bool {
-        self.changed
-    }
-
-    /// What the rest of the control plane sees, to be handed out.
-    pub(crate) fn hand_out(&mut self) -> BTreeMap<ListKey, Arc<RemoteList>> {
-        self.changed = false;
-        self.snapshot.clone()
-    }
-
-    /// The records that are out of date, as they are to be written. `region` is where a cluster is.
-    pub(crate) fn unsaved(
+    /// The facts of these `services` of `cluster` changed: a list may be believed now, or be there to ask for.
+    pub(crate) fn facts_changed(
         &mut self,
-        region: impl Fn(&ClusterName) -> Option<RegionName>,
-    ) -> (BTreeSet<ListKey>, Vec<Record>) {
+        cluster: &ClusterName,
+        facts: Option<&Facts>,
+        services: &Selection<ServiceId>,
+        now: Instant,
+    ) {
+        let mut ports = BTreeSet::new();
+        match services.keys() {
+            Some(services) => {
+                for service in services {
+                    let [first, last] = [u16::MIN, u16::MAX].map(|port| ServicePort { service: service.clone(), port });
+                    ports.extend(self.wanted.range(&first..=&last).map(|(port, _)| port.clone()));
+                    let held = self.held.range((cluster.clone(), first)..=(cluster.clone(), last));
+                    ports.extend(held.map(|((_, port), _)| port.clone()));
+                }
+            }
+            None => {
+                let held = self.held.keys().filter(|(of, _)| of == cluster).map(|(_, port)| port);
+                ports.extend(held.chain(self.wanted.keys()).cloned().chain(self.subscriptions.of(cluster)));
+            }
+        }
+        ports.iter().for_each(|port| self.judge(&(cluster.clone(), port.clone()), facts, now));
+        self.review(cluster, ports.into_iter().collect(), facts, now);
+    }
+
+    /// What only the time changes: last resorts that end, and lists that nobody wanted for long. Says whether any list was
+    /// dropped.
+    pub(crate) fn tick(&mut self, clusters: &AllFacts, now: Instant) -> bool {
+        if self.due.is_none_or(|due| now < due) {
+            return false;
+        }
+        let before = self.held.len();
+        let due = self.held.iter().filter(|(_, entry)| entry.due().is_some_and(|at| at <= now));
+        for (key, unwanted) in due.map(|(key, entry)| (key.clone(), entry.unwanted)).collect::<Vec<_>>() {
+            if unwanted.is_some_and(|since| now >= since + UNWANTED) {
+                self.held.remove(&key);
+                self.unsaved.insert(key.clone());
+                self.changed.insert(key.clone());
+            } else {
+                self.judge(&key, clusters.get(&key.0), now);
+            }
+            self.review(&key.0, vec![key.1], clusters.get(&key.0), now);
+        }
+        self.due = self.held.values().filter_map(Entry::due).min();
+        self.held.len() < before
+    }
+
+    /// Whether a list has changed since the last [`Lists::hand_out`].
+    pub(crate) fn has_changed(&self) -> bool {
+        !self.changed.is_empty()
+    }
+
+    /// Updates `snapshot`, which the rest of the control plane sees, and returns the lists that differ.
+    pub(crate) fn hand_out(&mut self, snapshot: &mut BTreeMap<ListKey, Arc<RemoteList>>) -> Vec<ListKey> {
+        let differs = |key: &ListKey| {
+            let list = self.held.get(key).map(|entry| Arc::new(entry.list.snapshot()));
+            let differs = snapshot.get(key) != list.as_ref();
+            if differs {
+                put(snapshot, key.clone(), list);
+            }
+            differs
+        };
+        std::mem::take(&mut self.changed).into_iter().filter(differs).collect()
+    }
+
+    /// The records that are out of date, as they are to be written.
+    pub(crate) fn unsaved(&mut self) -> (BTreeSet<ListKey>, Vec<Record>) {
         let unsaved = std::mem::take(&mut self.unsaved);
         let record = |(cluster, port): &ListKey| format!("{RECORDS}{cluster}/{}-{}", port.service, port.port);
         let bytes = |key: &ListKey| {
             let entry = self.held.get(key)?;
-            let place = Place { region: region(&key.0), cluster: key.0.clone() };
+            let place = Place { region: self.regions.get(&key.0).cloned(), cluster: key.0.clone() };
             let mut resource = resource::encode(&key.1, entry.list.list(), &place);
             // Only what is exactly as said need not be said again.
             resource.version = if entry.list.is_as_said() { entry.version.clone() } else { String::new() };
@@ -246,12 +331,10 @@ impl Lists {
     }
 
     fn put(&mut self, key: &ListKey, entry: Entry) {
-        self.changed = true;
+        self.changed.insert(key.clone());
         self.unsaved.insert(key.clone());
-        if entry.list.is_gone() {
-            self.snapshot.remove(key);
-        } else {
-            self.snapshot.insert(key.clone(), Arc::new(entry.list.snapshot()));
+        if !entry.list.is_gone() {
+            self.due = self.due.into_iter().chain(entry.due()).min();
             self.held.insert(key.clone(), entry);
         }
     }

@@ -1,10 +1,11 @@
 //! Endpoint lists of other clusters, fetched with delta EDS between control planes, and only for services that a local client
 //! requests.
 //!
-//! [`resource`] and [`held`] are pure. [`serve`] is the server, [`subscribe`] the client, and [`keep`] the cache.
+//! [`resource`], [`patch`] and [`held`] are pure. [`serve`] is the server, [`subscribe`] the client, and [`keep`] the cache.
 
 mod held;
 pub(crate) mod keep;
+mod patch;
 pub(crate) mod resource;
 pub(crate) mod serve;
 pub(crate) mod subscribe;

@@ -25,7 +25,7 @@ use crate::gossip::value::{ServiceStamp, Version};
 /// The one type that control planes ask each other for.
 pub(crate) const TYPE_URL: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment";
 /// Our part of a resource's metadata.
-const METADATA: &str = "portolan.dev";
+pub(super) const METADATA: &str = "portolan.dev";
 
 /// Where an endpoint's metadata says its shard, as it does to clients.
 const SHARD: (&str, &str) = ("envoy.lb", "shard");
@@ -63,8 +63,34 @@ pub(crate) struct Place {
     pub(crate) cluster: ClusterName,
 }
 
-/// A list as a resource. Its version is a hash of its content, what the publisher knew included: a receiver must hear of
-/// a new stamp as well.
+impl List {
+    /// A hash of the content, including the stamp: a receiver must hear of a new one as well.
+    pub(crate) fn version(&self) -> String {
+        let mut hash = Xxh3Default::new();
+        let ServiceStamp { version: Version { epoch, sequence }, count } = self.stamp;
+        for number in [epoch, sequence, count, u64::from(self.synced)] {
+            hash.update(&number.to_le_bytes());
+        }
+        for (zone, endpoints) in &self.endpoints {
+            hash.update(zone.as_ref().map_or("", ZoneName::as_str).as_bytes());
+            hash.update(&[0]);
+            hash.update(&(endpoints.len() as u64).to_le_bytes());
+            for Endpoint { address, weight, health, shard } in endpoints {
+                match address.ip() {
+                    IpAddr::V4(ip) => hash.update(&ip.to_ipv6_mapped().octets()),
+                    IpAddr::V6(ip) => hash.update(&ip.octets()),
+                }
+                hash.update(&address.port().to_le_bytes());
+                hash.update(&weight.get().to_le_bytes());
+                hash.update(shard.as_deref().unwrap_or_default().as_bytes());
+                hash.update(&[0, *health as u8]);
+            }
+        }
+        format!("{:016x}", hash.digest())
+    }
+}
+
+/// A list as a resource.
 pub(crate) fn encode(name: &ServicePort, list: &List, place: &Place) -> Resource {
     let assignment = ClusterLoadAssignment {
         cluster_name: name.to_string(),
@@ -72,12 +98,7 @@ pub(crate) fn encode(name: &ServicePort, list: &List, place: &Place) -> Resource
         ..ClusterLoadAssignment::default()
     };
     let body = assignment.encode_to_vec();
-    let mut hash = Xxh3Default::new();
-    hash.update(&body);
     let ServiceStamp { version: Version { epoch, sequence }, count } = list.stamp;
-    for number in [epoch, sequence, count, u64::from(list.synced)] {
-        hash.update(&number.to_le_bytes());
-    }
     // Numbers are text: a Struct's are doubles, and an epoch may be larger than they hold.
     let text = |number: u64| Kind::StringValue(number.to_string());
     let fields = [
@@ -90,7 +111,7 @@ pub(crate) fn encode(name: &ServicePort, list: &List, place: &Place) -> Resource
     let metadata = Struct { fields: fields.into() };
     Resource {
         name: name.to_string(),
-        version: format!("{:016x}", hash.digest()),
+        version: list.version(),
         resource: Some(Any { type_url: TYPE_URL.to_owned(), value: body }),
         metadata: Some(Metadata { filter_metadata: [(METADATA.to_owned(), metadata)].into(), ..Metadata::default() }),
         ..Resource::default()
@@ -216,16 +237,16 @@ fn endpoint(endpoint: LbEndpoint) -> Result<Endpoint, ListError> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use proptest::prelude::*;
 
     use super::*;
 
-    fn place() -> Place {
+    pub(in crate::lists) fn place() -> Place {
         Place { region: RegionName::new("us").ok(), cluster: ClusterName::new("a").unwrap() }
     }
 
-    fn lists() -> impl Strategy<Value = List> {
+    pub(in crate::lists) fn lists() -> impl Strategy<Value = List> {
         let health = prop_oneof![Just(Health::Ready), Just(Health::NotReady), Just(Health::Draining)];
         let shard = prop::option::of("[a-z]{1,3}".prop_map(|name| Shard::from(name.as_str())));
         let endpoint = (any::<u16>(), 1u32.., health, shard).prop_map(|(port, weight, health, shard)| Endpoint {

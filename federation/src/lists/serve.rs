@@ -1,28 +1,31 @@
 //! The answering end: this cluster's endpoint lists for other control planes, by delta EDS. Each stream always gets the
 //! newest state; a slow one skips what lies between.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
 
 use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_server::AggregatedDiscoveryService;
 use envoy_types::pb::envoy::service::discovery::v3::{
-    DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse, Resource,
+    DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse,
 };
-use portolan_topology::names::ServicePort;
+use portolan_topology::changes::Selection;
+use portolan_topology::names::{ServiceId, ServicePort};
+use portolan_topology::service::LocalService;
 use prost::Message;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::patch::{self, Patch};
 use super::resource::{self, List, Place, TYPE_URL};
 use crate::gossip::publish::Published;
 use crate::peers::budget::{Budget, Charge};
 use crate::peers::{Shared, identity};
-use crate::proto;
+use crate::{proto, tracked};
 
 /// A response is sent once it has this many bytes of resources; a single larger resource goes alone.
-const RESPONSE: usize = 1 << 20;
+const RESPONSE: usize = 256 << 10;
 
 /// The memory of a subscription, besides its name and version.
 const SUBSCRIPTION: usize = 128;
@@ -30,12 +33,12 @@ const SUBSCRIPTION: usize = 128;
 /// Serves delta EDS to peers.
 pub(crate) struct ListService {
     shared: Arc<Shared>,
-    published: watch::Receiver<Arc<Published>>,
+    published: tracked::Receiver<Published, ServiceId>,
     place: Arc<Place>,
 }
 
 impl ListService {
-    pub(crate) fn new(shared: Arc<Shared>, published: watch::Receiver<Arc<Published>>, place: Place) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, published: tracked::Receiver<Published, ServiceId>, place: Place) -> Self {
         Self { shared, published, place: Arc::new(place) }
     }
 }
@@ -68,6 +71,9 @@ impl AggregatedDiscoveryService for ListService {
             published: self.published.clone(),
             place: self.place.clone(),
             asked: BTreeMap::new(),
+            due: BTreeSet::new(),
+            patches: false,
+            size: 0,
             charge: shared.charge(&peer, Budget::Bytes, 0)?,
             nonce: 0,
         };
@@ -76,6 +82,7 @@ impl AggregatedDiscoveryService for ListService {
                 // The first request says who asks; the stream is refused with it, not before.
                 let Some(first) = requests.message().await? else { return Ok(()) };
                 let node = first.node.clone().unwrap_or_default();
+                stream.patches = node.client_features.iter().any(|feature| feature == patch::FEATURE);
                 shared.admit(&peer, Some(&proto::Sender { cluster: node.cluster, node: node.id }))?;
                 stream.run(first, requests, &answers).await
             };
@@ -94,22 +101,36 @@ impl AggregatedDiscoveryService for ListService {
     }
 }
 
+/// A subscribed name, after its service if it names one.
+type Name = (Option<ServiceId>, String);
+
+fn keyed(name: String) -> Name {
+    (name.parse::<ServicePort>().ok().map(|port| port.service), name)
+}
+
 /// One peer's stream.
 struct ListStream {
-    published: watch::Receiver<Arc<Published>>,
+    published: tracked::Receiver<Published, ServiceId>,
     place: Arc<Place>,
     /// What is subscribed, and what was sent for it.
-    asked: BTreeMap<String, Sent>,
-    /// For the memory of `asked`.
+    asked: BTreeMap<Name, Sent>,
+    /// The names that may need a response.
+    due: BTreeSet<Name>,
+    /// Whether the peer reads patches.
+    patches: bool,
+    /// The memory of `asked`, and its charge.
+    size: usize,
     charge: Charge,
     nonce: u64,
 }
 
 /// What was sent for a name last.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Default)]
 enum Sent {
+    #[default]
     Nothing,
-    Version(String),
+    /// A version, and the service that it was made from if this stream sent it.
+    Version(String, Option<Arc<LocalService>>),
     Absence,
 }
 
@@ -121,26 +142,40 @@ impl ListStream {
         answers: &mpsc::Sender<Result<DeltaDiscoveryResponse, Status>>,
     ) -> Result<(), Status> {
         self.take(first)?;
+        // Responses go through the names in a circle, so that one which changes often cannot keep others waiting.
+        let mut position = Name::default();
         loop {
-            let published = self.published.borrow_and_update().clone();
-            for response in self.responses(&published) {
-                if answers.send(Ok(response)).await.is_err() {
-                    return Ok(());
-                }
-            }
             tokio::select! {
                 request = requests.message() => match request? {
                     Some(request) => self.take(request)?,
                     None => return Ok(()),
                 },
-                changed = self.published.changed() => if changed.is_err() {
-                    return Err(Status::unavailable("shutting down"));
-                },
+                open = self.published.changed() => {
+                    if !open {
+                        return Err(Status::unavailable("shutting down"));
+                    }
+                    let changed = self.published.read(|_, changed| changed);
+                    self.mark(&changed);
+                }
+                permit = answers.reserve(), if !self.due.is_empty() => {
+                    let Ok(permit) = permit else { return Ok(()) };
+                    if let Some(response) = self.response(&mut position) {
+                        permit.send(Ok(response));
+                    }
+                }
             }
         }
     }
 
-    fn take(&mut self, request: DeltaDiscoveryRequest) -> Result<(), Status> {
+    fn mark(&mut self, changed: &Selection<ServiceId>) {
+        let Some(services) = changed.keys() else { return self.due.extend(self.asked.keys().cloned()) };
+        for service in services {
+            let names = self.asked.range((Some(service.clone()), String::new())..).map(|(name, _)| name);
+            self.due.extend(names.take_while(|(of, _)| of.as_ref() == Some(service)).cloned());
+        }
+    }
+
+    fn take(&mut self, mut request: DeltaDiscoveryRequest) -> Result<(), Status> {
         if request.type_url != TYPE_URL {
             return Err(Status::unimplemented(format!("the peer port serves only {TYPE_URL}")));
         }
@@ -148,82 +183,74 @@ impl ListStream {
             tracing::warn!(error = error.message, "a peer NACKed an endpoint list");
         }
         for name in request.resource_names_subscribe {
-            let sent = request.initial_resource_versions.get(&name).map_or(Sent::Nothing, |v| Sent::Version(v.clone()));
+            // A longer version is not one of ours.
+            let held = request.initial_resource_versions.remove(&name).filter(|version| version.len() <= 16);
+            let (size, name) = (SUBSCRIPTION + name.len(), keyed(name));
+            self.due.insert(name.clone());
             // Asking again means: send it again.
-            self.asked.insert(name, sent);
-        }
-        for name in request.resource_names_unsubscribe {
-            self.asked.remove(&name);
-        }
-        let size = |(name, sent): (&String, &Sent)| match sent {
-            Sent::Version(version) => SUBSCRIPTION + name.len() + version.len(),
-            Sent::Nothing | Sent::Absence => SUBSCRIPTION + name.len(),
-        };
-        self.charge.set(self.asked.iter().map(size).sum())
-    }
-
-    /// What changed since it was sent.
-    fn responses(&mut self, published: &Published) -> Vec<DeltaDiscoveryResponse> {
-        let mut responses = Vec::new();
-        let (mut resources, mut removed, mut bytes) = (Vec::new(), Vec::new(), 0);
-        for (name, sent) in &mut self.asked {
-            match answer(name, published, &self.place) {
-                Answer::NotYet => {}
-                Answer::Absent if *sent == Sent::Absence => {}
-                Answer::Absent => {
-                    *sent = Sent::Absence;
-                    removed.push(name.clone());
-                }
-                Answer::Is(resource) => {
-                    let now = Sent::Version(resource.version.clone());
-                    if *sent == now {
-                        continue;
-                    }
-                    *sent = now;
-                    bytes += resource.encoded_len();
-                    resources.push(*resource);
-                    if bytes >= RESPONSE {
-                        responses.push(response(&mut self.nonce, std::mem::take(&mut resources), Vec::new()));
-                        bytes = 0;
-                    }
-                }
+            if self.asked.insert(name, held.map_or(Sent::Nothing, |version| Sent::Version(version, None))).is_none() {
+                self.size += size;
             }
         }
-        if !resources.is_empty() || !removed.is_empty() {
-            responses.push(response(&mut self.nonce, resources, removed));
+        for name in request.resource_names_unsubscribe.into_iter().map(keyed) {
+            self.due.remove(&name);
+            self.size -= self.asked.remove(&name).map_or(0, |_| SUBSCRIPTION + name.1.len());
         }
-        responses
+        self.charge.set(self.size)
     }
-}
 
-enum Answer {
-    /// The source has not been read completely, so that absence means nothing.
-    NotYet,
-    Absent,
-    Is(Box<Resource>),
-}
-
-fn answer(name: &str, published: &Published, place: &Place) -> Answer {
-    let parsed: Option<ServicePort> = name.parse().ok();
-    let found = parsed.and_then(|port| {
-        let endpoints = published.services.services.get(&port.service)?.endpoints.get(&port.port)?;
-        Some((port, endpoints))
-    });
-    let Some((port, endpoints)) = found else {
-        return if published.services.synced { Answer::Absent } else { Answer::NotYet };
-    };
-    let list =
-        List { synced: published.services.synced, stamp: published.stamp(&port.service), endpoints: endpoints.clone() };
-    Answer::Is(Box::new(resource::encode(&port, &list, place)))
-}
-
-fn response(nonce: &mut u64, resources: Vec<Resource>, removed_resources: Vec<String>) -> DeltaDiscoveryResponse {
-    *nonce += 1;
-    DeltaDiscoveryResponse {
-        type_url: TYPE_URL.to_owned(),
-        resources,
-        removed_resources,
-        nonce: nonce.to_string(),
-        ..DeltaDiscoveryResponse::default()
+    /// The next response, for the due names from `position` on.
+    fn response(&mut self, position: &mut Name) -> Option<DeltaDiscoveryResponse> {
+        let (mut resources, mut removed_resources, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let published = self.published.snapshots();
+        while bytes < RESPONSE
+            && let Some(name) = self.due.range(&*position..).next().or(self.due.first()).cloned()
+        {
+            self.due.remove(&name);
+            let Some(sent) = self.asked.get_mut(&name) else { continue };
+            let (synced, found) = {
+                let published = published.borrow();
+                let found = name.0.as_ref().and_then(|id| Some((published.service(id)?.clone(), published.stamp(id))));
+                (published.synced, found)
+            };
+            let found = found.zip(name.1.parse::<ServicePort>().ok()).and_then(|((service, stamp), port)| {
+                Some((List { synced, stamp, endpoints: service.endpoints.get(&port.port)?.clone() }, service, port))
+            });
+            match found {
+                Some((list, service, port)) => {
+                    let version = list.version();
+                    let base = match std::mem::replace(sent, Sent::Version(version.clone(), Some(service))) {
+                        Sent::Version(before, _) if before == version => continue,
+                        Sent::Version(_, base) => base.filter(|_| self.patches),
+                        Sent::Nothing | Sent::Absence => None,
+                    };
+                    let resource = match base.and_then(|base| Patch::between(base.endpoints.get(&port.port)?, &list)) {
+                        Some(patch) => patch.encode(&port, version, &self.place),
+                        None => resource::encode(&port, &list, &self.place),
+                    };
+                    bytes += resource.encoded_len();
+                    resources.push(resource);
+                }
+                // Before the source has been read completely, absence means nothing.
+                None if !synced || matches!(sent, Sent::Absence) => {}
+                None => {
+                    *sent = Sent::Absence;
+                    bytes += name.1.len();
+                    removed_resources.push(name.1.clone());
+                }
+            }
+            *position = name;
+        }
+        (bytes > 0).then(|| {
+            self.nonce += 1;
+            let (type_url, nonce) = (TYPE_URL.to_owned(), self.nonce.to_string());
+            DeltaDiscoveryResponse {
+                type_url,
+                resources,
+                removed_resources,
+                nonce,
+                ..DeltaDiscoveryResponse::default()
+            }
+        })
     }
 }

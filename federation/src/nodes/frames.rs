@@ -1,10 +1,10 @@
 //! What a publisher tells the nodes that follow it and what they tell it, between our types and the wire's. Pure.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use envoy_types::pb::envoy::service::discovery::v3::Resource;
+use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, ServicePort};
 use portolan_topology::view::Liveness;
 use prost::Message;
@@ -17,13 +17,14 @@ use crate::gossip::value;
 use crate::lists::resource::{self, Place};
 use crate::lists::subscribe::ListEvent;
 use crate::liveness::StateOf;
+use crate::model::Wanted;
 use crate::proto;
 use crate::proto::follow_response::Frame;
 
 /// What the clients of a node need of their cluster's publisher, and what that is to add up.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Needs {
-    pub(crate) lists: BTreeSet<ServicePort>,
+    pub(crate) lists: Wanted,
     pub(crate) clients: OfClients,
     /// What the node runs.
     pub(crate) build: Build,
@@ -52,8 +53,13 @@ fn unreadable(what: &'static str) -> impl FnOnce(String) -> FrameError {
 
 impl Needs {
     pub(crate) fn to_proto(&self) -> proto::Needs {
+        let limited = self.lists.iter().filter_map(|(port, regions)| {
+            let regions = regions.keys()?.iter().map(ToString::to_string).collect();
+            Some(proto::ListRegions { list: port.to_string(), regions })
+        });
         proto::Needs {
-            lists: self.lists.iter().map(ToString::to_string).collect(),
+            lists: self.lists.keys().map(ToString::to_string).collect(),
+            limited: limited.collect(),
             demand: demand_to_proto(&self.clients.demand),
             nacked: self.clients.nacked,
             build: Some(self.build.to_proto()),
@@ -62,8 +68,14 @@ impl Needs {
 
     /// What cannot be read is left out: a newer node may need more.
     pub(crate) fn of_proto(needs: proto::Needs) -> Self {
+        let mut lists: Wanted =
+            needs.lists.iter().filter_map(|name| Some((name.parse().ok()?, Selection::all()))).collect();
+        for proto::ListRegions { list, regions } in needs.limited {
+            let regions = regions.iter().filter_map(|region| region.parse().ok()).collect();
+            lists.extend(list.parse().ok().map(|port| (port, regions)));
+        }
         Self {
-            lists: needs.lists.iter().filter_map(|name| name.parse().ok()).collect(),
+            lists,
             clients: OfClients { demand: demand_of_proto(needs.demand), nacked: needs.nacked },
             build: Build::from_proto(needs.build),
         }
@@ -227,8 +239,9 @@ mod tests {
 
     #[test]
     fn needs_round_trip() {
-        let needs =
-            Needs { lists: ["checkout.shop:8080".parse().unwrap()].into(), clients: of_clients(), build: Build::own() };
+        let limited = ("cart.shop:80".parse().unwrap(), ["east".parse().unwrap()].into_iter().collect());
+        let lists = [("checkout.shop:8080".parse().unwrap(), Selection::all()), limited].into();
+        let needs = Needs { lists, clients: of_clients(), build: Build::own() };
         assert_eq!(Needs::of_proto(needs.to_proto()), needs);
     }
 

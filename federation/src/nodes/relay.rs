@@ -36,7 +36,7 @@ enum Owner {
 /// Whose a call of this method is.
 fn owner(path: &str) -> Owner {
     match path {
-        "/portolan.peer.v1.Peer/Gossip" => Owner::Publisher,
+        "/portolan.peer.v1.Peer/Gossip" | "/portolan.peer.v1.Peer/Tunnel" => Owner::Publisher,
         "/portolan.peer.v1.PolicyGroup/Call" => Owner::Seat,
         path if path.starts_with("/envoy.service.discovery.v3.AggregatedDiscoveryService/") => Owner::Publisher,
         _ => Owner::Anybody,

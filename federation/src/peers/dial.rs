@@ -14,6 +14,7 @@ use portolan_topology::names::ClusterName;
 use portolan_topology::topology::ControlPlane;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rustls::ClientConfig;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -96,7 +97,7 @@ pub(crate) async fn keep_dialled(
 /// Where to, and what for.
 type Target = (ControlPlane, Purpose);
 
-fn address(at: &ControlPlane) -> String {
+pub(super) fn address(at: &ControlPlane) -> String {
     if at.host.contains(':') { format!("[{}]:{}", at.host, at.port) } else { format!("{}:{}", at.host, at.port) }
 }
 
@@ -145,23 +146,7 @@ impl Dial {
         let _up = Up::new(self, channel.clone());
         match self.purpose {
             Purpose::Gossip => self.gossip(channel).await,
-            Purpose::Raft => self.ping(channel).await,
-        }
-    }
-
-    /// Asks again and again whether the other end is there, until it is not.
-    async fn ping(&self, channel: Channel) -> Status {
-        let mut client = PeerClient::new(channel);
-        loop {
-            let ping = client.ping(proto::PingRequest { sender: Some(self.shared.sender()) });
-            match tokio::time::timeout(SILENCE, ping).await {
-                Ok(Ok(_)) => {
-                    self.shared.links.reached(&self.claim);
-                    tokio::time::sleep(HEARTBEAT).await;
-                }
-                Ok(Err(status)) => return status,
-                Err(_) => return Status::deadline_exceeded(format!("no response to a ping within {SILENCE:?}")),
-            }
+            Purpose::Raft => ping(&self.shared, channel, || self.shared.links.reached(&self.claim)).await,
         }
     }
 
@@ -189,16 +174,36 @@ impl Dial {
     }
 
     async fn connect(&self) -> Result<Channel, DialError> {
-        let expected = SpiffeId::of_cluster(self.credentials.id().trust_domain(), &self.cluster)?;
-        let config = self.credentials.client(expected)?;
-        // The URI is for headers alone: the connector knows where to go.
-        let endpoint = Endpoint::from_shared(format!("http://{}", self.cluster))?;
+        let (endpoint, config) = endpoint(&self.credentials, &self.cluster)?;
         let (net, address) = (self.net.clone(), self.address.clone());
         let connector = tower::service_fn(move |_: Uri| {
             let (net, config, address) = (net.clone(), config.clone(), address.clone());
             async move { Ok::<_, io::Error>(TokioIo::new(tls::dial(&*net, config, &address).await?)) }
         });
         Ok(endpoint.connect_with_connector(connector).await?)
+    }
+}
+
+/// The endpoint of `cluster`, and a TLS configuration that accepts only that cluster.
+pub(super) fn endpoint(
+    credentials: &Credentials,
+    cluster: &ClusterName,
+) -> Result<(Endpoint, Arc<ClientConfig>), DialError> {
+    let config = credentials.client(SpiffeId::of_cluster(credentials.id().trust_domain(), cluster)?)?;
+    // The URI is for headers alone: the connector knows where to go.
+    Ok((Endpoint::from_shared(format!("http://{cluster}"))?, config))
+}
+
+/// Pings the other end until it fails to answer, and calls `answered` each time that it does.
+pub(super) async fn ping(shared: &Shared, channel: Channel, mut answered: impl FnMut()) -> Status {
+    let mut client = PeerClient::new(channel);
+    loop {
+        match tokio::time::timeout(SILENCE, client.ping(proto::PingRequest { sender: Some(shared.sender()) })).await {
+            Ok(Ok(_)) => answered(),
+            Ok(Err(status)) => return status,
+            Err(_) => return Status::deadline_exceeded(format!("no response to a ping within {SILENCE:?}")),
+        }
+        tokio::time::sleep(HEARTBEAT).await;
     }
 }
 

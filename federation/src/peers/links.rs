@@ -42,7 +42,45 @@ pub(crate) struct Links {
     /// Told when a cluster has come to us: what waits to dial it need not wait any more.
     arrivals: Mutex<BTreeMap<ClusterName, Arc<Notify>>>,
     channels: watch::Sender<BTreeMap<ClusterName, Dialled>>,
+    /// The channels through tunnels, each with the cluster that forwards it.
+    tunnels: watch::Sender<BTreeMap<ClusterName, (ClusterName, Dialled)>>,
     dialers: Mutex<BTreeMap<ClusterName, Dialer>>,
+}
+
+/// Watches the direct channels and the tunnels together.
+pub(crate) struct Routes {
+    direct: watch::Receiver<BTreeMap<ClusterName, Dialled>>,
+    tunnels: watch::Receiver<BTreeMap<ClusterName, (ClusterName, Dialled)>>,
+}
+
+impl Routes {
+    /// The channel to `cluster` now. A tunnel exists only while the direct one does not work.
+    pub(super) fn get(&mut self, cluster: &ClusterName) -> Option<Dialled> {
+        let direct = self.direct.borrow_and_update().get(cluster).cloned();
+        self.tunnels.borrow_and_update().get(cluster).map(|(_, dialled)| dialled.clone()).or(direct)
+    }
+
+    async fn changed(&mut self) -> Option<()> {
+        tokio::select! {
+            changed = self.direct.changed() => changed.ok(),
+            changed = self.tunnels.changed() => changed.ok(),
+        }
+    }
+
+    /// The channel to `cluster`, once there is one; `None` at shutdown.
+    pub(crate) async fn up(&mut self, cluster: &ClusterName) -> Option<Dialled> {
+        loop {
+            if let Some(dialled) = self.get(cluster) {
+                return Some(dialled);
+            }
+            self.changed().await?;
+        }
+    }
+
+    /// Returns once the channel `id` is no longer the one to `cluster`.
+    pub(crate) async fn gone(&mut self, cluster: &ClusterName, id: u64) {
+        while self.get(cluster).is_some_and(|dialled| dialled.id == id) && self.changed().await.is_some() {}
+    }
 }
 
 /// The task that currently dials a cluster.
@@ -107,6 +145,22 @@ impl Links {
         self.channels.subscribe()
     }
 
+    pub(crate) fn routes(&self) -> Routes {
+        Routes { direct: self.channels.subscribe(), tunnels: self.tunnels.subscribe() }
+    }
+
+    /// For each cluster that is reached through a tunnel, the cluster that forwards it.
+    pub(crate) fn tunnels(&self) -> BTreeMap<ClusterName, ClusterName> {
+        self.tunnels.borrow().iter().map(|(cluster, (via, _))| (cluster.clone(), via.clone())).collect()
+    }
+
+    /// Registers a channel to `cluster` through `via`, until the result is dropped.
+    pub(super) fn add_tunnel(&self, cluster: &ClusterName, via: ClusterName, channel: Channel) -> Tunnel<'_> {
+        let id = self.next.fetch_add(1, Ordering::Relaxed);
+        self.tunnels.send_modify(|tunnels| drop(tunnels.insert(cluster.clone(), (via, Dialled { channel, id }))));
+        Tunnel { links: self, id }
+    }
+
     /// Takes `cluster` over from the previous dial task, if there is one.
     pub(super) fn claim(&self, cluster: &ClusterName) -> Claim {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
@@ -147,6 +201,18 @@ impl Links {
                 };
             });
         });
+    }
+}
+
+/// A registered tunnel.
+pub(super) struct Tunnel<'a> {
+    links: &'a Links,
+    id: u64,
+}
+
+impl Drop for Tunnel<'_> {
+    fn drop(&mut self) {
+        self.links.tunnels.send_modify(|tunnels| tunnels.retain(|_, (_, dialled)| dialled.id != self.id));
     }
 }
 

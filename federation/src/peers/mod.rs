@@ -3,6 +3,7 @@
 //! Gossip messages pass through as opaque bytes.
 
 pub(crate) mod budget;
+pub(crate) mod compression;
 mod dial;
 mod links;
 mod policy;
@@ -10,6 +11,7 @@ mod server;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod tunnel;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,9 +23,10 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use dial::{DialError, error_chain, keep_dialled};
-pub(crate) use links::{Dialled, Links};
+pub(crate) use links::{Dialled, Links, Routes};
 pub(crate) use policy::{PeerCourier, PolicyService};
 pub(crate) use server::{PeerService, identity};
+pub(crate) use tunnel::keep_tunnels;
 
 use crate::fleet::Fleet;
 use crate::identity::IdentityError;
@@ -83,7 +86,7 @@ impl Shared {
     fn hello(&self, to: &ClusterName) -> proto::GossipFrame {
         let topology_hash = self.topology.borrow().hash;
         let remembered = (self.remembered)(to);
-        self.frame(proto::gossip_frame::Frame::Hello(proto::Hello { topology_hash, remembered }))
+        self.frame(proto::gossip_frame::Frame::Hello(proto::Hello { topology_hash, remembered, decompresses: true }))
     }
 
     pub(crate) fn heartbeat(&self, to: &ClusterName) -> proto::GossipFrame {

@@ -1,4 +1,4 @@
-//! The peer service: the accepting end of gossip streams, and pings.
+//! The peer service: the accepting end of gossip streams, pings and tunnels.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{SILENCE, Shared, stream};
+use super::{SILENCE, Shared, stream, tunnel};
+use crate::net::Net;
 use crate::proto;
 use crate::tls::PeerIdentity;
 
@@ -18,11 +19,12 @@ const FRAMES: usize = 64;
 #[derive(Clone)]
 pub(crate) struct PeerService {
     shared: Arc<Shared>,
+    net: Arc<dyn Net>,
 }
 
 impl PeerService {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared }
+    pub(crate) fn new(shared: Arc<Shared>, net: Arc<dyn Net>) -> Self {
+        Self { shared, net }
     }
 }
 
@@ -62,6 +64,13 @@ impl proto::peer_server::Peer for PeerService {
             let _ = out.try_send(Err(status));
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
+    }
+
+    type TunnelStream = tunnel::Frames;
+
+    async fn tunnel(&self, request: Request<Streaming<proto::TunnelData>>) -> Result<Response<tunnel::Frames>, Status> {
+        let peer = identity(&request)?;
+        tunnel::accept(self.shared.clone(), self.net.clone(), peer, request).map(Response::new)
     }
 
     async fn ping(&self, request: Request<proto::PingRequest>) -> Result<Response<proto::PingResponse>, Status> {

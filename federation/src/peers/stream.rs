@@ -8,7 +8,7 @@ use tokio::time::{Instant, interval, timeout_at};
 use tonic::{Status, Streaming};
 
 use super::links::{Claim, End};
-use super::{HEARTBEAT, PeerEvent, SILENCE, Shared};
+use super::{HEARTBEAT, PeerEvent, SILENCE, Shared, compression};
 use crate::proto::GossipFrame;
 use crate::proto::gossip_frame::Frame;
 use crate::tls::PeerIdentity;
@@ -30,8 +30,9 @@ pub(super) async fn run(
     heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut deadline = Instant::now() + SILENCE;
     let gone = || Status::unavailable("the stream is closed");
+    let mut compresses = false;
     if let Some(frame) = first
-        && let Err(status) = receive(shared, peer, frame).await
+        && let Err(status) = receive(shared, peer, frame, &mut compresses).await
     {
         return status;
     }
@@ -40,7 +41,7 @@ pub(super) async fn run(
             frame = timeout_at(deadline, frames.message()) => match frame {
                 Ok(Ok(Some(frame))) => {
                     deadline = Instant::now() + SILENCE;
-                    if let Err(status) = receive(shared, peer, frame).await {
+                    if let Err(status) = receive(shared, peer, frame, &mut compresses).await {
                         return status;
                     }
                     // One that refuses us takes the call as well, and then says nothing but why.
@@ -56,7 +57,9 @@ pub(super) async fn run(
             _ = heartbeat.tick() => shared.heartbeat(cluster),
             () = shared.stop.cancelled() => return Status::unavailable("shutting down"),
             () = shared.nodes.deposed() => return Status::unavailable("this replica is no longer the publisher"),
-            Some(message) = link.messages.recv() => shared.frame(Frame::Gossip(message)),
+            Some(message) = link.messages.recv() => {
+                shared.frame(if compresses { compression::frame(message) } else { Frame::Gossip(message) })
+            }
         };
         // A peer that does not read loses frames; it is its own silence that ends the stream.
         if !send(frame) {
@@ -65,10 +68,24 @@ pub(super) async fn run(
     }
 }
 
-async fn receive(shared: &Shared, peer: &PeerIdentity, frame: GossipFrame) -> Result<(), Status> {
+async fn receive(
+    shared: &Shared,
+    peer: &PeerIdentity,
+    frame: GossipFrame,
+    compresses: &mut bool,
+) -> Result<(), Status> {
     let cluster = shared.admit(peer, frame.sender.as_ref())?;
     let event = match frame.frame {
-        Some(Frame::Hello(hello)) => PeerEvent::Hello { cluster, hello },
+        Some(Frame::Hello(hello)) => {
+            *compresses = hello.decompresses;
+            PeerEvent::Hello { cluster, hello }
+        }
+        Some(Frame::CompressedGossip(compressed)) => {
+            let message = compression::decompress(&compressed);
+            let message = message.ok_or_else(|| Status::invalid_argument("a gossip message cannot be decompressed"))?;
+            let _ = shared.gossip.try_send((cluster.clone(), message));
+            PeerEvent::Heard { cluster, remembered: None }
+        }
         Some(Frame::Gossip(message)) => {
             let _ = shared.gossip.try_send((cluster.clone(), message));
             PeerEvent::Heard { cluster, remembered: None }

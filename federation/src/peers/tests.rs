@@ -78,7 +78,7 @@ impl Port {
         let tls = credentials.server(ClientCertificates::Required).unwrap();
         let rule = Rule::Peers { tls, trust_domain: "test".into() };
         let incoming = Incoming::new(listener, rule, shared.refusals.clone());
-        let service = PeerServer::new(PeerService::new(shared.clone()));
+        let service = PeerServer::new(PeerService::new(shared.clone(), Arc::new(TokioNet)));
         tokio::spawn(Server::builder().add_service(service).serve_with_incoming(incoming));
         Self { certificates, address, shared, gossip, events }
     }
@@ -131,7 +131,7 @@ async fn a_peer_answers_a_ping_to_its_topologys_clusters_alone() {
 async fn a_stream_carries_gossip_both_ways_and_tells_what_is_remembered() {
     let mut port = Port::open().await;
     let (out, outgoing) = mpsc::channel(4);
-    let hello = Frame::Hello(proto::Hello { topology_hash: 7, remembered: None });
+    let hello = Frame::Hello(proto::Hello { topology_hash: 7, remembered: None, decompresses: false });
     out.send(frame("b", hello)).await.unwrap();
     out.send(frame("b", Frame::Gossip(Bytes::from_static(b"to a")))).await.unwrap();
     let mut client = port.client("b").await;

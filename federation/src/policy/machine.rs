@@ -1,6 +1,7 @@
 //! The policy state machine: what committed commands come to. Pure: the same commands give the same state on every node.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use portolan_topology::policy::{Extended, PolicyObject, PolicySet, StoredPolicy};
@@ -17,7 +18,8 @@ const HISTORY_BYTES: usize = 16 << 20;
 #[serde(rename_all = "camelCase", default)]
 pub struct Machine {
     set: Extended<PolicySet>,
-    history: VecDeque<Extended<Change>>,
+    /// Shared, because the machine is copied for every write.
+    history: VecDeque<Arc<Extended<Change>>>,
     /// The size of `history`, once it has been measured.
     #[serde(skip)]
     history_bytes: Option<usize>,
@@ -72,7 +74,7 @@ impl Machine {
     /// Like [`Self::from_parts`], with the extensions of the objects.
     #[must_use]
     pub fn from_extended_parts(set: Extended<PolicySet>, history: Vec<Extended<Change>>) -> Self {
-        Self { set, history: history.into(), history_bytes: None }
+        Self { set, history: history.into_iter().map(Arc::new).collect(), history_bytes: None }
     }
 
     /// All objects.
@@ -94,7 +96,7 @@ impl Machine {
 
     /// Like [`Self::history`], with the extension that each change wrote.
     pub fn extended_history(&self) -> impl DoubleEndedIterator<Item = &Extended<Change>> {
-        self.history.iter()
+        self.history.iter().map(Arc::as_ref)
     }
 
     /// Applies a committed command, whole or not at all. `revision` is its log index.
@@ -157,7 +159,7 @@ impl Machine {
         if !remembered {
             return Update::Whole(self.clone());
         }
-        let changes: Vec<_> = self.history.iter().filter(|change| change.revision > revision).cloned().collect();
+        let changes: Vec<_> = self.extended_history().filter(|change| change.revision > revision).cloned().collect();
         let now = |change: &Extended<Change>| (change.key.clone(), self.set.objects.get(&change.key).cloned());
         Update::Since { revision: self.set.revision, objects: changes.iter().map(now).collect(), changes }
     }
@@ -216,8 +218,8 @@ impl Machine {
     fn keep(&mut self, change: Extended<Change>) {
         self.set.set_extension(&change.key, change.extension(&change.key));
         let size = |change: &Extended<Change>| serde_json::to_vec(change).map_or(0, |json| json.len());
-        let mut bytes = self.history_bytes.unwrap_or_else(|| self.history.iter().map(size).sum()) + size(&change);
-        self.history.push_back(change);
+        let mut bytes = self.history_bytes.unwrap_or_else(|| self.extended_history().map(size).sum()) + size(&change);
+        self.history.push_back(Arc::new(change));
         while self.history.len() > HISTORY_LIMIT || bytes > HISTORY_BYTES {
             let Some(oldest) = self.history.pop_front() else { break };
             bytes -= size(&oldest);

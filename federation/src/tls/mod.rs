@@ -58,15 +58,9 @@ pub enum ClientCertificates {
 /// A name or a virtual IP can lead to dead pods. So while no attempt is answered, others start beside it: to each address of
 /// the name, and then to the same ones again. The first finished handshake wins.
 pub async fn dial(net: &dyn Net, config: Arc<ClientConfig>, address: &str) -> io::Result<BoxStream> {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-    let name = ServerName::try_from(host).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-    let (config, name) = (&config, &name);
-    let attempt = |target: String| async move {
-        let stream = net.dial(&target).await?;
-        let stream = TlsConnector::from(config.clone()).connect(name.clone(), stream).await.map_err(in_words)?;
-        Ok::<BoxStream, io::Error>(Box::new(stream))
-    };
+    let (config, name) = (&config, &server_name(address)?);
+    let attempt =
+        |target: String| async move { handshake(config.clone(), name.clone(), net.dial(&target).await?).await };
     let race = async {
         let targets: Vec<String> = match net.resolve(address).await {
             Ok(resolved) if resolved.len() > 1 => resolved.iter().map(ToString::to_string).collect(),
@@ -93,6 +87,22 @@ pub async fn dial(net: &dyn Net, config: Arc<ClientConfig>, address: &str) -> io
         }
     };
     tokio::time::timeout(HANDSHAKE_TIMEOUT, race).await?
+}
+
+/// The host of `HOST:PORT`.
+pub(crate) fn server_name(address: &str) -> io::Result<ServerName<'static>> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+    ServerName::try_from(host).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
+}
+
+/// Starts TLS as a client on `stream`.
+pub(crate) async fn handshake(
+    config: Arc<ClientConfig>,
+    name: ServerName<'static>,
+    stream: BoxStream,
+) -> io::Result<BoxStream> {
+    Ok(Box::new(TlsConnector::from(config).connect(name, stream).await.map_err(in_words)?))
 }
 
 /// What our own verifier says of a certificate, which rustls would show as a debug print.

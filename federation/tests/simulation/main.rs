@@ -125,8 +125,14 @@ fn liveness(remote: &Remote, of: &str) -> Liveness {
 
 /// Runs `script` in a simulation of members `a`, `b` and `c`.
 fn simulate<F: Future<Output = ()> + 'static>(script: impl FnOnce(Members) -> F) {
-    const NAMES: [&str; 3] = ["a", "b", "c"];
-    let mut topology = topology(&NAMES.map(|name| (name, PEER_PORT)));
+    simulate_with(["a", "b", "c"], script);
+}
+
+fn simulate_with<const N: usize, F: Future<Output = ()> + 'static>(
+    names: [&'static str; N],
+    script: impl FnOnce(Members) -> F,
+) {
+    let mut topology = topology(&names.map(|name| (name, PEER_PORT)));
     for region in &mut topology.regions {
         for cluster in &mut region.clusters {
             cluster.control_plane.host = cluster.name.to_string();
@@ -142,7 +148,7 @@ fn simulate<F: Future<Output = ()> + 'static>(script: impl FnOnce(Members) -> F)
         .rng_seed(7)
         .build();
     let members = Members::default();
-    for name in NAMES {
+    for name in names {
         let (certificates, topology, members) = (Rc::from(folder.path()), topology.clone(), members.clone());
         let disk = MemoryDisk::default();
         sim.host(name, move || member(name, Rc::clone(&certificates), topology.clone(), disk.clone(), members.clone()));
@@ -198,5 +204,47 @@ fn gossip_goes_round_a_broken_link() {
         let backend = turmoil::lookup("a");
         a.local.send_replace(checkout_at(&[(backend, BACKEND_PORT).into(), (backend, BACKEND_PORT + 1).into()]));
         until(&members, "b", "the change, through c", |remote| ready_of(remote, "a") == Some(2)).await;
+    });
+}
+
+/// Replaces the only endpoint of `from`, and returns how long its list takes to reach `to`.
+async fn roll(members: &Members, from: &'static str, to: &str, port: u16) -> Duration {
+    let (address, begun) = (SocketAddr::new(turmoil::lookup(from), port), tokio::time::Instant::now());
+    members.borrow()[from].local.send_replace(checkout_at(&[address]));
+    until(members, to, "the new endpoint", |remote| {
+        let lists = remote.lists.iter().filter(|((of, _), _)| *of == cluster(from));
+        lists.flat_map(|(_, list)| list.endpoints.values().flatten()).any(|endpoint| endpoint.address == address)
+    })
+    .await;
+    begun.elapsed()
+}
+
+#[test]
+fn endpoint_lists_go_round_a_broken_link_within_five_seconds() {
+    simulate(|members| async move {
+        until(&members, "a", "b's facts", |remote| ready_of(remote, "b") == Some(1)).await;
+        roll(&members, "b", "a", 9000).await;
+        turmoil::partition("a", "b");
+        let first = roll(&members, "b", "a", 9001).await;
+        assert!(first < Duration::from_secs(5), "{first:?}");
+        for port in 9002..9007 {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            assert!(roll(&members, "b", "a", port).await < Duration::from_millis(500));
+        }
+        turmoil::repair("a", "b");
+        turmoil::partition("a", "c");
+        roll(&members, "b", "a", 9007).await;
+    });
+}
+
+#[test]
+fn endpoint_lists_follow_a_chain_of_clusters() {
+    simulate_with(["a", "b", "c", "d"], |members| async move {
+        for (one, other) in [("a", "c"), ("a", "d"), ("b", "d")] {
+            turmoil::partition(one, other);
+        }
+        until(&members, "a", "d's facts", |remote| ready_of(remote, "d") == Some(1)).await;
+        roll(&members, "d", "a", 9000).await;
+        assert!(roll(&members, "d", "a", 9001).await < Duration::from_secs(1));
     });
 }

@@ -53,6 +53,19 @@ impl Paced {
         Self { moved: now, drifting: None, restarted: true, returning, ..self }
     }
 
+    /// Whether a restart would continue from both in the same way. Standby localities and timers have no effect on that.
+    #[must_use]
+    pub fn resumes_like(&self, other: &Self) -> bool {
+        (self.plan.priorities.first(), &self.histories, &self.policy, &self.limits, self.returning.is_some())
+            == (
+                other.plan.priorities.first(),
+                &other.histories,
+                &other.policy,
+                &other.limits,
+                other.returning.is_some(),
+            )
+    }
+
     /// Whether demand may have had a part in the shares.
     fn may_spill(&self) -> bool {
         self.returning.is_some() || self.plan.priorities.first().into_iter().flatten().any(in_requests)

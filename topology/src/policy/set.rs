@@ -131,22 +131,27 @@ impl PolicySet {
 
     /// The policy that holds for `service` through one of its targets: the oldest.
     fn oldest(&self, service: &ServiceId, through: impl Fn(&TargetRef) -> bool) -> Option<&TrafficPolicy> {
-        self.by_age()
-            .find(|policy| policy.namespace == service.namespace() && policy.spec.target_refs.iter().any(&through))
+        let applies =
+            |it: &TrafficPolicy| it.namespace == service.namespace() && it.spec.target_refs.iter().any(&through);
+        self.traffic()
+            .filter(|(_, policy)| applies(policy))
+            .min_by_key(|(created, _)| *created)
+            .map(|(_, policy)| policy)
+    }
+
+    /// All traffic policies by key, each with the revision that created it.
+    fn traffic(&self) -> impl Iterator<Item = (u64, &TrafficPolicy)> {
+        self.objects.values().filter_map(|stored| match &stored.object {
+            PolicyObject::TrafficPolicy(policy) => Some((stored.created, &**policy)),
+            PolicyObject::Drain(_) => None,
+        })
     }
 
     /// All traffic policies, the oldest first.
     fn by_age(&self) -> impl Iterator<Item = &TrafficPolicy> {
-        let mut policies: Vec<_> = self
-            .objects
-            .iter()
-            .filter_map(|(key, stored)| match &stored.object {
-                PolicyObject::TrafficPolicy(policy) => Some((stored.created, key, &**policy)),
-                PolicyObject::Drain(_) => None,
-            })
-            .collect();
-        policies.sort_by_key(|(created, key, _)| (*created, *key));
-        policies.into_iter().map(|(_, _, policy)| policy)
+        let mut policies: Vec<_> = self.traffic().collect();
+        policies.sort_by_key(|(created, _)| *created);
+        policies.into_iter().map(|(_, policy)| policy)
     }
 }
 

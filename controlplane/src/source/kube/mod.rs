@@ -16,7 +16,6 @@ use std::sync::Arc;
 use futures::StreamExt;
 use jiff::Timestamp;
 use portolan_topology::names::{ClusterName, ZoneName};
-use portolan_topology::service::LocalServices;
 use portolan_topology::topology::Topology;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -24,7 +23,7 @@ use tokio::sync::watch as slot;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::state::{State, Update, Watched};
-use super::{Extension, Source, SourceStatus, publish};
+use super::{Extension, Services, Source, SourceStatus, publish};
 use crate::catalog::details::Details;
 use crate::gateway_model::extension::Extension as GatewayExtension;
 use crate::gateway_model::objects::GatewayObjects;
@@ -51,13 +50,17 @@ impl KubeSource {
     #[must_use]
     pub fn start(config: &KubeConfig, topology: slot::Receiver<Arc<Topology>>, rng: &mut StdRng) -> Self {
         let state = State::new(config.name.clone(), Watched { pods: config.pods, gateways: config.gateways });
-        let (services, services_out) = slot::channel(Arc::<LocalServices>::default());
+        let services = Services::default();
         let (status, status_out) = slot::channel(Arc::new(state.status()));
         let (notes, notes_out) = slot::channel(Arc::default());
         let (gateways, gateways_out) = slot::channel(Arc::<GatewayObjects>::default());
-        let source = Source { services: services_out, gateways: gateways_out, status: status_out };
+        let source = Source { services: services.subscribe().snapshots(), gateways: gateways_out, status: status_out };
         let (details, gateway_extension) = (slot::Sender::default(), slot::Sender::default());
-        let extension = Extension { details: details.subscribe(), gateways: gateway_extension.subscribe() };
+        let extension = Extension {
+            services: Some(services.subscribe()),
+            details: details.subscribe(),
+            gateways: gateway_extension.subscribe(),
+        };
         let (zones, zones_out) = slot::channel(Arc::default());
         let slots = Slots { services, gateways, status, notes, zones, details, gateway_extension };
         let updates = watch::all(config, StdRng::from_rng(rng));
@@ -83,7 +86,7 @@ impl KubeSource {
 
 /// Where what is known goes.
 struct Slots {
-    services: slot::Sender<Arc<LocalServices>>,
+    services: Services,
     gateways: slot::Sender<Arc<GatewayObjects>>,
     status: slot::Sender<Arc<SourceStatus>>,
     notes: slot::Sender<Arc<Notes>>,
@@ -122,11 +125,11 @@ async fn run(
         if nodes_changed {
             publish(&slots.zones, state.node_zones().clone());
         }
-        let services = state.services();
-        publish(&slots.details, state.details());
-        if let Some(shown) = services {
-            slots.services.send_replace(Arc::new(shown));
-        }
+        slots.services.edit(|shown| {
+            let changed = state.show(shown);
+            publish(&slots.details, state.details());
+            changed
+        });
         if let Some(shown) = state.gateways() {
             publish(&slots.gateway_extension, state.gateway_extension());
             slots.gateways.send_replace(Arc::new(shown));

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::watcher::Event;
+use portolan_topology::changes::{Selection, put};
 use portolan_topology::names::{ServiceId, ZoneName};
-use portolan_topology::service::{LocalService, LocalServices};
+use portolan_topology::service::LocalServices;
 use portolan_topology::topology::Cluster;
 
 use super::gateways::{self, Gateways, Seen};
@@ -192,14 +193,13 @@ pub(super) struct State {
     answered: BTreeMap<Kind, Timestamp>,
     failures: BTreeMap<Kind, Failure>,
     synced: bool,
-    /// Whether `synced` or a service has changed since the last look.
-    changed: bool,
     stale: BTreeSet<ServiceId>,
-    shown: BTreeMap<ServiceId, Arc<LocalService>>,
     details: Arc<Details>,
     gateways_synced: bool,
-    /// The same for what gateways are made from.
+    /// Whether what gateways are made from has changed since the last look.
     gateways_changed: bool,
+    #[cfg(test)]
+    shown: LocalServices,
 }
 
 impl State {
@@ -221,12 +221,12 @@ impl State {
             answered: BTreeMap::new(),
             failures: BTreeMap::new(),
             synced: false,
-            changed: false,
             stale: BTreeSet::new(),
-            shown: BTreeMap::new(),
             details: Arc::default(),
             gateways_synced: false,
             gateways_changed: false,
+            #[cfg(test)]
+            shown: LocalServices::default(),
         }
     }
 
@@ -397,7 +397,7 @@ impl State {
         let of_gateways = gateways::OF_GATEWAYS.into_iter().all(|kind| known(kind) || absent(kind));
         let ready = self.services.listed && of_services && (of_gateways || !self.watched.gateways);
         if synced && !self.synced {
-            (self.synced, self.changed) = (true, true);
+            self.synced = true;
             Arc::make_mut(&mut self.details).synced = true;
         }
         if ready && !self.gateways_synced {
@@ -424,16 +424,20 @@ impl State {
         extension
     }
 
-    /// The details of the services as of the last call of [`State::services`].
+    /// The details of the services as of the last call of [`State::show`].
     pub(super) fn details(&self) -> Arc<Details> {
         self.details.clone()
     }
 
-    /// What is to be shown now, if that is not what was shown last.
-    pub(super) fn services(&mut self) -> Option<LocalServices> {
+    /// Updates `shown`, and returns the services that changed.
+    pub(super) fn show(&mut self, shown: &mut LocalServices) -> Selection<ServiceId> {
+        let mut changed = Selection::default();
         // Before the first complete listings, part of a service may be all of it that has been seen.
         if !self.synced {
-            return None;
+            return changed;
+        }
+        if !std::mem::replace(&mut shown.synced, true) {
+            changed = Selection::all();
         }
         for id in std::mem::take(&mut self.stale) {
             let name = Name { namespace: id.namespace().into(), name: id.name().into() };
@@ -452,17 +456,12 @@ impl State {
             let callable = slices.iter().copied().filter(|(_, slice)| !slice.joined.ports.is_empty());
             self.strays.look(service.is_some(), &id, callable, self.heard);
             let joined = service.map(|service| self.around.local_service(service, &of_service));
-            self.changed |= match joined {
-                Some(joined) if self.shown.get(&id).is_some_and(|shown| **shown == joined) => false,
-                Some(joined) => {
-                    self.shown.insert(id, Arc::new(joined));
-                    true
-                }
-                None => self.shown.remove(&id).is_some(),
-            };
+            if joined.as_ref() != shown.services.get(&id).map(Arc::as_ref) {
+                put(&mut shown.services, id.clone(), joined.map(Arc::new));
+                changed.insert(id);
+            }
         }
-        let changed = std::mem::take(&mut self.changed);
-        changed.then(|| LocalServices { synced: true, services: self.shown.clone() })
+        changed
     }
 
     pub(super) fn status(&self) -> SourceStatus {

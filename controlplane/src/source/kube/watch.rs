@@ -1,7 +1,6 @@
 //! Watches of the API server: one for each type, all as one stream of updates. A watch that breaks is taken up where it
 //! ended; one whose place is forgotten (410 Gone) lists again, page by page.
 
-use std::error::Error;
 use std::fmt::Debug;
 use std::pin::Pin;
 
@@ -24,6 +23,7 @@ use super::gateways::{self, Seen};
 use super::project::{self, Projected};
 use super::state::{Failure, Name, Object, Update};
 use crate::gateway_model::objects::TLS_SECRET;
+use crate::kube::api::Causes;
 use crate::kube::api::NOT_IMPORTED;
 use crate::kube::api::backoff::WatchBackoff;
 use crate::kube::api::client::{RENEW_SECONDS, telling};
@@ -160,15 +160,6 @@ fn failure(kind: Kind, error: &watcher::Error) -> Option<Failure> {
         Some(status) if status.code == 404 && kind.is_installed_apart() => Some(Failure::Missing),
         Some(status) if status.is_forbidden() => Some(Failure::Forbidden(status.message.clone())),
         Some(status) => Some(Failure::Refused(format!("{} {}", status.code, status.message))),
-        None => Some(Failure::Unreachable(last_cause(error))),
+        None => Some(Failure::Unreachable(Causes(error).to_string())),
     }
-}
-
-/// The last cause says what happened; those before it say where in the client.
-fn last_cause(error: &dyn Error) -> String {
-    let mut last = error;
-    while let Some(cause) = last.source() {
-        last = cause;
-    }
-    last.to_string()
 }

@@ -369,11 +369,21 @@ fn service_fields_that_do_not_apply_are_noted_and_hostnames_are_kept() {
         state.services();
         let details = state.details().services.values().next().unwrap().clone();
         assert_eq!(details.hosts, [("a-0".into(), IpAddr::from([10, 1, 0, 1]))]);
-        (state.shown.len(), details.notes.concat())
+        (state.shown.services.len(), details.notes.concat())
     };
     let (served, notes) = apply(json!({"ports": [{"port": 80}], "internalTrafficPolicy": "Local"}));
     assert!(served == 1 && notes.starts_with("`internalTrafficPolicy: Local` does not apply"), "{notes}");
     let (served, notes) = apply(json!({"type": "ExternalName", "externalName": "db.example"}));
     assert!(served == 0 && notes.contains("ExternalName Service"), "{notes}");
     assert_eq!(apply(json!({"ports": [{"port": 80}], "sessionAffinity": "None"})), (1, String::new()));
+}
+
+impl State {
+    /// All services, if any has changed.
+    pub(in crate::source::kube) fn services(&mut self) -> Option<LocalServices> {
+        let mut shown = std::mem::take(&mut self.shown);
+        let changed = self.show(&mut shown);
+        self.shown = shown;
+        (!changed.is_empty()).then(|| self.shown.clone())
+    }
 }

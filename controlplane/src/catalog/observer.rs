@@ -1,0 +1,26 @@
+//! Lets events and metrics follow what the catalog serves.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::core::PlanKey;
+use super::served::ServedService;
+
+/// A change of what is served.
+#[derive(Debug, Clone)]
+pub(crate) struct Replanned {
+    pub(crate) key: PlanKey,
+    /// `None` for a first answer.
+    pub(crate) before: Option<Arc<ServedService>>,
+    pub(crate) after: Arc<ServedService>,
+    /// The time between the catalog receiving the cause and starting this batch.
+    pub(crate) waited: Duration,
+}
+
+/// Is called under the catalog's lock, and must not block.
+pub(crate) trait Observer: Send + Sync {
+    /// The changes of one service, before its subscribers are woken.
+    fn replanned(&self, changes: &[Replanned]);
+    /// A batch of planning took this long.
+    fn planned(&self, took: Duration);
+}

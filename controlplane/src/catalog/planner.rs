@@ -1,0 +1,206 @@
+//! Everything that plans are made from, and how it becomes the solver's input for one service port. Pure.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use portolan_topology::feedback::{Feedback, Limit, Mode, Modes};
+use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use portolan_topology::plan::{Load, Plan, Solution, target};
+use portolan_topology::policy::{EffectivePolicy, Extended, PolicySet, Warmup};
+use portolan_topology::topology::Topology;
+
+use super::arrivals::Arrivals;
+use super::assemble::{Assembled, Waiting, assemble};
+use super::core::{PlanKey, timestamp};
+use super::distinct::{Duplicate, has_duplicates, keep_nearest};
+use super::findings::{AllFindings, Controls};
+use super::horizon::{self, Horizon};
+use super::inputs::Inputs;
+use super::policies::Index;
+use super::resolve::port_name;
+use super::served::NameScope;
+use super::terminating;
+use super::usage::{Usages, usages};
+
+/// The figures behind a plan.
+#[derive(Debug, Clone)]
+pub(crate) struct Basis {
+    pub(crate) modes: Modes,
+    /// The first attempts per second of the clients in the plan's locality.
+    pub(crate) demand: Option<f64>,
+    /// The load of all sources on each destination.
+    pub(crate) loads: Vec<Load>,
+    /// The limits on the plan's paths, by destination.
+    pub(crate) limits: BTreeMap<Locality, Limit>,
+    /// Whether terminating endpoints are served as ready.
+    pub(crate) terminating: bool,
+    /// How many regions have endpoints that are not served, because nearer ones are enough for a failover.
+    pub(crate) further_regions: usize,
+}
+
+/// The planner's inputs. Without duplicate addresses, they are the same for all clients of one cluster.
+pub(super) struct Prepared {
+    pub(super) assembled: Assembled,
+    pub(super) policy: EffectivePolicy,
+    pub(super) modes: Modes,
+    pub(super) feedback: Feedback,
+    /// The demand for the cluster-local name, by source, unless it is in the view.
+    pub(super) local_demand: BTreeMap<Locality, f64>,
+    pub(super) duplicates: Vec<Duplicate>,
+    /// When a warm-up next changes them.
+    pub(super) changes_in: Option<Duration>,
+    /// Whether terminating endpoints are served as ready.
+    pub(super) terminating: bool,
+}
+
+impl Prepared {
+    pub(super) fn solve<'a>(&'a self, topology: &'a Topology) -> Solution<'a> {
+        Solution::new(&self.assembled.view, topology, &self.policy, &self.feedback)
+            .with_cluster_local(&self.local_demand)
+    }
+
+    pub(super) fn horizon(&self, plan: &Plan) -> Horizon {
+        horizon::of(plan, &self.assembled.view, self.feedback.limits.get(&plan.client))
+    }
+}
+
+/// The state behind all plans.
+#[derive(Debug, Clone)]
+pub(crate) struct Planner {
+    pub(super) inputs: Inputs,
+    pub(super) findings: AllFindings,
+    pub(super) controls: Controls,
+    pub(super) arrivals: Arrivals,
+    /// What the wall clock read last, and when that was.
+    pub(super) wall: (Duration, Duration),
+    /// The indexes of the policy in `inputs` and of that in `controls`, which arrive separately.
+    index: Arc<Index>,
+    mode_index: Arc<Index>,
+}
+
+impl Planner {
+    pub(super) fn new(inputs: Inputs, now: Duration) -> Self {
+        let index = Arc::new(inputs.policy.as_deref().map(Index::of).unwrap_or_default());
+        let (findings, controls, arrivals, mode_index) = Default::default();
+        Self { inputs, findings, controls, arrivals, wall: (now, now), index, mode_index }
+    }
+
+    /// Replaces the policy objects, and returns the previous ones.
+    pub(super) fn replace_policy(&mut self, policy: Option<Arc<PolicySet>>) -> Option<Arc<PolicySet>> {
+        self.index = Arc::new(policy.as_deref().map(Index::of).unwrap_or_default());
+        std::mem::replace(&mut self.inputs.policy, policy)
+    }
+
+    /// Replaces the controls, and returns the previous ones.
+    pub(super) fn replace_controls(&mut self, controls: Controls) -> Controls {
+        if !Arc::ptr_eq(&self.controls.policy, &controls.policy) {
+            self.mode_index = Arc::new(Index::of(&controls.policy));
+        }
+        std::mem::replace(&mut self.controls, controls)
+    }
+
+    /// Replaces the policy objects together with their extensions.
+    pub(super) fn set_policy(&mut self, policy: Arc<Extended<PolicySet>>) {
+        self.replace_policy(Some(Arc::new(policy.base.clone())));
+        self.replace_controls(Controls { policy, ..self.controls.clone() });
+    }
+
+    /// What the wall clock shows at `now`.
+    pub(super) fn wall_at(&self, now: Duration) -> Duration {
+        let (wall, read) = self.wall;
+        wall + now.saturating_sub(read)
+    }
+
+    fn policy(&self, service: &ServiceId, port: Option<&str>, now: Duration) -> EffectivePolicy {
+        let relevant = self.inputs.policy.as_ref().map(|set| self.index.relevant(set, service));
+        relevant.map(|set| set.effective(service, port, timestamp(self.wall_at(now)))).unwrap_or_default()
+    }
+
+    pub(super) fn prepare(&self, key: &PlanKey, now: Duration, waiting: Waiting) -> Prepared {
+        let Inputs { cluster, topology, .. } = &self.inputs;
+        let port = port_name(&self.inputs, key);
+        let mut policy = self.policy(&key.service, port, now);
+        // What the cluster's own Service says stands where no policy says anything.
+        let annotated = || self.inputs.local.services.get(&key.service)?.warmup;
+        let window = |window| Warmup { window, ..Warmup::default() };
+        policy.warmup = policy.warmup.or_else(|| annotated().map(window));
+        if key.client.cluster == *cluster {
+            policy.drains.extend(self.controls.overrides.drains(&key.service));
+        }
+        let mut assembled = assemble(&self.inputs, key, waiting);
+        let sharded = assembled.endpoints.values().flatten().any(|endpoint| endpoint.shard.is_some());
+        let modes = self.controls.modes(&self.mode_index, &key.service, port, sharded);
+        policy.apply_modes(modes);
+        let feedback = self.findings.feedback(&self.inputs, key, modes);
+        let mut local_demand = self.findings.local_demand(&self.inputs, &key.service);
+        if key.scope == NameScope::Cluster {
+            // This view has one cluster, and all of that cluster's calls compete for it.
+            let demand = &mut assembled.view.demand;
+            for (source, rate) in std::mem::take(&mut local_demand) {
+                *demand.entry(source).or_default() += rate;
+            }
+            demand.retain(|source, _| source.cluster == key.client.cluster);
+        }
+        let mut duplicates = Vec::new();
+        if has_duplicates(&assembled.endpoints) {
+            let wanted = target(&assembled.view, &key.client, topology, &policy);
+            duplicates = keep_nearest(&mut assembled, &wanted);
+        }
+        let aged = policy.warmup.and_then(|warmup| self.arrivals.age(&assembled, &key.service_port(), &warmup, now));
+        let changes_in = aged.map(|aged| {
+            assembled = aged.assembled;
+            aged.changes_in
+        });
+        let terminating = terminating::fall_back(&mut assembled, &key.client, topology, &policy);
+        Prepared { assembled, policy, modes, feedback, local_demand, duplicates, changes_in, terminating }
+    }
+
+    /// The requests per second that other clusters are planned to send to each locality of `key`'s port. Calls that enter
+    /// through this cluster's gateways are left out, because the gateways report them here.
+    pub(super) fn remote_loads(&self, key: &PlanKey, now: Duration) -> BTreeMap<Locality, f64> {
+        let Inputs { cluster, topology, .. } = &self.inputs;
+        let first = (key.service.clone(), None);
+        let mut demands = self.inputs.others().filter_map(|other| other.demand.range(&first..).next());
+        let local_demand = self.findings.local_demand(&self.inputs, &key.service);
+        if !demands.any(|((service, _), _)| *service == key.service)
+            && local_demand.keys().all(|it| it.cluster == *cluster)
+        {
+            return BTreeMap::new();
+        }
+        let key = PlanKey { scope: NameScope::Federation, ..key.clone() };
+        let network = |name: &ClusterName| topology.cluster(name).map(|cluster| &cluster.network);
+        let loads = self.prepare(&key, now, Waiting::Counted).solve(topology).loads();
+        let remote = |load: &Load| {
+            let counts = |source: &ClusterName| {
+                let forwarded = network(source) != network(cluster);
+                source != cluster && !(forwarded && load.locality.cluster == *cluster)
+            };
+            let inflows = load.sources.iter().filter(|inflow| counts(&inflow.source.cluster));
+            (load.locality.clone(), inflows.map(|inflow| inflow.requests_per_second).sum())
+        };
+        loads.iter().map(remote).collect()
+    }
+
+    pub(super) fn basis(&self, key: &PlanKey, further_regions: usize, now: Duration) -> Basis {
+        let mut prepared = self.prepare(key, now, Waiting::Counted);
+        let mut loads = prepared.solve(&self.inputs.topology).loads();
+        if prepared.modes.capacity == Mode::Observe {
+            // The plan ignores the estimates, but they are shown.
+            prepared.feedback.estimates = self.findings.estimates(&self.inputs, &key.service, Some(key.port));
+            let estimated = prepared.solve(&self.inputs.topology).loads();
+            for (load, estimated) in loads.iter_mut().zip(estimated) {
+                (load.capacity, load.capacity_source) = (estimated.capacity, estimated.capacity_source);
+                load.utilization = load.capacity.filter(|it| *it > 0.0).map(|it| load.requests_per_second / it);
+            }
+        }
+        let Prepared { assembled, modes, feedback, terminating, .. } = prepared;
+        let limits = feedback.limits.get(&key.client).cloned().unwrap_or_default();
+        let demand = assembled.view.demand.get(&key.client).copied();
+        Basis { modes, demand, loads, limits, terminating, further_regions }
+    }
+
+    pub(super) fn usages(&self, now: Duration) -> Usages {
+        usages(&self.inputs, &self.findings, |service| self.policy(service, None, now).capacity)
+    }
+}

@@ -1,0 +1,149 @@
+//! Merges gossiped values into the facts of other clusters, and hands out the parts of [`Remote`](crate::model::Remote)
+//! that they change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use portolan_topology::changes::Selection;
+use portolan_topology::names::{ClusterName, ServiceId};
+use tokio::time::Instant;
+
+use super::Coordinator;
+use crate::gossip::facts::{Facts, Incoming};
+use crate::gossip::key::Key;
+use crate::gossip::node::Change;
+use crate::model::Part;
+use crate::proto::value::Body;
+use crate::{proto, remote};
+
+/// What has changed in one cluster since it was handed out, besides the cluster's own fields.
+#[derive(Default)]
+pub(super) struct Changed {
+    services: Selection<ServiceId>,
+    records: Selection<Key>,
+    /// Whether its facts have become complete or incomplete, which decides whether lists without facts are believed.
+    completeness: bool,
+}
+
+impl Coordinator {
+    pub(super) fn apply(&mut self, change: Change) {
+        // Gossip relays: it may bring what left the topology, or ourselves.
+        if let Some(incoming) = change.read().filter(|_| self.states.contains_key(&change.cluster)) {
+            self.apply_value(&change.cluster, incoming);
+        }
+    }
+
+    pub(super) fn apply_value(&mut self, cluster: &ClusterName, incoming: Incoming) {
+        let facts = self.facts.entry(cluster.clone()).or_default();
+        let (key, raw) = (incoming.key.clone(), incoming.raw.clone());
+        let (before, mut keys) = ((facts.publisher(), facts.complete()), Vec::new());
+        if !facts.apply_noting(incoming, &mut |key| keys.push(key.clone())) {
+            return;
+        }
+        if facts.listed().is_none() {
+            // The first copy of its state is still arriving, so there is nothing to reconcile.
+            self.disagree.remove(cluster);
+        }
+        let changed = self.changed.entry(cluster.clone()).or_default();
+        changed.completeness |= before != (facts.publisher(), facts.complete());
+        for key in keys {
+            match key.service() {
+                Some(service) => changed.services.insert(service.clone()),
+                None => key.is_record() && changed.records.insert(key),
+            };
+        }
+        if self.publisher.is_some() {
+            self.followers.news(cluster, &key, &raw);
+        }
+        if let Some(unsaved) = self.unsaved.entry(cluster.clone()).or_insert_with(|| Some(BTreeMap::new())) {
+            unsaved.insert(key, raw);
+        }
+        self.note_publisher(cluster);
+    }
+
+    /// Corrects the facts of `cluster` with `all` of its values.
+    pub(super) fn reconcile(&mut self, cluster: &ClusterName, all: Vec<Incoming>) {
+        if self.facts.entry(cluster.clone()).or_default().reconcile(all) {
+            if self.publisher.is_some() {
+                self.followers.all_is_news(cluster);
+            }
+            self.unsaved.insert(cluster.clone(), None);
+            self.everything_changed(cluster);
+        }
+    }
+
+    pub(super) fn everything_changed(&mut self, cluster: &ClusterName) {
+        let changed = Changed { services: Selection::all(), records: Selection::all(), completeness: true };
+        self.changed.insert(cluster.clone(), changed);
+        self.note_publisher(cluster);
+    }
+
+    fn note_publisher(&mut self, cluster: &ClusterName) {
+        let Some(facts) = self.facts.get(cluster) else { return };
+        if let Some(publisher) = facts.publisher() {
+            self.memory.0.lock().insert(cluster.clone(), publisher);
+        }
+        self.monitor.says_failed(cluster, remote::says_failed(facts));
+    }
+
+    /// Updates the parts of the snapshot that have changed.
+    pub(super) fn hand_out(&mut self) {
+        let (changed, now, all) = (std::mem::take(&mut self.changed), Instant::now(), Selection::all());
+        for (cluster, changed) in changed.iter().filter(|(cluster, _)| self.states.contains_key(cluster)) {
+            let facts = self.facts.get(cluster);
+            self.lists.facts_changed(cluster, facts, if changed.completeness { &all } else { &changed.services }, now);
+            self.edit_status(cluster, |status| status.build = facts.and_then(remote::build));
+        }
+        self.hand_out_records(&changed);
+        self.tell_news();
+        self.remote.edit(|snapshot| {
+            let mut parts = Vec::new();
+            for (name, Changed { services, .. }) in changed {
+                parts.push(Part::Cluster(name.clone()));
+                let before = snapshot.clusters.remove(&name).map(Arc::unwrap_or_clone);
+                let Some(state) = self.states.get(&name) else { continue };
+                let nothing = Facts::default();
+                let facts = self.facts.get(&name).unwrap_or(&nothing);
+                let mut cluster = remote::cluster(&name, before, facts, *state, self.monitor.last_heard(&name));
+                for id in services.keys().cloned().unwrap_or_else(|| remote::all_services(&cluster, facts)) {
+                    if remote::update_service(&mut cluster, &id, facts, now) {
+                        parts.push(Part::Service(name.clone(), id));
+                    }
+                }
+                snapshot.clusters.insert(name, Arc::new(cluster));
+            }
+            let lists = self.lists.hand_out(&mut snapshot.lists).into_iter();
+            parts.into_iter().chain(lists.map(|(cluster, port)| Part::List(cluster, port))).collect()
+        });
+    }
+
+    /// Hands out the records of the other clusters, if the `changed` ones differ or a cluster has left.
+    fn hand_out_records(&mut self, changed: &BTreeMap<ClusterName, Changed>) {
+        let owners = &mut self.remote_records.owners;
+        let before = owners.len();
+        owners.retain(|cluster, _| self.facts.contains_key(cluster));
+        let mut differs = owners.len() < before;
+        for (cluster, changed) in changed {
+            let Some(facts) = self.facts.get(cluster).filter(|facts| facts.publisher().is_some()) else { continue };
+            differs |= !owners.contains_key(cluster);
+            let topics = owners.entry(cluster.clone()).or_default();
+            let Some(keys) = changed.records.keys() else {
+                differs |= topics.replace(facts.records());
+                continue;
+            };
+            let entries = keys.iter().filter_map(|record| {
+                let Key::Record(topic, key) = record else { return None };
+                let payload =
+                    facts.get(record).and_then(|body| if let Body::Record(it) = body { Some(it) } else { None });
+                let entry = || proto::TopicEntry { topic: topic.clone(), key: key.clone(), payload: payload.cloned() };
+                (topics.get(topic, key) != payload).then(entry)
+            });
+            let entries: Vec<_> = entries.collect();
+            differs |= !entries.is_empty();
+            topics.apply(entries);
+        }
+        if differs {
+            self.shared.nodes.exchange.set_records(&self.remote_records);
+        }
+    }
+}
