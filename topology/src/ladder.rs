@@ -4,11 +4,12 @@
 //! topology check` prints the order that clients receive.
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::fmt::{self, Write};
 
 use crate::duration::DurationText;
+use crate::feedback::Feedback;
 use crate::names::{ClusterName, Locality, RegionName, ServiceId};
-use crate::plan::{Omitted, Route, Tier, target};
+use crate::plan::{Omitted, Plan, Route, Solution, Tier};
 use crate::policy::EffectivePolicy;
 use crate::service::EndpointCounts;
 use crate::topology::{Distance, Topology};
@@ -48,15 +49,26 @@ pub struct Part {
 /// All ladders of a topology, in the file's order.
 #[must_use]
 pub fn ladders(topology: &Topology) -> Vec<Ladder> {
+    ladders_of(topology, |_| true)
+}
+
+/// The ladders of the `selected` clients, in the file's order.
+#[must_use]
+pub fn ladders_of(topology: &Topology, selected: impl Fn(&Locality) -> bool) -> Vec<Ladder> {
     let Ok(service) = ServiceId::new("any", "any") else { return Vec::new() };
     let view = everywhere(topology, service);
+    let (policy, feedback) = (EffectivePolicy::default(), Feedback::default());
+    let solution = Solution::new(&view, topology, &policy, &feedback);
     let mut ladders = Vec::new();
     for region in &topology.regions {
+        let mut distances = BTreeMap::new();
+        let mut distance =
+            |to: &RegionName| *distances.entry(to.clone()).or_insert_with(|| topology.distance(&region.name, to));
         for zone in &region.zones {
             for cluster in region.clusters.iter().filter(|cluster| cluster.zones.contains(zone)) {
                 let client =
                     Locality { region: region.name.clone(), zone: Some(zone.clone()), cluster: cluster.name.clone() };
-                ladders.push(Ladder::of(topology, &view, client));
+                ladders.extend(selected(&client).then(|| Ladder::of(solution.plan(&client), &mut distance)));
             }
         }
     }
@@ -84,17 +96,16 @@ fn everywhere(topology: &Topology, service: ServiceId) -> ServiceView {
 }
 
 impl Ladder {
-    fn of(topology: &Topology, view: &ServiceView, client: Locality) -> Self {
-        let plan = target(view, &client, topology, &EffectivePolicy::default());
+    fn of(plan: Plan, distance: &mut dyn FnMut(&RegionName) -> Distance) -> Self {
         let rungs = plan.priorities.into_iter().map(|priority| {
             let mut parts: Vec<Part> = Vec::new();
             for planned in priority {
                 let place = (planned.locality, planned.route);
                 let region = place.0.region.clone();
-                match parts.iter_mut().find(|part| part.tier == planned.tier && part.region == region) {
+                match parts.iter_mut().rfind(|part| part.tier == planned.tier && part.region == region) {
                     Some(part) => part.places.push(place),
                     None => {
-                        let distance = topology.distance(&client.region, &region);
+                        let distance = distance(&region);
                         parts.push(Part { tier: planned.tier, region, distance, places: vec![place] });
                     }
                 }
@@ -105,7 +116,7 @@ impl Ladder {
             });
             Rung { parts }
         });
-        Self { rungs: rungs.collect(), omitted: plan.omitted, client }
+        Self { rungs: rungs.collect(), omitted: plan.omitted, client: plan.client }
     }
 }
 
@@ -163,9 +174,51 @@ impl fmt::Display for Ladder {
 /// What `portolan topology check` prints of a topology without mistakes: one line on the whole, then every ladder.
 #[must_use]
 pub fn chart(topology: &Topology) -> String {
-    let count = |number: usize, what: &str| format!("{number} {what}{}", if number == 1 { "" } else { "s" });
+    let mut text = headline(topology);
+    ladders(topology).iter().for_each(|ladder| _ = writeln!(text, "\n{ladder}"));
+    text
+}
+
+/// The first line of [`chart`], then one line for each region: its size, and the first regions that it fails over to.
+#[must_use]
+pub fn summary(topology: &Topology) -> String {
+    const SHOWN: usize = 3;
+    let mut text = headline(topology) + "\n";
+    let width = topology.regions.iter().map(|region| region.name.as_str().len()).max().unwrap_or_default();
+    let is_first = |client: &Locality| {
+        let first = topology.region(&client.region).and_then(|region| region.clusters.first());
+        first.is_some_and(|first| first.name == client.cluster && first.zones.first() == client.zone.as_ref())
+    };
+    for ladder in ladders_of(topology, is_first) {
+        let Some(region) = topology.region(&ladder.client.region) else { continue };
+        let others = ladder.rungs.iter().flat_map(|rung| &rung.parts).filter(|part| part.region != region.name);
+        let named = |part: &Part| match part.tier {
+            Tier::Failover { percent } => format!("{} {percent}%", part.region),
+            _ => part.region.to_string(),
+        };
+        let mut order: Vec<String> = others.map(named).collect();
+        if order.len() > SHOWN {
+            let rest = order.drain(SHOWN..).count();
+            order.push(format!("{rest} more"));
+        }
+        let order = if order.is_empty() { "no other region".to_owned() } else { order.join(", ") };
+        let unreachable = match ladder.omitted.len() {
+            0 => String::new(),
+            omitted => format!("; {} has no route to {}", ladder.client.cluster, count(omitted, "cluster")),
+        };
+        let size = format!("{}, {}", count(region.zones.len(), "zone"), count(region.clusters.len(), "cluster"));
+        let _ = writeln!(text, "{:width$}  {size}; fails over to {order}{unreachable}", region.name);
+    }
+    text
+}
+
+fn count(number: usize, what: &str) -> String {
+    format!("{number} {what}{}", if number == 1 { "" } else { "s" })
+}
+
+fn headline(topology: &Topology) -> String {
     let voters: Vec<_> = topology.voters().iter().map(|cluster| cluster.name.to_string()).collect();
-    let mut text = format!(
+    format!(
         "topology {} {}: {}, {}, {}; Raft voters: {}\n",
         topology.name,
         topology.short_hash(),
@@ -173,11 +226,7 @@ pub fn chart(topology: &Topology) -> String {
         count(topology.regions.iter().map(|region| region.zones.len()).sum(), "zone"),
         count(topology.clusters().count(), "cluster"),
         voters.join(", "),
-    );
-    for ladder in ladders(topology) {
-        text.push_str(&format!("\n{ladder}\n"));
-    }
-    text
+    )
 }
 
 #[cfg(test)]
@@ -198,6 +247,16 @@ mod tests {
     #[test]
     fn the_example_s_chart() {
         insta::assert_snapshot!(chart(&topology(EXAMPLE)));
+    }
+
+    #[test]
+    fn the_summary_has_a_line_for_each_region() {
+        let summary = summary(&topology(EXAMPLE));
+        assert_eq!(summary.lines().count(), 5, "{summary}");
+        assert!(
+            summary.contains("\nus-east  3 zones, 2 clusters; fails over to us-west 70%, eu-west 30%\n"),
+            "{summary}"
+        );
     }
 
     #[test]

@@ -1,11 +1,14 @@
 //! The commands that need no control plane: `topology`, `certs dev`, `crds`, `version`, `completion`.
 
+use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
+use portolan_topology::diagnostic::nearest;
 use portolan_topology::ladder;
+use portolan_topology::names::Locality;
 use portolan_topology::topology::Topology;
 
 use super::admin_client::{At, Parameters};
@@ -21,23 +24,62 @@ pub(super) enum TopologyCommand {
     /// Print a draft of a topology file, from the region and zone labels of the clusters' Nodes
     Init(Init),
     /// Validate a topology file and print each zone's failover order
+    ///
+    /// On a terminal, a topology of more than 10 clusters is summarized in one line per region.
     Check {
         /// The topology file, of at most 32 MiB and 200 levels of nesting
         file: PathBuf,
         /// Treat warnings as errors
         #[arg(long)]
         strict: bool,
+        /// Print every failover order, even on a terminal
+        #[arg(long, conflicts_with_all = ["summary", "from"])]
+        detail: bool,
+        /// Print one line per region
+        #[arg(long, conflicts_with = "from")]
+        summary: bool,
+        /// Print only the failover orders of this region, zone or cluster
+        #[arg(long, value_name = "NAME")]
+        from: Option<String>,
     },
+}
+
+/// The most clusters whose failover orders are all printed on a terminal.
+const DETAILED: usize = 10;
+
+/// The failover orders of the region, zone or cluster called `name`.
+fn orders_from(topology: &Topology, name: &str) -> Result<String, Failure> {
+    let is_named = |it: &Locality| {
+        it.region.as_str() == name
+            || it.cluster.as_str() == name
+            || it.zone.as_ref().is_some_and(|zone| zone.as_str() == name)
+    };
+    let orders: Vec<String> = ladder::ladders_of(topology, is_named).iter().map(ToString::to_string).collect();
+    if orders.is_empty() {
+        let names = topology
+            .clusters()
+            .flat_map(|it| it.zones.iter().map(|zone| zone.as_str()).chain([it.name.as_str(), it.region.as_str()]));
+        let hint = nearest(name, names).map(|nearest| format!("; did you mean `{nearest}`?")).unwrap_or_default();
+        return Err(Failure::Usage(format!("--from: the topology has no region, zone or cluster `{name}`{hint}")));
+    }
+    Ok(orders.join("\n\n"))
 }
 
 impl TopologyCommand {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let (file, strict) = match self {
+        let (file, strict, detail, summary, from) = match self {
             Self::Init(init) => return init.run(),
-            Self::Check { file, strict } => (file, strict),
+            Self::Check { file, strict, detail, summary, from } => (file, strict, *detail, *summary, from),
         };
         let (topology, warnings) = Topology::parse(&file.display().to_string(), &topology_file::read(file)?)?;
-        output::print(&ladder::chart(&topology));
+        let is_long = std::io::stdout().is_terminal() && topology.clusters().count() > DETAILED;
+        output::print(&match from {
+            Some(name) => orders_from(&topology, name)?,
+            None if summary || (is_long && !detail) => {
+                format!("{}\nFor the full failover order, add --from NAME or --detail.", ladder::summary(&topology))
+            }
+            None => ladder::chart(&topology),
+        });
         for warning in &warnings {
             output::error(&warning.to_string());
         }
