@@ -139,6 +139,17 @@ fn a_simulation_ends_with_its_figures_which_its_seed_repeats() {
 }
 
 #[test]
+fn steady_demand_is_quiet_in_a_simulation_and_health_passes_a_burst() {
+    let output = chaos(&Vec::from_iter("simulate --clusters 4 --services 100 --demand 10 --rate 10".split(' ')));
+    assert_eq!(said(&output), (Some(0), String::new()));
+    let table = String::from_utf8(output.stdout).unwrap();
+    let figures: serde_json::Value = serde_json::from_str(table.lines().last().unwrap()).unwrap();
+    let figure = |path: &str| figures.pointer(path).unwrap().as_u64().unwrap();
+    assert!(figure("/demand_changes_per_second") <= 2 && figure("/burst/demand_changes_per_second") >= 50, "{table}");
+    assert!(figure("/burst/change_everywhere_p99_ms") < 2_000, "{table}");
+}
+
+#[test]
 fn a_bad_scenario_is_1_and_shows_the_place() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("s.yaml");

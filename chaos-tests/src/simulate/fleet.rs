@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use indicatif::ProgressBar;
+use portolan_controlplane::catalog::served::NameScope;
+use portolan_controlplane::lrs::demand::{Meter, Rates};
 use portolan_federation::model::Local;
 use portolan_federation::{GossipMessage, SimulatedMember};
 use portolan_topology::names::{ClusterName, ServiceId};
@@ -18,115 +20,196 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 
+use super::Arguments;
+use crate::backend::exponential;
+
 /// How long a message is on its way: as between regions, of one continent or of several.
 const LATENCY: RangeInclusive<Duration> = Duration::from_millis(5)..=Duration::from_millis(75);
-/// How long the members have to get to know each other. Always the same, so that chance goes on from the same place.
+/// The members get to know each other in steps of this length, so that chance goes on from the same place.
 const INTRODUCTION: Duration = Duration::from_secs(10);
 /// A change that takes this long will never arrive.
 const LOST: Duration = Duration::from_secs(60);
 const ENDPOINTS: u8 = 10;
+/// How long demand is measured before the members start, so that it is steady.
+const METERED: Duration = Duration::from_secs(60);
+const REPORT: Duration = Duration::from_secs(1);
 
 /// Something that will happen.
 enum Event {
     /// A cluster's next round of gossip.
     Round(ClusterName),
+    /// A cluster's clients report their calls.
+    Report(ClusterName),
     /// A message arrives.
     Arrival(GossipMessage),
 }
 
 struct Member {
     gossip: SimulatedMember,
-    /// How many endpoints of the service are ready there.
+    services: LocalServices,
+    meter: Meter,
+}
+
+impl Member {
+    async fn publish(&mut self) {
+        let demand = self.meter.demand().map(|((service, zone, _), rate)| ((service.clone(), zone.clone()), rate));
+        let local = Local { services: Arc::new(self.services.clone()), demand: demand.collect(), ..Local::default() };
+        self.gossip.tell(Arc::new(local)).await;
+    }
+}
+
+/// A change that has not reached every cluster yet.
+struct Spreading {
     ready: u8,
+    since: Duration,
+    waiting: BTreeSet<ClusterName>,
 }
 
 /// All members, and what is between them.
 pub(super) struct Fleet {
     members: BTreeMap<ClusterName, Member>,
-    service: ServiceId,
+    services: Vec<ServiceId>,
+    /// The mean calls per second to each service in each cluster.
+    pub(super) demand: f64,
     /// By time; at one moment, in the order in which it was planned.
     events: BTreeMap<(Duration, u64), Event>,
     planned: u64,
     now: Duration,
     rng: StdRng,
-    /// The bytes of all messages since the members know each other.
+    spreading: BTreeMap<(ClusterName, ServiceId), Spreading>,
+    /// How long each finished change took.
+    times: Vec<Duration>,
+    /// When the current measurement began, and the bytes of all messages and the changes of demand since.
+    began: Duration,
     sent: usize,
+    demand_changes: usize,
 }
 
-/// What a node sends in a second, and receives as well, in bytes.
-pub(super) struct Traffic {
-    /// Messages of gossip.
+/// The results of one measurement.
+pub(super) struct Measured {
+    /// How long each change took to reach every cluster.
+    pub(super) times: Vec<Duration>,
+    /// Gossiped changes of demand per second, in the whole fleet.
+    pub(super) demand_changes: f64,
+    /// The bytes of gossip that a node sends per second. It receives as many.
     pub(super) gossip: f64,
-    /// Heartbeats of the streams that carry them.
+    /// The same for the heartbeats of the streams that carry it.
     pub(super) heartbeats: f64,
 }
 
 impl Fleet {
-    /// Starts a member for each of so many clusters, and waits until they know each other.
-    pub(super) async fn start(clusters: u16, seed: u64, progress: &ProgressBar) -> anyhow::Result<Self> {
-        let topology = Arc::new(topology(clusters)?);
+    /// Starts a member for each cluster, and waits until they know each other.
+    pub(super) async fn start(arguments: &Arguments, progress: &ProgressBar) -> anyhow::Result<Self> {
+        let topology = Arc::new(topology(arguments.clusters)?);
+        let services = (0..arguments.services).map(|number| ServiceId::new(format!("service-{number}"), "shop"));
         let mut fleet = Self {
             members: BTreeMap::new(),
-            service: ServiceId::new("checkout", "shop")?,
+            services: services.collect::<Result<_, _>>()?,
+            demand: arguments.demand.into(),
             events: BTreeMap::new(),
             planned: 0,
-            now: Duration::ZERO,
-            rng: StdRng::seed_from_u64(seed),
+            now: METERED,
+            rng: StdRng::seed_from_u64(arguments.seed),
+            spreading: BTreeMap::new(),
+            times: Vec::new(),
+            began: Duration::ZERO,
             sent: 0,
+            demand_changes: 0,
         };
+        let services = fleet.services.iter().map(|id| (id.clone(), service(id, ENDPOINTS))).collect();
+        let services = LocalServices { synced: true, services };
         for cluster in topology.clusters() {
             let rng = StdRng::seed_from_u64(fleet.rng.random());
-            let mut gossip = SimulatedMember::start(cluster.name.clone(), topology.clone(), rng).await?;
-            gossip.tell(local(&fleet.service, ENDPOINTS)).await;
-            fleet.members.insert(cluster.name.clone(), Member { gossip, ready: ENDPOINTS });
+            let gossip = SimulatedMember::start(cluster.name.clone(), topology.clone(), rng).await?;
+            let mut member =
+                Member { gossip, services: services.clone(), meter: Meter::new(Rates::new(), Duration::ZERO) };
+            for second in 0..METERED.as_secs() {
+                member.meter.update(fleet.calls(), Duration::from_secs(second));
+            }
+            member.publish().await;
+            fleet.members.insert(cluster.name.clone(), member);
             let first = fleet.rng.random_range(Duration::ZERO..SimulatedMember::ROUND);
             fleet.plan(first, Event::Round(cluster.name.clone()));
+            fleet.plan(2 * first, Event::Report(cluster.name.clone()));
             progress.inc(1);
         }
-        fleet.pass(INTRODUCTION).await;
-        fleet.sent = 0;
+        while !fleet.members.values().all(|it| it.gossip.remote().clusters.values().all(|cluster| cluster.complete)) {
+            ensure!(fleet.now < METERED + 10 * LOST, "the clusters did not learn each other's state");
+            fleet.pass(INTRODUCTION).await;
+        }
+        fleet.begin();
         Ok(fleet)
     }
 
-    /// An endpoint somewhere turns unready, or ready again: its cluster's health and capacity change. Gives how long it takes
-    /// until every other cluster has that.
-    pub(super) async fn change(&mut self) -> anyhow::Result<Duration> {
-        // At any moment between two rounds, once all that was sent before the last change was everywhere has arrived. Otherwise
-        // a message could carry both changes: chitchat shuffles these by chance of its own, and the compressed size would vary.
-        let pause = *LATENCY.end() + self.rng.random_range(Duration::ZERO..SimulatedMember::ROUND);
+    /// Lets `pause` pass, then makes an endpoint somewhere unready or ready again. That changes one gossiped fact.
+    pub(super) async fn change_after(&mut self, pause: Duration) -> anyhow::Result<()> {
         self.pass(pause).await;
-        let changed = self.members.keys().choose(&mut self.rng).cloned().context("the fleet is empty")?;
-        let member = self.members.get_mut(&changed).context("the cluster has left the fleet")?;
-        member.ready = if member.ready == ENDPOINTS { ENDPOINTS - 1 } else { ENDPOINTS };
-        let ready = member.ready;
-        member.gossip.tell(local(&self.service, ready)).await;
-        let begun = self.now;
-        let mut waiting: BTreeSet<_> = self.members.keys().filter(|name| **name != changed).cloned().collect();
-        while !waiting.is_empty() {
-            ensure!(self.now - begun < LOST, "a change in {changed} did not reach {waiting:?} within {LOST:?}");
-            if let Some(reached) = self.step().await
-                && waiting.contains(&reached)
-                && self.knows(&reached, &changed, ready)
-            {
-                waiting.remove(&reached);
-            }
+        let cluster = self.members.keys().choose(&mut self.rng).cloned().context("the fleet is empty")?;
+        let key = (cluster, self.services[self.rng.random_range(0..self.services.len())].clone());
+        if self.spreading.contains_key(&key) {
+            self.settle().await?;
         }
-        Ok(self.now - begun)
+        let waiting = self.members.keys().filter(|name| **name != key.0).cloned().collect();
+        let member = self.members.get_mut(&key.0).context("the cluster has left the fleet")?;
+        let all_ready = member.services.services[&key.1] == service(&key.1, ENDPOINTS);
+        let ready = ENDPOINTS - u8::from(all_ready);
+        member.services.services.insert(key.1.clone(), service(&key.1, ready));
+        member.publish().await;
+        self.spreading.insert(key, Spreading { ready, since: self.now, waiting });
+        Ok(())
     }
 
-    /// What a node has sent a second, on average, since the members know each other.
-    pub(super) fn traffic(&self) -> Traffic {
-        let nodes = self.members.len() as f64;
-        let heartbeats = self.members.values().map(|member| member.gossip.heartbeats()).sum::<f64>();
-        let seconds = (self.now - INTRODUCTION).as_secs_f64();
-        Traffic { gossip: self.sent as f64 / seconds / nodes, heartbeats: heartbeats / nodes }
+    /// Waits until nothing is spreading, and returns a pause that ends at any moment between two rounds. All that was sent
+    /// has arrived by then. Otherwise a message could carry two changes, which chitchat shuffles without a seed.
+    pub(super) async fn settle(&mut self) -> anyhow::Result<Duration> {
+        while let Some(((cluster, _), Spreading { since, waiting, .. })) = self.spreading.first_key_value() {
+            ensure!(self.now - *since < LOST, "a change in {cluster} did not reach {waiting:?} within {LOST:?}");
+            self.step().await;
+        }
+        Ok(*LATENCY.end() + self.rng.random_range(Duration::ZERO..SimulatedMember::ROUND))
     }
 
-    /// Whether `member` has heard that so many endpoints are ready in cluster `of`.
-    fn knows(&self, member: &ClusterName, of: &ClusterName, ready: u8) -> bool {
+    /// Waits for the last change, ends the measurement and begins the next.
+    pub(super) async fn measured(&mut self) -> anyhow::Result<Measured> {
+        self.settle().await?;
+        let (nodes, seconds) = (self.members.len() as f64, (self.now - self.began).as_secs_f64());
+        let heartbeats = self.members.values().map(|member| member.gossip.heartbeats()).sum::<f64>() / nodes;
+        let (gossip, demand_changes) = (self.sent as f64 / seconds / nodes, self.demand_changes as f64 / seconds);
+        self.begin();
+        Ok(Measured { times: std::mem::take(&mut self.times), demand_changes, gossip, heartbeats })
+    }
+
+    fn begin(&mut self) {
+        (self.began, self.sent, self.demand_changes) = (self.now, 0, 0);
+    }
+
+    /// One second of Poisson arrivals at each service.
+    fn calls(&mut self) -> Rates {
+        let mut count = || {
+            let mut elapsed = 0.0;
+            let arrivals = std::iter::repeat_with(|| {
+                elapsed += exponential(&mut self.rng);
+                elapsed
+            });
+            arrivals.take_while(|at| *at < self.demand).count() as f64
+        };
+        let calls = self.services.iter().map(|id| ((id.clone(), None, NameScope::Federation), count()));
+        calls.filter(|(_, calls)| *calls > 0.0).collect()
+    }
+
+    /// Notes which changes `member` has now.
+    fn reached(&mut self, member: &ClusterName) {
         let remote = self.members[member].gossip.remote();
-        let service = remote.clusters.get(of).and_then(|cluster| cluster.services.get(&self.service));
-        service.is_some_and(|service| service.zones.values().any(|fact| fact.endpoints.ready == u32::from(ready)))
+        self.spreading.retain(|(cluster, service), Spreading { ready, since, waiting }| {
+            let zones = || remote.clusters.get(cluster)?.services.get(service).map(|service| service.zones.values());
+            if waiting.contains(member)
+                && zones().into_iter().flatten().any(|it| it.endpoints.ready == u32::from(*ready))
+            {
+                waiting.remove(member);
+            }
+            self.times.extend(waiting.is_empty().then(|| self.now - *since));
+            !waiting.is_empty()
+        });
     }
 
     /// Lets time pass.
@@ -138,8 +221,8 @@ impl Fleet {
         self.now = until;
     }
 
-    /// Has the next thing happen. Gives the cluster that a message reached, if it was that.
-    async fn step(&mut self) -> Option<ClusterName> {
+    /// Has the next thing happen.
+    async fn step(&mut self) -> Option<()> {
         let ((now, _), event) = self.events.pop_first()?;
         self.now = now;
         match event {
@@ -148,16 +231,27 @@ impl Fleet {
                     self.send(message);
                 }
                 self.plan(SimulatedMember::ROUND, Event::Round(of));
-                None
+            }
+            Event::Report(of) => {
+                let calls = self.calls();
+                let member = self.members.get_mut(&of)?;
+                let before: Vec<f64> = member.meter.demand().map(|(_, rate)| rate).collect();
+                if member.meter.update(calls, now) {
+                    self.demand_changes +=
+                        member.meter.demand().zip(before).filter(|((_, now), was)| now != was).count();
+                    member.publish().await;
+                }
+                self.plan(REPORT, Event::Report(of));
             }
             Event::Arrival(message) => {
                 let to = message.to.clone();
                 if let Some(answer) = self.members.get_mut(&to)?.gossip.take(message).await {
                     self.send(answer);
                 }
-                Some(to)
+                self.reached(&to);
             }
         }
+        Some(())
     }
 
     fn send(&mut self, message: GossipMessage) {
@@ -183,21 +277,19 @@ fn topology(clusters: u16) -> anyhow::Result<Topology> {
     Ok(Topology::parse("fleet", &text)?.0)
 }
 
-/// A cluster with one service, of whose endpoints so many are ready.
-fn local(service: &ServiceId, ready: u8) -> Arc<Local> {
+/// A service of whose endpoints so many are ready.
+fn service(id: &ServiceId, ready: u8) -> Arc<LocalService> {
     let endpoint = |n: u8| Endpoint {
         address: ([10, 0, 0, n], 8080).into(),
         weight: NonZeroU32::MIN,
         health: if n < ready { Health::Ready } else { Health::NotReady },
         shard: None,
     };
-    let there = LocalService {
-        id: service.clone(),
+    Arc::new(LocalService {
+        id: id.clone(),
         ports: vec![Port { number: 8080, name: None }],
         endpoints: [(8080, [(None, (0..ENDPOINTS).map(endpoint).collect())].into())].into(),
         capacity: NonZeroU32::new(200),
         warmup: None,
-    };
-    let services = LocalServices { synced: true, services: [(service.clone(), Arc::new(there))].into() };
-    Arc::new(Local { services: Arc::new(services), ..Local::default() })
+    })
 }

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::measure::percentile;
 use crate::terminal::{Terminal, Tone};
-use fleet::Fleet;
+use fleet::{Fleet, Measured};
 
 /// What is to be simulated.
 #[derive(Debug, Clone, clap::Args)]
@@ -19,10 +19,19 @@ pub struct Arguments {
     /// Number of clusters.
     #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u16).range(2..=256))]
     clusters: u16,
-    /// Number of endpoint changes, made one at a time.
+    /// Number of services in each cluster.
+    #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
+    services: u16,
+    /// Calls per second to each service in each cluster, at random times.
+    #[arg(long, value_name = "RATE", default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=1000))]
+    demand: u16,
+    /// Endpoint changes per second in the whole fleet [default: each waits for the one before it].
+    #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..))]
+    rate: Option<u32>,
+    /// Number of endpoint changes.
     #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     changes: u32,
-    /// Random seed. The same seed gives the same results.
+    /// Random seed. Without --demand and --rate, the same seed gives the same results.
     #[arg(long, value_name = "NUMBER", default_value_t = 7)]
     seed: u64,
 }
@@ -31,6 +40,7 @@ pub struct Arguments {
 #[derive(Debug, Serialize)]
 struct Figures {
     clusters: u16,
+    services: u16,
     changes: u32,
     seed: u64,
     change_everywhere_p50_ms: u64,
@@ -39,7 +49,23 @@ struct Figures {
     bytes_per_second_per_node: u64,
     /// How much of that is heartbeats.
     heartbeat_bytes_per_second_per_node: u64,
+    /// In the whole fleet.
+    demand_changes_per_second: u64,
+    /// With demand: the same while the demand for every service in every cluster has just risen.
+    burst: Option<Burst>,
 }
+
+#[derive(Debug, Serialize)]
+struct Burst {
+    change_everywhere_p99_ms: u64,
+    bytes_per_second_per_node: u64,
+    demand_changes_per_second: u64,
+}
+
+/// A burst multiplies demand by this much, and has this many endpoint changes in its first seconds.
+const BURST: f64 = 5.0;
+const BURST_CHANGES: u32 = 20;
+const BURST_PAUSE: Duration = Duration::from_millis(200);
 
 /// What a fleet must stay below.
 struct Target {
@@ -68,31 +94,57 @@ pub fn run(arguments: &Arguments, terminal: &Terminal) -> anyhow::Result<ExitCod
     Ok(if held { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-async fn simulate(&Arguments { clusters, changes, seed }: &Arguments) -> anyhow::Result<Figures> {
+async fn simulate(arguments: &Arguments) -> anyhow::Result<Figures> {
+    let &Arguments { clusters, services, demand, rate, changes, seed } = arguments;
     // On standard error, if that is a terminal.
     let progress = ProgressBar::new(u64::from(clusters) + u64::from(changes));
-    let mut fleet = Fleet::start(clusters, seed, &progress).await?;
-    let mut times = Vec::new();
+    let mut fleet = Fleet::start(arguments, &progress).await?;
     for _ in 0..changes {
-        times.push(fleet.change().await?);
+        let pause = match rate {
+            Some(rate) => Duration::from_secs(1) / rate,
+            None => fleet.settle().await?,
+        };
+        fleet.change_after(pause).await?;
         progress.inc(1);
     }
+    let mut steady = fleet.measured().await?;
+    let mut burst = None;
+    if demand > 0 {
+        fleet.demand *= BURST;
+        for _ in 0..BURST_CHANGES {
+            fleet.change_after(BURST_PAUSE).await?;
+        }
+        let mut measured = fleet.measured().await?;
+        burst = Some(Burst {
+            change_everywhere_p99_ms: measured.everywhere(99),
+            bytes_per_second_per_node: measured.bytes(),
+            demand_changes_per_second: measured.demand_changes.round() as u64,
+        });
+    }
     progress.finish_and_clear();
-    let traffic = fleet.traffic();
-    let mut everywhere = |percent| millis(percentile(&mut times, percent).unwrap_or_default());
     Ok(Figures {
         clusters,
+        services,
         changes,
         seed,
-        change_everywhere_p50_ms: everywhere(50),
-        change_everywhere_p99_ms: everywhere(99),
-        bytes_per_second_per_node: (traffic.gossip + traffic.heartbeats).round() as u64,
-        heartbeat_bytes_per_second_per_node: traffic.heartbeats.round() as u64,
+        change_everywhere_p50_ms: steady.everywhere(50),
+        change_everywhere_p99_ms: steady.everywhere(99),
+        bytes_per_second_per_node: steady.bytes(),
+        heartbeat_bytes_per_second_per_node: steady.heartbeats.round() as u64,
+        demand_changes_per_second: steady.demand_changes.round() as u64,
+        burst,
     })
 }
 
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+impl Measured {
+    /// A percentile of the propagation times, in milliseconds.
+    fn everywhere(&mut self, percent: usize) -> u64 {
+        u64::try_from(percentile(&mut self.times, percent).unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn bytes(&self) -> u64 {
+        (self.gossip + self.heartbeats).round() as u64
+    }
 }
 
 /// Prints the table. Says whether both targets were reached.
@@ -116,5 +168,11 @@ fn report(figures: &Figures, terminal: &Terminal) -> bool {
     let cheap =
         judged("sent per control plane", figures.bytes_per_second_per_node, target.bytes_per_second_per_node, "B/s");
     shown("of which heartbeats", figures.heartbeat_bytes_per_second_per_node, "B/s");
+    if let Some(burst) = &figures.burst {
+        shown("changes of demand", figures.demand_changes_per_second, "/s");
+        shown("in a burst: changes of demand", burst.demand_changes_per_second, "/s");
+        shown("in a burst: propagation, p99", burst.change_everywhere_p99_ms, "ms");
+        shown("in a burst: sent per control plane", burst.bytes_per_second_per_node, "B/s");
+    }
     fast && cheap
 }
