@@ -59,7 +59,8 @@ enum Case {
     Start,
     /// Load reports from 5,000 clients each second, for five services each, with mutual TLS
     Reports,
-    /// What is measured of `shared` and `single`, of a bare tonic server that sends everybody the same bytes
+    /// What is measured of `shared` and `single`, of a bare tonic server that sends everybody the same bytes. The
+    /// targets of the first three cases are ratios to it
     Bare,
 }
 
@@ -71,6 +72,10 @@ fn main() -> ExitCode {
     }
     if arguments.cases.is_empty() {
         arguments.cases = Case::value_variants().to_vec();
+    }
+    let needs_bare = arguments.cases.iter().any(|case| matches!(case, Case::Shared | Case::Single | Case::Mtls));
+    if needs_bare && !arguments.cases.contains(&Case::Bare) {
+        arguments.cases.push(Case::Bare);
     }
     pin_to(1);
     let mut results = Map::new();

@@ -2,27 +2,30 @@
 
 use serde_json::{Map, Value};
 
-/// Of each figure the greatest value that is good enough, in the cases `shared`, `single` and `mtls`. Less is better.
+/// The highest acceptable ratio of each figure to the bare server's, in the cases `shared`, `single` and `mtls`. The bare
+/// server has no TLS, so `mtls` is compared with its `single`.
 const OF_CASES: [(&str, [Option<f64>; 3]); 6] = [
-    ("storm_ms", [Some(450.0), Some(800.0), None]),
-    ("storm_cpu_us_per_stream", [Some(90.0), Some(110.0), Some(500.0)]),
-    ("change_last_ms", [Some(50.0), Some(110.0), None]),
-    ("change_cpu_us_per_stream", [Some(10.0), Some(27.0), Some(35.0)]),
-    ("rolling_staleness_p99_ms", [Some(200.0), Some(200.0), Some(200.0)]),
-    ("idle_stream_bytes", [Some(22_000.0), Some(55_000.0), Some(80_000.0)]),
+    ("storm_ms", [Some(1.25), Some(1.5), None]),
+    ("storm_cpu_us_per_stream", [Some(1.25), Some(1.5), Some(5.0)]),
+    ("change_last_ms", [Some(1.0), Some(1.25), None]),
+    ("change_cpu_us_per_stream", [Some(1.0), Some(1.25), Some(1.75)]),
+    ("rolling_staleness_p99_ms", [Some(1.25), Some(1.75), Some(2.0)]),
+    ("idle_stream_bytes", [Some(1.25), Some(1.25), Some(2.0)]),
 ];
-/// The same of the figures that are of no case.
+/// The highest acceptable values of the other figures.
 const OF_ALL: [(&str, f64); 4] =
     [("reports_cpu_percent", 25.0), ("encodes_per_change", 1.0), ("endpoint_bytes", 300.0), ("start_10k_ms", 5_000.0)];
 const CASES: [&str; 3] = ["shared", "single", "mtls"];
 /// The cases of the bare server, which nothing is wanted of.
 const BARE: [&str; 2] = ["bare_shared", "bare_single"];
 
-fn target(case: Option<&str>, figure: &str) -> Option<f64> {
+fn target(results: &Map<String, Value>, case: Option<&str>, figure: &str) -> Option<f64> {
     match case {
         Some(case) => {
             let position = CASES.iter().position(|it| *it == case)?;
-            OF_CASES.iter().find(|(name, _)| *name == figure)?.1[position]
+            let ratio = OF_CASES.iter().find(|(name, _)| *name == figure)?.1[position]?;
+            let bare = results.get(BARE[position.min(1)])?[figure].as_f64()?;
+            Some((10.0 * ratio * bare).round() / 10.0)
         }
         None => Some(OF_ALL.iter().find(|(name, _)| *name == figure)?.1),
     }
@@ -38,7 +41,7 @@ pub(crate) fn print(results: &Map<String, Value>) -> Vec<String> {
     for (case, figure, value) in of_cases.chain(of_all) {
         let name = case.map_or_else(|| figure.clone(), |case| format!("{case} {figure}"));
         let measured = value.as_f64().unwrap_or(f64::INFINITY);
-        let Some(target) = target(case, figure) else {
+        let Some(target) = target(results, case, figure) else {
             println!("{name:<34}{measured:>12}");
             continue;
         };

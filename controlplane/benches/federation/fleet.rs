@@ -1,0 +1,248 @@
+//! Control planes as processes, and what they use. Cluster `cN` is alone in region `rN`, which has three zones.
+
+use std::collections::HashMap;
+use std::fmt::Write;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Sub;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use portolan_federation::certs;
+use portolan_federation::net::{Listener, Net, TokioNet};
+use portolan_topology::topology::Topology;
+use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::process::{Child, Command};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+pub(crate) const ZONES: usize = 3;
+pub(crate) const PODS: usize = 10;
+
+pub(crate) fn zone(cluster: usize, zone: usize) -> String {
+    format!("r{cluster}-{}", ["a", "b", "c"][zone % ZONES])
+}
+
+/// Sorted by number, as they are gossiped.
+pub(crate) fn service(number: usize) -> String {
+    format!("service-{number:05}")
+}
+
+/// A loopback address at which nothing listens. Pod 0 of generation `n` has replaced that of generation `n - 1`.
+pub(crate) fn address(cluster: usize, service: usize, pod: usize, generation: usize) -> Ipv4Addr {
+    let host = if pod == 0 && generation > 0 { (1 << 19) + generation } else { service * PODS + pod + 1 };
+    Ipv4Addr::from((127 << 24) + u32::try_from(((cluster + 1) << 20) + host).unwrap())
+}
+
+pub(crate) struct Fleet {
+    program: PathBuf,
+    folder: TempDir,
+    /// By cluster: where its proxy forwards peer connections to.
+    peers: Vec<watch::Sender<Option<SocketAddr>>>,
+    /// The bytes between all clusters, in both directions.
+    wan: Arc<AtomicU64>,
+    _proxies: JoinSet<()>,
+}
+
+impl Fleet {
+    /// Nothing runs yet. Cluster `n` has `services[n]` services, the first one votes, and it fails over to the second.
+    pub(crate) async fn new(program: &Path, services: &[usize]) -> Self {
+        let (mut peers, wan, mut proxies) = (Vec::new(), Arc::<AtomicU64>::default(), JoinSet::new());
+        let mut text =
+            "apiVersion: portolan.dev/v1alpha1\nkind: Topology\nmetadata: {name: bench}\nspec:\n  regions:\n"
+                .to_owned();
+        for n in 0..services.len() {
+            let listener = TokioNet.listen((Ipv4Addr::LOCALHOST, 0).into()).await.unwrap();
+            let plane = format!("{{address: '{}', voter: {}}}", listener.local_addr().unwrap(), n == 0);
+            let zones = [0, 1, 2].map(|it| zone(n, it)).join(", ");
+            writeln!(text, "  - {{name: r{n}, zones: [{zones}], clusters: [{{name: c{n}, controlPlane: {plane}}}]}}")
+                .unwrap();
+            peers.push(watch::Sender::new(None));
+            proxies.spawn(proxy(listener, peers[n].subscribe(), wan.clone()));
+        }
+        if services.len() > 1 {
+            text.push_str("  failover: {r0: [{region: r1, weight: 1}]}\n");
+        }
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("topology.yaml"), &text).unwrap();
+        let (topology, _) = Topology::parse("topology.yaml", &text).unwrap();
+        certs::dev(&folder.path().join("certs"), &topology, &[], jiff::Timestamp::now()).unwrap();
+        let fleet = Self { program: program.to_owned(), folder, peers, wan, _proxies: proxies };
+        for (cluster, services) in services.iter().enumerate() {
+            std::fs::create_dir(fleet.path(&format!("manifests-{cluster}"))).unwrap();
+            (0..*services).for_each(|service| fleet.write(cluster, service, PODS, 0));
+        }
+        fleet
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    /// Replaces the manifest of one service.
+    pub(crate) fn write(&self, cluster: usize, number: usize, pods: usize, generation: usize) {
+        let name = service(number);
+        let mut text = format!(
+            "apiVersion: v1\nkind: Service\nmetadata: {{name: {name}, namespace: shop}}\nspec: {{ports: [{{port: 8080}}]}}\n---\n\
+             apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\naddressType: IPv4\nports: [{{port: 9}}]\n\
+             metadata: {{name: {name}, namespace: shop, labels: {{kubernetes.io/service-name: {name}}}}}\nendpoints:\n"
+        );
+        for pod in 0..pods {
+            let (address, zone) = (address(cluster, number, pod, generation), zone(cluster, pod));
+            writeln!(text, "- {{addresses: [{address}], zone: {zone}}}").unwrap();
+        }
+        std::fs::write(self.path("next"), text).unwrap();
+        std::fs::rename(self.path("next"), self.path(&format!("manifests-{cluster}/{name}.yaml"))).unwrap();
+    }
+
+    pub(crate) fn command(&self) -> Command {
+        let mut command = Command::new("setpriv");
+        command.args(["--pdeathsig", "KILL"]).arg(&self.program).current_dir(self.folder.path()).kill_on_drop(true);
+        command
+    }
+
+    /// Starts the control plane of `cluster`, with default settings, and waits until it is ready.
+    pub(crate) async fn start(&self, cluster: usize) -> Plane {
+        let files = certs::files_of(&self.path("certs"), &format!("c{cluster}").parse().unwrap());
+        let mut command = self.command();
+        command.args(["serve", "--topology=topology.yaml", "--xds-plaintext-from=127.0.0.0/8"]);
+        command.args([format!("--cluster=c{cluster}"), format!("--data-dir=data-{cluster}")]);
+        command.arg(format!("--source=files:manifests-{cluster}"));
+        command.arg("--tls-cert").arg(&files.cert).arg("--tls-key").arg(&files.key).arg("--tls-ca").arg(&files.ca);
+        command.args(
+            ["peer", "xds", "xds-plaintext", "admin", "metrics"].map(|port| format!("--{port}-addr=127.0.0.1:0")),
+        );
+        command.env("RUST_LOG", "error,portolan_federation::coordinator=info").env("NO_COLOR", "1");
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let (mut log, (report, failed)) = (BufReader::new(child.stderr.take().unwrap()).lines(), watch::channel(None));
+        tokio::spawn(async move {
+            while let Ok(Some(line)) = log.next_line().await {
+                if line.contains("state=Failed") {
+                    report.send_replace(Some(Instant::now()));
+                } else if !line.contains("INFO") {
+                    eprintln!("c{cluster}: {line}");
+                }
+            }
+        });
+        let mut line = String::new();
+        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).await.unwrap();
+        let address = |name: &str| -> SocketAddr {
+            let address = line.split_whitespace().skip_while(|word| *word != name).nth(1);
+            address.unwrap_or_else(|| panic!("c{cluster} did not start: {line}")).parse().unwrap()
+        };
+        self.peers[cluster].send_replace(Some(address("peers")));
+        let (xds, admin, wan) = (address("xds-plaintext"), address("admin"), self.wan.clone());
+        Plane { cluster, xds, admin, failed, child, threads: HashMap::new(), wan }
+    }
+
+    pub(crate) async fn start_all(&self) -> Vec<Plane> {
+        futures::future::join_all((0..self.peers.len()).map(|cluster| self.start(cluster))).await
+    }
+}
+
+/// Forwards connections to `target`, and counts their bytes.
+async fn proxy(mut listener: Box<dyn Listener>, target: watch::Receiver<Option<SocketAddr>>, bytes: Arc<AtomicU64>) {
+    async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, bytes: &AtomicU64) -> Option<()> {
+        let mut buffer = vec![0; 64 << 10];
+        loop {
+            let read = from.read(&mut buffer).await.ok().filter(|read| *read > 0)?;
+            bytes.fetch_add(read as u64, Ordering::Relaxed);
+            to.write_all(&buffer[..read]).await.ok()?;
+        }
+    }
+    while let Ok((near, _)) = listener.accept().await {
+        let (target, bytes) = (*target.borrow(), bytes.clone());
+        tokio::spawn(async move {
+            let far = TokioNet.dial(&target?.to_string()).await.ok()?;
+            let ((from_near, to_near), (from_far, to_far)) = (tokio::io::split(near), tokio::io::split(far));
+            tokio::select! {
+                ended = copy(from_near, to_far, &bytes) => ended,
+                ended = copy(from_far, to_near, &bytes) => ended,
+            }
+        });
+    }
+}
+
+/// A running control plane. Dropping it kills it.
+pub(crate) struct Plane {
+    pub(crate) cluster: usize,
+    pub(crate) xds: SocketAddr,
+    pub(crate) admin: SocketAddr,
+    /// When it last logged that another cluster has failed.
+    pub(crate) failed: watch::Receiver<Option<Instant>>,
+    pub(crate) child: Child,
+    /// Nanoseconds on a core by thread, including threads that have ended.
+    threads: HashMap<PathBuf, u64>,
+    wan: Arc<AtomicU64>,
+}
+
+/// What a control plane has used, and the bytes between all clusters.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Usage {
+    pub(crate) cpu_ms: f64,
+    pub(crate) disk_kb: f64,
+    pub(crate) wan_kb: f64,
+}
+
+impl Usage {
+    pub(crate) fn times(self, factor: f64) -> Self {
+        Self { cpu_ms: factor * self.cpu_ms, disk_kb: factor * self.disk_kb, wan_kb: factor * self.wan_kb }
+    }
+}
+
+impl Sub for Usage {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self {
+            cpu_ms: self.cpu_ms - other.cpu_ms,
+            disk_kb: self.disk_kb - other.disk_kb,
+            wan_kb: self.wan_kb - other.wan_kb,
+        }
+    }
+}
+
+impl Plane {
+    fn proc(&self, file: &str) -> PathBuf {
+        Path::new("/proc").join(self.child.id().unwrap().to_string()).join(file)
+    }
+
+    fn field(&self, file: &str, name: &str) -> f64 {
+        let text = std::fs::read_to_string(self.proc(file)).unwrap();
+        text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok()).unwrap()
+    }
+
+    /// Idle threads end after 10 seconds, so call this more often than that.
+    pub(crate) fn usage(&mut self) -> Usage {
+        for task in std::fs::read_dir(self.proc("task")).unwrap().flatten().map(|task| task.path()) {
+            let text = std::fs::read_to_string(task.join("schedstat")).unwrap_or_default();
+            self.threads.extend(text.split(' ').next().and_then(|time| Some((task, time.parse().ok()?))));
+        }
+        Usage {
+            cpu_ms: Duration::from_nanos(self.threads.values().sum()).as_secs_f64() * 1000.0,
+            disk_kb: self.field("io", "write_bytes:") / 1000.0,
+            wan_kb: self.wan.load(Ordering::Relaxed) as f64 / 1000.0,
+        }
+    }
+
+    /// Reads a route of the admin API.
+    pub(crate) async fn get(&self, route: &str) -> serde_json::Value {
+        let mut stream = TokioNet.dial(&self.admin.to_string()).await.unwrap();
+        let request = format!("GET /api/v1/{route} HTTP/1.0\r\nhost: {}\r\n\r\n", self.admin);
+        let mut response = String::new();
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream.read_to_string(&mut response).await.unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        assert!(head.contains(" 200 "), "{response}");
+        serde_json::from_str(body).unwrap()
+    }
+
+    /// The most resident memory that it has had.
+    pub(crate) fn memory_mb(&self) -> f64 {
+        self.field("status", "VmHWM:") * 1024.0 / 1e6
+    }
+}

@@ -1,0 +1,265 @@
+//! The measurements. Every service has ten pods in three zones.
+
+use std::fmt::Write;
+use std::path::Path;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::clients::Clients;
+use crate::fleet::{Fleet, PODS, Plane, Usage, ZONES, address, service};
+use crate::{Figures, Row};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+pub(crate) async fn measure(row: Row, program: &Path, size: usize) -> Figures {
+    match row {
+        Row::Join => join(Fleet::new(program, &[0, size]).await, size).await,
+        Row::Change => change(Fleet::new(program, &[0, size]).await).await,
+        Row::Rejoin => rejoin(Fleet::new(program, &[size; 3]).await, size).await,
+        Row::Rest => steady(Fleet::new(program, &[size; 2]).await, size, 0.0).await,
+        Row::Demand => steady(Fleet::new(program, &[size; 5]).await, size, 10.0).await,
+        Row::Policy => policy(Fleet::new(program, &[size]).await, size).await,
+        Row::Pod => pod(Fleet::new(program, &[0, 0]).await, size).await,
+        Row::Check => check(Fleet::new(program, &[0]).await, size).await,
+        Row::Region => region(Fleet::new(program, &[0, size, size]).await, size).await,
+        Row::Start => start(Fleet::new(program, &[size; 5]).await).await,
+    }
+}
+
+fn ms(duration: Duration) -> f64 {
+    1000.0 * duration.as_secs_f64()
+}
+
+/// Clients in every zone that watch `size` services, once they have the endpoints of `clusters` clusters.
+async fn watch(plane: &Plane, size: usize, clusters: usize, rate: f64) -> Clients {
+    let clients = Clients::start(plane, 0..size, ZONES, rate).await;
+    clients.all("all endpoints", |held| held.addresses.len() >= clusters * PODS).await;
+    clients
+}
+
+/// What each plane uses per second over the next `seconds`.
+async fn per_second(planes: &mut [Plane], seconds: u32) -> Vec<Usage> {
+    let before: Vec<Usage> = planes.iter_mut().map(Plane::usage).collect();
+    for _ in 0..seconds {
+        sleep(SECOND).await;
+        planes.iter_mut().for_each(|plane| _ = plane.usage());
+    }
+    planes
+        .iter_mut()
+        .zip(before)
+        .map(|(plane, before)| (plane.usage() - before).times(1.0 / f64::from(seconds)))
+        .collect()
+}
+
+/// Waits until the initial writes are over.
+async fn settle(planes: &mut [Plane]) {
+    let deadline = Instant::now() + 60 * SECOND;
+    while per_second(planes, 4).await.iter().any(|usage| usage.disk_kb > 20.0) && Instant::now() < deadline {}
+}
+
+/// What each plane uses per call of `change`, beyond what it uses at rest. Changes are a second apart, so none are batched.
+async fn per_change(planes: &mut [Plane], mut change: impl AsyncFnMut(usize)) -> Vec<Usage> {
+    const CHANGES: u32 = 16;
+    change(1).await;
+    settle(planes).await;
+    let idle = per_second(planes, 10).await;
+    let (before, began): (Vec<Usage>, _) = (planes.iter_mut().map(Plane::usage).collect(), Instant::now());
+    for number in 0..CHANGES {
+        change(number as usize + 2).await;
+        sleep_until(began + (number + 1) * SECOND).await;
+        planes.iter_mut().for_each(|plane| _ = plane.usage());
+    }
+    sleep(4 * SECOND).await;
+    let seconds = began.elapsed().as_secs_f64();
+    let used = planes
+        .iter_mut()
+        .zip(before)
+        .zip(idle)
+        .map(|((plane, before), idle)| plane.usage() - before - idle.times(seconds));
+    used.map(|used| used.times(1.0 / f64::from(CHANGES))).collect()
+}
+
+async fn join(fleet: Fleet, size: usize) -> Figures {
+    let (_peer, mut plane) = (fleet.start(1).await, fleet.start(0).await);
+    Clients::start(&plane, size - 1..size, 1, 0.0).await.have(size - 1, address(1, size - 1, 0, 0)).await;
+    // The state is saved within this time.
+    sleep(2 * SECOND).await;
+    let used = plane.usage();
+    vec![("cpu_ms", used.cpu_ms), ("wan_kb", used.wan_kb)]
+}
+
+/// One pod is replaced and another one comes or goes, so that both the list and a gossiped fact change.
+async fn change(fleet: Fleet) -> Figures {
+    let mut planes = fleet.start_all().await;
+    let clients = watch(&planes[0], 1, 1, 0.0).await;
+    let used = per_change(&mut planes, async |generation| {
+        fleet.write(1, 0, PODS + generation % 2, generation);
+        clients.have(0, address(1, 0, 0, generation)).await;
+    });
+    let [remote, local] = used.await[..] else { unreachable!() };
+    vec![
+        ("remote_cpu_ms", remote.cpu_ms),
+        ("remote_disk_kb", remote.disk_kb),
+        ("local_cpu_ms", local.cpu_ms),
+        ("local_disk_kb", local.disk_kb),
+    ]
+}
+
+async fn rejoin(fleet: Fleet, size: usize) -> Figures {
+    let mut planes = fleet.start_all().await;
+    let clients = watch(&planes[0], size, 3, 0.0).await;
+    settle(&mut planes).await;
+    planes[2].child.kill().await.unwrap();
+    let mut longest = Duration::ZERO;
+    let changes = async {
+        for generation in 1.. {
+            let began = Instant::now();
+            fleet.write(1, 0, PODS, generation);
+            clients.have(0, address(1, 0, 0, generation)).await;
+            longest = longest.max(began.elapsed());
+            sleep(SECOND / 20).await;
+        }
+    };
+    let restart = async {
+        fleet.write(2, size - 1, PODS, 1);
+        let _restarted = fleet.start(2).await;
+        clients.have(size - 1, address(2, size - 1, 0, 1)).await;
+        sleep(4 * SECOND).await;
+    };
+    tokio::select! {
+        () = changes => {}
+        () = restart => {}
+    }
+    vec![("longest_wait_ms", ms(longest))]
+}
+
+async fn steady(fleet: Fleet, size: usize, rate: f64) -> Figures {
+    let mut planes = fleet.start_all().await;
+    let _clients = join_all(planes.iter().map(|plane| watch(plane, size, 2, rate))).await;
+    // Demand and the estimators' baselines need time.
+    let (warm_up, measured) = if rate > 0.0 { (40, 60) } else { (0, 20) };
+    sleep(warm_up * SECOND).await;
+    if rate == 0.0 {
+        settle(&mut planes).await;
+    }
+    let used = per_second(&mut planes, measured).await;
+    let mean = |figure: fn(&Usage) -> f64| used.iter().map(figure).sum::<f64>() / used.len() as f64;
+    vec![
+        ("cpu_percent", mean(|it| it.cpu_ms) / 10.0),
+        ("disk_kb_per_s", mean(|it| it.disk_kb)),
+        ("wan_kb_per_s", used[0].wan_kb / used.len() as f64),
+        ("memory_mb", planes[0].memory_mb()),
+        ("data_mb", size_of(&fleet.path("data-0")) as f64 / 1e6),
+    ]
+}
+
+/// The disk space of a file or folder, in bytes.
+fn size_of(path: &Path) -> u64 {
+    let own = path.metadata().map_or(0, |metadata| 512 * std::os::unix::fs::MetadataExt::blocks(&metadata));
+    own + path.read_dir().into_iter().flatten().flatten().map(|entry| size_of(&entry.path())).sum::<u64>()
+}
+
+async fn policy(fleet: Fleet, size: usize) -> Figures {
+    let mut planes = fleet.start_all().await;
+    let address = format!("--address={}", planes[0].admin);
+    let apply = async |services: std::ops::Range<usize>, timeout: usize| {
+        let policies = services.map(service).map(|name| {
+            format!(
+                "{{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {{name: {name}, namespace: shop}}, \
+                 spec: {{targetRefs: [{{kind: Service, name: {name}}}], timeout: {timeout}s}}}}\n"
+            )
+        });
+        std::fs::write(fleet.path("policy.yaml"), policies.collect::<Vec<_>>().join("---\n")).unwrap();
+        let output = fleet.command().args(["policy", "apply", "-f", "policy.yaml", &address]).output().await.unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    };
+    // The first leader is elected meanwhile.
+    sleep(5 * SECOND).await;
+    for first in (0..size).step_by(1000) {
+        apply(first..size.min(first + 1000), 100).await;
+    }
+    let _clients = watch(&planes[0], size, 1, 0.0).await;
+    vec![("cpu_ms", per_change(&mut planes, async |number| apply(0..1, number).await).await[0].cpu_ms)]
+}
+
+async fn pod(fleet: Fleet, size: usize) -> Figures {
+    fleet.write(1, 0, size, 0);
+    let mut planes = fleet.start_all().await;
+    let clients = Clients::start(&planes[0], 0..1, 1, 0.0).await;
+    let used = per_change(&mut planes, async |generation| {
+        fleet.write(1, 0, size, generation);
+        clients.have(0, address(1, 0, 0, generation)).await;
+    });
+    vec![("wan_kb", used.await[0].wan_kb)]
+}
+
+/// Four clusters in each region, and a link between every two regions. All failover orders are printed.
+async fn check(fleet: Fleet, clusters: usize) -> Figures {
+    let mut text =
+        "apiVersion: portolan.dev/v1alpha1\nkind: Topology\nmetadata: {name: bench}\nspec:\n  regions:\n".to_owned();
+    let regions = clusters.div_ceil(4);
+    for region in 0..regions {
+        writeln!(text, "  - name: r{region}\n    zones: [r{region}-a, r{region}-b, r{region}-c]\n    clusters:")
+            .unwrap();
+        for n in 4 * region..clusters.min(4 * region + 4) {
+            writeln!(
+                text,
+                "    - {{name: c{n}, controlPlane: {{address: c{n}.test, voter: {}}}}}",
+                n % 4 == 0 && n < 12
+            )
+            .unwrap();
+        }
+    }
+    text.push_str("  links:\n");
+    for (a, b) in (0..regions).flat_map(|b| (0..b).map(move |a| (a, b))) {
+        writeln!(text, "  - {{between: [r{a}, r{b}], rtt: {}ms}}", 5 + 3 * (b - a)).unwrap();
+    }
+    std::fs::write(fleet.path("large.yaml"), text).unwrap();
+    let began = Instant::now();
+    let output = fleet.command().args(["topology", "check", "large.yaml"]).output().await.unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    vec![("ms", ms(began.elapsed())), ("lines", output.stdout.split(|byte| *byte == b'\n').count() as f64)]
+}
+
+async fn region(fleet: Fleet, size: usize) -> Figures {
+    let mut planes = fleet.start_all().await;
+    let clients = watch(&planes[0], size, 2, 0.0).await;
+    clients.all("the failover target", |held| held.clusters[0] == "c1").await;
+    settle(&mut planes).await;
+    planes[0].failed.mark_unchanged();
+    planes[1].child.kill().await.unwrap();
+    clients.all("the next region", |held| held.clusters[0] == "c2").await;
+    let (sent, detected) = (Instant::now(), *planes[0].failed.borrow());
+    vec![("sent_ms", ms(sent - detected.expect("the failure was not logged")))]
+}
+
+/// `ready_ms` ends when all control planes are ready, and `synced_ms` when each has the whole state of the others.
+async fn start(fleet: Fleet) -> Figures {
+    let began = Instant::now();
+    let mut planes = fleet.start_all().await;
+    let ready = began.elapsed();
+    for (plane, other) in planes.iter().flat_map(|plane| (0..planes.len()).map(move |other| (plane, other))) {
+        while other != plane.cluster
+            && plane.get(&format!("explain/cluster/c{other}")).await["cluster"]["complete"] != true
+        {
+            assert!(began.elapsed() < 300 * SECOND, "c{} never got the state of c{other}", plane.cluster);
+            sleep(SECOND / 4).await;
+        }
+    }
+    let synced = began.elapsed();
+    // Each cluster's state is copied once, at its first change.
+    (0..planes.len()).for_each(|cluster| fleet.write(cluster, 0, PODS + 1, 1));
+    settle(&mut planes).await;
+    let cpu = per_second(&mut planes, 10).await[0].cpu_ms / 10.0;
+    let memory = planes.iter().map(Plane::memory_mb).fold(0.0, f64::max);
+    let data = size_of(&fleet.path("data-0")) as f64 / 1e6;
+    vec![
+        ("ready_ms", ms(ready)),
+        ("synced_ms", ms(synced)),
+        ("memory_mb", memory),
+        ("cpu_percent", cpu),
+        ("data_mb", data),
+    ]
+}
