@@ -49,8 +49,10 @@ pub struct Remote {
 pub enum Part {
     /// Whether a cluster is listed, and its fields other than services and demand.
     Cluster(ClusterName),
-    /// A cluster's entry for one service, and its demand for that service.
+    /// A cluster's entry for one service.
     Service(ClusterName, ServiceId),
+    /// A cluster's demand for one service.
+    Demand(ClusterName, ServiceId),
     /// An endpoint list.
     List(ClusterName, ServicePort),
 }
@@ -81,33 +83,6 @@ pub struct RemoteCluster {
     pub demand: BTreeMap<(ServiceId, Option<ZoneName>), f64>,
     /// How many of its control plane's clients refuse what they were sent; `None`: it does not say.
     pub nacked: Option<u32>,
-}
-
-impl RemoteCluster {
-    /// Its clients' demand for `service`, by source zone.
-    pub fn demand_for<'a>(&'a self, service: &'a ServiceId) -> impl Iterator<Item = (&'a Option<ZoneName>, f64)> {
-        let from = self.demand.range((service.clone(), None)..);
-        from.take_while(move |((of, _), _)| of == service).map(|((_, zone), rate)| (zone, *rate))
-    }
-
-    /// Replaces its entry for the service `id` and the demand for it, sorted by zone. Returns whether either differs.
-    pub fn set_service(
-        &mut self,
-        id: &ServiceId,
-        service: Option<RemoteService>,
-        demand: Vec<(Option<ZoneName>, f64)>,
-    ) -> bool {
-        let before: Vec<_> = self.demand_for(id).map(|(zone, rate)| (zone.clone(), rate)).collect();
-        let differs = before != demand || self.services.get(id) != service.as_ref();
-        if differs {
-            for (zone, _) in before {
-                self.demand.remove(&(id.clone(), zone));
-            }
-            self.demand.extend(demand.into_iter().map(|(zone, rate)| ((id.clone(), zone), rate)));
-            portolan_topology::changes::put(&mut self.services, id.clone(), service);
-        }
-        differs
-    }
 }
 
 /// Where a cluster stands in the Raft group.

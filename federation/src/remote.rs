@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use portolan_topology::changes::put;
 use portolan_topology::names::{ClusterName, ServiceId};
 use portolan_topology::service::{EndpointCounts, Export, ExportedPort, Port};
 use portolan_topology::view::Liveness;
@@ -24,6 +25,7 @@ pub(crate) fn cluster(
     heard: Option<Instant>,
 ) -> RemoteCluster {
     let (version, about) = (facts.version(), about(facts));
+    let about = about.as_ref();
     let (services, demand) = before.map(|before| (before.services, before.demand)).unwrap_or_default();
     RemoteCluster {
         name: name.clone(),
@@ -39,44 +41,53 @@ pub(crate) fn cluster(
     }
 }
 
-/// Updates the service `id` of `cluster` and the demand for it, and returns whether either differs.
+/// Updates the service `id` of `cluster`, and returns whether it differs.
 pub(crate) fn update_service(cluster: &mut RemoteCluster, id: &ServiceId, facts: &Facts, now: Instant) -> bool {
     let before = cluster.services.get(id);
-    let zones = facts.live_from(Key::Fact(id.clone(), None)).map_while(|value| match value {
-        (Key::Fact(of, zone), Body::Counts(counts)) if of == id => {
-            Some((zone.clone(), fact(counts, before.and_then(|before| before.zones.get(zone)), now)))
-        }
-        _ => None,
-    });
+    let zones = facts
+        .counts(id)
+        .map(|(zone, _, counts)| (zone.clone(), fact(&counts, before.and_then(|before| before.zones.get(zone)), now)));
     // Facts without ports belong to a service whose ports have not arrived yet.
     let service = match facts.get(&Key::Ports(id.clone())) {
-        Some(Body::Ports(said)) => {
-            Some(RemoteService { ports: ports(said), zones: zones.collect(), export: said.export.as_ref().map(export) })
-        }
+        Some(Body::Ports(said)) => Some(RemoteService {
+            ports: ports(&said),
+            zones: zones.collect(),
+            export: said.export.as_ref().map(export),
+        }),
         _ => None,
     };
-    let demand = facts.live_from(Key::Demand(id.clone(), None)).map_while(|value| match value {
-        (Key::Demand(of, zone), Body::Demand(demand)) if of == id => Some((zone.clone(), demand.requests_per_second)),
-        _ => None,
-    });
-    let demand = demand.filter(|(_, rate)| rate.is_finite()).map(|(zone, rate)| (zone, rate.max(0.0)));
-    cluster.set_service(id, service.filter(|service| !service.ports.is_empty()), demand.collect())
+    let service = service.filter(|service| !service.ports.is_empty());
+    let differs = before != service.as_ref();
+    put(&mut cluster.services, id.clone(), service);
+    differs
+}
+
+/// Updates the demand of `cluster` for the service `id`, and returns whether it differs.
+pub(crate) fn update_demand(cluster: &mut RemoteCluster, id: &ServiceId, facts: &Facts) -> bool {
+    let demand = facts.demand(id).filter(|(_, rate)| rate.is_finite());
+    let demand: Vec<_> = demand.map(|(zone, rate)| ((id.clone(), zone.clone()), rate.max(0.0))).collect();
+    let before = cluster.demand.range((id.clone(), None)..).take_while(|((of, _), _)| of == id);
+    let before: Vec<_> = before.map(|(key, rate)| (key.clone(), *rate)).collect();
+    let differs = before != demand;
+    before.iter().for_each(|(key, _)| _ = cluster.demand.remove(key));
+    cluster.demand.extend(demand);
+    differs
 }
 
 /// Every service that `facts` or `cluster` mention.
 pub(crate) fn all_services(cluster: &RemoteCluster, facts: &Facts) -> BTreeSet<ServiceId> {
     let listed = cluster.services.keys().chain(cluster.demand.keys().map(|(service, _)| service));
-    listed.chain(facts.live().filter_map(|(key, _)| key.service())).cloned().collect()
+    listed.chain(facts.raw().filter_map(|(key, _)| key.service())).cloned().collect()
 }
 
-fn about(facts: &Facts) -> Option<&proto::About> {
+fn about(facts: &Facts) -> Option<proto::About> {
     let Body::About(about) = facts.get(&Key::About)? else { return None };
     Some(about)
 }
 
 /// The build that the cluster advertises, once its description of itself has arrived.
 pub(crate) fn build(facts: &Facts) -> Option<Build> {
-    about(facts).map(|about| Build::from_proto(about.build.clone()))
+    about(facts).map(|about| Build::from_proto(about.build))
 }
 
 /// Whether the cluster says itself that it cannot serve.

@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use portolan_topology::names::ClusterName;
 use prost::Message;
 
 use crate::disk::{Disk, Journal};
 use crate::error::StartError;
 use crate::gossip::facts::{Facts, Incoming, split};
-use crate::gossip::key::Key;
+use crate::gossip::key::{Key, Names};
 use crate::gossip::value;
 use crate::proto;
 use crate::proto::value::Body;
@@ -82,7 +81,7 @@ impl Records {
     }
 
     /// The stored form of gossiped values.
-    pub(crate) fn encode_facts<'a>(values: impl Iterator<Item = (&'a Key, &'a Bytes)>) -> Vec<u8> {
+    pub(crate) fn encode_facts<'a>(values: impl Iterator<Item = (&'a Key, &'a [u8])>) -> Vec<u8> {
         let (facts, records) = split(values);
         proto::StoredFacts { format: FORMAT, facts, records }.encode_to_vec()
     }
@@ -142,15 +141,15 @@ fn read_facts(parts: &[Vec<u8>]) -> Result<Facts, String> {
         }
         values.extend(stored.facts.into_iter().chain(stored.records));
     }
-    let mut facts = Facts::default();
+    let (mut facts, mut names) = (Facts::default(), Names::default());
     for fact in values {
         let key = fact.key.parse().map_err(|error| format!("{error}"))?;
         let mut value = value::decode(&fact.value).map_err(|error| error.to_string())?;
         // A place that was back for a minute then has been for longer now, and nobody knows how much.
-        if let Some(Body::Counts(counts)) = &mut value.body {
-            counts.recovering_millis = None;
-        }
-        facts.apply(Incoming { key, value, raw: fact.value });
+        let recovering =
+            if let Some(Body::Counts(counts)) = &mut value.body { counts.recovering_millis.take() } else { None };
+        let raw = recovering.map_or(fact.value, |_| value.encode_to_vec().into());
+        facts.apply(Incoming { key: names.share(key), value, raw });
     }
     Ok(facts)
 }
@@ -183,6 +182,6 @@ mod tests {
         };
         let mut facts = Facts::default();
         facts.apply(Incoming { key: key.clone(), raw: value.encode_to_vec().into(), value });
-        assert_eq!(read_facts(&[Records::encode_facts(facts.raw())]).unwrap().get(&key), Some(&Body::Counts(counts)));
+        assert_eq!(read_facts(&[Records::encode_facts(facts.raw())]).unwrap().get(&key), Some(Body::Counts(counts)));
     }
 }

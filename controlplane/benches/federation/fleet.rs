@@ -116,7 +116,7 @@ impl Fleet {
         command.args(
             ["peer", "xds", "xds-plaintext", "admin", "metrics"].map(|port| format!("--{port}-addr=127.0.0.1:0")),
         );
-        command.env("RUST_LOG", "error,portolan_federation::coordinator=info").env("NO_COLOR", "1");
+        command.env("RUST_LOG", "error,openraft=off,portolan_federation::coordinator=info").env("NO_COLOR", "1");
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let (mut log, (report, failed)) = (BufReader::new(child.stderr.take().unwrap()).lines(), watch::channel(None));
         tokio::spawn(async move {
@@ -227,18 +227,6 @@ impl Plane {
             disk_kb: self.field("io", "write_bytes:") / 1000.0,
             wan_kb: self.wan.load(Ordering::Relaxed) as f64 / 1000.0,
         }
-    }
-
-    /// Reads a route of the admin API.
-    pub(crate) async fn get(&self, route: &str) -> serde_json::Value {
-        let mut stream = TokioNet.dial(&self.admin.to_string()).await.unwrap();
-        let request = format!("GET /api/v1/{route} HTTP/1.0\r\nhost: {}\r\n\r\n", self.admin);
-        let mut response = String::new();
-        stream.write_all(request.as_bytes()).await.unwrap();
-        stream.read_to_string(&mut response).await.unwrap();
-        let (head, body) = response.split_once("\r\n\r\n").unwrap();
-        assert!(head.contains(" 200 "), "{response}");
-        serde_json::from_str(body).unwrap()
     }
 
     /// The most resident memory that it has had.

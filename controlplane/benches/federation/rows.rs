@@ -24,7 +24,7 @@ pub(crate) async fn measure(row: Row, program: &Path, size: usize) -> Figures {
         Row::Pod => pod(Fleet::new(program, &[0, 0]).await, size).await,
         Row::Check => check(Fleet::new(program, &[0]).await, size).await,
         Row::Region => region(Fleet::new(program, &[0, size, size]).await, size).await,
-        Row::Start => start(Fleet::new(program, &[size; 5]).await).await,
+        Row::Start => start(Fleet::new(program, &[size; 5]).await, size).await,
     }
 }
 
@@ -236,21 +236,20 @@ async fn region(fleet: Fleet, size: usize) -> Figures {
 }
 
 /// `ready_ms` ends when all control planes are ready, and `synced_ms` when each has the whole state of the others.
-async fn start(fleet: Fleet) -> Figures {
+async fn start(fleet: Fleet, size: usize) -> Figures {
+    // Each cluster has one service of its own, which it gossips last.
+    (0..5).for_each(|cluster| fleet.write(cluster, size + cluster, PODS, 0));
     let began = Instant::now();
     let mut planes = fleet.start_all().await;
     let ready = began.elapsed();
-    for (plane, other) in planes.iter().flat_map(|plane| (0..planes.len()).map(move |other| (plane, other))) {
-        while other != plane.cluster
-            && plane.get(&format!("explain/cluster/c{other}")).await["cluster"]["complete"] != true
-        {
-            assert!(began.elapsed() < 300 * SECOND, "c{} never got the state of c{other}", plane.cluster);
-            sleep(SECOND / 4).await;
-        }
-    }
+    let synced = async |plane: &Plane| {
+        Clients::start(plane, size..size + 5, 1, 0.0)
+            .await
+            .all("every cluster", |held| !held.addresses.is_empty())
+            .await;
+    };
+    join_all(planes.iter().map(synced)).await;
     let synced = began.elapsed();
-    // Each cluster's state is copied once, at its first change.
-    (0..planes.len()).for_each(|cluster| fleet.write(cluster, 0, PODS + 1, 1));
     settle(&mut planes).await;
     let cpu = per_second(&mut planes, 10).await[0].cpu_ms / 10.0;
     let memory = planes.iter().map(Plane::memory_mb).fold(0.0, f64::max);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_federation::model::{Part, Remote};
+use portolan_federation::model::Part;
 use portolan_topology::changes::{Selection, catch_up, differing};
 use portolan_topology::feedback::Modes;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
@@ -23,7 +23,7 @@ use super::backlog::{Backlog, Priority};
 use super::distinct::Duplicate;
 use super::findings::{Controls, Findings};
 use super::horizon::{self, Horizon};
-use super::inputs::{Inputs, RemoteChange, update_remote};
+use super::inputs::{Inputs, RemoteChange, Seen};
 use super::observer::{Observer, Replanned};
 use super::planner::{Basis, Planner, Prepared};
 use super::plans::{Planned, Plans};
@@ -130,6 +130,7 @@ pub(super) struct Core {
     pub(super) plans: Plans,
     remembered: HashMap<PlanKey, Remembered>,
     backlog: Backlog,
+    seen: Seen,
     /// See [`Core::take_planned`].
     pub(super) planned: BTreeSet<ServiceId>,
     /// How many times a service has been planned.
@@ -145,6 +146,7 @@ impl Core {
     pub(super) fn new(inputs: Inputs, remembered: HashMap<PlanKey, Remembered>, now: Duration) -> Self {
         let mut core = Self {
             plans: Plans::new(inputs.cluster.clone()),
+            seen: Seen::new(&inputs.remote),
             planner: Planner::new(inputs, now),
             started: now,
             settled: false,
@@ -175,7 +177,8 @@ impl Core {
     #[cfg(test)]
     pub(super) fn update(&mut self, inputs: Inputs, now: Duration) {
         self.take_local(&inputs.local, &Selection::all(), now);
-        self.take_remote(&inputs.remote, &Selection::all(), now);
+        self.planner.inputs.remote = inputs.remote.clone();
+        self.remote_changed(&Selection::all(), now);
         self.take_settings(inputs, now);
         self.work(now);
     }
@@ -223,12 +226,13 @@ impl Core {
         }
     }
 
-    /// Takes over the state of the other clusters, which differs only `among` the selected parts.
-    pub(super) fn take_remote(&mut self, new: &Remote, among: &Selection<Part>, now: Duration) {
+    /// The state of the other clusters in the inputs has changed, and only `among` the selected parts.
+    pub(super) fn remote_changed(&mut self, among: &Selection<Part>, now: Duration) {
         if among.is_empty() {
             return;
         }
-        for change in update_remote(Arc::make_mut(&mut self.planner.inputs.remote), new, among) {
+        let new = self.inputs().remote.clone();
+        for change in self.seen.update(&new, among) {
             match change {
                 RemoteChange::Trust(cluster) => {
                     if new.clusters.get(&cluster).is_none_or(|it| it.liveness == Liveness::Failed) {

@@ -1,4 +1,4 @@
-//! Everything that the catalog joins, and how its copy of the remote state is updated.
+//! Everything that the catalog joins, and what a change of the remote state means.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -41,7 +41,7 @@ impl Inputs {
     }
 }
 
-/// What [`update_remote`] has changed.
+/// A change of the other clusters' state.
 pub(super) enum RemoteChange {
     /// A cluster has come or gone, or is trusted differently. That concerns every service: it decides what is absent.
     Trust(ClusterName),
@@ -51,52 +51,52 @@ pub(super) enum RemoteChange {
     List((ClusterName, ServicePort), Option<Arc<RemoteList>>),
 }
 
-/// Updates `copy` from `original`, which differs only `among` the selected parts.
-pub(super) fn update_remote(copy: &mut Remote, original: &Remote, among: &Selection<Part>) -> Vec<RemoteChange> {
-    let mut changed = Vec::new();
-    for part in among.keys().cloned().unwrap_or_else(|| differing_parts(copy, original)) {
-        match part {
+/// As much of the previous remote state as it takes to tell what a change means.
+#[derive(Debug, Default)]
+pub(super) struct Seen {
+    trust: BTreeMap<ClusterName, (Liveness, bool)>,
+    lists: BTreeMap<(ClusterName, ServicePort), Arc<RemoteList>>,
+    /// All of it, while changes come without their parts.
+    whole: Option<Arc<Remote>>,
+}
+
+impl Seen {
+    pub(super) fn new(remote: &Arc<Remote>) -> Self {
+        let trust = remote.clusters.iter().map(|(name, cluster)| (name.clone(), trust(cluster))).collect();
+        Self { trust, lists: remote.lists.clone(), whole: Some(remote.clone()) }
+    }
+
+    /// Takes the state `now`, which differs only `among` the selected parts.
+    pub(super) fn update(&mut self, now: &Arc<Remote>, among: &Selection<Part>) -> Vec<RemoteChange> {
+        let before = std::mem::replace(&mut self.whole, among.keys().is_none().then(|| now.clone()));
+        let parts = among.keys().cloned().unwrap_or_else(|| {
+            // Without the previous state, every cluster counts as new.
+            self.trust.retain(|name, _| before.is_some() || !now.clusters.contains_key(name));
+            let mut parts = differing_parts(before.as_deref().unwrap_or(&Remote::default()), now);
+            parts.extend(self.trust.keys().cloned().map(Part::Cluster));
+            let lists = differing(&self.lists, &now.lists, &Selection::all());
+            parts.extend(lists.into_iter().map(|(name, port)| Part::List(name, port)));
+            parts
+        });
+        let change = |part| match part {
             Part::Cluster(name) => {
-                let (before, now) = (copy.clusters.remove(&name), original.clusters.get(&name));
-                if before.as_deref().map(trust) != now.map(|now| trust(now)) {
-                    changed.push(RemoteChange::Trust(name.clone()));
-                }
-                let updated = |now: &Arc<RemoteCluster>| match before.filter(|before| !Arc::ptr_eq(before, now)) {
-                    Some(before) => {
-                        let RemoteCluster { name, services, demand, .. } = Arc::unwrap_or_clone(before);
-                        Arc::new(RemoteCluster { name, services, demand, ..**now })
-                    }
-                    None => now.clone(),
-                };
-                put(&mut copy.clusters, name, now.map(updated));
+                let trust = now.clusters.get(&name).map(|cluster| trust(cluster));
+                (put(&mut self.trust, name.clone(), trust) != trust).then_some(RemoteChange::Trust(name))
             }
-            Part::Service(name, id) => {
-                let (Some(own), Some(now)) = (copy.clusters.get_mut(&name), original.clusters.get(&name)) else {
-                    continue;
-                };
-                if Arc::ptr_eq(own, now) {
-                    continue;
-                }
-                let (service, demand) =
-                    (now.services.get(&id), now.demand_for(&id).map(|(zone, rate)| (zone.clone(), rate)));
-                let endpoints_differ = own.services.get(&id) != service;
-                if Arc::make_mut(own).set_service(&id, service.cloned(), demand.collect()) {
-                    changed.push(if endpoints_differ { RemoteChange::Endpoints(id) } else { RemoteChange::Demand(id) });
-                }
-            }
+            Part::Service(_, id) => Some(RemoteChange::Endpoints(id)),
+            Part::Demand(_, id) => Some(RemoteChange::Demand(id)),
             Part::List(name, port) => {
                 let key = (name, port);
-                let now = original.lists.get(&key);
-                let before = put(&mut copy.lists, key.clone(), now.cloned());
+                let list = now.lists.get(&key);
+                let before = put(&mut self.lists, key.clone(), list.cloned());
                 // A publisher that restarts sends the same endpoints with a new version.
-                if before.as_deref().map(content) != now.map(|now| content(now)) {
-                    changed.push(RemoteChange::List(key, before));
-                }
+                (before.as_deref().map(content) != list.map(|it| content(it)))
+                    .then_some(RemoteChange::List(key, before))
             }
-            _ => {}
-        }
+            _ => None,
+        };
+        parts.into_iter().filter_map(change).collect()
     }
-    changed
 }
 
 /// Plans treat a suspect cluster like a fresh one.
@@ -108,16 +108,15 @@ fn content(list: &RemoteList) -> (bool, &EndpointsByZone) {
     (list.synced, &list.endpoints)
 }
 
+/// The clusters, services and demand that differ.
 fn differing_parts(a: &Remote, b: &Remote) -> BTreeSet<Part> {
-    let mut parts = BTreeSet::new();
+    let (mut parts, all) = (BTreeSet::new(), Selection::all());
     for Change { key: name, before, now } in changes(&a.clusters, &b.clusters, Arc::ptr_eq) {
         parts.insert(Part::Cluster(name.clone()));
         let Some((a, b)) = before.zip(now) else { continue };
-        let demand = differing(&a.demand, &b.demand, &Selection::all()).into_iter().map(|(service, _)| service);
-        let services = differing(&a.services, &b.services, &Selection::all()).into_iter().chain(demand);
-        parts.extend(services.map(|id| Part::Service(name.clone(), id)));
+        parts.extend(differing(&a.services, &b.services, &all).into_iter().map(|id| Part::Service(name.clone(), id)));
+        let demand = differing(&a.demand, &b.demand, &Selection::all());
+        parts.extend(demand.into_iter().map(|(id, _)| Part::Demand(name.clone(), id)));
     }
-    let lists = changes(&a.lists, &b.lists, Arc::ptr_eq).map(|change| change.key.clone());
-    parts.extend(lists.map(|(name, port)| Part::List(name, port)));
     parts
 }

@@ -1,6 +1,7 @@
 //! The catalog at work: takes snapshots from the streams, wakes for timers, remembers plans on disk.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,6 +55,9 @@ pub struct Streams {
 pub struct LiveCatalog {
     cluster: ClusterName,
     core: Mutex<Core>,
+    /// The state of the other clusters, which the core has only while it is [`Locked`], and what it has otherwise.
+    remote: watch::Receiver<Arc<Remote>>,
+    no_remote: Arc<Remote>,
     clock: Clock,
     /// What our own source showed before a restart, until it has been read whole again.
     last: Mutex<Option<Last>>,
@@ -62,6 +66,34 @@ pub struct LiveCatalog {
     /// Something may have changed that is kept on disk.
     unsaved: Notify,
     disk: Arc<dyn Disk>,
+}
+
+/// The core, with the state of the other clusters lent to it. That is too large for a second copy, and a snapshot that was
+/// kept would make the federation copy it at each change. The federation's next change waits for this to be dropped.
+struct Locked<'a> {
+    core: MutexGuard<'a, Core>,
+    no_remote: &'a Arc<Remote>,
+    _remote: watch::Ref<'a, Arc<Remote>>,
+}
+
+impl Deref for Locked<'_> {
+    type Target = Core;
+
+    fn deref(&self) -> &Core {
+        &self.core
+    }
+}
+
+impl DerefMut for Locked<'_> {
+    fn deref_mut(&mut self) -> &mut Core {
+        &mut self.core
+    }
+}
+
+impl Drop for Locked<'_> {
+    fn drop(&mut self) {
+        self.core.planner.inputs.remote = self.no_remote.clone();
+    }
 }
 
 /// Wall time that never jumps: the wall clock as it was at the start, advanced by tokio's.
@@ -108,6 +140,8 @@ impl LiveCatalog {
         Arc::new(Self {
             cluster,
             core,
+            remote: streams.remote.clone(),
+            no_remote: Arc::default(),
             clock,
             last: Mutex::new(last),
             asked: Notify::new(),
@@ -125,13 +159,13 @@ impl LiveCatalog {
     /// What a client is served under `query`, or would be; `None` if the name means nothing.
     #[must_use]
     pub fn explain(&self, query: &Query) -> Option<Explanation> {
-        self.core.lock().explain(query, self.clock.now())
+        self.lock().explain(query, self.clock.now())
     }
 
     /// The endpoints that are here of what `query` names, and its port; `None` if it means nothing.
     #[must_use]
     pub fn endpoints(&self, query: &Query) -> Option<Listed> {
-        self.core.lock().endpoints(query, self.clock.now())
+        self.lock().endpoints(query, self.clock.now())
     }
 
     /// The addresses that stand in two localities, by service.
@@ -155,7 +189,7 @@ impl LiveCatalog {
     /// The snapshots that answers are made from.
     #[must_use]
     pub fn inputs(&self) -> Inputs {
-        self.core.lock().inputs().clone()
+        self.lock().inputs().clone()
     }
 
     /// Replaces the findings of clusters, and plans the services again whose findings differ.
@@ -172,27 +206,27 @@ impl LiveCatalog {
 
     /// The subscriptions of each service that was planned, or lost a subscriber, since the last call.
     pub(crate) fn take_planned(&self) -> Vec<(ServiceId, Vec<Subscription>)> {
-        self.core.lock().take_planned(self.clock.now())
+        self.lock().take_planned(self.clock.now())
     }
 
     /// The number of the port that `query` names.
     pub(crate) fn port_of(&self, query: &Query) -> Option<u16> {
-        self.core.lock().port_of(query, self.clock.now())
+        self.lock().port_of(query, self.clock.now())
     }
 
     /// The requests per second that other clusters are planned to send to each locality of `key`'s port.
     pub(crate) fn remote_loads(&self, key: &PlanKey) -> BTreeMap<Locality, f64> {
-        self.core.lock().planner.remote_loads(key, self.clock.now())
+        self.lock().planner.remote_loads(key, self.clock.now())
     }
 
     /// The figures behind the plan of `key`.
     pub(crate) fn basis(&self, key: &PlanKey) -> Basis {
-        self.core.lock().basis(key, self.clock.now())
+        self.lock().basis(key, self.clock.now())
     }
 
     /// Demand and capacity by service and cluster.
     pub(crate) fn usages(&self) -> Usages {
-        self.core.lock().planner.usages(self.clock.now())
+        self.lock().planner.usages(self.clock.now())
     }
 
     /// The lists that plans need, with the regions to fetch them from.
@@ -202,12 +236,12 @@ impl LiveCatalog {
 
     /// Reads the inputs without keeping them, which would make the next change copy them.
     pub(crate) fn with_inputs<R>(&self, read: impl FnOnce(&Inputs) -> R) -> R {
-        read(self.core.lock().inputs())
+        read(self.lock().inputs())
     }
 
     /// A copy of everything that plans are made from, and the catalog's time.
     pub(crate) fn planner(&self) -> (Planner, Duration) {
-        (self.core.lock().planner.clone(), self.clock.now())
+        (self.lock().planner.clone(), self.clock.now())
     }
 
     /// Reports every change of what is served to `observer`.
@@ -215,9 +249,15 @@ impl LiveCatalog {
         self.core.lock().observers.push(observer);
     }
 
+    fn lock(&self) -> Locked<'_> {
+        let (mut core, remote) = (self.core.lock(), self.remote.borrow());
+        core.planner.inputs.remote = remote.clone();
+        Locked { core, no_remote: &self.no_remote, _remote: remote }
+    }
+
     /// Runs a `step` that may plan, and tells the observers.
     fn step<R>(&self, step: impl FnOnce(&mut Core, Duration) -> R) -> R {
-        let mut core = self.core.lock();
+        let mut core = self.lock();
         // Read under the lock, so that the core is never told an earlier time than before.
         let (now, replans) = (self.clock.now(), core.replans);
         let result = step(&mut core, now);
@@ -225,8 +265,6 @@ impl LiveCatalog {
             let took = self.clock.now() - now;
             core.observers.iter().for_each(|observer| observer.planned(took));
         }
-        // The next batch must not overtake subscriptions that are waiting.
-        MutexGuard::unlock_fair(core);
         result
     }
 
@@ -236,7 +274,7 @@ impl LiveCatalog {
         self.follow(streams, local, remote, net, shutdown).await;
     }
 
-    /// Like [`LiveCatalog::run`], with `local` and `remote` in place of those of `streams`.
+    /// Like [`LiveCatalog::run`], with the changes of the local services and of the remote state.
     pub(crate) async fn follow(
         self: Arc<Self>,
         mut streams: Streams,
@@ -274,9 +312,10 @@ impl LiveCatalog {
                 local: Arc::default(),
                 remote: Arc::default(),
             };
+            let remote_changes = remote.read(|_, changed| changed);
             self.step(|core, now| {
                 local.read(|shown, changed| self.take_local(core, shown, &changed, now));
-                remote.read(|remote, changed| core.take_remote(remote, &changed, now));
+                core.remote_changed(&remote_changes, now);
                 core.take_settings(settings, now);
                 core.read_wall(self.clock.wall(), now);
                 core.tick(now);

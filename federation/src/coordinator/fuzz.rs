@@ -93,6 +93,7 @@ pub(crate) async fn samples(topology: Arc<Topology>) -> Samples {
     let all = [frames::all_facts(&b, &a.facts[&b]), a.states_frame(now), list, frames::clients(&a.total())];
     let frames = all.map(|frame| FollowResponse { sender: None, frame: Some(frame) }.encode_length_delimited_to_vec());
     a.lists.receive(event, None, now);
+    a.unsaved.insert(b, None);
     a.save();
     a.save_epoch().await;
     let records = RECORDS.map(|record| a.records.all(record).expect("memory is readable").remove(0).1);

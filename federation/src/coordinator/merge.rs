@@ -33,7 +33,8 @@ impl Coordinator {
         }
     }
 
-    pub(super) fn apply_value(&mut self, cluster: &ClusterName, incoming: Incoming) {
+    pub(super) fn apply_value(&mut self, cluster: &ClusterName, mut incoming: Incoming) {
+        incoming.key = self.names.share(incoming.key);
         let facts = self.facts.entry(cluster.clone()).or_default();
         let (key, raw) = (incoming.key.clone(), incoming.raw.clone());
         let (before, mut keys) = ((facts.publisher(), facts.complete()), Vec::new());
@@ -45,7 +46,9 @@ impl Coordinator {
             self.disagree.remove(cluster);
         }
         let changed = self.changed.entry(cluster.clone()).or_default();
-        changed.completeness |= before != (facts.publisher(), facts.complete());
+        let new_state = before != (facts.publisher(), facts.complete());
+        let about = new_state || keys.contains(&Key::About);
+        changed.completeness |= new_state;
         for key in keys {
             match key.service() {
                 Some(service) => changed.services.insert(service.clone()),
@@ -58,7 +61,9 @@ impl Coordinator {
         if let Some(unsaved) = self.unsaved.entry(cluster.clone()).or_insert_with(|| Some(BTreeMap::new())) {
             unsaved.insert(key, raw);
         }
-        self.note_publisher(cluster);
+        if about {
+            self.note_publisher(cluster);
+        }
     }
 
     /// Corrects the facts of `cluster` with `all` of its values.
@@ -106,6 +111,9 @@ impl Coordinator {
                 let facts = self.facts.get(&name).unwrap_or(&nothing);
                 let mut cluster = remote::cluster(&name, before, facts, *state, self.monitor.last_heard(&name));
                 for id in services.keys().cloned().unwrap_or_else(|| remote::all_services(&cluster, facts)) {
+                    if remote::update_demand(&mut cluster, &id, facts) {
+                        parts.push(Part::Demand(name.clone(), id.clone()));
+                    }
                     if remote::update_service(&mut cluster, &id, facts, now) {
                         parts.push(Part::Service(name.clone(), id));
                     }
@@ -128,15 +136,15 @@ impl Coordinator {
             differs |= !owners.contains_key(cluster);
             let topics = owners.entry(cluster.clone()).or_default();
             let Some(keys) = changed.records.keys() else {
-                differs |= topics.replace(facts.records());
+                let all: Vec<_> = facts.records().collect();
+                differs |= topics.replace(all.iter().map(|(topic, key, payload)| (*topic, *key, payload)));
                 continue;
             };
             let entries = keys.iter().filter_map(|record| {
                 let Key::Record(topic, key) = record else { return None };
-                let payload =
-                    facts.get(record).and_then(|body| if let Body::Record(it) = body { Some(it) } else { None });
-                let entry = || proto::TopicEntry { topic: topic.clone(), key: key.clone(), payload: payload.cloned() };
-                (topics.get(topic, key) != payload).then(entry)
+                let payload = if let Some(Body::Record(payload)) = facts.get(record) { Some(payload) } else { None };
+                let differs = topics.get(topic, key) != payload.as_ref();
+                differs.then(|| proto::TopicEntry { topic: topic.clone(), key: key.clone(), payload })
             });
             let entries: Vec<_> = entries.collect();
             differs |= !entries.is_empty();

@@ -34,6 +34,7 @@ use crate::error::StartError;
 use crate::exchange::Snapshot;
 use crate::fleet::Build;
 use crate::gossip::facts::Facts;
+use crate::gossip::key::Names;
 use crate::gossip::lag::Lag;
 use crate::gossip::node::{Change, Ground, Node, Seen};
 use crate::gossip::publish::{Published, Publisher, State};
@@ -106,6 +107,7 @@ pub(crate) struct Coordinator {
     rng: StdRng,
     memory: Memory,
     facts: BTreeMap<ClusterName, Facts>,
+    names: Names,
     /// Since when a cluster's facts have disagreed with its inventory.
     disagree: BTreeMap<ClusterName, Instant>,
     monitor: Monitor,
@@ -184,6 +186,7 @@ impl Coordinator {
             rng,
             memory,
             facts,
+            names: Names::default(),
             disagree: BTreeMap::new(),
             monitor: Monitor::default(),
             hanging: watch::channel(BTreeSet::new()).1,

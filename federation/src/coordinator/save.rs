@@ -37,7 +37,10 @@ impl Coordinator {
             let Some(all) = self.facts.get(cluster) else { continue };
             let journal = self.journals.remove(cluster).unwrap_or_else(|| Records::facts_journal(cluster));
             let new = new.as_ref().filter(|_| !journal.needs_whole());
-            let bytes = new.map_or_else(|| Records::encode_facts(all.raw()), |new| Records::encode_facts(new.iter()));
+            let bytes = new.map_or_else(
+                || Records::encode_facts(all.raw()),
+                |new| Records::encode_facts(new.iter().map(|(key, raw)| (key, &raw[..]))),
+            );
             facts.push(FactsWrite { cluster: cluster.clone(), journal, whole: new.is_none(), bytes });
         }
         let (lists, mut records) = self.lists.unsaved();

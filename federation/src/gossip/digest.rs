@@ -4,12 +4,14 @@
 //! generations that the digest omits come first. But each member stops listing a dead generation by its own clock, 7.5 minutes
 //! after it first saw it dead, and a restart begins that time again. Until the last member stops, it resends the dead state
 //! in every delta, the others discard it, and changes never fit in. chitchat cannot remove a generation, so [`Filter`] applies
-//! three rules between it and the network:
+//! these rules between it and the network:
 //!
 //! 1. A peer is sent only the generations that its digest lists. It learns of new ones from our digest.
 //! 2. A generation that a peer lists and we omit is declined explicitly, because release 0.1.0 does not follow rule 1.
 //! 3. A generation that a higher epoch of its cluster has replaced is removed from digests in both directions. A member that
 //!    starts later never fetches it.
+//! 4. While a cluster is sending us its own large state, that generation is declined from the others. They would all send the
+//!    same part of it, ahead of their own changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -26,6 +28,11 @@ pub(super) struct Entry {
 
 /// Claims to have everything, so that nothing is sent. Its heartbeat revives nobody.
 const DECLINED: Entry = Entry { heartbeat: 0, last_gc_version: u64::MAX, max_version: u64::MAX };
+
+/// A state is large if this many of its values are missing, which is about what one delta carries.
+const LARGE: u64 = 2000;
+/// A peer that has sent a full delta counts as sending for this many of our digests, or until a smaller delta.
+const SENDING_DIGESTS: u8 = 16;
 
 /// An entry for each generation: one run of one cluster's publisher.
 pub(super) type Digest = BTreeMap<ChitchatId, Entry>;
@@ -61,6 +68,10 @@ pub(super) struct Filter {
     offered: BTreeSet<ChitchatId>,
     /// The generations that each peer last offered and that we did not list at the time.
     unlisted: BTreeMap<SocketAddr, Vec<ChitchatId>>,
+    /// The generation and version of each peer's own state, according to that peer.
+    own: BTreeMap<SocketAddr, (ChitchatId, u64)>,
+    /// The peers whose last delta was full, and for how many more digests that counts.
+    sending: BTreeMap<SocketAddr, u8>,
 }
 
 impl Filter {
@@ -72,6 +83,19 @@ impl Filter {
         let newest = Newest::of(digest.keys());
         digest.retain(|id, _| !newest.replaces(id));
         decline(digest, self.unlisted.get(&peer).into_iter().flatten());
+        self.sending.retain(|_, digests| std::mem::replace(digests, digests.saturating_sub(1)) > 0);
+        for (id, version) in
+            self.sending.keys().filter(|sender| **sender != peer).filter_map(|sender| self.own.get(sender))
+        {
+            if let Some(entry) = digest.get_mut(id).filter(|entry| entry.max_version.saturating_add(LARGE) < *version) {
+                *entry = DECLINED;
+            }
+        }
+    }
+
+    /// Notes whether a delta from `peer` was `full`.
+    pub(super) fn received_delta(&mut self, peer: SocketAddr, full: bool) {
+        portolan_topology::changes::put(&mut self.sending, peer, full.then_some(SENDING_DIGESTS));
     }
 
     /// Edits a digest from `peer` before chitchat reads it.
@@ -83,6 +107,9 @@ impl Filter {
             .filter(|(id, entry)| entry.max_version > 0 && (newest.replaces(id) || !self.offered.contains(id)));
         self.unlisted.insert(peer, unlisted.map(|(id, _)| id.clone()).collect());
         digest.retain(|id, _| !newest.replaces(id));
+        if let Some((id, entry)) = digest.iter().find(|(id, _)| id.gossip_advertise_addr == peer) {
+            self.own.insert(peer, (id.clone(), entry.max_version));
+        }
         decline(digest, &self.offered);
     }
 }
@@ -159,5 +186,18 @@ mod tests {
         let answer = digest(&[(1, 1, DECLINED), (1, 64, DECLINED), (1, 128, HELD), (2, 64, HELD), (3, 64, DECLINED)]);
         assert_eq!(edited(ours.clone(), |d| filter.outgoing(address(9), d)), answer);
         assert_eq!(edited(ours, |d| filter.outgoing(address(8), d)).len(), 2, "other peers did not offer them");
+    }
+
+    #[test]
+    fn a_large_state_is_fetched_only_from_its_owner_while_that_sends_it() {
+        let (mut filter, ours) = (Filter::default(), digest(&[(1, 64, HELD)]));
+        filter.outgoing(address(1), &mut ours.clone());
+        filter.incoming(address(1), &mut digest(&[(1, 64, Entry { max_version: 10 * LARGE, ..HELD })]));
+        let asks = |filter: &mut Filter, peer| edited(ours.clone(), |d| filter.outgoing(address(peer), d)) == ours;
+        assert!(asks(&mut filter, 2));
+        filter.received_delta(address(1), true);
+        assert!(asks(&mut filter, 1) && !asks(&mut filter, 2));
+        (0..SENDING_DIGESTS).for_each(|_| _ = asks(&mut filter, 1));
+        assert!(asks(&mut filter, 2), "the owner has gone silent");
     }
 }

@@ -5,21 +5,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use portolan_topology::names::ServiceId;
+use portolan_topology::names::{ServiceId, ZoneName};
+use prost::Message;
 
 use super::key::Key;
 use super::value::{ServiceStamp, Sum, Version, service_of_fact, version};
 use crate::proto;
 use crate::proto::value::Body;
 
+type Zone = Option<ZoneName>;
+
 /// A value that is held.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Held {
-    pub(crate) version: Version,
-    /// As it was received: fields that only a newer peer knows are kept.
-    pub(crate) raw: Bytes,
-    /// `None`: removed.
-    pub(crate) body: Option<Box<Body>>,
+struct Held {
+    version: Version,
+    /// As it was received: fields that only a newer peer knows are kept. Decoded, it would take three times the memory.
+    raw: Box<[u8]>,
+    /// False if it says that the key was removed.
+    live: bool,
+}
+
+impl Held {
+    fn body(&self) -> Option<Body> {
+        self.live.then(|| proto::Value::decode(&*self.raw).ok()?.body).flatten()
+    }
 }
 
 /// The facts of one cluster.
@@ -128,10 +137,12 @@ impl Facts {
     }
 
     /// The records, as (topic, key, payload).
-    pub(crate) fn records(&self) -> impl Iterator<Item = (&str, &str, &Bytes)> {
-        self.live_from(Key::Record(String::new(), String::new())).filter_map(|value| match value {
-            (Key::Record(topic, key), Body::Record(payload)) => Some((topic.as_str(), key.as_str(), payload)),
-            _ => None,
+    pub(crate) fn records(&self) -> impl Iterator<Item = (&str, &str, Bytes)> {
+        self.held.range(Key::Record(String::new(), String::new())..).filter_map(|(key, held)| {
+            match (key, held.body()) {
+                (Key::Record(topic, key), Some(Body::Record(payload))) => Some((topic.as_str(), key.as_str(), payload)),
+                _ => None,
+            }
         })
     }
 
@@ -152,40 +163,47 @@ impl Facts {
         self.newest
     }
 
-    /// What is held and not removed.
-    pub(crate) fn live(&self) -> impl Iterator<Item = (&Key, &Body)> {
-        self.held.iter().filter_map(|(key, held)| Some((key, held.body.as_deref()?)))
-    }
-
-    /// The same from the key `first` on.
-    pub(crate) fn live_from(&self, first: Key) -> impl Iterator<Item = (&Key, &Body)> {
-        self.held.range(first..).filter_map(|(key, held)| Some((key, held.body.as_deref()?)))
-    }
-
     /// What is held for a key and not removed.
-    pub(crate) fn get(&self, key: &Key) -> Option<&Body> {
-        self.held.get(key)?.body.as_deref()
+    pub(crate) fn get(&self, key: &Key) -> Option<Body> {
+        self.held.get(key)?.body()
+    }
+
+    /// The endpoint counts of `service` by zone, each with its version.
+    pub(crate) fn counts<'a>(
+        &'a self,
+        service: &'a ServiceId,
+    ) -> impl Iterator<Item = (&'a Zone, Version, proto::Counts)> {
+        let held = self.held.range(Key::Fact(service.clone(), None)..);
+        held.take_while(|(key, _)| service_of_fact(key) == Some(service)).filter_map(|(key, held)| {
+            match (key, held.body()?) {
+                (Key::Fact(_, zone), Body::Counts(counts)) => Some((zone, held.version, counts)),
+                _ => None,
+            }
+        })
+    }
+
+    /// The requests per second to `service`, by source zone.
+    pub(crate) fn demand<'a>(&'a self, service: &'a ServiceId) -> impl Iterator<Item = (&'a Zone, f64)> {
+        let held = self.held.range(Key::Demand(service.clone(), None)..);
+        held.take_while(|(key, _)| key.service() == Some(service)).filter_map(|(key, held)| match (key, held.body()?) {
+            (Key::Demand(_, zone), Body::Demand(demand)) => Some((zone, demand.requests_per_second)),
+            _ => None,
+        })
     }
 
     /// What `service`'s facts come to; `None`: it has none.
     pub(crate) fn stamp(&self, service: &ServiceId) -> Option<ServiceStamp> {
         let mut stamp = None;
-        let from = Key::Fact(service.clone(), None);
-        for (key, held) in self.held.range(from..) {
-            if service_of_fact(key) != Some(service) {
-                break;
-            }
-            if let Some(Body::Counts(counts)) = held.body.as_deref() {
-                stamp.get_or_insert_with(ServiceStamp::default).add(held.version, counts.total);
-            }
+        for (_, version, counts) in self.counts(service) {
+            stamp.get_or_insert_with(ServiceStamp::default).add(version, counts.total);
         }
         stamp
     }
 
     /// Everything as it was received, for the disk. Put back in any order it makes the same facts.
-    pub(crate) fn raw(&self) -> impl Iterator<Item = (&Key, &Bytes)> {
-        let inventory = self.inventory.iter().map(|(held, _)| (&Key::Inventory, &held.raw));
-        self.held.iter().map(|(key, held)| (key, &held.raw)).chain(inventory)
+    pub(crate) fn raw(&self) -> impl Iterator<Item = (&Key, &[u8])> {
+        let inventory = self.inventory.iter().map(|(held, _)| (&Key::Inventory, &*held.raw));
+        self.held.iter().map(|(key, held)| (key, &*held.raw)).chain(inventory)
     }
 
     fn observe(&mut self, publisher: Option<&proto::Publisher>) {
@@ -199,9 +217,9 @@ impl Facts {
     }
 
     fn take(&mut self, incoming: Incoming) -> bool {
-        let Incoming { key, value, raw } = incoming;
+        let (key, value, raw) = (incoming.key, &incoming.value, Box::from(&*incoming.raw));
         self.observe(value.publisher.as_ref());
-        let version = version(&value);
+        let version = version(value);
         // Two publishers with one epoch: the second must go higher before it is heard.
         if version.epoch == self.publisher.epoch && value.publisher != Some(self.publisher) {
             return false;
@@ -213,7 +231,7 @@ impl Facts {
                 return false;
             }
             let sum = Sum::of_inventory(inventory);
-            self.inventory = Some((Held { version, raw, body: None }, sum));
+            self.inventory = Some((Held { version, raw, live: true }, sum));
             self.newest = self.newest.max(version);
             return true;
         }
@@ -221,21 +239,21 @@ impl Facts {
             return false;
         }
         self.forget(&key);
-        let body = value.body.filter(|body| !matches!(body, Body::Removed(_))).map(Box::new);
-        if body.is_some() && version.epoch == self.publisher.epoch {
+        let live = !matches!(value.body, Some(Body::Removed(_)));
+        if live && version.epoch == self.publisher.epoch {
             self.sum.add(&key, version.sequence);
         } else {
             self.passing.insert(key.clone());
         }
         self.newest = self.newest.max(version);
-        self.held.insert(key, Held { version, raw, body });
+        self.held.insert(key, Held { version, raw, live });
         true
     }
 
     fn forget(&mut self, key: &Key) {
         self.passing.remove(key);
         if let Some(held) = self.held.remove(key)
-            && held.body.is_some()
+            && held.live
             && held.version.epoch == self.publisher.epoch
         {
             self.sum.remove(key, held.version.sequence);
@@ -256,7 +274,7 @@ impl Facts {
         let (epoch, floor, record_floor) = (self.floor.epoch, self.floor, self.record_floor);
         let is_obsolete = |key: &Key, held: &Held| {
             let floor = if key.is_record() { record_floor } else { floor };
-            held.version.epoch != epoch || (held.body.is_none() && held.version <= floor)
+            held.version.epoch != epoch || (!held.live && held.version <= floor)
         };
         let obsolete: Vec<Key> = if new_epoch {
             self.held.iter().filter(|(key, held)| is_obsolete(key, held)).map(|(key, _)| key.clone()).collect()
@@ -266,7 +284,7 @@ impl Facts {
         };
         for key in obsolete {
             self.passing.remove(&key);
-            if self.held.remove(&key).is_some_and(|held| held.body.is_some()) {
+            if self.held.remove(&key).is_some_and(|held| held.live) {
                 note(&key);
             }
         }
@@ -275,12 +293,12 @@ impl Facts {
 
 /// Splits values into those that every release reads, and records. Messages and files keep the two apart.
 pub(crate) fn split<'a>(
-    values: impl Iterator<Item = (&'a Key, &'a Bytes)>,
+    values: impl Iterator<Item = (&'a Key, &'a [u8])>,
 ) -> (Vec<proto::StoredFact>, Vec<proto::StoredFact>) {
     let (mut facts, mut records) = (Vec::new(), Vec::new());
     for (key, raw) in values {
         let part = if key.is_record() { &mut records } else { &mut facts };
-        part.push(proto::StoredFact { key: key.to_string(), value: raw.clone() });
+        part.push(proto::StoredFact { key: key.to_string(), value: Bytes::copy_from_slice(raw) });
     }
     (facts, records)
 }

@@ -1,5 +1,6 @@
 //! Gossip keys: one fact each, its subject in its name.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -33,6 +34,31 @@ impl Key {
             Self::Fact(service, _) | Self::Ports(service) | Self::Demand(service, _) => Some(service),
             Self::About | Self::Inventory | Self::Record(..) => None,
         }
+    }
+}
+
+/// Lets keys share the allocations of their names. The keys of one service arrive together, and there are few zones.
+#[derive(Debug, Default)]
+pub(crate) struct Names {
+    service: Option<ServiceId>,
+    zones: HashSet<ZoneName>,
+}
+
+impl Names {
+    const MAX_ZONES: usize = 4096;
+
+    pub(crate) fn share(&mut self, mut key: Key) -> Key {
+        if let Key::Fact(service, _) | Key::Demand(service, _) | Key::Ports(service) = &mut key {
+            self.service.take_if(|last| last != service);
+            *service = self.service.get_or_insert_with(|| service.clone()).clone();
+        }
+        if let Key::Fact(_, Some(zone)) | Key::Demand(_, Some(zone)) = &mut key {
+            match self.zones.get(zone) {
+                Some(known) => *zone = known.clone(),
+                None => self.zones.extend((self.zones.len() < Self::MAX_ZONES).then(|| zone.clone())),
+            }
+        }
+        key
     }
 }
 

@@ -28,6 +28,9 @@ const GRACE: Duration = Duration::from_secs(15 * 60);
 /// up must start over, so a steady trickle of deletions would keep it from ever finishing.
 const DELETE_EVERY: Duration = Duration::from_secs(5 * 60);
 
+/// The most peers that are asked for more at once.
+const FETCHES: usize = 4;
+
 /// A value that reached us, as text.
 #[derive(Debug)]
 pub(crate) struct Change {
@@ -173,10 +176,8 @@ impl Node {
     /// Asks for the rest of a truncated delta without waiting for the next round. Call it only when a delta brought changes,
     /// so that the exchanges stop when they make no progress.
     pub(crate) fn fetch_more(&self) {
-        let peer = self.observed.lock().has_more.take();
-        if let Some(peer) = peer {
-            self.greet(&peer);
-        }
+        let peers = std::mem::take(&mut self.observed.lock().has_more);
+        peers.iter().take(FETCHES).for_each(|peer| self.greet(peer));
     }
 
     /// Deletes what was removed so long ago that everyone has heard.

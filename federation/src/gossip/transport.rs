@@ -3,7 +3,7 @@
 //! chitchat knows nodes by socket address. Ours are made up, one for each cluster, and stable: a real one would make a
 //! new node of a cluster whose address changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
@@ -38,8 +38,8 @@ pub(super) type Inbox = Arc<Mutex<mpsc::Receiver<(ClusterName, Bytes)>>>;
 pub(super) struct Observed {
     /// The highest version of each generation that a peer's digest announced.
     pub(super) announced: BTreeMap<ChitchatId, u64>,
-    /// The last peer whose delta was full, and which therefore has more to send.
-    pub(super) has_more: Option<ClusterName>,
+    /// The peers whose delta was full, and which therefore have more to send.
+    pub(super) has_more: BTreeSet<ClusterName>,
 }
 
 /// The peer port as the transport of one run.
@@ -106,14 +106,14 @@ fn decode(
     from: &ClusterName,
     mut bytes: &[u8],
     observed: &mut Observed,
-    filter: Option<&mut Filter>,
+    mut filter: Option<&mut Filter>,
 ) -> anyhow::Result<ChitchatMessage> {
     let mut message = ChitchatMessage::deserialize(&mut bytes)?;
     anyhow::ensure!(bytes.is_empty(), "trailing bytes");
-    if let ChitchatMessage::SynAck { delta, .. } | ChitchatMessage::Ack { delta } = &message
-        && delta.serialized_len() >= FULL_DELTA
-    {
-        observed.has_more = Some(from.clone());
+    if let ChitchatMessage::SynAck { delta, .. } | ChitchatMessage::Ack { delta } = &message {
+        let full = delta.serialized_len() >= FULL_DELTA;
+        observed.has_more.extend(full.then(|| from.clone()));
+        filter.iter_mut().for_each(|filter| filter.received_delta(address_of(from), full));
     }
     if let ChitchatMessage::Syn { digest, .. } | ChitchatMessage::SynAck { digest, .. } = &mut message {
         let mut entries = digest::read(digest)?;

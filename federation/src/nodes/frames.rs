@@ -112,10 +112,10 @@ pub(crate) fn all_facts(cluster: &ClusterName, facts: &Facts) -> Frame {
 
 /// Values of a cluster that are new.
 pub(crate) fn new_facts(cluster: &ClusterName, values: &[(Key, Bytes)]) -> Frame {
-    facts_frame(cluster, values.iter().map(|(key, raw)| (key, raw)), false)
+    facts_frame(cluster, values.iter().map(|(key, raw)| (key, &raw[..])), false)
 }
 
-fn facts_frame<'a>(cluster: &ClusterName, values: impl Iterator<Item = (&'a Key, &'a Bytes)>, whole: bool) -> Frame {
+fn facts_frame<'a>(cluster: &ClusterName, values: impl Iterator<Item = (&'a Key, &'a [u8])>, whole: bool) -> Frame {
     let (facts, records) = split(values);
     Frame::Facts(proto::ClusterFacts { cluster: cluster.to_string(), facts, whole, records })
 }

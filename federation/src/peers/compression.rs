@@ -1,17 +1,19 @@
 //! Compresses gossip messages. chitchat compresses its deltas but not its digests, which are most of the traffic in a large
 //! federation. Pure.
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 
 use super::budget::GOSSIP_FRAME;
 use crate::proto::gossip_frame::Frame;
 
-/// Smaller messages are not worth it. This is the digest of about a dozen clusters.
-const SMALLEST: usize = 1024;
+/// The sizes that are worth it: from the digest of about a dozen clusters, to messages that are mostly a delta.
+const SIZES: RangeInclusive<usize> = 1024..=32 * 1024;
 
 /// The smaller of the two frames for `message`.
 pub(crate) fn frame(message: Bytes) -> Frame {
-    let compressed = (message.len() >= SMALLEST).then(|| zstd::bulk::compress(&message, 1).ok()).flatten();
+    let compressed = SIZES.contains(&message.len()).then(|| zstd::bulk::compress(&message, 1).ok()).flatten();
     match compressed.filter(|compressed| compressed.len() < message.len()) {
         Some(compressed) => Frame::CompressedGossip(compressed.into()),
         None => Frame::Gossip(message),
@@ -31,12 +33,11 @@ mod tests {
 
     #[test]
     fn a_message_cannot_expand_beyond_the_limit_of_a_frame() {
-        for (size, accepted) in [(SMALLEST, true), (GOSSIP_FRAME, true), (GOSSIP_FRAME + 1, false)] {
-            let message = Bytes::from(vec![7; size]);
-            let Frame::CompressedGossip(compressed) = frame(message.clone()) else {
-                panic!("{size} was not compressed")
-            };
-            assert_eq!(decompress(&compressed), accepted.then_some(message));
+        let message = Bytes::from(vec![7; 2000]);
+        let Frame::CompressedGossip(compressed) = frame(message.clone()) else { panic!("it was not compressed") };
+        assert_eq!(decompress(&compressed), Some(message));
+        for (size, accepted) in [(GOSSIP_FRAME, true), (GOSSIP_FRAME + 1, false)] {
+            assert_eq!(decompress(&zstd::bulk::compress(&vec![7; size], 1).unwrap()).is_some(), accepted);
         }
         assert_eq!(decompress(b"not zstd"), None);
     }

@@ -83,7 +83,8 @@ fn newest_state(values: &[Incoming]) -> Vec<Incoming> {
 }
 
 fn held(facts: &Facts) -> BTreeMap<Key, Body> {
-    facts.live().map(|(key, body)| (key.clone(), body.clone())).collect()
+    let keys = facts.raw().map(|(key, _)| key);
+    keys.filter_map(|key| Some((key.clone(), facts.get(key)?))).collect()
 }
 
 fn histories() -> impl Strategy<Value = Vec<Vec<Vec<Option<u8>>>>> {
@@ -170,8 +171,8 @@ proptest! {
         let facts = told(said(&history).into_iter().take(seen));
         let back = told(facts.raw().map(|(key, raw)| Incoming {
             key: key.clone(),
-            value: proto::Value::decode(raw.clone()).unwrap(),
-            raw: raw.clone(),
+            value: proto::Value::decode(raw).unwrap(),
+            raw: Bytes::copy_from_slice(raw),
         }));
         prop_assert_eq!(held(&back), held(&facts));
         prop_assert_eq!(back.agrees(), facts.agrees());
