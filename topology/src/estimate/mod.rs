@@ -18,7 +18,7 @@ mod source;
 mod tally;
 mod trial;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -133,20 +133,28 @@ impl Estimator {
         if context.modes.capacity == Mode::Off {
             return self.capacities.clear();
         }
-        // Just after a restart, the endpoints of other clusters may not be known yet.
-        self.capacities.retain(|to, capacity| context.destinations.contains_key(to) || capacity.is_recent(now));
-        for (to, destination) in context.destinations {
-            let mut paths = self.sources.values().filter_map(|source| source.paths.get(to));
-            let troubled = paths.any(|path| path.suspect.is_some() || path.avoided.is_some());
-            let capacity = self.capacities.entry(to.clone()).or_default();
-            capacity.step(destination, usual_errors, troubled, findings.relieved.contains(to), now);
+        if !self.capacities.keys().eq(context.destinations.keys()) {
+            // Just after a restart, the endpoints of other clusters may not be known yet.
+            self.capacities.retain(|to, capacity| context.destinations.contains_key(to) || capacity.is_recent(now));
+            for to in context.destinations.keys() {
+                self.capacities.entry(to.clone()).or_default();
+            }
+        }
+        let paths = self.sources.values().flat_map(|source| &source.paths);
+        let troubled: BTreeSet<_> = paths.filter(|(_, path)| path.is_troubled()).map(|(to, _)| to).collect();
+        let mut destinations = context.destinations.iter().peekable();
+        for (to, capacity) in &mut self.capacities {
+            if let Some((_, destination)) = destinations.next_if(|(next, _)| *next == to) {
+                capacity.step(destination, usual_errors, troubled.contains(to), findings.relieved.contains(to), now);
+            }
         }
     }
 
     /// The paths whose state is not the one that was last returned.
     fn transitions(&mut self, now: Duration) -> Vec<PathStatus> {
         let mut transitions = Vec::new();
-        for (from, to, path) in self.all_paths() {
+        let troubled = self.sources.iter().filter(|(_, source)| source.has_trouble());
+        for (from, (to, path)) in troubled.flat_map(|(from, source)| std::iter::repeat(from).zip(&source.paths)) {
             let status = self.sources[from].status(from, to, self.modes, now);
             match (status, &path.logged) {
                 (Some(status), Some(logged)) if status.state == logged.0.state => {}

@@ -76,6 +76,15 @@ pub(super) struct Suspect {
 }
 
 impl Path {
+    pub(super) fn is_troubled(&self) -> bool {
+        self.suspect.is_some() || self.avoided.is_some()
+    }
+
+    /// Whether it is healthy, has no new reports, and is either unused or has had a success lately.
+    pub(super) fn is_quiet(&self, now: Duration) -> bool {
+        self.pending.is_empty() && !self.is_troubled() && (self.share == 0.0 || self.reach.is_answered(now))
+    }
+
     /// Takes in the pending reports, and returns their calls. `usual_latency` is in seconds, if it was ever measured.
     pub(super) fn absorb(&mut self, usual_latency: Option<f64>, now: Duration) -> Option<Tally> {
         self.history.age(self.usual_until(now), now);

@@ -76,6 +76,11 @@ impl Reach {
         !probe.answered && probe.answered_before && !self.probes_blocked && !overruled && now < probe.started + FRESH
     }
 
+    /// Whether the last report was recent, and had a success.
+    pub(super) fn is_answered(&self, now: Duration) -> bool {
+        self.failing.is_none() && !self.is_idle(now)
+    }
+
     /// Whether no call has succeeded lately.
     pub(super) fn is_idle(&self, now: Duration) -> bool {
         self.last_success.is_none_or(|at| now > at + 2 * REPORTED)

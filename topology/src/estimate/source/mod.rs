@@ -28,6 +28,8 @@ const TEST_BUDGET: f64 = 0.0035;
 const UNKNOWN_ROUND_TRIP: Duration = Duration::from_millis(150);
 /// The seconds over which rates and references are taken.
 const RECENT: Duration = Duration::from_secs(10);
+/// How often healthy paths are judged if no report arrives.
+const JUDGED_EVERY: Duration = Duration::from_secs(1);
 
 /// Everything known about the paths from one source locality.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -37,6 +39,8 @@ pub(super) struct Paths {
     /// When it last had a subscriber.
     #[serde(skip)]
     pub(super) seen: Duration,
+    #[serde(skip)]
+    judged: Duration,
     #[serde(skip)]
     trial: Option<Trial>,
     #[serde(skip)]
@@ -100,6 +104,11 @@ impl Scope<'_> {
 impl Paths {
     pub(super) fn step(&mut self, scope: &Scope<'_>, findings: &mut Findings) {
         self.seen = scope.now;
+        let quiet = !self.silent && !scope.source.silent && self.paths.values().all(|path| path.is_quiet(scope.now));
+        if quiet && self.trial.is_none() && scope.now < self.judged + JUDGED_EVERY && self.has_shares(scope) {
+            return;
+        }
+        self.judged = scope.now;
         self.follow_plan(scope);
         self.absorb(scope);
         if scope.context.modes.unreachable != Mode::Off {
@@ -128,6 +137,17 @@ impl Paths {
             avoided.since = avoided.since.min(now);
             avoided.postpone(avoided.due.min(now + 6 * RECENT), now);
         }
+    }
+
+    /// Whether the served plan has as many localities as there are paths, and those that it uses have their shares.
+    fn has_shares(&self, scope: &Scope<'_>) -> bool {
+        let has_share = |it: &PlannedLocality| self.paths.get(&it.locality).is_some_and(|path| path.share == it.share);
+        scope.usable().count() == self.paths.len() && scope.usable().filter(|it| it.share > 0.0).all(has_share)
+    }
+
+    /// Whether a path is not healthy, or was not when its state was last logged.
+    pub(super) fn has_trouble(&self) -> bool {
+        self.trial.is_some() || self.paths.values().any(|path| path.is_troubled() || path.logged.is_some())
     }
 
     /// Takes over the served shares, and drops the limits that readiness or a change of mode makes obsolete.
