@@ -100,5 +100,8 @@ async fn plans_are_read_and_written_back() {
     let (written, mut expected) = (fixture.json("voter/records/plans"), recorded);
     expected["plans"][0]["paced"]["restarted"] = json!(true);
     expected["plans"][0]["paced"]["moved"] = written["plans"][0]["paced"]["moved"].clone();
+    // The release ignores these two fields.
+    expected["plans"][0]["watched"] = json!(true);
+    expected["saved"] = json!(used);
     assert_eq!(written, expected);
 }
