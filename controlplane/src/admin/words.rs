@@ -1,4 +1,7 @@
-//! Descriptions of cluster states, shared by the admin API and the command line.
+//! Descriptions of cluster states, problems and plans, shared by the admin API and the command line.
+
+pub(crate) mod plan;
+pub(crate) mod status;
 
 use std::time::Duration;
 

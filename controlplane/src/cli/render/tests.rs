@@ -1,13 +1,17 @@
 //! Golden tests: exactly what people see.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use portolan_topology::names::Locality;
-use portolan_topology::plan::{Omitted, OmittedBecause, Route};
+use portolan_topology::plan::{Omitted, OmittedBecause, Plan, Reason, Route, Tier};
+use portolan_topology::view::Liveness;
 use serde_json::json;
 
 use super::*;
+use crate::admin::words::status::EXPIRES_SOON;
 use crate::feedback::paths::tests::degraded;
+use crate::gateway::conditions::{Condition, Trouble};
 
 fn cluster(name: &str, region: &str, own: bool) -> ClusterShown {
     ClusterShown {

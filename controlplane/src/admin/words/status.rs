@@ -1,0 +1,201 @@
+//! The problems that `portolan status` and the dashboard list.
+
+use std::collections::BTreeMap;
+
+use portolan_federation::model::NodeShown;
+use portolan_topology::view::Liveness;
+
+use super::{age, not_fresh};
+use crate::admin::model::{Extension, Status};
+use crate::gateway::conditions::{Condition, Trouble};
+
+/// A certificate that is not renewed this many seconds before its end needs somebody.
+pub(crate) const EXPIRES_SOON: i64 = 3 * 24 * 3600;
+
+/// A control plane that restarts does not answer for a moment.
+const RESTARTS: u64 = 10;
+
+/// The most unhealthy paths that `status` lists, unless it is wide.
+const MAX_PATHS: usize = 20;
+
+/// Everything that needs attention, one sentence each. Long lists are cut short unless `wide` is set.
+pub(crate) fn problems(status: &Status, extension: &Extension, wide: bool) -> Vec<String> {
+    let overrides = extension.overrides.iter().map(|it| format!("local override in {it}"));
+    let problems = path_notes(extension, wide).into_iter().chain(overrides);
+    problems.chain(notes(status, extension)).chain(service_notes(extension, wide)).collect()
+}
+
+fn path_notes(Extension { paths, .. }: &Extension, wide: bool) -> Vec<String> {
+    let listed = if wide { paths.len() } else { paths.len().min(MAX_PATHS) };
+    let mut notes: Vec<String> = paths[..listed].iter().map(ToString::to_string).collect();
+    if listed < paths.len() {
+        notes.push(format!("{} more paths are not healthy. Next: portolan status -o wide", paths.len() - listed));
+    }
+    notes
+}
+
+/// One line for each note, with the services that have it.
+fn service_notes(extension: &Extension, wide: bool) -> Vec<String> {
+    let mut by_note: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (service, notes) in &extension.service_notes {
+        for note in notes {
+            by_note.entry(note).or_default().push(service.to_string());
+        }
+    }
+    let (most_services, most_notes) = if wide { (usize::MAX, usize::MAX) } else { (3, MAX_PATHS) };
+    let line = |(note, services): (&&str, &Vec<String>)| match services.split_at_checked(most_services) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more: {note}", first.join(", "), rest.len()),
+        _ => format!("{}: {note}", services.join(", ")),
+    };
+    let mut lines: Vec<String> = by_note.iter().take(most_notes).map(line).collect();
+    if lines.len() < by_note.len() {
+        lines.push(format!("{} more notes about services. Next: portolan status -o wide", by_note.len() - lines.len()));
+    }
+    lines
+}
+
+/// What is to be done about the control plane's own certificate.
+fn certificate(status: &Status) -> Vec<String> {
+    let own = &status.certificate;
+    let in_force =
+        own.error.iter().map(|error| format!("{}; the previous certificate remains in use", first_line(error)));
+    let away = age(own.expires_in_seconds.unsigned_abs().saturating_mul(1_000));
+    let when = match own.expires_in_seconds {
+        ..0 => Some(format!("the certificate of {} expired {away} ago", status.cluster)),
+        0..EXPIRES_SOON => Some(format!("the certificate of {} expires in {away}", status.cluster)),
+        _ => None,
+    };
+    in_force.chain(when).collect()
+}
+
+/// What needs attention among the nodes of our own cluster.
+fn node_notes(nodes: &[NodeShown]) -> Vec<String> {
+    let mut notes = Vec::new();
+    for node in nodes.iter().filter(|node| !node.reachable) {
+        let seat = if node.seat { "; this cluster rejects policy writes until it returns" } else { "" };
+        notes.push(format!("replica {} is unreachable{seat}", node.name));
+    }
+    match nodes.iter().filter(|node| node.publisher).count() {
+        0 if !nodes.is_empty() => {
+            notes.push("this cluster has no publisher, so other clusters get no updates from it".to_owned())
+        }
+        0 | 1 => {}
+        // For a moment at a handover, or cut off from each other: the others believe the newest.
+        _ => notes.push("this cluster has several publishers; other clusters use the newest".to_owned()),
+    }
+    notes
+}
+
+/// What needs somebody's attention.
+fn notes(status: &Status, extension: &Extension) -> Vec<String> {
+    let mut notes = Vec::new();
+    for cluster in status.clusters.iter().filter(|cluster| !cluster.own) {
+        if let Some(used) = not_fresh(cluster, extension) {
+            notes.push(format!("{}: {used}. Next: portolan explain cluster={}", cluster.name, cluster.name));
+        }
+        // Of a silent one that is no news.
+        let unreachable = status.unreachable.get(&cluster.name).filter(|it| it.seconds >= RESTARTS);
+        if let Some(it) = unreachable.filter(|_| cluster.state == Liveness::Fresh) {
+            let since = age(it.seconds.saturating_mul(1_000));
+            let tunnel = extension.tunnels.get(&cluster.name);
+            let lists = tunnel.map_or("are not updated".to_owned(), |via| format!("come through {via}"));
+            notes.push(format!(
+                "{}: heartbeats arrive, but {} has been unreachable for {since}, so its endpoint lists {lists}: \
+                 {}. Check its controlPlane.address in the topology, and that firewalls allow connections from this cluster",
+                cluster.name,
+                it.address,
+                first_line(&it.why)
+            ));
+        }
+        if cluster.topology.as_ref().is_some_and(|theirs| *theirs != status.topology.hash) {
+            notes.push(format!("{}: its topology differs from the local one", cluster.name));
+        }
+    }
+    for cluster in &status.clusters {
+        // Those of the control plane that answers are told apart, below.
+        let here = if cluster.own { status.clients_refusing } else { 0 };
+        if let Some(refusing) = cluster.nacked.filter(|refusing| *refusing > here) {
+            // Each node knows its own clients alone.
+            let whose = if cluster.own { "--pod" } else { "--context" };
+            notes.push(format!(
+                "{}: {refusing} of its clients NACKed their configuration. Next: portolan clients {whose} NAME",
+                cluster.name
+            ));
+        }
+    }
+    notes.extend(node_notes(&status.nodes));
+    for task in &status.not_ready {
+        notes.push(format!("not ready: {task}"));
+    }
+    let topology = &status.topology.file;
+    notes.extend(topology.error.iter().map(|error| {
+        format!("the topology file was rejected, and the previous version remains in effect: {}", first_line(error))
+    }));
+    notes.extend(topology.warnings.iter().map(|warning| first_line(warning).to_owned()));
+    notes.extend(status.source_silent_seconds.map(|seconds| {
+        let away = age(seconds.saturating_mul(1_000));
+        format!("{}: fully or partly unreachable for {away}; serving the last known state", status.source.source)
+    }));
+    notes.extend(status.source_remembered_seconds.map(|seconds| {
+        let saved = age(seconds.saturating_mul(1_000));
+        let source = &status.source.source;
+        format!("{source}: not synced since the restart; serving the state saved {saved} ago")
+    }));
+    notes.extend(
+        status
+            .source
+            .errors
+            .values()
+            .map(|error| format!("{}; its last valid content remains in effect", first_line(error))),
+    );
+    for (file, warnings) in &status.source.warnings {
+        // Indented lines are excerpts.
+        for warning in warnings.lines().filter(|line| !line.starts_with(' ')) {
+            let has_file = warning.strip_prefix(file.as_str()).is_some_and(|rest| rest.starts_with(':'));
+            notes.push(if has_file { warning.to_owned() } else { format!("{file}: {warning}") });
+        }
+    }
+    notes.extend(certificate(status));
+    if !status.plaintext_from.is_empty() {
+        let (at, from) = (status.addresses.xds_plaintext, status.plaintext_from.join(", "));
+        let at = at.map_or(String::new(), |at| format!(" at {at}"));
+        notes.push(format!("plaintext xDS is served{at} to {from}"));
+    }
+    for (service, duplicates) in &status.duplicates {
+        for duplicate in duplicates {
+            notes.push(format!(
+                "{service}: duplicate address {} in {} and {}; served in {}",
+                duplicate.address, duplicate.kept, duplicate.dropped, duplicate.kept
+            ));
+        }
+    }
+    for Trouble { object, condition } in &status.gateway_troubles {
+        let Condition { r#type, reason, message, .. } = condition;
+        notes.push(format!("{object}: {type} {}, {reason}: {message}", if condition.status { "yes" } else { "no" }));
+    }
+    if status.clients_refusing > 0 {
+        notes.push(format!(
+            "{} of {} clients NACKed their configuration. Next: portolan clients",
+            status.clients_refusing, status.clients
+        ));
+    }
+    let policy = &status.policy;
+    notes.extend(policy.trouble.clone());
+    if extension.no_quorum {
+        notes.push(format!(
+            "policy: no quorum, read-only; {} of {} voters are reachable",
+            policy.answering, policy.voters
+        ));
+    } else if policy.voters > 0 && policy.leader.is_none() {
+        notes.push(format!(
+            "policy is read-only: no leader is known, {} of {} voters are reachable",
+            policy.answering, policy.voters
+        ));
+    }
+    notes
+}
+
+/// A diagnostic without the excerpt that follows it.
+fn first_line(text: &str) -> &str {
+    text.lines().next().unwrap_or(text)
+}
