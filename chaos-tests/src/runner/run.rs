@@ -183,6 +183,7 @@ impl Run {
         let starting = Instant::now();
         self.fleet.start().await?;
         terminal.say(&format!("ready after {:.1} s", starting.elapsed().as_secs_f64()));
+        self.show_dashboards(terminal);
         let version = self.policy.version(&self.fleet.living_planes()).await?;
         self.apply_policies(terminal).await;
         let (connected, envoys) = self.start_clients().await?;
@@ -365,6 +366,19 @@ impl Run {
         Ok(outcomes)
     }
 
+    /// With `--keep`, links the dashboard of one running control plane in each region. A browser cannot reach those in a
+    /// network namespace.
+    fn show_dashboards(&self, terminal: &Terminal) {
+        if !self.options.keep || self.network.is_some() {
+            return;
+        }
+        let mut planes: Vec<_> = self.fleet.living_planes().iter().map(|it| &self.site.control_planes[*it]).collect();
+        planes.dedup_by_key(|plane| plane.locality.region.clone());
+        for plane in planes {
+            terminal.say(&format!("dashboard of {}: http://{}/", plane.cluster, plane.admin));
+        }
+    }
+
     fn show_commands(&self, terminal: &Terminal) {
         let living = self.fleet.living_planes();
         let Some(plane) = living.first().map(|plane| &self.site.control_planes[*plane]) else {
@@ -376,6 +390,7 @@ impl Run {
         let zone = plane.locality.zone.as_ref().map_or("", |zone| zone.as_str());
         let scope = scope_of_interest(&self.scenario)
             .map_or_else(|| format!("region={}", plane.locality.region), ToString::to_string);
+        self.show_dashboards(terminal);
         terminal.say("the processes keep running until Ctrl-C; try:");
         let commands: [&[&str]; 3] = [
             &["status", "--address", &admin],

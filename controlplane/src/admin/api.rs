@@ -44,7 +44,7 @@ async fn services(State(admin): State<Arc<Admin>>) -> Json<Extended<Services, Se
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct From {
+pub(super) struct From {
     /// The client's zone.
     from: Option<String>,
     /// Its cluster, where several span the zone.
@@ -76,7 +76,7 @@ async fn loads(State(admin): State<Arc<Admin>>, Path(service): Path<String>) -> 
     Ok(Json(super::loads::of(query.service, admin.loads.snapshot())))
 }
 
-async fn explain(
+pub(super) async fn explain(
     State(admin): State<Arc<Admin>>,
     Path(service): Path<String>,
     Parameters(from): Parameters<From>,

@@ -5,6 +5,7 @@
 
 mod access;
 mod api;
+mod dashboard;
 mod drain;
 mod health;
 mod loads;
@@ -78,6 +79,7 @@ pub(crate) struct Admin {
 pub(crate) fn router(admin: Arc<Admin>) -> Router {
     health_router(admin.clone())
         .merge(api::router(admin.clone()))
+        .merge(dashboard::router(admin.clone()))
         .merge(policy::router(admin.clone()))
         .merge(drain::router(admin.clone()))
         .merge(overrides::router(admin.clone()))

@@ -29,6 +29,7 @@ pub mod served;
 mod terminating;
 #[cfg(test)]
 mod tests;
+mod traffic;
 pub(crate) mod usage;
 
 pub(crate) use self::core::Subscription;

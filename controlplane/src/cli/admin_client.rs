@@ -57,13 +57,8 @@ struct Login {
 }
 
 impl Login {
-    /// Starts TLS and adds the token, where they are asked for.
-    async fn apply(
-        &self,
-        stream: BoxStream,
-        request: &mut Request<Full<Bytes>>,
-        at: &str,
-    ) -> anyhow::Result<BoxStream> {
+    /// Adds the token, if there is one.
+    fn authorize(&self, request: &mut Request<Full<Bytes>>) -> anyhow::Result<()> {
         if let Some(file) = &self.admin_token_file {
             let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
             let text = document::decode("", &bytes).unwrap_or_default();
@@ -72,6 +67,11 @@ impl Login {
             let value = value.with_context(|| format!("{}: expected one token and nothing else", file.display()))?;
             request.headers_mut().insert(AUTHORIZATION, value);
         }
+        Ok(())
+    }
+
+    /// Starts TLS, if it is asked for.
+    async fn secure(&self, stream: BoxStream, at: &str) -> anyhow::Result<BoxStream> {
         let Some(ca) = &self.admin_ca else { return Ok(stream) };
         let failed = || format!("{at}: cannot start TLS; check --admin-ca, and that the control plane has --admin-tls");
         https::connect(stream, ca).await.with_context(failed)
@@ -208,14 +208,28 @@ impl At {
         if self.in_cluster {
             return forwarded(self.cluster.open().await?, &self.login, request, &self.to_string()).await;
         }
+        over(self.dial().await?, &self.login, request, self.direct()).await
+    }
+
+    /// A connection for several requests, each of which needs [`At::authorize`].
+    pub(super) async fn connect(&self) -> anyhow::Result<BoxStream> {
+        let stream = if self.in_cluster { self.cluster.open().await?.stream } else { self.dial().await? };
+        self.login.secure(stream, &self.to_string()).await
+    }
+
+    /// Adds the token, if there is one.
+    pub(super) fn authorize(&self, request: &mut Request<Full<Bytes>>) -> anyhow::Result<()> {
+        self.login.authorize(request)
+    }
+
+    async fn dial(&self) -> anyhow::Result<BoxStream> {
         let at = self.direct();
-        let stream = TokioNet.dial(at).await.with_context(|| {
+        TokioNet.dial(at).await.with_context(|| {
             format!(
                 "no control plane answers at {at}; set its admin port with --address or PORTOLAN_ADDRESS, or its \
                  Kubernetes namespace with -n"
             )
-        })?;
-        over(stream, &self.login, request, at).await
+        })
     }
 }
 
@@ -272,7 +286,8 @@ struct Suggestion(String);
 
 /// Asks over a connection to an admin port.
 async fn over(stream: BoxStream, login: &Login, mut request: Request<Full<Bytes>>, at: &str) -> anyhow::Result<Value> {
-    let stream = login.apply(stream, &mut request, at).await?;
+    login.authorize(&mut request)?;
+    let stream = login.secure(stream, at).await?;
     let broken = |source| NoResponse::Broken { at: at.to_owned(), source };
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
     let driver = AbortOnDropHandle::new(tokio::spawn(connection));

@@ -3,6 +3,7 @@
 mod admin_client;
 mod bootstrap;
 mod check;
+mod dashboard;
 mod drain;
 mod format;
 mod forward;
@@ -51,6 +52,8 @@ enum Command {
     Loads(read::LoadsOf),
     /// Explain where a service's traffic goes and why, or explain a cluster's state
     Explain(read::Explain),
+    /// Open the read-only dashboard in a browser, through a proxy on loopback
+    Dashboard(dashboard::Dashboard),
     /// Read and write policy
     Policy(policy::Policy),
     /// Move traffic away from a region, cluster or zone
@@ -98,6 +101,7 @@ impl Command {
             Self::Endpoints(endpoints) => endpoints.run(),
             Self::Loads(loads) => loads.run(),
             Self::Explain(explain) => explain.run(),
+            Self::Dashboard(dashboard) => dashboard.run(),
             Self::Policy(policy) => policy.run(),
             Self::Drain(drain) => drain.run(),
             Self::Undrain(undrain) => undrain.run(),

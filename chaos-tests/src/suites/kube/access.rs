@@ -12,6 +12,7 @@ use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
 use portolan_federation::net::{Net as _, TokioNet};
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::apiserver::ApiServer;
 use super::kubelet::Kubelet;
@@ -40,6 +41,7 @@ spec: {targetRefs: [{group: '', kind: Service, name: checkout}], timeout: 2s}
 pub(super) fn checks() -> Vec<Check> {
     vec![
         Check::new("access: commands read and write through a port-forward", by_port_forward),
+        Check::new("access: `portolan dashboard` serves the page and its data through a port-forward", dashboard),
         Check::new("access: errors in reaching a control plane name the cause and the fix", kept_away),
         Check::new("access: a command tries the next replica when a node is gone", next_replica),
         Check::new("access: `portolan check` reports the cluster's state before and after installation", checked),
@@ -173,6 +175,32 @@ async fn by_port_forward(lab: Lab) -> anyhow::Result<()> {
     ensure!(list.contains("checkout"), "policy list: {list}");
     ask(&["policy", "delete", "TrafficPolicy/shop/checkout"]).await?.done()?;
     ensure!(ask(&["version"]).await?.done()?.contains("(east-a/portolan-0)"), "version");
+    Ok(())
+}
+
+async fn dashboard(lab: Lab) -> anyhow::Result<()> {
+    let site = Site::new(&lab).await?;
+    let launch = Launch {
+        name: "dashboard".to_owned(),
+        program: std::env::current_exe()?,
+        arguments: [AS_PORTOLAN, "dashboard", "--no-open", "--kubeconfig", &site.kubeconfig()]
+            .map(str::to_owned)
+            .into(),
+        environment: Vec::new(),
+        log: lab.folder.join("dashboard.log"),
+        killed_by_pipe: false,
+    };
+    let (_process, line) = launch.start_until(|line| line.contains("http://"), READY_WITHIN).await?;
+    let link = line.split_once("http://").and_then(|(_, link)| link.trim().split_once("/#token="));
+    let (address, token) = link.with_context(|| format!("no link in {line:?}"))?;
+    for (path, expected) in [("/", "<title>Portolan"), ("/api/v1/dashboard/overview", r#""cluster":"east-a""#)] {
+        let mut stream = TokioNet.dial(address).await?;
+        let headers = format!("host: {address}\r\nauthorization: Bearer {token}\r\nconnection: close");
+        stream.write_all(format!("GET {path} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).await?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await?;
+        ensure!(response.starts_with("HTTP/1.1 200") && response.contains(expected), "{path}: {response}");
+    }
     Ok(())
 }
 

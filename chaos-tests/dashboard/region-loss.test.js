@@ -1,0 +1,97 @@
+// The dashboards of two regions, while the scenario runner sends real calls and takes one of the regions down.
+
+import assert from 'node:assert/strict';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import { Lab, REPORT, cluster, eventually, panel, screenshot, shows } from './harness.js';
+
+/** @import { Page } from 'playwright-core' */
+
+/**
+ * @param {Page} page
+ * @param {'measured' | 'planned'} kind
+ * @param {string} source
+ * @param {string} column
+ */
+const cell = (page, kind, source, column) => page.locator(`.matrix .${kind} [data-key="${source}"] [data-to="${column}"]`);
+
+test('a region loss', async (t) => {
+  const lab = new Lab(t);
+  const runner = lab.start(['run', 'chaos-tests/dashboard/region-loss.yaml', '--keep', '--report', join(REPORT, 'scenario')]);
+  const link = async (/** @type {string} */ name) => (await runner.prints(new RegExp(`dashboard of ${name}: (\\S+)`)))[1];
+  const east = await lab.open(await link('use1-a'));
+  const west = await lab.open(await link('usw2-a'), { colorScheme: 'dark' });
+  const local = 'us-east-1a/use1-a';
+
+  await t.test('calls stay in their zone', async () => {
+    await shows(cell(east, 'measured', local, 'use1-a'), /^100% \d+ rps$/);
+    await shows(cell(east, 'measured', local, 'cross-zone'), /^0%$/);
+    await shows(cell(east, 'planned', 'euw1-b', 'euw1-b'), /^100% \d+ rps$/);
+    await shows(east.locator('.stats'), /6 of 6/);
+    assert.deepEqual(await east.locator('.measured .from').allInnerTexts(), [local, 'us-east-1b/use1-a']);
+  });
+
+  await t.test('the failure shows as errors, and then as a 70/30 split', async () => {
+    await shows(cell(east, 'measured', local, 'use1-a'), /% errors/);
+    await shows(cluster(east, 'use1-a'), /fresh 0\/4 ready/);
+    await east.getByLabel('Group by').selectOption('region');
+    await shows(cell(east, 'measured', local, 'cross-zone'), /^100%$/);
+    for (const [kind, source] of /** @type {const} */ ([['planned', 'us-east'], ['measured', local]])) {
+      await eventually(async () => {
+        const shares = await Promise.all(['us-west', 'eu-west'].map(async (to) => parseFloat(await cell(east, kind, source, to).innerText())));
+        assert.ok(Math.abs(shares[0] - 70) <= 5 && Math.abs(shares[1] - 30) <= 5, `${kind}: ${shares}`);
+      });
+    }
+    await east.getByLabel('Group by').selectOption('cluster');
+    await shows(panel(east, 'Recent events'), /shift/);
+    await screenshot(east, 'failover');
+  });
+
+  await t.test('the lost control plane keeps its data on screen, with its age', async () => {
+    await shows(east.locator('#banner'), /does not answer.*This data is [3-9] s old/);
+    await shows(panel(east, 'Traffic'), /as of \d+ s ago/);
+    await shows(cell(east, 'planned', 'euw1-b', 'euw1-b'), /^100%/);
+    await screenshot(east, 'disconnected');
+  });
+
+  await t.test('another region reports the clusters as failed', async () => {
+    for (const name of ['use1-a', 'use1-b']) await shows(cluster(west, name), /failed 0\/4 ready heard \d+ s ago/);
+    await shows(panel(west, 'Needs attention'), /use1-a: no heartbeat/);
+    await screenshot(west, 'region-lost-dark');
+  });
+
+  await t.test('both pages recover without a reload', async () => {
+    await shows(east.locator('#connection'), /Live$/);
+    await shows(east.locator('#banner'), /^$/);
+    await shows(west.locator('.stats'), /6 of 6/);
+    await shows(cluster(west, 'use1-a'), /fresh 4\/4 ready/);
+    await east.close();
+  });
+
+  await t.test('events, clients and explain tell the story', async () => {
+    await west.getByRole('link', { name: 'Events', exact: true }).click();
+    await shows(panel(west, 'Events'), /use1-a.*failed/);
+    await screenshot(west, 'events');
+    await west.getByRole('link', { name: 'Clients' }).click();
+    await shows(panel(west, 'Clients'), /chaos-usw2-a-us-west-2a.*SYNCED/);
+    await screenshot(west, 'clients');
+    await west.getByRole('link', { name: 'Services' }).click();
+    await shows(panel(west, 'Services'), /checkout\.shop 12\/12 6 \d+ rps \d+% cart\.shop/);
+    await west.getByRole('link', { name: 'checkout.shop' }).click();
+    await shows(panel(west, 'Explain'), /zone us-west-2a\/usw2-a \d+% 1\/1 .* configured/);
+    await screenshot(west, 'explain');
+  });
+
+  await t.test('what-if predicts an overload', async () => {
+    await west.getByRole('link', { name: 'What-if' }).click();
+    await west.getByLabel('Scope').selectOption('region=us-west');
+    await west.getByLabel('Demand').fill('3');
+    await west.getByRole('button', { name: 'Predict' }).click();
+    await shows(panel(west, 'Prediction'), /Over capacity 1 .*checkout\.shop:8080 over capacity .*cart\.shop:8080 has endpoints .* unknown/);
+    await screenshot(west, 'what-if');
+    await west.getByLabel('Scope').selectOption('each-region');
+    await west.getByRole('button', { name: 'Predict' }).click();
+    await west.getByRole('link', { name: /region=eu-west/ }).click();
+    await shows(panel(west, 'Prediction'), /eu-west-1a\/euw1-a 2 → 0/);
+  });
+});

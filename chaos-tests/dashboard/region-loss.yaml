@@ -1,0 +1,19 @@
+# The dashboard's tests watch this: us-east loses its backends, then its control planes, and then recovers.
+apiVersion: portolan.dev/v1alpha1
+kind: Scenario
+metadata: {name: dashboard}
+spec:
+  topology: ../../examples/three-regions/topology.yaml
+  services:
+    - {name: checkout.shop, port: 8080, backendsPerZone: 1, latency: 5ms, capacity: {callsPerSecond: 100, declaredIn: [all]}}
+    - {name: cart.shop, port: 8080, backendsPerZone: 1, latency: 5ms}
+  clients:
+    - {service: checkout.shop, rate: 40}
+    - {service: cart.shop, rate: 10}
+  steps:
+    - {name: backends, at: 14s, kill: {scope: {region: us-east}, what: [backends]}}
+    - {name: control-planes, at: 34s, kill: {scope: {region: us-east}, what: [controlPlane]}}
+    - {name: restart, at: 48s, restart: {scope: {region: us-east}}}
+  duration: 55s
+  expect:
+    - {name: in-zone, from: 2s, until: 14s, inZoneSharePercent: {min: 99}}

@@ -1,0 +1,81 @@
+// The list of services, and the plan of one service.
+
+import { Feed, withQuery } from './api.js';
+import { badge, bar, h, muted, notes, table } from './dom.js';
+import { recentEvents } from './events.js';
+import { NONE, count, locality, percent, rate } from './format.js';
+import { groupings, matrix } from './matrix.js';
+import { serviceLink } from './page.js';
+
+/** @import { Locality } from './format.js' */
+/** @import { Flow } from './matrix.js' */
+/** @import { Page } from './page.js' */
+
+/** @typedef {{service: string, ready: number, total: number, clusters: number, demand: number | null, utilization: number | null}} Service */
+
+/**
+ * @typedef {object} Destination
+ * @property {string} tier
+ * @property {Locality} locality
+ * @property {number} ready
+ * @property {number} total
+ * @property {number} share
+ * @property {string} because
+ * @property {{rate: number, utilization: number | null, capacitySource: string | null} | null} load
+ */
+
+/** @param {{ready: number, total: number}} endpoints */
+function readiness({ ready, total }) {
+  const text = `${count(ready)}/${count(total)}`;
+  return ready === total && total > 0 ? text : badge(ready === 0 ? 'bad' : 'warn', text);
+}
+
+/** @param {number | null | undefined} value */
+const utilization = (value) => (value && value > 1 ? badge('bad', percent(value)) : percent(value));
+
+/** @param {Page} page */
+export function services(page) {
+  return page.list('Services', 'dashboard/services', (/** @type {Service[]} */ items) => table('Service list', items, [
+    ['Service', (it) => serviceLink(it.service)],
+    ['Ready', readiness, 'number'],
+    ['Clusters', (it) => it.clusters, 'number'],
+    ['Demand', (it) => rate(it.demand), 'number'],
+    ['Utilization', (it) => utilization(it.utilization), 'number'],
+  ], (it) => it.service));
+}
+
+/** @param {Page} page */
+export function service(page) {
+  const name = page.get('name');
+  /** @type {Feed<{port: number, demand: number | null, rows: Destination[], notes: string[], flows: Flow[]}>} */
+  const feed = new Feed(page.signal, 2000);
+  const load = () => {
+    const [zone, cluster] = from.select.value.split('/');
+    feed.follow(withQuery(`dashboard/explain/${encodeURIComponent(name)}`, { from: zone, cluster }));
+  };
+  const from = page.select('Clients in', 'from', page.zones().map(({ zone, cluster }) => [`${zone}/${cluster}`, `${zone}/${cluster}`]), load);
+  const grouping = page.select('Group by', 'by', groupings(page.overview), () => feed.dispatchEvent(new Event('change')));
+  load();
+  const plan = () => feed.data && [
+    table('Plan', feed.data.rows, [
+      ['Tier', (it) => muted(it.tier)],
+      ['Destination', (it) => locality(it.locality)],
+      ['Share', (it) => h('span', { class: 'share' }, h('b', {}, percent(it.share)), bar(it.share))],
+      ['Ready', readiness, 'number'],
+      ['Load, all clients', (it) => rate(it.load?.rate), 'number'],
+      ['Utilization', ({ load }) => load?.capacitySource ? [utilization(load.utilization), ' ', muted(load.capacitySource)] : NONE, 'number'],
+      ['Because', (it) => it.because, 'prose'],
+    ]),
+    notes(feed.data.notes),
+    h('p', { class: 'foot' }, muted(`Port ${feed.data.port}. Demand from this zone: ${feed.data.demand === null ? 'not reported' : rate(feed.data.demand)}.`)),
+  ];
+  const traffic = () => feed.data && matrix(page.overview, [
+    { kind: 'planned', about: "Where the planner sends each cluster's demand, once ramps have ended.", flows: feed.data.flows },
+  ], grouping.select.value);
+  return [
+    h('p', { class: 'crumbs' }, h('a', { href: '#/services' }, 'Services'), muted(' / '), h('b', {}, name)),
+    page.panel('Explain', [feed], plan, from.element),
+    page.panel('Traffic', [feed], traffic, grouping.element),
+    recentEvents(page, name),
+  ];
+}

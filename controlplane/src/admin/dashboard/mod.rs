@@ -1,0 +1,107 @@
+//! The read-only dashboard: its files, and the routes that summarize the federation for it.
+//!
+//! The files hold no data, so they need no token. Summaries whose cost grows with the federation are shared by all
+//! viewers through a [`Cache`].
+
+mod cache;
+mod files;
+mod lists;
+mod overview;
+mod traffic;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Path, Query, State};
+use axum::routing::get;
+use axum::{Json, Router};
+use serde_json::{Value, json};
+
+use self::cache::Cache;
+use self::lists::{Row, Search};
+use super::model::Extended;
+use super::words::plan::{because, because_of_path, caveats, tier};
+use super::{Admin, api};
+use crate::policy::Refusal;
+
+/// The least time for which a summary is reused. The page polls once a second.
+const SUMMARY_AGE: Duration = Duration::from_millis(900);
+/// The same for a list.
+const LIST_AGE: Duration = Duration::from_secs(3);
+
+struct Dashboard {
+    admin: Arc<Admin>,
+    overview: Cache<Value>,
+    measured: Cache<Value>,
+    planned: Cache<Value>,
+    services: Cache<Vec<Row>>,
+    clients: Cache<Vec<Row>>,
+}
+
+type Shared = State<Arc<Dashboard>>;
+type Answer = Result<Json<Value>, Refusal>;
+
+pub(super) fn router(admin: Arc<Admin>) -> Router {
+    fn cache<T: Send + Sync + 'static>(admin: &Arc<Admin>, age: Duration, compute: fn(&Admin) -> T) -> Cache<T> {
+        let admin = admin.clone();
+        Cache::new(age, move || compute(&admin))
+    }
+    let dashboard = Dashboard {
+        overview: cache(&admin, SUMMARY_AGE, overview::of),
+        measured: cache(&admin, SUMMARY_AGE, |admin| traffic::measured(&admin.loads.snapshot())),
+        planned: cache(&admin, SUMMARY_AGE, traffic::planned),
+        services: cache(&admin, LIST_AGE, |admin| lists::services(&admin.services(), &admin.catalog.inputs())),
+        clients: cache(&admin, LIST_AGE, |admin| lists::clients(admin.clients())),
+        admin,
+    };
+    Router::new()
+        .route("/", get(files::index))
+        .route("/assets/{name}", get(files::asset))
+        .route("/api/v1/dashboard/overview", get(async |State(it): Shared| summary(&it.overview).await))
+        .route("/api/v1/dashboard/measured", get(async |State(it): Shared| summary(&it.measured).await))
+        .route("/api/v1/dashboard/planned", get(async |State(it): Shared| summary(&it.planned).await))
+        .route("/api/v1/dashboard/services", get(async |State(it): Shared, search| page(&it.services, search).await))
+        .route("/api/v1/dashboard/clients", get(async |State(it): Shared, search| page(&it.clients, search).await))
+        .route("/api/v1/dashboard/explain/{service}", get(explain))
+        .with_state(Arc::new(dashboard))
+}
+
+async fn summary(cache: &Cache<Value>) -> Answer {
+    let (summary, age) = cache.get().await?;
+    Ok(with_age(Value::clone(&summary), age))
+}
+
+async fn page(cache: &Cache<Vec<Row>>, Query(search): Query<Search>) -> Answer {
+    let (rows, age) = cache.get().await?;
+    Ok(with_age(lists::page(&rows, &search), age))
+}
+
+fn with_age(mut answer: Value, age: Duration) -> Json<Value> {
+    answer["ageMs"] = json!(age.as_millis());
+    Json(answer)
+}
+
+/// The plan of `portolan explain`, in the same words.
+async fn explain(State(dashboard): Shared, service: Path<String>, from: Query<api::From>) -> Answer {
+    let Json(Extended { base, extension }) = api::explain(State(dashboard.admin.clone()), service, from).await?;
+    let rows = base.plan.by_tier().into_iter().map(|planned| {
+        json!({
+            "tier": tier(&planned.tier),
+            "locality": planned.locality,
+            "ready": planned.ready,
+            "total": planned.total,
+            "share": planned.share,
+            "because": because_of_path(&extension, &planned.locality, because(planned, &base.plan)),
+            "load": extension.loads.iter().find(|load| load.locality == planned.locality).map(|load| {
+                json!({"rate": load.requests_per_second, "utilization": load.utilization, "capacitySource": load.capacity_source})
+            }),
+        })
+    });
+    Ok(Json(json!({
+        "port": base.port,
+        "demand": extension.demand,
+        "rows": Vec::from_iter(rows),
+        "notes": caveats(&base, &extension),
+        "flows": traffic::of_loads(&extension.loads),
+    })))
+}
