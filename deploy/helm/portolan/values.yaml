@@ -192,6 +192,22 @@ serviceMonitor:
   interval: 15s
   labels: {}
 
+# The alerts of docs/monitoring.md. Needs the Prometheus operator's CRDs.
+prometheusRule:
+  enabled: false
+  labels: {}
+  # Where you publish docs/monitoring.md. Each alert links to its section there.
+  runbookUrl: ""
+
+# A ConfigMap with a dashboard, for Grafana's sidecar.
+grafanaDashboard:
+  enabled: false
+  # The namespace that the sidecar searches. Empty uses the release's.
+  namespace: ""
+  # The labels that the sidecar selects. Empty uses grafana_dashboard: "1".
+  labels: {}
+  annotations: {}
+
 log:
   format: json
   # A filter in RUST_LOG syntax. Empty uses the program's default.

@@ -1,0 +1,115 @@
+groups:
+  - name: portolan
+    rules:
+      - alert: PortolanReplicaDown
+        expr: up == 0 and on (job, instance) last_over_time(portolan_ready[1h])
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus cannot scrape the replica {{ $labels.instance }}."
+          runbook_url: docs/monitoring.md#portolanreplicadown
+      - alert: PortolanReplicaNotReady
+        expr: portolan_ready == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The replica {{ $labels.instance }} is not ready."
+          runbook_url: docs/monitoring.md#portolanreplicanotready
+      - alert: PortolanClusterFailed
+        expr: portolan_cluster_state{state="failed"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} has failed and gets no traffic."
+          runbook_url: docs/monitoring.md#portolanclusterfailed
+      - alert: PortolanClusterUnreachable
+        expr: max without (state) (portolan_cluster_state{state=~"suspect|stale|isolated"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The control plane of cluster {{ $labels.cluster }} sends no heartbeats."
+          runbook_url: docs/monitoring.md#portolanclusterunreachable
+      - alert: PortolanClusterLagging
+        expr: portolan_cluster_lagging_seconds > 30
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The gossiped state of cluster {{ $labels.cluster }} is out of date."
+          runbook_url: docs/monitoring.md#portolanclusterlagging
+      - alert: PortolanPolicyNoQuorum
+        expr: portolan_policy_no_quorum == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The Raft group has no quorum, so policy is read-only."
+          runbook_url: docs/monitoring.md#portolanpolicynoquorum
+      - alert: PortolanPolicyReplicationLag
+        expr: portolan_policy_replication_lag_entries > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} lacks committed policy changes."
+          runbook_url: docs/monitoring.md#portolanpolicyreplicationlag
+      - alert: PortolanSourceUnreachable
+        expr: portolan_source_silent_seconds > 60
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read its source and serves the last known endpoints."
+          runbook_url: docs/monitoring.md#portolansourceunreachable
+      - alert: PortolanSourceErrors
+        expr: portolan_source_errors > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Part of the source of {{ $labels.instance }} is invalid or unreadable."
+          runbook_url: docs/monitoring.md#portolansourceerrors
+      - alert: PortolanUnhealthyPaths
+        expr: sum without (state) (portolan_unhealthy_paths{state=~"degraded|unreachable|recovering"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Calls on {{ $value }} paths fail or are slow, although their pods are Ready."
+          runbook_url: docs/monitoring.md#portolanunhealthypaths
+      - alert: PortolanClientsNack
+        expr: portolan_clients_refusing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} clients of {{ $labels.instance }} reject their configuration."
+          runbook_url: docs/monitoring.md#portolanclientsnack
+      - alert: PortolanSlowPropagation
+        expr: histogram_quantile(0.99, rate(portolan_xds_propagation_seconds_bucket[5m])) > 2.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Endpoint changes take {{ $value | humanizeDuration }} to reach the clients of {{ $labels.instance }}."
+          runbook_url: docs/monitoring.md#portolanslowpropagation
+      - alert: PortolanDuplicateAddresses
+        expr: portolan_duplicate_addresses > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} endpoint addresses are listed in two localities."
+          runbook_url: docs/monitoring.md#portolanduplicateaddresses
+      - alert: PortolanTopologyRejected
+        expr: portolan_topology_refused == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} rejected its topology file and uses an earlier one."
+          runbook_url: docs/monitoring.md#portolantopologyrejected
+      - alert: PortolanCertificateExpiring
+        expr: portolan_certificate_expires_in_seconds < 3 * 24 * 3600
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          runbook_url: docs/monitoring.md#portolancertificateexpiring
+      - alert: PortolanCertificateRejected
+        expr: portolan_certificate_refused == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} rejected its renewed certificate and uses an earlier one."
+          runbook_url: docs/monitoring.md#portolancertificaterejected

@@ -1,0 +1,76 @@
+# `promtool test rules deploy/helm/rules.test.yaml`. `cargo chaos monitoring` runs it, and checks that it names every alert.
+rule_files: [portolan/files/rules.yaml]
+tests:
+  - name: brief or harmless conditions fire no alert
+    interval: 1m
+    input_series:
+      - {series: 'up{job="p", instance="b"}', values: 1x20}
+      - {series: 'portolan_ready{job="p", instance="b"}', values: 1x20}
+      - {series: 'up{job="other", instance="c"}', values: 0x20}
+      - {series: 'portolan_ready{job="p", instance="a"}', values: 0 0 1x18}
+      - {series: 'portolan_cluster_state{cluster="x", state="fresh"}', values: 1x20}
+      - {series: 'portolan_cluster_state{cluster="y", state="suspect"}', values: _x13 1 1 stale}
+      - {series: 'portolan_cluster_lagging_seconds{cluster="z"}', values: 10x20}
+      - {series: 'portolan_policy_no_quorum', values: 0x20}
+      - {series: 'portolan_policy_replication_lag_entries{cluster="z"}', values: 0x13 2 2 0x4}
+      - {series: 'portolan_source_silent_seconds', values: 0x20}
+      - {series: 'portolan_source_errors', values: 0x20}
+      - {series: 'portolan_unhealthy_paths{state="suspect"}', values: 3x20}
+      - {series: 'portolan_unhealthy_paths{state="degraded"}', values: 0x20}
+      - {series: 'portolan_clients_refusing', values: 0x20}
+      - {series: 'portolan_xds_propagation_seconds_bucket{le="2.5"}', values: 0+100x20}
+      - {series: 'portolan_xds_propagation_seconds_bucket{le="10.0"}', values: 0+100x20}
+      - {series: 'portolan_xds_propagation_seconds_bucket{le="+Inf"}', values: 0+100x20}
+      - {series: 'portolan_duplicate_addresses', values: 0x20}
+      - {series: 'portolan_topology_refused', values: 0x20}
+      - {series: 'portolan_certificate_expires_in_seconds', values: 2592000x20}
+      - {series: 'portolan_certificate_refused', values: 0x20}
+    promql_expr_test:
+      - expr: max_over_time(ALERTS{alertstate="firing"}[20m])
+        eval_time: 15m
+        exp_samples: []
+  - name: lasting faults fire every alert once
+    interval: 1m
+    input_series:
+      - {series: 'up{job="p", instance="b"}', values: 1 0x19}
+      - {series: 'portolan_ready{job="p", instance="b"}', values: 1 stale}
+      - {series: 'up{job="other", instance="c"}', values: 0x20}
+      - {series: 'portolan_ready{job="p", instance="a"}', values: 0x20}
+      - {series: 'portolan_cluster_state{cluster="x", state="failed"}', values: 1x20}
+      - {series: 'portolan_cluster_state{cluster="y", state="suspect"}', values: _x9 1 1 1 1 stale}
+      - {series: 'portolan_cluster_state{cluster="y", state="stale"}', values: _x13 1x7}
+      - {series: 'portolan_cluster_lagging_seconds{cluster="z"}', values: 0+60x20}
+      - {series: 'portolan_policy_no_quorum', values: 1x20}
+      - {series: 'portolan_policy_replication_lag_entries{cluster="z"}', values: 2x20}
+      - {series: 'portolan_source_silent_seconds', values: 0+60x20}
+      - {series: 'portolan_source_errors', values: 1x20}
+      - {series: 'portolan_unhealthy_paths{state="degraded"}', values: 1x9 0x10}
+      - {series: 'portolan_unhealthy_paths{state="recovering"}', values: 0x9 1x10}
+      - {series: 'portolan_clients_refusing', values: 2x20}
+      - {series: 'portolan_xds_propagation_seconds_bucket{le="2.5"}', values: 0+90x20}
+      - {series: 'portolan_xds_propagation_seconds_bucket{le="10.0"}', values: 0+100x20}
+      - {series: 'portolan_xds_propagation_seconds_bucket{le="+Inf"}', values: 0+100x20}
+      - {series: 'portolan_duplicate_addresses', values: 1x20}
+      - {series: 'portolan_topology_refused', values: 1x20}
+      - {series: 'portolan_certificate_expires_in_seconds', values: 86400x20}
+      - {series: 'portolan_certificate_refused', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="PortolanReplicaDown"}', value: 1}
+          - {labels: '{alertname="PortolanReplicaNotReady"}', value: 1}
+          - {labels: '{alertname="PortolanClusterFailed"}', value: 1}
+          - {labels: '{alertname="PortolanClusterUnreachable"}', value: 1}
+          - {labels: '{alertname="PortolanClusterLagging"}', value: 1}
+          - {labels: '{alertname="PortolanPolicyNoQuorum"}', value: 1}
+          - {labels: '{alertname="PortolanPolicyReplicationLag"}', value: 1}
+          - {labels: '{alertname="PortolanSourceUnreachable"}', value: 1}
+          - {labels: '{alertname="PortolanSourceErrors"}', value: 1}
+          - {labels: '{alertname="PortolanUnhealthyPaths"}', value: 1}
+          - {labels: '{alertname="PortolanClientsNack"}', value: 1}
+          - {labels: '{alertname="PortolanSlowPropagation"}', value: 1}
+          - {labels: '{alertname="PortolanDuplicateAddresses"}', value: 1}
+          - {labels: '{alertname="PortolanTopologyRejected"}', value: 1}
+          - {labels: '{alertname="PortolanCertificateExpiring"}', value: 1}
+          - {labels: '{alertname="PortolanCertificateRejected"}', value: 1}
