@@ -125,12 +125,12 @@ test('three control planes', async (t) => {
       await north.keyboard.press('Enter');
     };
     await signIn('wrong é');
-    await shows(north.getByRole('alert'), /The token was refused/);
+    await shows(north.getByRole('alert'), /Refused: the token is not in/);
     await screenshot(north, 'sign-in');
     await signIn(token);
     await shows(north.locator('#connection'), /seen from north Live/);
     writeFileSync(tokens, `viewer read another-${token}\n`);
-    await shows(north.getByRole('alert'), /The token was refused/);
+    await shows(north.getByRole('alert'), /Refused: the token is not in/);
     writeFileSync(tokens, `viewer read ${token}\n`);
     await signIn(token);
     await shows(cluster(north, 'west'), /drain fresh/);

@@ -24,14 +24,14 @@ test('a region loss', async (t) => {
   const local = 'us-east-1a/use1-a';
 
   await t.test('calls stay in their zone', async () => {
-    await shows(cell(east, 'measured', local, 'use1-a'), /^100% \d+ rps$/);
+    await shows(cell(east, 'measured', local, 'use1-a'), /^100% \d+ rps/);
     await shows(cell(east, 'measured', local, 'cross-zone'), /^0%$/);
     await shows(cell(east, 'planned', 'euw1-b', 'euw1-b'), /^100% \d+ rps$/);
     await shows(east.locator('.stats'), /6 of 6/);
     assert.deepEqual(await east.locator('.measured .from').allInnerTexts(), [local, 'us-east-1b/use1-a']);
   });
 
-  await t.test('the failure shows as errors, and then as a 70/30 split', async () => {
+  await t.test('failed calls show as errors, and the loss as a 70/30 split', async () => {
     await shows(cell(east, 'measured', local, 'use1-a'), /% errors/);
     await shows(cluster(east, 'use1-a'), /fresh 0\/4 ready/);
     await east.getByLabel('Group by').selectOption('region');
@@ -43,7 +43,12 @@ test('a region loss', async (t) => {
       });
     }
     await east.getByLabel('Group by').selectOption('cluster');
-    await shows(panel(east, 'Recent events'), /shift/);
+    await shows(panel(east, 'Needs attention'), /use1-b: no endpoint is ready/);
+    await east.getByRole('link', { name: 'All events' }).click();
+    await shows(panel(east, 'Events'), /shift .*checkout\.shop.* From us-east-1a\/use1-a: .*% → 0%/);
+    await screenshot(east, 'shifts');
+    await east.goBack();
+    await shows(cell(east, 'planned', 'use1-a', 'cross-zone'), /^100%$/);
     await screenshot(east, 'failover');
   });
 
@@ -55,8 +60,12 @@ test('a region loss', async (t) => {
   });
 
   await t.test('another region reports the clusters as failed', async () => {
-    for (const name of ['use1-a', 'use1-b']) await shows(cluster(west, name), /failed 0\/4 ready heard \d+ s ago/);
+    for (const name of ['use1-a', 'use1-b']) await shows(cluster(west, name), /failed 0\/4 ready heard ([6-9]|\d\d) s ago/);
     await shows(panel(west, 'Needs attention'), /use1-a: no heartbeat/);
+    await shows(west.locator('.matrix thead'), /use1-a failed use1-b failed/);
+    await west.emulateMedia({ colorScheme: 'light' });
+    await screenshot(west, 'region-lost');
+    await west.emulateMedia({ colorScheme: 'dark' });
     await screenshot(west, 'region-lost-dark');
   });
 

@@ -1,4 +1,4 @@
-# The dashboard's tests watch this: us-east loses its backends, then its control planes, and then recovers.
+# The dashboard's tests watch this: us-east fails some calls, loses its backends, then its control planes, and then recovers.
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
 metadata: {name: dashboard}
@@ -10,7 +10,12 @@ spec:
   clients:
     - {service: checkout.shop, rate: 40}
     - {service: cart.shop, rate: 10}
+  policies:
+    - targetRefs: [{group: "", kind: Service, name: cart}]
+      pathHealth: "Off"
   steps:
+    - {name: errors, at: 11s, errors: {scope: {region: us-east}, service: cart.shop, percent: 50}}
+    - {name: heal, at: 13s, heal: {step: errors}}
     - {name: backends, at: 14s, kill: {scope: {region: us-east}, what: [backends]}}
     - {name: control-planes, at: 34s, kill: {scope: {region: us-east}, what: [controlPlane]}}
     - {name: restart, at: 48s, restart: {scope: {region: us-east}}}

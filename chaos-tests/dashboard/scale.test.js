@@ -32,6 +32,11 @@ test('50 clusters and 5,000 services', async (t) => {
     await shows(panel(page, 'Explain'), new RegExp(`cluster-${4999 % RUNNING}-a/cluster-${4999 % RUNNING} 100% 1/1`));
   });
 
+  await t.test('what-if lists the worst services', async () => {
+    await page.goto(`${url}#/what-if?scope=cluster%3Dcluster-1`);
+    await shows(panel(page, 'Prediction'), new RegExp(`Without endpoints ${(SERVICES / RUNNING).toLocaleString('en')} of 5,000 .*The worst 50 are shown`));
+  });
+
   await t.test('polling does not grow with the services', async () => {
     await page.goto(`${url}#/`);
     await shows(cluster(page, 'cluster-49'), /cluster-49/);

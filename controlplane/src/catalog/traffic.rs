@@ -6,11 +6,10 @@ use std::time::Duration;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 
 use super::assemble::Waiting;
-use super::core::{PlanKey, timestamp};
+use super::core::PlanKey;
 use super::planner::Planner;
 use super::ports;
 use super::served::NameScope;
-use super::usage::usages;
 
 /// Where the planner sends the demand that clusters report.
 #[derive(Debug, Default)]
@@ -26,7 +25,7 @@ pub(crate) struct PlannedTraffic {
 impl Planner {
     /// Plans the first port of the `most` services with the highest demand.
     pub(crate) fn traffic(&self, now: Duration, most: usize) -> PlannedTraffic {
-        let usages = usages(&self.inputs, &self.findings, timestamp(now));
+        let usages = self.usages(now);
         let demands =
             usages.iter().map(|(service, clusters)| (service, clusters.values().filter_map(|it| it.demand).sum()));
         let mut demands: Vec<(&ServiceId, f64)> = demands.collect();
@@ -74,12 +73,10 @@ impl Planner {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashMap;
     use std::sync::Arc;
 
     use super::*;
     use crate::catalog::Demand;
-    use crate::catalog::core::Core;
     use crate::overrides::Active;
     use crate::policy::drain::fixtures::inputs;
 
@@ -90,7 +87,7 @@ mod tests {
         inputs.demand = Arc::new(Demand::from([rate("checkout.shop", 50.0), rate("cart.shop", 7.0)]));
         let remote = Arc::make_mut(&mut inputs.remote).clusters.values_mut().next().unwrap();
         Arc::make_mut(remote).demand = Demand::from([rate("checkout.shop", 20.0)]);
-        Core::new(inputs, HashMap::new(), Duration::ZERO).planner().clone()
+        Planner::new(inputs, Duration::ZERO)
     }
 
     fn shown(traffic: &PlannedTraffic) -> Vec<String> {

@@ -1,5 +1,8 @@
 //! Searchable lists of services and clients, which are sent a page at a time. Pure.
 
+use std::collections::BTreeSet;
+
+use portolan_topology::names::ClusterName;
 use portolan_topology::view::Liveness;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -34,11 +37,18 @@ pub(super) fn page(rows: &[Row], Search { search, offset }: &Search) -> Value {
     json!({"items": items, "offset": offset, "pageSize": PAGE, "matching": matching.len(), "total": rows.len()})
 }
 
+pub(super) fn failed_clusters(inputs: &Inputs) -> BTreeSet<ClusterName> {
+    inputs.remote.clusters.values().filter(|it| it.liveness == Liveness::Failed).map(|it| it.name.clone()).collect()
+}
+
 /// Called services without a ready endpoint come first, then the busiest. A failed cluster has no ready endpoints.
-pub(super) fn services(Extended { base, extension }: &Extended<Services, ServiceTotals>, inputs: &Inputs) -> Vec<Row> {
-    let failed = |name| inputs.remote.clusters.get(name).is_some_and(|it| it.liveness == Liveness::Failed);
+pub(super) fn services(
+    Extended { base, extension }: &Extended<Services, ServiceTotals>,
+    failed: &BTreeSet<ClusterName>,
+) -> Vec<Row> {
     let rows = base.services.iter().map(|service| {
-        let ready: u64 = service.clusters.iter().filter(|(name, _)| !failed(*name)).map(|(_, it)| it.ready).sum();
+        let ready: u64 =
+            service.clusters.iter().filter(|(name, _)| !failed.contains(*name)).map(|(_, it)| it.ready).sum();
         let total = extension.totals.get(&service.service);
         let shown = json!({
             "service": service.service,
@@ -95,7 +105,8 @@ mod tests {
             "services": [service("idle.shop", "usw1-a"), service("busy.shop", "use1-a"), service("lost.shop", "usw1-a")],
             "totals": {"busy.shop": {"demand": 90.0, "capacity": 180.0}, "lost.shop": {"demand": 1.0}},
         });
-        let rows = services(&serde_json::from_value(all).unwrap(), &inputs(&["usw1-a/d"], &["usw1-a"]));
+        let rows =
+            services(&serde_json::from_value(all).unwrap(), &failed_clusters(&inputs(&["usw1-a/d"], &["usw1-a"])));
         let shown =
             rows.iter().map(|Row { shown, .. }| json!([shown["service"], shown["ready"], shown["utilization"]]));
         assert_eq!(

@@ -50,7 +50,9 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
         overview: cache(&admin, SUMMARY_AGE, overview::of),
         measured: cache(&admin, SUMMARY_AGE, |admin| traffic::measured(&admin.loads.snapshot())),
         planned: cache(&admin, SUMMARY_AGE, traffic::planned),
-        services: cache(&admin, LIST_AGE, |admin| lists::services(&admin.services(), &admin.catalog.inputs())),
+        services: cache(&admin, LIST_AGE, |admin| {
+            lists::services(&admin.services(), &admin.catalog.with_inputs(lists::failed_clusters))
+        }),
         clients: cache(&admin, LIST_AGE, |admin| lists::clients(admin.clients())),
         admin,
     };

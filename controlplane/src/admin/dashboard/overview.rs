@@ -12,8 +12,9 @@ const MAX_PROBLEMS: usize = 200;
 
 pub(super) fn of(admin: &Admin) -> Value {
     let Extended { base: status, extension } = admin.status();
-    let (inputs, now) = (admin.catalog.inputs(), Timestamp::now());
-    let objects = inputs.policy.iter().flat_map(|policy| policy.objects.values());
+    let (topology, policy) = admin.catalog.with_inputs(|inputs| (inputs.topology.clone(), inputs.policy.clone()));
+    let now = Timestamp::now();
+    let objects = policy.iter().flat_map(|policy| policy.objects.values());
     let drains = objects.filter_map(|stored| match &stored.object {
         PolicyObject::Drain(drain) => Some(&drain.spec),
         PolicyObject::TrafficPolicy(_) => None,
@@ -21,7 +22,7 @@ pub(super) fn of(admin: &Admin) -> Value {
     let begun = |spec: &&DrainSpec| spec.start_time.is_none_or(|start| start <= now);
     let drains: Vec<_> = drains.filter(begun).filter(|spec| spec.end_time.is_none_or(|end| now < end)).collect();
     let clusters = status.clusters.iter().map(|cluster| {
-        let localities = cluster.zones.iter().filter_map(|zone| inputs.topology.locality(&cluster.name, Some(zone)));
+        let localities = cluster.zones.iter().filter_map(|zone| topology.locality(&cluster.name, Some(zone)));
         let localities: Vec<_> = localities.collect();
         let drains = drains.iter().filter(|spec| localities.iter().any(|locality| spec.scope.contains(locality)));
         json!({
@@ -33,7 +34,6 @@ pub(super) fn of(admin: &Admin) -> Value {
             "heardMs": cluster.heard_ms,
             "ready": cluster.ready,
             "total": cluster.total,
-            "utilizationPercent": cluster.utilization_percent,
             "drains": Vec::from_iter(drains.map(|spec| spec.scope.to_string())),
         })
     });
@@ -48,7 +48,7 @@ pub(super) fn of(admin: &Admin) -> Value {
         "replicas": status.nodes.len().max(1),
         "version": status.version,
         "topology": status.topology.name,
-        "regions": Vec::from_iter(inputs.topology.regions.iter().map(|region| &region.name)),
+        "regions": Vec::from_iter(topology.regions.iter().map(|region| &region.name)),
         "clusters": Vec::from_iter(clusters),
         "policy": status.policy,
         "noQuorum": extension.no_quorum,

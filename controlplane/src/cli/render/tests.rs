@@ -1,6 +1,5 @@
 //! Golden tests: exactly what people see.
 
-use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use portolan_topology::names::Locality;
@@ -11,7 +10,6 @@ use serde_json::json;
 use super::*;
 use crate::admin::words::status::EXPIRES_SOON;
 use crate::feedback::paths::tests::degraded;
-use crate::gateway::conditions::{Condition, Trouble};
 
 fn cluster(name: &str, region: &str, own: bool) -> ClusterShown {
     ClusterShown {

@@ -41,8 +41,10 @@ function history(page, limit) {
 }
 
 /** @param {Move} move */
-const describe = ({ source, shares }) =>
-  `From ${source}: ${shares.map(({ destination, before, after }) => `${destination} ${before}% → ${after}%`).join(', ')}`;
+const move = ({ source, shares }) => h('div', { class: 'move' },
+  muted(`From ${source}:`),
+  h('div', {}, shares.map(({ destination, before, after }) =>
+    h('span', { class: after < before ? 'bad' : 'good' }, `${destination} `, muted(`${before}% → `), h('b', {}, `${after}%`)))));
 
 /**
  * @param {Entry} event
@@ -51,7 +53,6 @@ const describe = ({ source, shares }) =>
 function entry({ id, at, ongoing, kind, message, services = [], moves = [] }, brief) {
   const more = services.length - SERVICES_SHOWN;
   const names = services.slice(0, SERVICES_SHOWN).map((service, index) => [index > 0 && ', ', serviceLink(service)]);
-  const move = (/** @type {Move} */ it) => h('div', {}, h('small', {}, muted(describe(it))));
   return h('li', { 'data-key': id },
     h('time', { class: 'muted', datetime: at, title: at }, time(at)),
     badge(TONES[kind] ?? 'plain', kind),
@@ -92,7 +93,8 @@ export function events(page) {
     if (!feed.data) return undefined;
     const words = page.get('search').toLowerCase().split(/\s+/).filter(Boolean);
     const matches = (/** @type {Entry} */ { kind, message, services = [], moves = [] }) => {
-      const text = [kind, message, ...services, ...moves.map(describe)].join(' ').toLowerCase();
+      const localities = moves.flatMap(({ source, shares }) => [source, ...shares.map((it) => it.destination)]);
+      const text = [kind, message, ...services, ...localities].join(' ').toLowerCase();
       return words.every((word) => text.includes(word));
     };
     const { events: all } = feed.data;

@@ -92,7 +92,7 @@ function askForToken(message) {
     h('h1', {}, 'Sign in'),
     h('p', {}, muted('Enter an admin API token, or open the link that ', h('code', {}, 'portolan dashboard'), ' prints. The role ',
       h('code', {}, 'read'), ' is enough. The token is kept until you close this tab.')),
-    hasToken() && h('p', { class: 'error', role: 'alert' }, `The token was refused: ${message}.`),
+    hasToken() && h('p', { class: 'error', role: 'alert' }, `Refused: ${message}.`),
     h('label', { for: 'token' }, 'Token'), input, h('button', { class: 'primary' }, 'Sign in'));
   form.addEventListener('submit', (event) => {
     event.preventDefault();

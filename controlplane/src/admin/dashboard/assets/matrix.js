@@ -23,8 +23,8 @@ import { NONE, percent, rate, sum } from './format.js';
  * @property {Flow[] | undefined} flows
  */
 
-/** Above this many clusters, the matrix is grouped by region at first. */
-const MANY = 12;
+/** Above this many clusters, each gets a single line, and the matrix is grouped by region at first. */
+export const MANY = 12;
 const NO_REGION = 'not in the topology';
 
 /**

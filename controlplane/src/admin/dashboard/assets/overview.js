@@ -4,7 +4,7 @@ import { Feed } from './api.js';
 import { badge, bar, empty, h, muted, notes, patch, stat } from './dom.js';
 import { recentEvents } from './events.js';
 import { NONE, age, count, percent, plural, rate, sum } from './format.js';
-import { crossZoneShare, errorRatio, groupings, matrix, regions } from './matrix.js';
+import { MANY, crossZoneShare, errorRatio, groupings, matrix, regions } from './matrix.js';
 
 /** @import { Tone } from './dom.js' */
 /** @import { Flow } from './matrix.js' */
@@ -27,19 +27,21 @@ export function overview(page) {
   const traffic = () => {
     const { omittedServices = 0, omittedDemand = 0 } = planned.data ?? {};
     const omitted = omittedServices > 0 ? ` The ${plural(omittedServices, 'least busy service')} (${rate(omittedDemand)}) are left out.` : '';
-    const { cluster, node, replicas } = page.overview;
+    const { cluster, node, replicas, clusters } = page.overview;
+    const failed = clusters.some(({ state }) => state === 'failed') ? ' The demand of failed clusters is unknown.' : '';
     const whose = replicas > 1 ? `${node}, one of ${replicas} replicas in ${cluster},` : cluster;
     return matrix(page.overview, [
-      { kind: 'measured', about: `What the clients of ${whose} reported in the last 10 s.`, flows: measured.data?.flows },
-      { kind: 'planned', about: `Where the planner sends each cluster's demand, once ramps have ended.${omitted}`, flows: planned.data?.flows },
+      { kind: 'measured', about: `What the clients connected to ${whose} reported in the last 10 s.`, flows: measured.data?.flows },
+      { kind: 'planned', about: `Where the planner sends each cluster's demand, once ramps have ended.${failed}${omitted}`, flows: planned.data?.flows },
     ], grouping.select.value);
   };
   return [
     stats,
-    page.panel('Regions', [page.overviewFeed], () => h('div', { class: 'regions' }, regions(page.overview).map(region))),
+    page.panel('Regions', [page.overviewFeed], () =>
+      h('div', { class: page.overview.clusters.length > MANY ? 'regions dense' : 'regions' }, regions(page.overview).map(region))),
     page.panel('Traffic', [measured, planned], traffic, grouping.element),
     h('div', { class: 'columns' },
-      page.panel('Needs attention', [page.overviewFeed], () => problems(page.overview.problems)),
+      page.panel('Needs attention', [page.overviewFeed], () => problems(page.overview)),
       recentEvents(page)),
   ];
 }
@@ -58,7 +60,7 @@ function figures({ clusters, policy, noQuorum, clients, clientsRefusing }, measu
   return [
     stat('Fresh clusters', `${clusters.filter(({ state }) => state === 'fresh').length} of ${clusters.length}`,
       states || 'all are up to date', unwell.has('failed') ? 'bad' : unwell.size > 0 ? 'warn' : 'plain'),
-    stat('Traffic', planned ? rate(sum(flows, (it) => it.rate)) : NONE, planned?.omittedServices ? 'planned, busiest services' : 'planned, all clusters'),
+    stat('Traffic', planned ? rate(sum(flows, (it) => it.rate)) : NONE, planned?.omittedServices ? 'planned, busiest services' : unwell.has('failed') ? 'planned, live clusters' : 'planned, all clusters'),
     stat('Cross-zone', percent(crossZoneShare(flows)), 'of planned traffic'),
     stat('Errors', percent(errors), 'measured here', errors >= 0.01 ? 'bad' : 'plain'),
     stat('Client streams', count(clients), clientsRefusing > 0 ? `${clientsRefusing} NACKed` : 'connected here', clientsRefusing > 0 ? 'bad' : 'plain'),
@@ -72,7 +74,7 @@ function region([name, clusters]) {
   const ready = sum(clusters, readyEndpoints);
   const lost = clusters.every(({ state }) => state === 'failed') || (ready === 0 && clusters.some(({ total }) => total > 0));
   return h('div', { class: lost ? 'region lost' : 'region', 'data-key': name },
-    h('div', { class: 'line' }, h('h3', {}, name), muted(`${plural(ready, 'ready endpoint')}`)),
+    h('div', { class: 'line' }, h('h3', {}, name), muted(clusters.some(isKnown) && plural(ready, 'ready endpoint'))),
     h('ul', {}, clusters.map(cluster)));
 }
 
@@ -82,17 +84,17 @@ function region([name, clusters]) {
  */
 const readyEndpoints = ({ state, ready }) => (state === 'failed' ? 0 : ready);
 
+/** @param {Cluster} cluster */
+const isKnown = ({ state, heardMs }) => state === 'fresh' || heardMs !== null;
+
 /** @param {Cluster} it */
 function cluster(it) {
-  const { name, own, state, heardMs, total, utilizationPercent, drains, zones } = it;
+  const { name, own, state, heardMs, total, drains, zones } = it;
   const ready = readyEndpoints(it);
   const isFresh = state === 'fresh';
   /** @type {Tone} */
   const tone = isFresh ? 'good' : state === 'failed' ? 'bad' : 'warn';
   const silence = heardMs === null ? 'never heard' : `${state === 'lagging' ? 'as of' : 'heard'} ${age(heardMs)} ago`;
-  const known = isFresh || heardMs !== null;
-  const load = utilizationPercent !== null &&
-    h('span', { class: 'muted', title: "The demand of this cluster's clients, as a share of its capacity" }, `${utilizationPercent}% demand`);
   return h('li', { class: 'cluster', 'data-key': name },
     h('div', { class: 'line' },
       h('b', { title: zones.join(', ') }, name), own && muted('here'),
@@ -100,12 +102,14 @@ function cluster(it) {
       badge(tone, state)),
     bar(total > 0 ? ready / total : 0, !isFresh ? 'plain' : ready === total ? 'good' : 'warn'),
     h('div', { class: 'line' },
-      h('span', { class: ready === 0 && total > 0 ? 'failing' : 'muted' }, known && `${count(ready)}/${count(total)} ready`),
-      isFresh ? load || muted() : muted(silence)));
+      h('span', { class: ready === 0 && total > 0 ? 'failing' : 'muted' }, isKnown(it) && `${count(ready)}/${count(total)} ready`),
+      muted(!isFresh && silence)));
 }
 
-/** @param {string[]} all */
-function problems(all) {
+/** @param {Overview} overview */
+function problems(overview) {
+  const down = overview.clusters.filter(({ state, ready, total }) => state !== 'failed' && ready === 0 && total > 0);
+  const all = [...down.map(({ name }) => `${name}: no endpoint is ready`), ...overview.problems];
   if (all.length === 0) return empty('Nothing needs attention.');
   const rest = all.slice(PROBLEMS_SHOWN);
   return [notes(all.slice(0, PROBLEMS_SHOWN)), rest.length > 0 && h('details', {}, h('summary', {}, `${rest.length} more`), notes(rest))];

@@ -16,7 +16,6 @@ import { age, count } from './format.js';
  * @property {number | null} heardMs
  * @property {number} ready
  * @property {number} total
- * @property {number | null} utilizationPercent
  * @property {string[]} drains
  */
 

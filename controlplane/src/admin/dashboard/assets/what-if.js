@@ -58,14 +58,14 @@ function details({ localities, services }) {
       stat('Over capacity', count(overloaded), of, overloaded > 0 ? 'bad' : 'plain'),
       stat('Above target', count(hot), of, hot > 0 ? 'warn' : 'plain'),
       stat('Capacity unknown', count(unknown), 'overload cannot be predicted', unknown > 0 ? 'warn' : 'plain'),
-      stat('Pods needed', count(sum(services, (it) => it.podsNeeded ?? 0)), 'where capacity is known')),
+      stat('More pods needed', count(sum(services, (it) => it.podsNeeded ?? 0)), 'where capacity is known')),
     table('Predicted services', services.slice(0, SERVICES_SHOWN), [
       ['Service', (it) => [serviceLink(it.service), muted(`:${it.port}`)]],
       ['Outcome', outcome],
       ['Demand', (it) => change(rate(it.before.demand), rate(it.after.demand)), 'number'],
       ['Peak utilization', (it) => change(percent(it.before.utilization), percent(it.after.utilization)), 'number'],
       ['Capacity', (it) => it.capacitySource ?? muted('unknown')],
-      ['Pods needed', (it) => it.podsNeeded ?? NONE, 'number'],
+      ['More pods needed', (it) => it.podsNeeded ?? NONE, 'number'],
     ]),
     services.length > SERVICES_SHOWN && h('p', { class: 'foot' }, muted(`The worst ${SERVICES_SHOWN} are shown.`)),
     table('Predicted localities', localities, [
@@ -95,7 +95,7 @@ function comparison(page, cases) {
     ['Without endpoints', (it) => count(having(it.services, 'noEndpoints')), 'number'],
     ['Over capacity', (it) => count(having(it.services, 'overCapacity')), 'number'],
     ['Above target', (it) => count(having(it.services, 'aboveTarget')), 'number'],
-    ['Pods needed', (it) => count(sum(it.services, (service) => service.podsNeeded ?? 0)), 'number'],
+    ['More pods needed', (it) => count(sum(it.services, (service) => service.podsNeeded ?? 0)), 'number'],
   ]);
 }
 
@@ -111,7 +111,7 @@ export function whatIf(page) {
     'each-region', 'each-cluster', 'each-zone',
   ];
   const unchanged = () => {};
-  const action = page.select('If we', 'action', [['lose', 'lose'], ['drain', 'drain']], unchanged);
+  const action = page.select('Change', 'action', [['lose', 'lose'], ['drain', 'drain']], unchanged);
   const scope = page.select('Scope', 'scope', [...scopes.map((it) => /** @type {[string, string]} */ ([it, it])), ['none', 'nothing']], unchanged);
   const lost = page.select('Its clients', 'lostDemand', [['moves', 'keep calling'], ['ends', 'stop calling']], unchanged);
   const demand = h('input', { id: 'demand', type: 'number', min: 0.01, step: 'any', required: '', value: page.get('demand') || 1 });
