@@ -9,6 +9,7 @@ mod clusters;
 mod durability;
 pub mod interop;
 pub mod kube;
+mod monitoring;
 mod planes;
 mod policies;
 mod upgrade;
@@ -37,6 +38,9 @@ pub(crate) enum Command {
     Durability(durability::Arguments),
     /// Test a rolling upgrade from an older build and back, under load. Needs Linux. Exits with 0 if every check passes.
     Upgrade(upgrade::Arguments),
+    /// Test the chart's alert rules and Grafana dashboard on a real Prometheus. Needs Linux. Exits with 0 if every check
+    /// passes.
+    Monitoring(monitoring::Arguments),
     /// Measure how many backends each load balancer needs for one latency objective. Exits with 0 if the Rust client's
     /// default meets its targets.
     Balancers(balancers::Arguments),
@@ -68,6 +72,7 @@ impl Command {
             Self::Clusters(arguments) => Ok(verdict(clusters::run(arguments, &Terminal::plain()))),
             Self::Durability(arguments) => Ok(verdict(durability::run(arguments, seed(), &Terminal::plain()))),
             Self::Upgrade(arguments) => Ok(verdict(upgrade::run(arguments, seed(), &Terminal::plain()))),
+            Self::Monitoring(arguments) => Ok(verdict(monitoring::run(arguments, seed(), &Terminal::plain()))),
             Self::Balancers(arguments) => Ok(verdict(balancers::run(arguments, seed(), &Terminal::plain()))),
         }
     }

@@ -69,7 +69,7 @@ async fn endpoints(
 }
 
 async fn loads(State(admin): State<Arc<Admin>>, Path(service): Path<String>) -> Result<Json<Loads>, Refusal> {
-    let query = admin.query(&service, &From { from: None, cluster: None })?;
+    let query = admin.own_query(&service)?;
     if admin.catalog.endpoints(&query).is_none() {
         return Err(admin.unknown_service(&service, &query));
     }
@@ -115,6 +115,11 @@ async fn explain_cluster(
 }
 
 impl Admin {
+    /// The query for `service` of a client in this cluster.
+    pub(super) fn own_query(&self, service: &str) -> Result<Query, Refusal> {
+        self.query(service, &From { from: None, cluster: None })
+    }
+
     fn query(&self, service: &str, from: &From) -> Result<Query, Refusal> {
         let Target { name, host } = self.xds.services().resolve(service, None).map_err(Refusal::invalid)?;
         if host.is_some() {
@@ -173,7 +178,7 @@ impl Admin {
         Refusal::not_found(format!("cluster `{}` is no longer in the topology", self.cluster))
     }
 
-    fn unknown_service(&self, name: &str, query: &Query) -> Refusal {
+    pub(super) fn unknown_service(&self, name: &str, query: &Query) -> Refusal {
         let services = self.services().base.services;
         let known: Vec<String> = services.iter().map(|service| service.service.to_string()).collect();
         let host = &query.service.to_string();

@@ -4,13 +4,17 @@ use std::fmt;
 use std::sync::Arc;
 
 use portolan_topology::estimate::Evidence;
+use portolan_topology::view::Liveness;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 use super::Admin;
 use super::model::{Extended, Extension, PathShown, Status};
+use crate::events::model::kind;
+use crate::timings::Timings;
 use crate::xds::counters::Counts;
 
 /// The most paths that get series of their own.
@@ -19,17 +23,18 @@ const MAX_PATHS: usize = 100;
 type Labels = Vec<(&'static str, String)>;
 
 /// One metric with its values.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug)]
 struct Metric {
     name: &'static str,
     help: &'static str,
     values: Values,
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug)]
 enum Values {
     Counter(Vec<(Labels, u64)>),
     Gauge(Vec<(Labels, f64)>),
+    Histogram(Histogram),
 }
 
 /// Metrics as they are now.
@@ -42,9 +47,11 @@ impl Collector for Snapshot {
             let kind = match metric.values {
                 Values::Counter(_) => MetricType::Counter,
                 Values::Gauge(_) => MetricType::Gauge,
+                Values::Histogram(_) => MetricType::Histogram,
             };
             let mut encoder = encoder.encode_descriptor(metric.name, metric.help, None, kind)?;
             match &metric.values {
+                Values::Histogram(histogram) => histogram.encode(encoder)?,
                 Values::Counter(values) => {
                     for (labels, value) in values {
                         labelled(&mut encoder, labels, |encoder| {
@@ -75,11 +82,25 @@ fn labelled(
 impl Admin {
     /// Everything that is counted, as text.
     pub(super) fn metrics(&self) -> String {
-        let Extended { base: status, extension } = self.status();
+        let Extended { base: status, extension } = self.summary();
         let mut metrics = of_status(&status, &extension);
         metrics.extend(of_fleet(&extension));
         metrics.extend(of_paths(&extension.paths));
         metrics.extend(of_xds(self.xds.counts(), self.xds.encodes()));
+        metrics.extend(of_timings(self.xds.services().timings()));
+        let labels = |tier: &str, result: &str| vec![("tier", tier.to_owned()), ("result", result.to_owned())];
+        let requests = self.loads.traffic.counts().map(|(tier, result, calls)| (labels(tier, result), calls));
+        metrics.push(Metric {
+            name: "portolan_requests",
+            help: "Finished calls that this replica's clients reported, by how far they went",
+            values: Values::Counter(requests.collect()),
+        });
+        let events = kind::ALL.map(|kind| (vec![("kind", kind.to_owned())], self.events.borrow().count(kind)));
+        metrics.push(Metric {
+            name: "portolan_events",
+            help: "Events added to the history",
+            values: Values::Counter(events.into()),
+        });
         metrics.push(Metric {
             name: "portolan_load_reports",
             help: "Load reports for one service and locality, by whether they were accepted, dropped or invalid",
@@ -142,7 +163,16 @@ fn of_status(status: &Status, extension: &Extension) -> Vec<Metric> {
     });
     let silent = status.clusters.iter().filter(|it| extension.lagging_ms(&it.name).is_none());
     let heard = silent.filter_map(|it| Some((cluster(&it.name), it.heard_ms? as f64 / 1000.0)));
+    let ages = status.clusters.iter().filter(|it| !it.own).map(|it| {
+        let unheard = if it.state == Liveness::Fresh { 0.0 } else { status.uptime_seconds as f64 };
+        (cluster(&it.name), it.heard_ms.map_or(unheard, |age| age as f64 / 1000.0))
+    });
     vec![
+        Metric {
+            name: "portolan_gossip_age_seconds",
+            help: "Seconds for which another cluster's state has been out of date, for either reason; 0 while it is fresh",
+            values: Values::Gauge(ages.collect()),
+        },
         Metric {
             name: "portolan_build",
             help: "The identity, version and topology hash of this replica; always 1",
@@ -287,6 +317,23 @@ fn of_paths(paths: &[PathShown]) -> Vec<Metric> {
             "portolan_path_latency_seconds",
             "The mean duration of calls on an unhealthy path, and on what it is compared with",
             latencies,
+        ),
+    ]
+}
+
+fn of_timings(timings: &Timings) -> [Metric; 3] {
+    let histogram = |name, help, values: &Histogram| Metric { name, help, values: Values::Histogram(values.clone()) };
+    [
+        histogram(
+            "portolan_xds_propagation_seconds",
+            "Seconds from a change of the planner's input to a client's ACK of the new endpoints",
+            &timings.propagation,
+        ),
+        histogram("portolan_plan_seconds", "Seconds that the planner took for a batch of services", &timings.planning),
+        histogram(
+            "portolan_policy_commit_seconds",
+            "Seconds from proposing a policy write to applying it on this replica",
+            &timings.commit,
         ),
     ]
 }

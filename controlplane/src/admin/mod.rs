@@ -7,6 +7,8 @@ mod access;
 mod api;
 mod dashboard;
 mod drain;
+mod drill;
+mod events;
 mod health;
 mod loads;
 mod metrics;
@@ -17,7 +19,9 @@ mod recovery;
 mod refusal;
 mod show;
 mod tokens;
+mod totals;
 mod voters;
+mod what_if;
 pub(crate) mod words;
 
 use std::sync::Arc;
@@ -32,6 +36,8 @@ use tokio::time::Instant;
 
 use crate::catalog::LiveCatalog;
 use crate::config::Network;
+use crate::drill::DrillLoads;
+use crate::events::History;
 use crate::feedback::Feedback;
 use crate::gateway::conditions::Statuses;
 use crate::kube::api::mirror::Forbidden;
@@ -47,6 +53,7 @@ use crate::xds::server::XdsServer;
 
 pub use access::AdminAccess;
 pub(crate) use health::health_router;
+pub(crate) use totals::Totals;
 
 /// Everything that can be asked about.
 pub(crate) struct Admin {
@@ -66,12 +73,15 @@ pub(crate) struct Admin {
     pub(crate) gateways: watch::Receiver<Arc<Statuses>>,
     pub(crate) policy: PolicyService,
     pub(crate) overrides: Overrides,
+    pub(crate) drill_loads: DrillLoads,
     /// What of Kubernetes RBAC does not allow to be watched, besides what the source says.
     pub(crate) forbidden: Forbidden,
     pub(crate) federation: Arc<Federation>,
     pub(crate) xds: XdsServer,
     pub(crate) loads: Arc<LoadStore>,
     pub(crate) feedback: Feedback,
+    pub(crate) events: watch::Receiver<History>,
+    pub(crate) totals: Totals,
     pub(crate) xds_refusals: Arc<Refusals>,
 }
 
@@ -82,6 +92,9 @@ pub(crate) fn router(admin: Arc<Admin>) -> Router {
         .merge(dashboard::router(admin.clone()))
         .merge(policy::router(admin.clone()))
         .merge(drain::router(admin.clone()))
+        .merge(drill::router(admin.clone()))
+        .merge(events::router(admin.clone()))
+        .merge(what_if::router(admin.clone()))
         .merge(overrides::router(admin.clone()))
         .merge(recovery::router(admin.clone()))
         .merge(voters::router(admin))

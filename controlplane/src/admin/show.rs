@@ -28,15 +28,26 @@ pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 impl Admin {
     pub(super) fn status(&self) -> Extended<Status> {
+        let Extended { mut base, mut extension } = self.summary();
+        extension.service_notes = notes::all(&self.catalog.inputs(), &self.xds.services().details());
+        let (usages, gateways) = (self.catalog.usages(), self.gateways.borrow().clone());
+        for cluster in &mut base.clusters {
+            cluster.utilization_percent = utilization(&usages, &cluster.name);
+        }
+        base.gateways = gateways.gateways.iter().map(|(name, status)| (name.to_string(), status.clone())).collect();
+        base.gateway_troubles = gateways.troubles();
+        Extended { base, extension }
+    }
+
+    /// The status without notes, utilization and gateways. At rest, its cost does not depend on the number of services.
+    pub(super) fn summary(&self) -> Extended<Status> {
         let inputs = self.catalog.inputs();
-        let service_notes = notes::all(&inputs, &self.xds.services().details());
-        let extension = Extension { service_notes, tunnels: self.federation.tunnels(), ..self.extension(&inputs) };
+        let extension = Extension { tunnels: self.federation.tunnels(), ..self.extension(&inputs) };
         let standing = self.federation.policy().standing().borrow().clone();
         let mut source = self.source.status.borrow().as_ref().clone();
         for (kind, why) in self.forbidden.kinds().borrow().iter() {
             source.errors.entry(kind.clone()).or_insert_with(|| why.clone());
         }
-        let gateways = self.gateways.borrow().clone();
         let seconds_since = |since| u64::try_from(Timestamp::now().duration_since(since).as_secs()).unwrap_or(0);
         let base = Status {
             cluster: self.cluster.clone(),
@@ -68,9 +79,9 @@ impl Admin {
             },
             clusters: self.clusters(&inputs, &extension),
             unreachable: self.federation.unreachable().into_iter().map(|(name, it)| (name, unreachable(it))).collect(),
-            duplicates: self.catalog.duplicates(),
-            gateways: gateways.gateways.iter().map(|(name, status)| (name.to_string(), status.clone())).collect(),
-            gateway_troubles: gateways.troubles(),
+            duplicates: self.totals.duplicates(self.xds.services().timings().passes(), || self.catalog.duplicates()),
+            gateways: Default::default(),
+            gateway_troubles: Default::default(),
             clients: self.xds.clients().len(),
             clients_refusing: self.xds.clients().nacked(),
         };
@@ -119,17 +130,22 @@ impl Admin {
         let known: Vec<&ClusterName> = inputs.topology.clusters().map(|cluster| &cluster.name).collect();
         let others = known.iter().copied().filter(|name| **name != self.cluster);
         let strays = inputs.remote.clusters.keys().filter(|name| !known.contains(name) && **name != self.cluster);
-        let others =
-            others.chain(strays).map(|name| other_cluster(inputs, name, extension.lagging_ms(name), leader.as_deref()));
-        let usages = self.catalog.usages();
-        let clusters = std::iter::once(self.own_cluster(inputs)).chain(others);
-        clusters.map(|it| ClusterShown { utilization_percent: utilization(&usages, &it.name), ..it }).collect()
+        let count = |remote: &RemoteCluster| {
+            remote.services.keys().map(|id| remote_counts(remote, id)).fold(ReadyOfTotal::default(), add)
+        };
+        let others = others.chain(strays).map(|name| {
+            let sum = inputs.remote.clusters.get(name).map(|remote| self.totals.endpoints(name, remote, count));
+            let ReadyOfTotal { ready, total } = sum.unwrap_or_default();
+            ClusterShown { ready, total, ..other_cluster(inputs, name, extension.lagging_ms(name), leader.as_deref()) }
+        });
+        std::iter::once(self.own_cluster(inputs)).chain(others).collect()
     }
 
     fn own_cluster(&self, inputs: &Inputs) -> ClusterShown {
         let standing = self.federation.policy().standing().borrow().clone();
-        let counts = inputs.local.services.values().map(|service| local_counts(service));
-        let sum = counts.fold(ReadyOfTotal::default(), add);
+        let sum = self.totals.endpoints(&self.cluster, &inputs.local, |local| {
+            local.services.values().map(|service| local_counts(service)).fold(ReadyOfTotal::default(), add)
+        });
         let place = inputs.topology.cluster(&self.cluster);
         ClusterShown {
             name: self.cluster.clone(),
@@ -154,7 +170,8 @@ impl Admin {
     pub(super) fn explain_cluster(&self, name: &ClusterName) -> Option<Extended<ClusterExplained>> {
         let inputs = self.catalog.inputs();
         let extension = self.extension(&inputs);
-        let cluster = self.clusters(&inputs, &extension).into_iter().find(|cluster| cluster.name == *name)?;
+        let mut cluster = self.clusters(&inputs, &extension).into_iter().find(|cluster| cluster.name == *name)?;
+        cluster.utilization_percent = utilization(&self.catalog.usages(), name);
         let services = if cluster.own {
             inputs.local.services.iter().map(|(id, service)| (id.clone(), local_counts(service))).collect()
         } else {
@@ -231,10 +248,9 @@ fn extension(fleet: &Fleet, raft: &Progress, inputs: &Inputs) -> Extension {
     Extension { no_quorum: raft.no_quorum, fleet: fleet.collect(), ..Extension::default() }
 }
 
+/// Without its endpoint counts.
 fn other_cluster(inputs: &Inputs, name: &ClusterName, lagging_ms: Option<u64>, leader: Option<&str>) -> ClusterShown {
     let remote = inputs.remote.clusters.get(name);
-    let told = remote.into_iter().flat_map(|remote| remote.services.keys().map(|id| remote_counts(remote, id)));
-    let sum = told.fold(ReadyOfTotal::default(), add);
     let hash = remote.and_then(|remote| remote.topology_hash);
     let place = inputs.topology.cluster(name);
     ClusterShown {
@@ -251,8 +267,8 @@ fn other_cluster(inputs: &Inputs, name: &ClusterName, lagging_ms: Option<u64>, l
             .or(lagging_ms),
         complete: remote.is_some_and(|remote| remote.complete),
         services: remote.map_or(0, |remote| remote.services.len()),
-        ready: sum.ready,
-        total: sum.total,
+        ready: 0,
+        total: 0,
         utilization_percent: None,
         policy: remote
             .and_then(|remote| remote.policy)

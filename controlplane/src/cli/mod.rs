@@ -5,6 +5,8 @@ mod bootstrap;
 mod check;
 mod dashboard;
 mod drain;
+mod drill;
+mod events;
 mod format;
 mod forward;
 mod inject;
@@ -19,6 +21,7 @@ mod render;
 mod serve;
 mod topology_init;
 mod voters;
+mod what_if;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -52,8 +55,14 @@ enum Command {
     Loads(read::LoadsOf),
     /// Explain where a service's traffic goes and why, or explain a cluster's state
     Explain(read::Explain),
+    /// Show the history of traffic shifts with their causes, cluster states, policy changes and NACKs
+    Events(events::EventsOf),
     /// Open the read-only dashboard in a browser, through a proxy on loopback
     Dashboard(dashboard::Dashboard),
+    /// Predict where traffic would go after a loss, a drain, a new policy or topology, or more demand
+    WhatIf(what_if::WhatIf),
+    /// Test failover on the live federation: drain a scope in steps, watch all load reports, restore, and report
+    Drill(drill::Drill),
     /// Read and write policy
     Policy(policy::Policy),
     /// Move traffic away from a region, cluster or zone
@@ -101,7 +110,10 @@ impl Command {
             Self::Endpoints(endpoints) => endpoints.run(),
             Self::Loads(loads) => loads.run(),
             Self::Explain(explain) => explain.run(),
+            Self::Events(events) => events.run(),
             Self::Dashboard(dashboard) => dashboard.run(),
+            Self::WhatIf(what_if) => what_if.run(),
+            Self::Drill(drill) => drill.run(),
             Self::Policy(policy) => policy.run(),
             Self::Drain(drain) => drain.run(),
             Self::Undrain(undrain) => undrain.run(),

@@ -114,7 +114,7 @@ enum Subject {
 }
 
 /// Checks the form of a service's name. The control plane resolves it, because it knows the cluster's DNS domain.
-fn service(text: &str) -> Result<String, String> {
+pub(super) fn service(text: &str) -> Result<String, String> {
     let domain = text.split_once(".svc.").and_then(|(_, rest)| rest.split(':').next()).unwrap_or_default();
     let domain = if domain == "clusterset.local" { "" } else { domain.trim_end_matches('.') };
     let target = Target::resolve(text, domain, None).map_err(|error| error.to_string())?;

@@ -9,4 +9,5 @@ mod identity;
 pub mod known;
 pub mod service;
 pub mod store;
+mod traffic;
 mod window;

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use tokio::time::Instant;
 
+use super::traffic::Traffic;
 use super::window::{WINDOW, Window};
 use crate::xds_common::budget::{Account, Charge};
 
@@ -150,6 +151,7 @@ pub struct LoadStore {
     reports: AtomicU64,
     dropped: AtomicU64,
     invalid: AtomicU64,
+    pub(crate) traffic: Traffic,
 }
 
 // Part of the public API. The `Charge`s hide it from the compiler, but only return their bytes when they are dropped.
@@ -186,6 +188,7 @@ impl Default for LoadStore {
             reports: AtomicU64::default(),
             dropped: AtomicU64::default(),
             invalid: AtomicU64::default(),
+            traffic: Traffic::default(),
         }
     }
 }
@@ -252,6 +255,9 @@ impl LoadStore {
     ) -> bool {
         let mut series = self.series.lock();
         let now = self.now();
+        if key.endpoint.is_none() {
+            self.traffic.add(&key.source, &key.upstream, report.succeeded, report.failed);
+        }
         let part = if key.endpoint.is_some() { ENDPOINTS_PART } else { 1 };
         let is_full = series.len() >= MAX_SERIES / part || Arc::strong_count(begun) > MAX_BY_ONE / part;
         let one = match series.entry(key.clone()) {

@@ -4,6 +4,7 @@
 pub(crate) mod backup;
 pub(crate) mod drain;
 mod kubernetes;
+pub(crate) mod preview;
 pub(crate) mod refusal;
 mod status;
 pub(crate) mod voters;
@@ -24,6 +25,7 @@ use self::status::Known;
 pub(crate) use self::write::{WriteOptions, Writer, Written};
 use crate::catalog::LiveCatalog;
 use crate::exports::Exports;
+use crate::timings::Timings;
 
 /// Reads and writes policy.
 #[derive(Clone)]
@@ -33,6 +35,7 @@ pub(crate) struct PolicyService {
     pub(crate) catalog: Arc<LiveCatalog>,
     pub(crate) exports: watch::Receiver<Arc<Exports>>,
     pub(crate) federation: Arc<Federation>,
+    pub(crate) timings: Arc<Timings>,
 }
 
 impl PolicyService {

@@ -32,6 +32,7 @@ pub(crate) struct WriteOptions {
 }
 
 /// In whose name a write is.
+#[derive(Clone)]
 pub(crate) struct Writer {
     /// Who alone may change what is written.
     pub(crate) owner: Owner,
@@ -46,7 +47,7 @@ pub(crate) struct Writer {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Written {
     /// Policy's revision after it.
-    revision: u64,
+    pub(super) revision: u64,
     dry_run: bool,
     objects: Vec<WrittenObject>,
     /// What is odd but taken.
@@ -130,7 +131,12 @@ impl PolicyService {
                 .extended_outcome_without_change(&command)
                 .unwrap_or(Outcome::Unchanged { revision: before.revision })
         } else {
-            policy.write_extended(command).await?
+            let began = tokio::time::Instant::now();
+            let outcome = policy.write_extended(command).await?;
+            if matches!(outcome, Outcome::Applied { .. }) {
+                self.timings.commit.observe(began.elapsed().as_secs_f64());
+            }
+            outcome
         };
         match outcome {
             Outcome::Applied { revision } | Outcome::Unchanged { revision } => {
@@ -216,7 +222,7 @@ fn left_nothing(stranded: &[Stranded]) -> String {
 }
 
 /// The set as it will be. A new object is younger than all others.
-fn preview(before: &PolicySet, change: &PolicyChange) -> PolicySet {
+pub(super) fn preview(before: &PolicySet, change: &PolicyChange) -> PolicySet {
     let mut after = before.clone();
     match change {
         PolicyChange::Apply(objects) => {

@@ -15,6 +15,7 @@ use std::task::Poll;
 use parking_lot::Mutex;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::build::{Routes, build, build_target, is_unmoved};
@@ -26,6 +27,7 @@ use crate::catalog::details::Details;
 use crate::catalog::served::{Catalog, Query, Served};
 use crate::gateway_model::plan::ServiceRoutes;
 use crate::tasks::Tasks;
+use crate::timings::Timings;
 
 /// Watchers that are told before those of them that were woken run: few, so that nothing waits until thousands have run,
 /// neither the next change nor whoever hears last, and what they make is sent while it is still in the processor's cache;
@@ -36,6 +38,12 @@ const PORTION: usize = 64;
 pub trait Watcher: Send + Sync + 'static {
     /// The resource `name` of `kind` is `lookup` from now on.
     fn changed(&self, kind: Kind, name: &Arc<str>, lookup: Lookup);
+
+    /// Like [`Watcher::changed`]. For endpoints, `origin` is when the cause of the change reached the catalog.
+    fn changed_since(&self, kind: Kind, name: &Arc<str>, lookup: Lookup, origin: Option<Instant>) {
+        let _ = origin;
+        self.changed(kind, name, lookup);
+    }
 }
 
 /// Encoded resources by (kind, name, client's place, client's class). Clones are the same cache.
@@ -53,6 +61,7 @@ struct Shared {
     details: Mutex<Arc<Details>>,
     encodes: AtomicU64,
     watches: AtomicU64,
+    timings: Arc<Timings>,
     /// Supervises the topics, which are created from the unsupervised tasks of client connections.
     tasks: Tasks,
 }
@@ -89,6 +98,8 @@ struct State {
     /// `None` until somebody has asked the catalog.
     source: Option<Source>,
     resources: HashMap<Key, Resource>,
+    /// When the cause of the latest answer reached the catalog, unless that answer is the first.
+    origin: Option<Instant>,
     /// Nobody watched it any more, and it is in the cache no longer.
     closed: bool,
 }
@@ -159,6 +170,7 @@ impl ResourceCache {
             details: Mutex::default(),
             encodes: AtomicU64::new(0),
             watches: AtomicU64::new(0),
+            timings: Arc::default(),
             tasks: Tasks::current(),
         };
         Self { shared: Arc::new(shared) }
@@ -179,6 +191,11 @@ impl ResourceCache {
             }
         };
         self.shared.tasks.spawn_finite("service details", follow).detach();
+    }
+
+    /// The histograms. Changes are timed once these observe the catalog.
+    pub(crate) fn timings(&self) -> &Arc<Timings> {
+        &self.shared.timings
     }
 
     /// The source's latest details.
@@ -339,9 +356,14 @@ impl Topic {
     fn take(&self, served: Served) {
         let Some(cache) = self.cache.upgrade() else { return };
         let mut state = self.state.lock();
-        let State { source: Some(source), resources, .. } = &mut *state else { return };
+        let State { source: Some(source), resources, origin, .. } = &mut *state else { return };
         let routes = cache.routes.lock().of(&self.query);
         let before = std::mem::replace(&mut source.latest, served);
+        if let (Served::Present(before), Served::Present(now)) = (&before, &source.latest) {
+            *origin = if Arc::ptr_eq(before, now) { None } else { cache.timings.origin(&self.query.service) };
+        } else {
+            *origin = None;
+        }
         let same_routes = std::mem::replace(&mut source.routes, routes) == source.routes;
         for (key, resource) in resources.iter_mut() {
             let same = is_unmoved(key.kind, &before, &source.latest) && (same_routes || key.kind != Kind::Rds);
@@ -363,16 +385,21 @@ impl Topic {
         // Who watches a cluster and its endpoints should hear of both before it answers.
         let mut all_at_once = false;
         loop {
-            let (news, more) = {
+            let (news, more, origin) = {
                 let mut state = self.state.lock();
                 let telling = state.resources.iter_mut().filter(|(_, resource)| resource.telling);
                 let told = telling.map(|(key, resource)| (key.clone(), resource.current.clone(), resource.portion()));
-                (told.collect::<Vec<_>>(), state.resources.values().any(|resource| resource.telling))
+                (told.collect::<Vec<_>>(), state.resources.values().any(|resource| resource.telling), state.origin)
             };
             // Not under the topic's lock. The next change is taken by the same task, so the order holds.
             for (key, current, portion) in &news {
                 for watcher in portion {
-                    watcher.changed(key.kind, &key.name, current.clone());
+                    watcher.changed_since(
+                        key.kind,
+                        &key.name,
+                        current.clone(),
+                        origin.filter(|_| key.kind == Kind::Eds),
+                    );
                 }
             }
             all_at_once |= news.windows(2).any(|pair| pair[0].0.kind != pair[1].0.kind);

@@ -124,6 +124,7 @@ impl Running {
         self.shutdown.cancel();
         let _ = self.pipeline.catalog_task.await;
         let _ = self.pipeline.feedback_task.await;
+        let _ = self.pipeline.events_task.await;
         let servers = async {
             for server in self.servers {
                 let _ = server.await;

@@ -23,6 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::StartError;
 use crate::catalog::{LiveCatalog, Streams};
 use crate::config::{Options, SourceFrom, TopologyFrom};
+use crate::events::{self, History};
 use crate::exports::Exports;
 use crate::feedback::{self, Feedback};
 use crate::gateway::{self, live::Gateways};
@@ -136,6 +137,8 @@ pub(super) struct Pipeline {
     pub(super) catalog_task: AbortOnDropHandle<()>,
     pub(super) feedback: Feedback,
     pub(super) feedback_task: AbortOnDropHandle<()>,
+    pub(super) events: watch::Receiver<History>,
+    pub(super) events_task: AbortOnDropHandle<()>,
     pub(super) policy: PolicyService,
     pub(super) gateways: Gateways,
     pub(super) xds: XdsServer,
@@ -189,6 +192,7 @@ impl Pipeline {
         let settings = Settings::new(options.xds.clone(), inputs.zones.clone());
         let xds = XdsServer::with(catalog.clone(), topology.clone(), cluster.clone(), settings);
         xds.services().follow_source(options.cluster_domain.as_deref(), inputs.source_extension.details.clone());
+        catalog.observe(xds.services().timings().clone());
         let feedback = feedback::Inputs {
             cluster: cluster.clone(),
             node: node.clone(),
@@ -199,9 +203,19 @@ impl Pipeline {
             defaults: options.modes,
             overrides: overrides.active(),
             net,
-            disk,
+            disk: disk.clone(),
         };
         let (feedback, feedback_task) = feedback::start(feedback, shutdown.clone());
+        let events = events::Inputs {
+            catalog: catalog.clone(),
+            federation: federation.clone(),
+            topology: topology.clone(),
+            overrides: overrides.active(),
+            paths: feedback.paths.clone(),
+            nacks: xds.nacks().clone(),
+            disk,
+        };
+        let (events, events_task) = events::start(events, shutdown.clone());
         let (nacked_slot, nacked) = watch::channel(0);
         tasks::spawn("NACK counter", local_state::count_nacked(xds.clients().clone(), nacked_slot)).detach();
         federation.publish_services(local_state::exported(inputs.services.clone(), exports.clone()));
@@ -227,6 +241,7 @@ impl Pipeline {
             catalog: catalog.clone(),
             exports,
             federation: federation.clone(),
+            timings: xds.services().timings().clone(),
         };
         Self {
             cluster,
@@ -239,6 +254,8 @@ impl Pipeline {
             catalog_task,
             feedback,
             feedback_task,
+            events,
+            events_task,
             policy,
             gateways,
             xds,

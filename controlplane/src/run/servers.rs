@@ -14,6 +14,7 @@ use super::listeners::Listeners;
 use super::pipeline::Pipeline;
 use crate::admin::model::XdsSecurity;
 use crate::admin::{self, Admin, AdminAccess};
+use crate::drill::DrillLoads;
 use crate::lrs::known;
 use crate::lrs::service::LoadReports;
 use crate::ports::{Http, Only};
@@ -61,11 +62,14 @@ pub(super) async fn start(
         gateways: pipeline.gateways.statuses(),
         policy: pipeline.policy.clone(),
         overrides: pipeline.overrides.clone(),
+        drill_loads: DrillLoads::start(cluster.clone(), pipeline.federation.clone(), loads.clone()),
         forbidden: pipeline.forbidden.clone(),
         federation: pipeline.federation.clone(),
         xds: xds.clone(),
         loads: loads.clone(),
         feedback: pipeline.feedback.clone(),
+        events: pipeline.events.clone(),
+        totals: admin::Totals::default(),
         xds_refusals: refusals.clone(),
     });
     let (known, counters) = (known::to(catalog.clone()), xds.counters().clone());

@@ -78,6 +78,8 @@ impl News {
 pub(super) struct Heard {
     /// Resources.
     pub(super) news: News,
+    /// When the oldest change of endpoints among them began.
+    pub(super) origin: Option<Instant>,
     /// Whether the topology did.
     pub(super) moved: bool,
     /// What the client's gateway came to, if that changed.
@@ -87,6 +89,7 @@ pub(super) struct Heard {
 #[derive(Debug, Default)]
 struct State {
     news: News,
+    origin: Option<Instant>,
     /// The topology changed.
     moved: bool,
     /// What the client's gateway came to.
@@ -113,6 +116,7 @@ impl Inbox {
         }
         Heard {
             news: std::mem::take(&mut state.news),
+            origin: state.origin.take(),
             moved: std::mem::take(&mut state.moved),
             gateway: state.gateway.take(),
         }
@@ -148,8 +152,13 @@ impl Inbox {
 
 impl Watcher for Inbox {
     fn changed(&self, kind: Kind, name: &Arc<str>, lookup: Lookup) {
+        self.changed_since(kind, name, lookup, None);
+    }
+
+    fn changed_since(&self, kind: Kind, name: &Arc<str>, lookup: Lookup, origin: Option<Instant>) {
         let waker = {
             let mut state = self.state.lock();
+            state.origin = state.origin.or(origin);
             state.news.insert((kind, name.clone()), lookup);
             state.wake()
         };

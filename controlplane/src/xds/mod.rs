@@ -13,6 +13,7 @@ pub(crate) mod grpc_health;
 pub(crate) mod grpc_reflection;
 mod inbox;
 mod membership;
+pub(crate) mod nacks;
 mod open;
 pub mod port;
 pub mod protocol;

@@ -18,6 +18,7 @@ use super::clients::ClientsRegistry;
 use super::counters::{Counters, Counts};
 use super::csds::ClientStatus;
 use super::delta::Delta;
+use super::nacks::Nacks;
 use super::open;
 use super::port::{Answer, Port};
 use super::protocol::holding::Holding;
@@ -50,6 +51,7 @@ pub(super) struct Shared {
     pub(super) clients: Arc<ClientsRegistry>,
     pub(super) subscribers: Arc<Subscribers>,
     pub(super) counters: Arc<Counters>,
+    pub(super) nacks: Arc<Nacks>,
     pub(super) settings: Settings,
     budgets: Arc<Budgets>,
 }
@@ -83,6 +85,7 @@ impl XdsServer {
             clients: Arc::default(),
             subscribers: Arc::default(),
             counters: Arc::default(),
+            nacks: Arc::default(),
             budgets: Arc::new(Budgets::new(settings.options.client_memory)),
             settings,
         };
@@ -102,6 +105,10 @@ impl XdsServer {
 
     pub(crate) fn settings(&self) -> &Settings {
         &self.shared.settings
+    }
+
+    pub(crate) fn nacks(&self) -> &Arc<Nacks> {
+        &self.shared.nacks
     }
 
     /// Who is connected.

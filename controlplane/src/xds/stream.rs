@@ -110,6 +110,9 @@ struct State<V: Wire> {
     waiting: vec::IntoIter<Response>,
     flush_at: Option<Instant>,
     last_flush: Option<Instant>,
+    /// When the oldest change of endpoints began that is not sent yet, and the oldest that is not ACKed yet.
+    unsent: Option<Instant>,
+    unacked: Option<Instant>,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -190,6 +193,8 @@ impl<V: Wire> ClientStream<V> {
             waiting: vec::IntoIter::default(),
             flush_at: None,
             last_flush: None,
+            unsent: None,
+            unacked: None,
             timer: None,
         };
         state.follow_gateway();
@@ -345,6 +350,13 @@ impl<V: Wire> State<V> {
             Meaning::Stale => count(&counters.stale_requests),
             Meaning::Nack => count(&counters.nacks),
         }
+        if kind == Kind::Eds
+            && matches!(meaning, Meaning::Ack | Meaning::Nack)
+            && let Some(origin) = self.unacked.take()
+            && meaning == Meaning::Ack
+        {
+            self.shared.cache.timings().propagation.observe(now.duration_since(origin).as_secs_f64());
+        }
         self.follow(kind, changes);
         self.charge.set(self.name_bytes).map_err(|status| End::Status(self.shared.counters.refuse(status)))?;
         if kind == Kind::Cds || (kind == Kind::Eds && meaning == Meaning::Subscription) {
@@ -414,7 +426,8 @@ impl<V: Wire> State<V> {
 
     /// Takes what changed since the last time.
     fn hear(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
-        let Heard { news, moved, gateway } = self.inbox.take(cx.waker());
+        let Heard { news, origin, moved, gateway } = self.inbox.take(cx.waker());
+        self.unsent = self.unsent.or(origin);
         if moved {
             let Shared { topology, cluster, settings, .. } = &*self.shared;
             let locality = self.place.locality(&topology.borrow(), cluster, &settings.zones);
@@ -432,7 +445,9 @@ impl<V: Wire> State<V> {
             self.follow_gateway();
         }
         news.for_each(|(kind, name), lookup| self.protocol.update(kind, &name, lookup));
-        if self.flush_at.is_none() && self.protocol.is_dirty() {
+        if !self.protocol.is_dirty() {
+            self.forget_unsent();
+        } else if self.flush_at.is_none() {
             let now = Instant::now();
             self.flush_at = Some(self.last_flush.map_or(now, |last| (last + BATCH).max(now)));
         }
@@ -449,6 +464,12 @@ impl<V: Wire> State<V> {
         if self.waiting.len() > 0 {
             self.last_flush = Some(now);
         }
+        if self.waiting.as_slice().iter().any(|response| response.kind == Kind::Eds) {
+            let sent = self.unsent.take();
+            self.unacked = self.unacked.or(sent);
+        } else {
+            self.forget_unsent();
+        }
         let mut concerned = [false; Kind::ALL.len()];
         dirty
             .chain(self.waiting.as_slice().iter().map(|response| response.kind))
@@ -458,12 +479,20 @@ impl<V: Wire> State<V> {
         }
     }
 
+    /// A change that needs no response is not timed, unless the response may be waiting for the client's last answer.
+    fn forget_unsent(&mut self) {
+        if self.unsent.is_some() && self.protocol.standing(Kind::Eds).answered {
+            self.unsent = None;
+        }
+    }
+
     /// Notes how the subscription of `kind` stands at `now`.
     fn note(&mut self, kind: Kind, now: Instant) {
         if self.standings.note(kind, self.protocol.standing(kind), now) {
             self.registered.set_nacks(self.standings.nacks());
             if let Some(reason) = self.standings.refusal_to_log(kind, now) {
                 warn!(node = self.identity.node, %kind, %reason, "xDS client NACKed a response");
+                self.shared.nacks.add(kind, &self.identity.node, reason);
             }
         }
     }

@@ -90,7 +90,7 @@ async fn the_metrics_page_has_every_metric_with_its_type_labels_and_help() {
     running.stop().await;
 
     let page = page("metrics.md");
-    let row = Regex::new(r"(?m)^\| `(portolan_\w+)` \| (gauge|counter) \|(.*?)\| (.*)\. \|$").unwrap();
+    let row = Regex::new(r"(?m)^\| `(portolan_\w+)` \| (gauge|counter|histogram) \|(.*?)\| (.*)\. \|$").unwrap();
     let rows = row
         .captures_iter(&page)
         .map(|row| row.extract::<4>().1)
@@ -104,7 +104,7 @@ async fn the_metrics_page_has_every_metric_with_its_type_labels_and_help() {
         if !series.is_empty() {
             assert_eq!(matches(r"`(\w+)`", documented.1), matches(r#"(\w+)=""#, series), "the labels of {name}");
         }
-        for value in matches(r#"(?:event|result|reason|port|state)="(\w+)""#, series) {
+        for value in matches(r#"(?:event|result|reason|port|state|tier|kind)="(\w+)""#, series) {
             assert!(page.contains(&format!("`{value}`")), "the label value {value} of {name} is undocumented");
         }
     }

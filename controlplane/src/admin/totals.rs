@@ -1,0 +1,69 @@
+//! Caches the parts of the status that take a pass over all services, so that a scrape at rest takes none.
+
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use portolan_topology::names::{ClusterName, ServiceId};
+
+use super::model::ReadyOfTotal;
+use crate::catalog::Duplicate;
+
+type Snapshot = Weak<dyn Any + Send + Sync>;
+type Duplicates = BTreeMap<ServiceId, BTreeSet<Duplicate>>;
+
+#[derive(Default)]
+pub(crate) struct Totals {
+    endpoints: Mutex<HashMap<ClusterName, (Snapshot, ReadyOfTotal)>>,
+    /// The number of planner passes after which no plan had duplicate addresses.
+    without_duplicates: Mutex<Option<u64>>,
+}
+
+impl Totals {
+    /// The endpoints of `cluster`, counted again only if its `snapshot` has changed. While a weak reference exists,
+    /// `Arc::make_mut` moves the value to a new address without cloning it.
+    pub(super) fn endpoints<T: Any + Send + Sync>(
+        &self,
+        cluster: &ClusterName,
+        snapshot: &Arc<T>,
+        count: impl FnOnce(&T) -> ReadyOfTotal,
+    ) -> ReadyOfTotal {
+        let current = Arc::downgrade(snapshot) as Snapshot;
+        let cached = self.endpoints.lock().get(cluster).filter(|(known, _)| known.ptr_eq(&current)).map(|it| it.1);
+        cached.unwrap_or_else(|| {
+            let sum = count(snapshot);
+            self.endpoints.lock().insert(cluster.clone(), (current, sum));
+            sum
+        })
+    }
+
+    /// Only a pass of the planner can add duplicates.
+    pub(super) fn duplicates(&self, passes: u64, find: impl FnOnce() -> Duplicates) -> Duplicates {
+        let mut without = self.without_duplicates.lock();
+        let found = if *without == Some(passes) { Duplicates::new() } else { find() };
+        *without = found.is_empty().then_some(passes);
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_change_is_counted_again() {
+        let (totals, cluster, mut snapshot) = (Totals::default(), "a".parse().unwrap(), Arc::new(3));
+        let count = |ready: &u64| ReadyOfTotal { ready: *ready, total: *ready };
+        assert_eq!(totals.endpoints(&cluster, &snapshot, count).ready, 3);
+        assert_eq!(totals.endpoints(&cluster, &snapshot, |_| unreachable!()).ready, 3);
+        *Arc::make_mut(&mut snapshot) = 4;
+        assert_eq!(totals.endpoints(&cluster, &snapshot, count).ready, 4);
+
+        let some = || Duplicates::from([("a.shop".parse().unwrap(), BTreeSet::new())]);
+        assert_eq!(totals.duplicates(1, Duplicates::new).len(), 0);
+        assert_eq!(totals.duplicates(1, || unreachable!()).len(), 0);
+        assert_eq!(totals.duplicates(2, some).len(), 1);
+        assert_eq!(totals.duplicates(2, Duplicates::new).len(), 0);
+    }
+}
