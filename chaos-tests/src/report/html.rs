@@ -4,35 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use portolan_controlplane::report::html::{self, Check, color, figure, head};
+use portolan_controlplane::report::svg::{Frame, escape, round_up};
 use portolan_topology::names::RegionName;
 
 use super::Run;
-use super::json::{Report, Verdict};
+use super::json::{OutcomeReport, Report, Verdict};
 use super::series::Series;
-use super::svg::{Frame, escape, round_up};
 use crate::measure::{Record, Window, Zones};
 use crate::verdict::percents;
-
-/// Colours are repeated after so many regions.
-const COLOURS: usize = 8;
-
-const STYLE: &str = include_str!("style.css");
-
-/// The CSS class and the word for a verdict.
-pub(super) fn verdict(passed: bool) -> (&'static str, &'static str) {
-    if passed { ("pass", "PASS") } else { ("fail", "FAIL") }
-}
-
-/// A page up to its heading.
-pub(super) fn head(title: &str, passed: bool) -> String {
-    let (name, (class, verdict)) = (escape(title), verdict(passed));
-    format!(
-        "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n\
-         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
-         <title>{verdict}: {name}</title>\n<style>\n{STYLE}</style></head><body><main>\n\
-         <h1>{name} <span class=\"verdict {class}\">{verdict}</span></h1>\n"
-    )
-}
 
 /// The page.
 pub(super) fn page(report: &Report, run: Run<'_>) -> String {
@@ -48,8 +28,8 @@ pub(super) fn page(report: &Report, run: Run<'_>) -> String {
         requests.in_flight_at_kill,
         escape(&report.portolan),
     );
-    expectations(&mut page, report);
-    steps(&mut page, report);
+    page += &expectations(report);
+    page += &steps(report);
     let marks = scenario.steps.iter().zip(&observed.steps);
     let marks: Vec<_> = marks.map(|(step, time)| (time.began.as_secs_f64(), step.name.clone())).collect();
     utilization(&mut page, run, &marks);
@@ -58,46 +38,23 @@ pub(super) fn page(report: &Report, run: Run<'_>) -> String {
         let suffix = if kinds.len() > 1 { format!(": {kind}") } else { String::new() };
         plots(&mut page, &details.record_of(*kind, &observed.record), scenario.duration, &suffix, &marks);
     }
-    clients(&mut page, report);
-    page.push_str("</main></body></html>\n");
-    page
+    page + &clients(report) + html::END
 }
 
-fn expectations(page: &mut String, report: &Report) {
-    page.push_str("<h2>Expectations</h2>\n<table><tr><th></th><th>Name</th><th>Measured</th><th>Expected</th></tr>\n");
-    for outcome in &report.expectations {
-        let (class, sign) = if outcome.held { ("pass", "✓") } else { ("fail", "✗") };
-        let _ = writeln!(
-            page,
-            "<tr><td class=\"{class}\">{sign}</td><td>{}</td><td>{}</td><td>{}</td></tr>",
-            escape(&outcome.name),
-            escape(&outcome.measured),
-            escape(&outcome.wanted),
-        );
-    }
-    page.push_str("</table>\n");
+fn expectations(report: &Report) -> String {
+    let check = |OutcomeReport { name, held, measured, wanted }| Check { name, held, measured, wanted };
+    html::expectations(&Vec::from_iter(report.expectations.iter().cloned().map(check)))
 }
 
-fn steps(page: &mut String, report: &Report) {
+fn steps(report: &Report) -> String {
     if report.steps.is_empty() {
-        return;
+        return String::new();
     }
-    page.push_str(
-        "<h2>Steps</h2>\n<table><tr><th>At</th><th>Name</th><th>Action</th><th>Failover time</th><th>Traffic \
-         afterwards</th></tr>\n",
-    );
-    for step in &report.steps {
+    let rows = report.steps.iter().map(|step| {
         let moved = step.moved_after_ms.map_or_else(|| "–".to_owned(), |ms| format!("{ms} ms"));
-        let _ = writeln!(
-            page,
-            "<tr><td>{:.1} s</td><td>{}</td><td>{}</td><td>{moved}</td><td>{}</td></tr>",
-            step.at,
-            escape(&step.name),
-            escape(&step.action),
-            escape(&percents(&step.shares)),
-        );
-    }
-    page.push_str("</table>\n");
+        vec![format!("{:.1} s", step.at), step.name.clone(), step.action.clone(), moved, percents(&step.shares)]
+    });
+    html::table("Steps", &["At", "Name", "Action", "Failover time", "Traffic afterwards"], rows)
 }
 
 /// A plot for each service with finite capacity.
@@ -116,15 +73,13 @@ fn utilization(page: &mut String, Run { scenario, observed, details }: Run<'_>, 
         let top = round_up(series.values().flatten().flatten().copied().fold(100.0, f64::max));
         let title = format!("Calls that reach {service} in each zone, as a percentage of its capacity");
         let frame = Frame { title, height: 220.0, seconds: scenario.duration.as_secs_f64(), top, unit: "%", marks };
-        page.push_str("<h2>Utilization</h2>\n<p class=\"legend\">");
+        page.push_str("<h2>Utilization</h2>\n");
+        page.push_str(&html::legend(series.keys().enumerate().map(|(index, at)| (color(index), at.to_string()))));
         let mut lines = String::new();
         for (index, (locality, values)) in series.iter().enumerate() {
-            let (class, name) = (format!("c{}", index % COLOURS), locality.to_string());
-            let _ = write!(page, "<span><i class=\"{class}\"></i>{}</span> ", escape(&name));
-            lines += &frame.line(width.as_secs_f64(), &class, &name, values);
+            lines += &frame.line(width.as_secs_f64(), &color(index), &locality.to_string(), values);
         }
-        page.push_str("</p>\n");
-        figure(page, &frame.title, &frame.draw(&lines));
+        page.push_str(&figure(&frame.title, &frame.draw(&lines)));
     }
 }
 
@@ -144,16 +99,10 @@ fn plots(page: &mut String, record: &Record, duration: Duration, suffix: &str, m
         let to = record.backends.iter().map(|backend| &backend.locality.region);
         series.answered.keys().chain(to).cloned().collect::<BTreeSet<_>>().into_iter().collect()
     };
-    let class = |region: &RegionName| {
-        let place = regions.iter().position(|other| other == region).unwrap_or(0);
-        format!("c{}", place % COLOURS)
-    };
+    let class = |region: &RegionName| color(regions.iter().position(|other| other == region).unwrap_or(0));
 
-    let _ = write!(page, "<h2>Traffic by region{suffix}</h2>\n<p class=\"legend\">");
-    for region in &regions {
-        let _ = write!(page, "<span><i class=\"{}\"></i>{region}</span>", class(region));
-    }
-    page.push_str("</p>\n");
+    let _ = writeln!(page, "<h2>Traffic by region{suffix}</h2>");
+    page.push_str(&html::legend(regions.iter().map(|region| (class(region), region.to_string()))));
     for (from, by_region) in &series.answered {
         let title = format!("Successful calls from clients in {from}, by backend region");
         let frame = frame(title.clone(), 170.0, 100.0, "%");
@@ -166,7 +115,7 @@ fn plots(page: &mut String, record: &Record, duration: Duration, suffix: &str, m
                 (class(to), to.to_string(), values.iter().zip(&totals).map(percent).collect())
             })
             .collect();
-        figure(page, &title, &frame.draw(&frame.stacked(window, &layers)));
+        page.push_str(&figure(&title, &frame.draw(&frame.stacked(window, &layers))));
     }
 
     let failed: Vec<f64> = series.failed.iter().map(|count| *count as f64).collect();
@@ -175,7 +124,7 @@ fn plots(page: &mut String, record: &Record, duration: Duration, suffix: &str, m
     let _ = writeln!(page, "<h2>Errors{suffix}</h2>");
     // An axis of whole calls.
     let frame_of_errors = frame(title.clone(), 130.0, round_up(most).max(4.0), "");
-    figure(page, &title, &frame_of_errors.draw(&frame_of_errors.bars(window, "failed", &failed)));
+    page.push_str(&figure(&title, &frame_of_errors.draw(&frame_of_errors.bars(window, "failed", &failed))));
 
     let millis = |values: &[Option<Duration>]| -> Vec<Option<f64>> {
         values.iter().map(|value| value.map(|latency| latency.as_secs_f64() * 1e3)).collect()
@@ -187,25 +136,17 @@ fn plots(page: &mut String, record: &Record, duration: Duration, suffix: &str, m
         frame_of_latency.line(window, "p50", "median", &p50) + &frame_of_latency.line(window, "p99", "p99", &p99);
     let _ = write!(page, "<h2>Latency{suffix}</h2>\n<p class=\"legend\"><span><i class=\"p50\"></i>median</span>");
     page.push_str("<span><i class=\"p99\"></i>99th percentile</span></p>\n");
-    figure(page, "Latency of successful calls", &frame_of_latency.draw(&lines));
+    page.push_str(&figure("Latency of successful calls", &frame_of_latency.draw(&lines)));
 }
 
-fn figure(page: &mut String, caption: &str, svg: &str) {
-    let _ = writeln!(page, "<figure><figcaption>{}</figcaption>\n{svg}</figure>", escape(caption));
-}
-
-fn clients(page: &mut String, report: &Report) {
-    page.push_str("<h2>Clients</h2>\n<table><tr><th>Zone</th><th>Client</th><th>Calls</th><th>Failed</th></tr>\n");
-    for client in &report.clients {
-        let _ = writeln!(
-            page,
-            "<tr><td>{}</td><td>{} {}</td><td>{}</td><td>{}</td></tr>",
-            client.zone,
-            escape(&client.language),
-            escape(&client.version),
-            client.calls,
-            client.failed,
-        );
-    }
-    page.push_str("</table>\n");
+fn clients(report: &Report) -> String {
+    let rows = report.clients.iter().map(|it| {
+        vec![
+            it.zone.to_string(),
+            format!("{} {}", it.language, it.version),
+            it.calls.to_string(),
+            it.failed.to_string(),
+        ]
+    });
+    html::table("Clients", &["Zone", "Client", "Calls", "Failed"], rows)
 }

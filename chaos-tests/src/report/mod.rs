@@ -4,12 +4,10 @@ mod html;
 mod json;
 mod series;
 pub(crate) mod summary;
-mod svg;
 
 #[cfg(test)]
 mod tests;
 
-use std::io;
 use std::path::Path;
 
 pub use json::{Report, Verdict, report};
@@ -33,17 +31,6 @@ pub fn write(folder: &Path, report: &Report, scenario: &Scenario, observed: &Obs
 impl Run<'_> {
     pub(crate) fn write(self, folder: &Path, report: &Report, recoveries: &[Recovery]) -> anyhow::Result<()> {
         let json = serde_json::to_string_pretty(&json::File { report, recoveries })? + "\n";
-        std::fs::create_dir_all(folder)?;
-        for (name, text) in [("report.json", json), ("report.html", html::page(report, self))] {
-            replace(folder, name, &text)?;
-        }
-        Ok(())
+        Ok(portolan_controlplane::report::write(folder, &json, &html::page(report, self))?)
     }
-}
-
-/// A reader sees the old file or the new one, never a half.
-fn replace(folder: &Path, name: &str, text: &str) -> io::Result<()> {
-    let half = folder.join(format!(".{name}.{}", std::process::id()));
-    std::fs::write(&half, text)?;
-    std::fs::rename(half, folder.join(name))
 }

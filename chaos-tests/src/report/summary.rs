@@ -4,8 +4,10 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use super::html::{head, verdict};
-use super::svg::escape;
+use portolan_controlplane::report::html::{head, verdict};
+use portolan_controlplane::report::replace;
+use portolan_controlplane::report::svg::escape;
+
 use crate::verdict::Outcome;
 
 /// The result of one scenario.
@@ -28,8 +30,8 @@ impl Entry {
 /// Writes both files into `folder`, which is made.
 pub(crate) fn write(folder: &Path, entries: &[Entry]) -> std::io::Result<()> {
     std::fs::create_dir_all(folder)?;
-    super::replace(folder, "index.html", &index(entries))?;
-    super::replace(folder, "junit.xml", &junit(entries))
+    replace(folder, "index.html", &index(entries))?;
+    replace(folder, "junit.xml", &junit(entries))
 }
 
 fn index(entries: &[Entry]) -> String {

@@ -11,19 +11,19 @@ const BOTTOM: f64 = 26.0;
 
 /// A plot's frame: the time axis, the value axis and the marks.
 #[derive(Debug, Clone)]
-pub(super) struct Frame<'a> {
+pub struct Frame<'a> {
     /// What a screen reader says.
-    pub(super) title: String,
+    pub title: String,
     /// Its height in pixels, at full width.
-    pub(super) height: f64,
+    pub height: f64,
     /// The time axis, in seconds.
-    pub(super) seconds: f64,
+    pub seconds: f64,
     /// The top of the value axis; above 0.
-    pub(super) top: f64,
+    pub top: f64,
     /// What stands behind the numbers of the value axis.
-    pub(super) unit: &'a str,
+    pub unit: &'a str,
     /// Moments with a name, in seconds.
-    pub(super) marks: &'a [(f64, String)],
+    pub marks: &'a [(f64, String)],
 }
 
 impl Frame<'_> {
@@ -37,7 +37,7 @@ impl Frame<'_> {
     }
 
     /// The whole plot around `content`.
-    pub(super) fn draw(&self, content: &str) -> String {
+    pub fn draw(&self, content: &str) -> String {
         let Self { title, height, .. } = self;
         let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\"><title>{}</title>\n", escape(title));
         for step in 0..=4 {
@@ -55,8 +55,9 @@ impl Frame<'_> {
             );
         }
         svg.push_str(content);
-        let every =
-            [1.0, 2.0, 5.0, 10.0, 20.0, 60.0, 300.0, 600.0].into_iter().find(|step| self.seconds / step <= 12.0);
+        let every = [1.0, 2.0, 5.0, 10.0, 20.0, 60.0, 300.0, 600.0, 3600.0, 14400.0]
+            .into_iter()
+            .find(|step| self.seconds / step <= 12.0);
         let every = every.unwrap_or(self.seconds);
         let mut at = 0.0;
         while at <= self.seconds {
@@ -83,7 +84,7 @@ impl Frame<'_> {
     }
 
     /// Areas on top of each other, one for each class; each has a value for each window of `window` seconds.
-    pub(super) fn stacked(&self, window: f64, layers: &[(String, String, Vec<f64>)]) -> String {
+    pub fn stacked(&self, window: f64, layers: &[(String, String, Vec<f64>)]) -> String {
         let mut svg = String::new();
         let count = layers.iter().map(|(.., values)| values.len()).max().unwrap_or(0);
         let mut floor = vec![0.0; count];
@@ -108,7 +109,7 @@ impl Frame<'_> {
     }
 
     /// A bar for each window with a value above 0.
-    pub(super) fn bars(&self, window: f64, class: &str, values: &[f64]) -> String {
+    pub fn bars(&self, window: f64, class: &str, values: &[f64]) -> String {
         let mut svg = String::new();
         for (index, value) in values.iter().enumerate().filter(|(_, value)| **value > 0.0) {
             let (from, until) = (self.x(index as f64 * window), self.x((index + 1) as f64 * window));
@@ -127,7 +128,7 @@ impl Frame<'_> {
     }
 
     /// A line with gaps where there is no value.
-    pub(super) fn line(&self, window: f64, class: &str, name: &str, values: &[Option<f64>]) -> String {
+    pub fn line(&self, window: f64, class: &str, name: &str, values: &[Option<f64>]) -> String {
         let mut path = String::new();
         let mut pen_up = true;
         for (index, value) in values.iter().enumerate() {
@@ -144,7 +145,7 @@ impl Frame<'_> {
 }
 
 /// The next round figure at or above `value`, so that an axis ends well.
-pub(super) fn round_up(value: f64) -> f64 {
+pub fn round_up(value: f64) -> f64 {
     if value <= 0.0 {
         return 1.0;
     }
@@ -158,7 +159,7 @@ fn number(value: f64) -> String {
 }
 
 /// Text as HTML and SVG take it.
-pub(super) fn escape(text: &str) -> String {
+pub fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
