@@ -194,6 +194,27 @@ scale-to-zero() {
   expect_shares east=100
 }
 
+drill() {
+  start_load east-1-a
+  # The baseline is the last 10 s of load reports.
+  sleep 10
+  step drill "drill east's backends through a port-forward"
+  announce succeed 0
+  portolan drill region=east --service "echo.$check" --for 40s --steps 2 --restore-over 2s --yes \
+    --context kind-east --report "$REPORT/$check/drill" -o json | tee drill.json
+  "$GRPCIO/venv/bin/python" - <<END
+import json
+report = json.load(open("drill.json"))
+east, west = report["destinations"]
+assert report["verdict"] == "pass" and east["before"] >= 0.97 and west["predicted"] == 1 and west["measured"] >= 0.97
+END
+  announce verified report "it passes, and west gets the predicted share"
+  if has portolan-drill portolan policy list --context kind-east; then return 1; fi
+
+  step restored "the drill has deleted its drain"
+  expect_shares east=100
+}
+
 node-drain() {
   local node
   node=$(node_of "$(publisher)")

@@ -51,6 +51,9 @@ expect: [{name: e, from: 2s, until: 18s, service: cart.shop, inZoneSharePercent:
 steps: [{name: s, at: 1s, drain: {scope: $lost, over: 1s, restoreOver: 2s}}]
 expect: [{name: e, inZoneSharePercent: {max: 50}}]
 ---
+steps: [{name: s, at: 1s, drain: {scope: $lost}}]
+expect: [{name: e, after: s, asPredicted: {service: cart.shop, within: 1s}}]
+---
 steps: [{name: s, at: 1s, undrain: {scope: $lost}}]
 expect: [{name: e, clientsIn: $lost, regionShares: topology, tolerancePoints: 2}]
 ---

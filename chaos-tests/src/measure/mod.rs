@@ -22,5 +22,6 @@ pub use moved::{MOVED_PERCENT, WINDOW, moved};
 pub use ramp::{Ramp, ramp};
 pub use record::{Backend, BackendId, Call, Client, ClientId, Death, EarlierAttempt, Record, Selection, Window};
 pub(crate) use recovery::recovery;
+pub(crate) use shares::shares_by_locality;
 pub use shares::{Shares, in_zone, shares_by_cluster, shares_by_region};
 pub(crate) use utilization::{Arrival, Zones};

@@ -40,6 +40,11 @@ pub fn shares_by_cluster(record: &Record, selection: &Selection) -> Shares<Clust
     shares(record, selection, |locality| &locality.cluster)
 }
 
+/// Shares of the selected calls by the answering backend's locality.
+pub(crate) fn shares_by_locality(record: &Record, selection: &Selection) -> Shares<Locality> {
+    shares(record, selection, |locality| locality)
+}
+
 fn shares<K: Ord + Clone>(record: &Record, selection: &Selection, key: impl Fn(&Locality) -> &K) -> Shares<K> {
     let mut by_backend = vec![0_usize; record.backends.len()];
     for call in record.select(selection).filter(|call| call.ok) {

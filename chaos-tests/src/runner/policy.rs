@@ -76,13 +76,13 @@ impl PolicyWriter {
         })
     }
 
-    /// Runs a command at the first of `planes` at which it works.
-    pub(crate) async fn command(&self, arguments: &[&str], planes: &[usize]) -> anyhow::Result<()> {
+    /// Runs a command at the first of `planes` at which it works, and returns its output.
+    pub(crate) async fn command(&self, arguments: &[&str], planes: &[usize]) -> anyhow::Result<String> {
         let mut last = None;
         for plane in planes {
             let address = self.admin(*plane);
             match self.portolan.run(&[arguments, &["--address", &address]].concat()).await {
-                Ok(_) => return Ok(()),
+                Ok(output) => return Ok(output),
                 Err(error) => last = Some(error),
             }
         }

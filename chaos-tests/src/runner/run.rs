@@ -108,7 +108,7 @@ pub(crate) async fn execute(options: Job, terminal: &mut Terminal) -> anyhow::Re
         fleet: Fleet::new(Arc::clone(&site), Arc::clone(&scenario), portolan.clone(), paths.clone(), network.clone()),
         policy: PolicyWriter { site: Arc::clone(&site), portolan, paths: paths.clone() },
         observed: Observed::default(),
-        details: Details { kinds: layout.clients.iter().map(|client| client.kind).collect(), arrivals: Vec::new() },
+        details: Details { kinds: layout.clients.iter().map(|client| client.kind).collect(), ..Details::default() },
         load: None,
         options,
         scenario,
@@ -271,6 +271,7 @@ impl Run {
                 envoys,
                 zero,
                 observed: &mut self.observed,
+                details: &mut self.details,
                 removed: &mut removed,
             };
             let steps = async {

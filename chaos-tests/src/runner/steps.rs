@@ -14,9 +14,9 @@ use super::process::Launch;
 use super::site::Site;
 use super::timeline::Cue;
 use crate::measure::{BackendId, Death};
-use crate::scenario::{Action, Change, Experiment, Target};
+use crate::scenario::{Action, Change, Experiment, Goal, Target};
 use crate::sockets;
-use crate::verdict::{Ended, Observed, StepTime, Trouble, spoken};
+use crate::verdict::{Details, Ended, Observed, Prediction, StepTime, Trouble, spoken};
 
 /// Carries out a scenario's steps.
 pub(super) struct Stage<'a> {
@@ -30,6 +30,7 @@ pub(super) struct Stage<'a> {
     pub(super) envoys: BTreeMap<usize, Launch>,
     pub(super) zero: Instant,
     pub(super) observed: &'a mut Observed,
+    pub(super) details: &'a mut Details,
     /// When each backend was scaled away.
     pub(super) removed: &'a mut Vec<(usize, Duration)>,
 }
@@ -37,6 +38,9 @@ pub(super) struct Stage<'a> {
 impl Stage<'_> {
     /// Carries out one cue; a line that says what happened, if that is worth one.
     pub(super) async fn cue(&mut self, cue: Cue) -> anyhow::Result<Option<String>> {
+        if let Cue::Step(index) = cue {
+            self.predict(index).await;
+        }
         let began = self.zero.elapsed();
         let (step, what, note) = match cue {
             Cue::Step(index) => {
@@ -61,6 +65,24 @@ impl Stage<'_> {
         };
         let note = if note.is_empty() { note } else { format!(" ({note})") };
         Ok(Some(format!("{:>6.1} s  {}: {what}{note}", began.as_secs_f64(), self.scenario.steps[step].name)))
+    }
+
+    /// Runs `portolan what-if` for the expectations that compare step `index` with a prediction.
+    async fn predict(&mut self, index: usize) {
+        for check in &self.scenario.expectations {
+            if let Goal::AsPredicted { service, step, flag, .. } = &check.kind
+                && *step == index
+            {
+                let (name, mut planes) = (service.to_string(), self.fleet.living_planes());
+                // Scenarios tend to harm the first cluster. The last knows of it only by gossip.
+                planes.reverse();
+                let output = self.policy.command(&["what-if", flag, "--service", &name, "-o", "json"], &planes).await;
+                match output.and_then(|output| Ok(Prediction::parse(&output)?)) {
+                    Ok(prediction) => drop(self.details.predictions.insert((index, service.clone()), prediction)),
+                    Err(error) => drop(self.trouble("what-if", &error)),
+                }
+            }
+        }
     }
 
     /// Returns a note on the result.
@@ -180,7 +202,7 @@ impl Stage<'_> {
 
     async fn command(&mut self, step: &str, arguments: &[&str]) -> String {
         match self.policy.command(arguments, &self.fleet.living_planes()).await {
-            Ok(()) => String::new(),
+            Ok(_) => String::new(),
             Err(error) => self.trouble(step, &error),
         }
     }

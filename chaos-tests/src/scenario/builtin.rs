@@ -34,7 +34,7 @@ pub const ALL: &[Builtin] = builtin![
     "scale-down"
 ];
 
-/// The scenarios with faults that leave pods Ready, or with finite capacity. They name stock clients.
+/// The scenarios with faults that leave pods Ready, or with finite capacity. Most name stock clients.
 const MORE: &[Builtin] = builtin![
     "zone-unreachable",
     "zone-failing",
@@ -64,7 +64,8 @@ const MORE: &[Builtin] = builtin![
     "shared-neighbor",
     "restart-while-spilling",
     "demand-step",
-    "all-regions-busy"
+    "all-regions-busy",
+    "what-if"
 ];
 
 macro_rules! topologies {

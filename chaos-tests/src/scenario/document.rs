@@ -316,9 +316,16 @@ pub(super) struct Expectation {
     pub(super) max_over_mean: Option<MaxOverMean>,
     pub(super) success_percent: Option<Success>,
     pub(super) utilization_percent: Option<Utilization>,
+    pub(super) as_predicted: Option<AsPredicted>,
     #[serde(default)]
     pub(super) per_kind: bool,
     pub(super) kinds: Option<Spanned<List<Kind>>>,
+}
+
+#[derive(Debug, serde::Deserialize)]
+pub(super) struct AsPredicted {
+    pub(super) service: Spanned<String>,
+    pub(super) within: Option<Spanned<String>>,
 }
 
 #[derive(Debug, serde::Deserialize)]

@@ -20,7 +20,7 @@ use crate::measure::Window;
 
 const KINDS: &str = "exactly one of `inZoneSharePercent`, `regionShares`, `clusterShares`, `movedWithin`, `failed`, \
                      `rampsBackOver`, `p99Within`, `processGone`, `writesWithin`, `historyKept`, `maxOverMean`, \
-                     `successPercent`, `utilizationPercent`";
+                     `successPercent`, `utilizationPercent`, `asPredicted`";
 
 /// The fewest steps that make a ramp, unless the scenario says otherwise.
 const RAMP_STEPS: usize = 5;
@@ -70,7 +70,9 @@ impl Expectations<'_> {
         use Wanted::{HistoryKept, ProcessGone, WritesWithin};
         if matches!(
             goal,
-            Goal::Utilization { .. } | Goal::Basic(ProcessGone { .. } | WritesWithin { .. } | HistoryKept)
+            Goal::Utilization { .. }
+                | Goal::AsPredicted { .. }
+                | Goal::Basic(ProcessGone { .. } | WritesWithin { .. } | HistoryKept)
         ) {
             report
                 .error(raw.span, format!("the expectation `{}` does not measure clients", *raw.name))
@@ -205,6 +207,26 @@ impl Expectations<'_> {
         }
         if let Some(raw) = &raw.utilization_percent {
             wanted.push(self.utilization(raw, window, ids, report));
+        }
+        if let Some(predicted) = &raw.as_predicted {
+            let suitable = "a `drain`, or a `kill` of the backends in one scope";
+            let flag = self.step_scope(raw, window, suitable, report, |step| match step.basic()? {
+                Action::Kill { target: Target::Scope(scope), backends: true, .. } => Some(format!("--lose={scope}")),
+                Action::Drain { scope, .. } => Some(format!("--drain={scope}")),
+                _ => None,
+            });
+            if let Some(clients) = &raw.clients_in {
+                report.error(clients.span, "`asPredicted` measures all clients").expected("no `clientsIn`");
+            }
+            let within = predicted.within.as_ref().map_or(Some(Duration::ZERO), |text| time(text, report));
+            let parts = service(&predicted.service, ids, report).zip(step_of(window)).zip(flag.zip(within));
+            wanted.push(parts.map(|((service, step), (flag, within))| Goal::AsPredicted {
+                service,
+                step,
+                flag,
+                within,
+                tolerance_points,
+            }));
         }
         if wanted.len() != 1 {
             let message = format!("the expectation `{}` has {} checks", *raw.name, wanted.len());
@@ -384,6 +406,9 @@ impl Expectations<'_> {
                 let callers = self.scenario.services.iter().filter(|other| other.calls.as_ref() == Some(service));
                 let of = |id: &ServiceId| calls(None, Some(id), settled(within));
                 (of(service) + callers.map(|caller| of(&caller.id)).sum::<f64>(), FEWEST_CALLS)
+            }
+            Goal::AsPredicted { service, within, .. } => {
+                (calls(None, Some(service), settled(within)), FEWEST_CALLS_BEHIND_A_SHARE)
             }
             Goal::Basic(wanted) => match wanted {
                 Wanted::InZoneSharePercent { .. } | Wanted::RegionShares { .. } | Wanted::ClusterShares { .. } => {

@@ -143,6 +143,15 @@ pub(crate) enum Goal {
         within: Duration,
         over: Option<Duration>,
     },
+    /// From `within` after `step`, each zone's share and utilization are what `portolan what-if` predicted before it.
+    AsPredicted {
+        service: ServiceId,
+        step: usize,
+        /// The step as a flag of that command.
+        flag: String,
+        within: Duration,
+        tolerance_points: f64,
+    },
 }
 
 /// At least `min_percent` of the calls that start `within` after the window's start, or later, succeed.

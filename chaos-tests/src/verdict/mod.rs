@@ -1,6 +1,7 @@
 //! Evaluates a scenario's expectations against the measurements of a run. Does no I/O.
 
 mod observed;
+mod prediction;
 mod wording;
 
 #[cfg(test)]
@@ -14,7 +15,7 @@ use portolan_topology::policy::Scope;
 use crate::clients::Kind;
 use crate::measure::{
     Call, Record, Selection, Window, Zones, balance, in_zone, moved, p99, p99_of_other_clients, ramp, recovery,
-    shares_by_cluster, shares_by_region,
+    shares_by_cluster, shares_by_locality, shares_by_region,
 };
 use crate::scenario::{
     Action, Between, Check, Experiment, FEWEST_CALLS, FEWEST_CALLS_BEHIND_A_SHARE, Goal, Scenario, Success, Target,
@@ -23,6 +24,7 @@ use crate::scenario::{
 
 pub(crate) use observed::Details;
 pub use observed::{Ended, Observed, StepTime, Trouble, Write};
+pub(crate) use prediction::Prediction;
 pub use wording::{list, percents, spoken};
 
 /// What became of one expectation.
@@ -127,6 +129,10 @@ impl Judge<'_> {
             Goal::Utilization { service, max_percent, within, over } => {
                 self.utilization(service, *max_percent, *within, *over, window)
             }
+            Goal::AsPredicted { service, step, within, tolerance_points, .. } => {
+                let settled = Window::new(window.from + *within, window.until.min(self.scenario.duration));
+                self.as_predicted(service, *step, *tolerance_points, settled)
+            }
         };
         let name = self.kind.map_or_else(|| expectation.name.clone(), |kind| format!("{} ({kind})", expectation.name));
         evaluation.outcomes.push(Outcome { name, held, measured, wanted });
@@ -188,6 +194,23 @@ impl Judge<'_> {
             }
             _ => unseen(count, wanted),
         }
+    }
+
+    fn as_predicted(&self, service: &ServiceId, step: usize, tolerance: f64, window: Window) -> (bool, String, String) {
+        let wanted = format!("each zone within {tolerance} points of `what-if`");
+        let Some(prediction) = self.details.predictions.get(&(step, service.clone())) else {
+            return (false, "there is no prediction".to_owned(), wanted);
+        };
+        let shares =
+            shares_by_locality(self.record, &Selection { window, clients_in: None, service: Some(service.clone()) });
+        if shares.calls < FEWEST_CALLS_BEHIND_A_SHARE {
+            return unseen(shares.calls, wanted);
+        }
+        let capacity = self.scenario.capacity(service).map_or(0.0, |capacity| capacity.calls_per_second);
+        let zones = Zones::new(self.record, &self.details.arrivals, service, capacity);
+        let utilization = zones.during(window).filter_map(|(locality, it)| Some((locality, it?))).collect();
+        let (points, measured) = prediction.compare(&shares, &utilization);
+        (points <= tolerance, measured, wanted)
     }
 
     fn measure(&self, expectation: &Check, goal: &Wanted, calls: Selection) -> (bool, String, String) {

@@ -1,7 +1,11 @@
 //! Everything that a run showed, times since its time 0.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use portolan_topology::names::ServiceId;
+
+use super::prediction::Prediction;
 use crate::clients::Kind;
 use crate::measure::{Arrival, ClientId, Record};
 
@@ -31,6 +35,8 @@ pub(crate) struct Details {
     pub kinds: Vec<Kind>,
     /// The calls that reached backends with finite capacity.
     pub arrivals: Vec<Arrival>,
+    /// What `portolan what-if` predicted, by step and service.
+    pub predictions: BTreeMap<(usize, ServiceId), Prediction>,
 }
 
 impl Details {

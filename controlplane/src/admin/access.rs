@@ -88,12 +88,17 @@ async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Next) 
     // The other routes are open on the metrics port, too.
     if let Some(file) = gate.access.admin_tokens.as_ref().filter(|_| request.uri().path().starts_with("/api/")) {
         let name = authenticate(file, &request)?;
-        if !request.method().is_safe() {
+        if is_write(&request) {
             tracing::info!(token = name, method = %request.method(), path = %request.uri(), "admin API write");
         }
         request.extensions_mut().insert(TokenName(name));
     }
     Ok(next.run(request).await)
+}
+
+/// A what-if question changes nothing, and uses POST only to carry files.
+fn is_write(request: &Request) -> bool {
+    !request.method().is_safe() && request.uri().path() != "/api/v1/what-if"
 }
 
 impl Gate {
@@ -148,7 +153,7 @@ fn authenticate(file: &Path, request: &Request) -> Result<String, Refusal> {
     })?;
     let token = tokens.into_iter().find(|token| token.matches(secret.trim()));
     let token = token.ok_or_else(|| unauthenticated("the token is not in this control plane's --admin-tokens"))?;
-    if token.role == Role::Read && !request.method().is_safe() {
+    if token.role == Role::Read && is_write(request) {
         let error = format!("the token `{}` has the role `read`; this request needs `write`", token.name);
         return Err(Refusal::new(Class::Forbidden, "ReadOnlyToken", error));
     }

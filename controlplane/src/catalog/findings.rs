@@ -96,6 +96,11 @@ impl AllFindings {
         self.0.get(service).into_iter().flatten().filter(move |(name, _)| **name == inputs.cluster || !failed(*name))
     }
 
+    /// Whether the clients of some cluster have called `port`.
+    pub(super) fn is_called(&self, inputs: &Inputs, service: &ServiceId, port: u16) -> bool {
+        self.current(inputs, service).flat_map(|(_, findings)| &findings.ports).any(|it| it.port == port)
+    }
+
     /// The demand for the cluster-local name of `service`, by source.
     pub(super) fn local_demand(&self, inputs: &Inputs, service: &ServiceId) -> BTreeMap<Locality, f64> {
         let mut demand = BTreeMap::new();

@@ -31,6 +31,7 @@ mod terminating;
 mod tests;
 mod traffic;
 pub(crate) mod usage;
+pub(crate) mod what_if;
 
 pub(crate) use self::core::Subscription;
 pub use self::core::{Explanation, Listed, PlanKey, intended};

@@ -105,7 +105,7 @@ impl Recover {
     }
 }
 
-fn confirm(plan: &str) -> Result<(), Failure> {
+pub(super) fn confirm(plan: &str) -> Result<(), Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::Usage(format!(
             "{plan}Nothing was changed. Standard input is not a terminal: add --yes to confirm"

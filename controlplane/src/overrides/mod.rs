@@ -10,6 +10,8 @@ mod set;
 use std::time::Duration;
 
 pub(crate) use live::{Outcome, Overrides};
+#[cfg(test)]
+pub(crate) use model::tests;
 pub(crate) use model::{Active, one_line};
 pub use model::{Effect, LocalOverride, Mechanism, Override};
 

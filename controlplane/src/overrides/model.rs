@@ -162,7 +162,7 @@ pub(crate) fn one_line(text: &str) -> String {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
 
     pub(crate) fn drain(zone: &str, services: &[&str]) -> Override {

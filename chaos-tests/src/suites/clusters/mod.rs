@@ -27,12 +27,13 @@ const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clusters");
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// In the order in which they run. The part before the colon names a function of `checks.sh`, and the check's report.
-const CHECKS: [&str; 12] = [
+const CHECKS: [&str; 13] = [
     "images: the Dockerfile builds on stand-ins for its base images",
     "guide: the commands of docs/kubernetes.md end in a failover",
     "silent-node: clients lose at most 10 s of calls, or 30 s with their replica",
     "rollout: no call fails while backends and replicas restart",
     "scale-to-zero: no call fails on the way to the other cluster and back",
+    "drill: a drill through --context passes, and no call fails",
     "node-drain: no call fails while a replica and the backends are evicted",
     "silent-cluster: traffic leaves within 10 s, and returns with the cluster",
     "topology-change: every replica reloads it, and no call fails",

@@ -1,5 +1,6 @@
 //! Drains: starting and ending them by scope, their progress, and the services that they would leave without endpoints.
 
+pub(crate) mod drill;
 #[cfg(test)]
 pub(crate) mod fixtures;
 pub(crate) mod local;

@@ -1,0 +1,67 @@
+//! HTTP handlers for drills. docs/reference/admin-api.md lists the routes.
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::{Path, Query, State};
+use axum::routing::{get, put};
+use axum::{Json, Router};
+use jiff::Timestamp;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::Admin;
+use crate::drill::model::Status;
+use crate::policy::drain::drill::running;
+use crate::policy::{Refusal, Writer};
+
+pub(super) fn router(admin: Arc<Admin>) -> Router {
+    Router::new()
+        .route("/api/v1/drill", get(status).post(start))
+        .route("/api/v1/drill/{id}", put(renew).delete(end))
+        .with_state(admin)
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+struct StartOptions {
+    dry_run: bool,
+}
+
+async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
+    let (set, topology) = (admin.policy.raft().set().borrow().clone(), admin.topology.borrow().clone());
+    Json(Status {
+        id: running(&set, Timestamp::now()).map(|(stored, _)| stored.created),
+        clusters: topology.clusters().map(|cluster| admin.drill_loads.of(&cluster.name)).collect(),
+    })
+}
+
+async fn start(
+    State(admin): State<Arc<Admin>>,
+    Query(StartOptions { dry_run }): Query<StartOptions>,
+    writer: Writer,
+    body: Bytes,
+) -> Result<Json<Value>, Refusal> {
+    let id = admin.policy.start_drill(parse(&body)?, dry_run, writer).await?;
+    Ok(Json(json!({"id": (!dry_run).then_some(id)})))
+}
+
+async fn renew(
+    State(admin): State<Arc<Admin>>,
+    Path(id): Path<u64>,
+    writer: Writer,
+    body: Bytes,
+) -> Result<Json<Value>, Refusal> {
+    admin.policy.renew_drill(id, &parse(&body)?, writer).await?;
+    Ok(Json(json!({"id": id})))
+}
+
+async fn end(State(admin): State<Arc<Admin>>, Path(id): Path<u64>, writer: Writer) -> Result<Json<Value>, Refusal> {
+    admin.policy.end_drill(id, writer).await?;
+    Ok(Json(json!({"id": id})))
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+    serde_json::from_slice(body).map_err(|error| Refusal::invalid(format!("the body is invalid: {error}")))
+}

@@ -1,0 +1,187 @@
+//! Predicts where traffic would go after a change, by running the planner on a copy of its inputs. Changes nothing.
+
+mod cases;
+pub(crate) mod model;
+mod service;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use portolan_topology::policy::{Extended, PolicySet};
+use portolan_topology::service::LocalServices;
+use portolan_topology::topology::Topology;
+use portolan_topology::view::Liveness;
+
+use self::cases::Change;
+pub(crate) use self::cases::{Scopes, check_scope};
+use self::model::{Case, Figures, LostDemand, Outcome, Prediction, Row, ServicePrediction};
+use self::service::Service;
+use super::planner::Planner;
+use super::{Inputs, LiveCatalog};
+use crate::overrides::{Active, Effect, LocalOverride};
+
+/// The changes to evaluate.
+#[derive(Debug, Default)]
+pub(crate) struct Question {
+    pub(crate) lose: Vec<Scopes>,
+    pub(crate) drain: Vec<Scopes>,
+    /// Multiplies all demand.
+    pub(crate) demand: Option<f64>,
+    pub(crate) lost_demand: LostDemand,
+    /// Replaces the policy in effect.
+    pub(crate) policy: Option<Arc<Extended<PolicySet>>>,
+    /// Replaces the topology in effect.
+    pub(crate) topology: Option<Arc<Topology>>,
+    /// The services to evaluate; empty for all.
+    pub(crate) services: Vec<ServiceId>,
+    /// Whether every service gets its localities and flows.
+    pub(crate) detail: bool,
+}
+
+/// What decides other clusters' plans, and is not an input of this cluster's.
+#[derive(Debug, Default)]
+pub(crate) struct Context {
+    /// The local services that other clusters can use.
+    pub(crate) exported: Arc<LocalServices>,
+    /// The local overrides of all clusters.
+    pub(crate) overrides: Vec<LocalOverride>,
+}
+
+/// Why a question has no answer.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("{0}")]
+    NotFound(String),
+    #[error("{0}")]
+    Invalid(String),
+    #[error("the request was cancelled")]
+    Cancelled,
+}
+
+impl LiveCatalog {
+    /// Answers `question`, or stops early once `cancelled` returns true. It holds the catalog's lock only to copy the
+    /// planner, but occupies its thread.
+    pub(crate) fn what_if(
+        &self,
+        question: &Question,
+        context: &Context,
+        cancelled: impl Fn() -> bool,
+    ) -> Result<Prediction, Error> {
+        let (planner, now) = self.planner();
+        predict(planner, now, question, context, cancelled)
+    }
+}
+
+fn predict(
+    mut present: Planner,
+    now: Duration,
+    question: &Question,
+    context: &Context,
+    cancelled: impl Fn() -> bool,
+) -> Result<Prediction, Error> {
+    // Each cluster's local drains are applied to its own clients later.
+    let suspensions = present.controls.overrides.0.iter().filter(|it| !matches!(it.effect, Effect::Drain { .. }));
+    present.controls.overrides = Arc::new(Active(suspensions.cloned().collect()));
+    let mut overrides: BTreeMap<ClusterName, Active> = BTreeMap::new();
+    for listed in &context.overrides {
+        overrides.entry(listed.cluster.clone()).or_default().0.push(listed.spec.clone());
+    }
+    let mut future = present.clone();
+    if let Some(policy) = &question.policy {
+        future.set_policy(policy.clone());
+    }
+    if let Some(topology) = &question.topology {
+        future.inputs.topology = topology.clone();
+    }
+    let inputs = &present.inputs;
+    if [&present, &future].iter().any(|it| it.inputs.topology.cluster(&inputs.cluster).is_none()) {
+        let error = format!("the topology has no cluster `{}`; ask a cluster that it lists", inputs.cluster);
+        return Err(Error::Invalid(error));
+    }
+
+    let changes = cases::changes(question, &future.inputs.topology)?;
+    let case = |change: &Change| Case { name: change.name(question), localities: Vec::new(), services: Vec::new() };
+    let mut cases: Vec<Case> = changes.iter().map(case).collect();
+    let mut totals = vec![BTreeMap::new(); cases.len()];
+    for id in services(inputs, question) {
+        let service = |planner| Service::new(planner, now, id, &context.exported, &overrides);
+        let (Some(mut before), Some(mut after)) = (service(&present), service(&future)) else { continue };
+        let before = before.evaluate(&Change::default());
+        for ((change, case), totals) in changes.iter().zip(&mut cases).zip(&mut totals) {
+            if cancelled() {
+                return Err(Error::Cancelled);
+            }
+            let mut prediction = after.compare(&before, change, question.detail);
+            prediction.localities.iter().for_each(|row| add(totals, row));
+            if !question.detail && prediction.after.outcome == Outcome::Ok {
+                prediction.localities = Vec::new();
+            }
+            case.services.push(prediction);
+        }
+    }
+    cases.iter_mut().zip(totals).for_each(|(case, totals)| finish(case, totals));
+    Ok(Prediction { cluster: inputs.cluster.clone(), assumptions: assumptions(inputs, question), cases })
+}
+
+fn services<'a>(inputs: &'a Inputs, question: &'a Question) -> BTreeSet<&'a ServiceId> {
+    if !question.services.is_empty() {
+        return question.services.iter().collect();
+    }
+    inputs.local.services.keys().chain(inputs.others().flat_map(|cluster| cluster.services.keys())).collect()
+}
+
+/// Adds one service's row to the totals of all services.
+fn add(totals: &mut BTreeMap<Locality, Row>, row: &Row) {
+    let total = totals.entry(row.locality.clone()).or_insert_with(|| Row::empty(row.locality.clone()));
+    for (total, figures) in [(&mut total.before, &row.before), (&mut total.after, &row.after)] {
+        total.requests_per_second += figures.requests_per_second;
+        total.ready = total.ready.saturating_add(figures.ready);
+        total.utilization = total.utilization.into_iter().chain(figures.utilization).reduce(f64::max);
+    }
+    total.pods_needed = total.pods_needed.saturating_add(row.pods_needed);
+}
+
+fn finish(case: &mut Case, totals: BTreeMap<Locality, Row>) {
+    let demand = |of: fn(&ServicePrediction) -> f64| case.services.iter().map(of).sum::<f64>();
+    let (before, after) = (demand(|it| it.before.demand), demand(|it| it.after.demand));
+    case.localities = totals.into_values().collect();
+    for row in &mut case.localities {
+        row.before.share = Figures::share_of(row.before.requests_per_second, before);
+        row.after.share = Figures::share_of(row.after.requests_per_second, after);
+    }
+    case.services.sort_by_key(|service| std::cmp::Reverse(service.after.outcome));
+}
+
+fn assumptions(inputs: &Inputs, question: &Question) -> Vec<String> {
+    let mut assumptions = Vec::new();
+    if !question.lose.is_empty() {
+        assumptions.push(match question.lost_demand {
+            LostDemand::Moves => {
+                "The demand of clients in the lost scope continues, and moves by their failover order."
+            }
+            LostDemand::Ends => "The demand of clients in the lost scope ends.",
+        });
+    }
+    assumptions.push("Ramps have ended, and no pod is added or removed.");
+    if !inputs.local.synced {
+        assumptions.push("This cluster's source has not synced, so its services may be missing.");
+    }
+    if inputs.policy.is_none() {
+        assumptions.push("Policy is not loaded, so the defaults apply.");
+    }
+    let others = inputs.topology.clusters().filter(|cluster| cluster.name != inputs.cluster);
+    let others = others.filter_map(|cluster| {
+        let state = match inputs.remote.clusters.get(&cluster.name).map(|it| (it.liveness, it.complete)) {
+            Some((Liveness::Fresh, true)) => return None,
+            Some((Liveness::Failed, _)) => "has failed; its endpoints and demand do not count",
+            Some((_, true)) => "is not fresh; its last known endpoints and demand count",
+            _ => "has not sent its complete state; its endpoints and demand may be missing",
+        };
+        Some(format!("Cluster {} {state}.", cluster.name))
+    });
+    assumptions.into_iter().map(str::to_owned).chain(others).collect()
+}

@@ -1,0 +1,247 @@
+//! Solves one service before and after a change, and compares the results.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::Duration;
+
+use portolan_topology::feedback::{CapacitySource, Mode};
+use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use portolan_topology::policy::{ActiveDrain, Scope};
+use portolan_topology::service::{EndpointCounts, LocalServices};
+use portolan_topology::topology::Topology;
+use portolan_topology::view::Liveness;
+
+use super::cases::{Change, contains, cover};
+use super::model::{Figures, Flow, LostDemand, Outcome, Row, ServicePrediction, Summary};
+use crate::catalog::assemble::Waiting;
+use crate::catalog::planner::{Planner, Prepared};
+use crate::catalog::served::NameScope;
+use crate::catalog::{PlanKey, ports};
+use crate::overrides::Active;
+
+/// The planner leaves a locality this far above the target utilization before it moves load.
+const TOLERANCE: f64 = 0.05;
+/// Smaller fractions are rounding errors.
+const ROUNDING: f64 = 1e-3;
+
+/// The planner's inputs for one service.
+pub(super) struct Service<'a> {
+    prepared: Prepared,
+    port: u16,
+    cluster: &'a ClusterName,
+    topology: &'a Topology,
+    /// Whether this cluster has endpoints that it does not export.
+    private: bool,
+    /// The clusters whose clients have other inputs than the rest, this one first, with their local drains.
+    exceptions: Vec<(&'a ClusterName, Vec<ActiveDrain>)>,
+    /// The requests per second that saturate each locality. No change affects a locality that remains.
+    capacities: BTreeMap<Locality, (f64, CapacitySource)>,
+}
+
+/// Where a service's traffic goes.
+pub(super) struct Evaluation {
+    summary: Summary,
+    localities: BTreeMap<Locality, Figures>,
+    /// Source, destination and requests per second.
+    flows: Vec<(Locality, Locality, f64)>,
+}
+
+impl<'a> Service<'a> {
+    /// `None` if the service has no port.
+    pub(super) fn new(
+        planner: &'a Planner,
+        now: Duration,
+        id: &ServiceId,
+        exported: &LocalServices,
+        overrides: &'a BTreeMap<ClusterName, Active>,
+    ) -> Option<Self> {
+        let inputs = &planner.inputs;
+        let (cluster, topology) = (&inputs.cluster, inputs.topology.as_ref());
+        // Demand is not reported by port, so one port stands for the service.
+        let numbers = || ports::by_cluster(inputs, id).flat_map(|(_, ports)| ports).map(|port| port.number);
+        let port = numbers().find(|port| planner.findings.is_called(inputs, id, *port)).or_else(|| numbers().next())?;
+        let client = topology.locality(cluster, None)?;
+        let key = PlanKey { service: id.clone(), port, scope: NameScope::Federation, client };
+        let mut prepared = planner.prepare(&key, now, Waiting::Counted);
+        let view = &mut prepared.assembled.view;
+        view.demand.retain(|source, _| view.liveness.get(&source.cluster) != Some(&Liveness::Failed));
+
+        // An estimate that the plan does not follow still says what the endpoints can serve.
+        let observed = prepared.modes.capacity == Mode::Observe;
+        let estimates = observed.then(|| planner.findings.estimates(inputs, id, Some(port)));
+        let enforced = estimates.map(|estimates| mem::replace(&mut prepared.feedback.estimates, estimates));
+        let demand = mem::take(&mut prepared.assembled.view.demand);
+        let loads = prepared.solve(topology).loads().into_iter();
+        let capacities = loads.filter_map(|it| Some((it.locality, it.capacity.zip(it.capacity_source)?))).collect();
+        prepared.assembled.view.demand = demand;
+        enforced.into_iter().for_each(|enforced| prepared.feedback.estimates = enforced);
+
+        let private = exported.synced && inputs.local.services.contains_key(id) && !exported.services.contains_key(id);
+        let drains = |name| Vec::from_iter(overrides.get(name).into_iter().flat_map(|active| active.drains(id)));
+        let clusters = [cluster].into_iter().chain(overrides.keys().filter(|name| *name != cluster));
+        let exceptions = clusters.map(|name| (name, drains(name)));
+        let exceptions = exceptions.filter(|(name, drains)| !drains.is_empty() || (private && *name == cluster));
+        Some(Self { prepared, port, cluster, topology, private, exceptions: exceptions.collect(), capacities })
+    }
+
+    /// Solves the service as it would be after `change`.
+    pub(super) fn evaluate(&mut self, change: &Change) -> Evaluation {
+        let Prepared { assembled, local_demand, policy, .. } = &self.prepared;
+        let saved = (assembled.view.clone(), local_demand.clone(), policy.drains.clone());
+        self.apply(change);
+        let view = &self.prepared.assembled.view;
+        let figures = |(locality, ready)| {
+            let failed = |locality: &Locality| view.liveness_of(&locality.cluster) == Liveness::Failed;
+            let ready = if failed(&locality) { 0 } else { ready };
+            (locality, Figures { ready, ..Figures::default() })
+        };
+        let ready = view.localities.iter().map(|(locality, facts)| (locality.clone(), facts.endpoints.ready));
+        let mut localities: BTreeMap<Locality, Figures> = ready.map(figures).collect();
+        let demand = view.demand.values().chain(self.prepared.local_demand.values()).fold(0.0, |sum, it| sum + it);
+        let flows = if demand > 0.0 { self.flows() } else { Vec::new() };
+        (self.prepared.assembled.view, self.prepared.local_demand, self.prepared.policy.drains) = saved;
+
+        let mut unserved = demand;
+        for (_, destination, rate) in &flows {
+            localities.entry(destination.clone()).or_default().requests_per_second += rate;
+            unserved -= rate;
+        }
+        for (locality, figures) in localities.iter_mut().filter(|(_, figures)| figures.ready > 0) {
+            figures.share = Figures::share_of(figures.requests_per_second, demand);
+            figures.utilization = self.capacities.get(locality).map(|(it, _)| figures.requests_per_second / it);
+        }
+        let unserved = if unserved > ROUNDING * demand { unserved } else { 0.0 };
+        let utilization = localities.values().filter_map(|figures| figures.utilization).reduce(f64::max);
+        let mut summary = Summary { outcome: Outcome::Ok, demand, unserved, utilization };
+        summary.outcome = self.outcome(&summary, &localities, change);
+        Evaluation { summary, localities, flows }
+    }
+
+    fn apply(&mut self, change: &Change) {
+        let Prepared { assembled, local_demand, policy, .. } = &mut self.prepared;
+        let view = &mut assembled.view;
+        for (_, facts) in view.localities.iter_mut().filter(|(locality, _)| contains(&change.lose, locality)) {
+            facts.recount(EndpointCounts { total: facts.endpoints.total, ..EndpointCounts::default() });
+        }
+        let ends = |source: &Locality| change.lost_demand == LostDemand::Ends && contains(&change.lose, source);
+        // Calls that cannot leave their cluster end with it.
+        let is_gone = |source: &Locality| cover(&change.lose, &source.cluster, self.topology);
+        let is_private = |source: &Locality| self.private && source.cluster == *self.cluster;
+        view.demand.retain(|source, _| !(ends(source) || (is_private(source) && is_gone(source))));
+        local_demand.retain(|source, _| !(ends(source) || is_gone(source)));
+        let rates = view.demand.values_mut().chain(local_demand.values_mut());
+        rates.for_each(|rate| *rate *= change.demand.unwrap_or(1.0));
+        policy.drains.extend(change.drain.iter().map(|scope| ActiveDrain {
+            name: "what-if".to_owned(),
+            scope: scope.clone(),
+            percent: 100,
+            over: Duration::ZERO,
+            restore_over: Duration::ZERO,
+        }));
+    }
+
+    /// One solve for each exception, as its control plane would do it, and one for all other clusters.
+    fn flows(&mut self) -> Vec<(Locality, Locality, f64)> {
+        let Self { prepared, exceptions, topology, .. } = self;
+        let mut flows = Vec::new();
+        let mut solve = |prepared: &Prepared, wanted: &dyn Fn(&ClusterName) -> bool| {
+            for load in prepared.solve(topology).loads() {
+                let inflows = load.sources.into_iter().filter(|inflow| wanted(&inflow.source.cluster));
+                flows.extend(inflows.map(|it| (it.source, load.locality.clone(), it.requests_per_second)));
+            }
+        };
+        for (cluster, drains) in exceptions.iter() {
+            let common = prepared.policy.drains.len();
+            prepared.policy.drains.extend_from_slice(drains);
+            solve(prepared, &|source| source == *cluster);
+            prepared.policy.drains.truncate(common);
+            if self.private && *cluster == self.cluster {
+                prepared.assembled.view.localities.retain(|locality, _| locality.cluster != **cluster);
+            }
+        }
+        solve(prepared, &|source| exceptions.iter().all(|(cluster, _)| source != *cluster));
+        flows
+    }
+
+    fn target(&self) -> f64 {
+        f64::from(self.prepared.policy.locality.target_utilization_percent.max(1)) / 100.0
+    }
+
+    fn outcome(&self, summary: &Summary, localities: &BTreeMap<Locality, Figures>, change: &Change) -> Outcome {
+        // A private service goes with its cluster, as for the safety check of a Drain.
+        let applies = |scopes: &[Scope]| !(self.private && cover(scopes, self.cluster, self.topology));
+        // Without demand, every ready locality counts as used.
+        let is_used = |it: &Figures| if summary.demand > 0.0 { it.share > ROUNDING } else { it.ready > 0 };
+        let used = || localities.iter().filter(|(_, figures)| is_used(figures)).map(|(locality, _)| locality);
+        let is_drained = |locality: &Locality| contains(&change.drain, locality);
+        let stays = used().any(is_drained) && (summary.demand > 0.0 || used().all(is_drained));
+        let before = &self.prepared.assembled.view.localities;
+        let lost_some = before.iter().any(|(at, facts)| facts.endpoints.ready > 0 && contains(&change.lose, at));
+        let lost_all = lost_some && localities.values().all(|figures| figures.ready == 0);
+        match summary.utilization.unwrap_or_default() {
+            _ if summary.unserved > 0.0 || (lost_all && applies(&change.lose)) => Outcome::NoEndpoints,
+            utilization if utilization > 1.0 + ROUNDING => Outcome::OverCapacity,
+            _ if stays && applies(&change.drain) => Outcome::NotDrained,
+            utilization if utilization > self.target() + TOLERANCE + ROUNDING => Outcome::AboveTarget,
+            _ => Outcome::Ok,
+        }
+    }
+
+    /// The service after `change`, beside `before`.
+    pub(super) fn compare(&mut self, before: &Evaluation, change: &Change, with_flows: bool) -> ServicePrediction {
+        let after = self.evaluate(change);
+        let target = self.target();
+        let mut rows: BTreeMap<&Locality, Row> = BTreeMap::new();
+        for locality in before.localities.keys().chain(after.localities.keys()) {
+            rows.entry(locality).or_insert_with(|| {
+                let [before, now] = [before, &after].map(|it| it.localities.get(locality).copied().unwrap_or_default());
+                let excess = now.utilization.filter(|it| *it > target + TOLERANCE + ROUNDING || *it > 1.0 + ROUNDING);
+                let pods_needed = excess.map_or(0, |it| pods(f64::from(now.ready) * (it / target - 1.0)));
+                Row { locality: locality.clone(), before, after: now, pods_needed }
+            });
+        }
+        let pods_needed = self.capacity_per_pod().map(|capacity| {
+            let replacements = pods(after.summary.unserved / (capacity * target));
+            rows.values().fold(replacements, |sum, row| sum.saturating_add(row.pods_needed))
+        });
+        ServicePrediction {
+            service: self.prepared.assembled.view.service.clone(),
+            port: self.port,
+            before: before.summary,
+            after: after.summary,
+            capacity_source: self.capacities.values().map(|(_, source)| *source).max(),
+            target_utilization: target,
+            pods_needed,
+            localities: rows.into_values().collect(),
+            flows: if with_flows { compare_flows(before, &after) } else { Vec::new() },
+        }
+    }
+
+    /// The mean over the service's ready pods.
+    fn capacity_per_pod(&self) -> Option<f64> {
+        let localities = &self.prepared.assembled.view.localities;
+        let ready = |locality| localities.get(locality).map_or(0.0, |facts| f64::from(facts.endpoints.ready));
+        let each = self.capacities.iter().map(|(locality, (capacity, _))| (*capacity, ready(locality)));
+        each.reduce(|a, b| (a.0 + b.0, a.1 + b.1)).map(|(capacity, pods)| capacity / pods)
+    }
+}
+
+fn pods(fractional: f64) -> u32 {
+    (fractional - ROUNDING).ceil() as u32
+}
+
+fn compare_flows(before: &Evaluation, after: &Evaluation) -> Vec<Flow> {
+    let mut rates: BTreeMap<(&Locality, &Locality), [f64; 2]> = BTreeMap::new();
+    for (index, evaluation) in [before, after].into_iter().enumerate() {
+        for (source, destination, rate) in &evaluation.flows {
+            rates.entry((source, destination)).or_default()[index] += rate;
+        }
+    }
+    let flow = |((source, destination), [before, after]): ((&Locality, &Locality), [f64; 2])| Flow {
+        source: source.clone(),
+        destination: destination.clone(),
+        before,
+        after,
+    };
+    rates.into_iter().map(flow).collect()
+}

@@ -1,0 +1,199 @@
+use std::num::NonZeroU32;
+
+use portolan_topology::feedback::{CapacitySource, Estimate, Mode};
+use portolan_topology::policy::document::parse_extended;
+
+use super::*;
+use crate::catalog::findings::{Findings, PortFindings};
+use crate::catalog::served::NameScope;
+use crate::catalog::tests::world::{TOPOLOGY, World, cluster, place, query, service};
+use crate::overrides::tests::drain;
+use crate::policy::preview::with_objects;
+
+const SERVICE: &str = "cart.shop";
+
+/// Two pods in each of `e1`, `e2` and `w1`, each of which serves `capacity` calls a second. The clients in each zone make
+/// 100. No client subscribes.
+fn world(capacity: Option<u32>) -> World {
+    let mut world = World::new();
+    world.local(SERVICE, &[("e1", &["10.0.0.1:80", "10.0.0.2:80"]), ("e2", &["10.0.0.3:80", "10.0.0.4:80"])]);
+    world.facts("west-a", SERVICE, &[("w1", &["10.1.0.1:80", "10.1.0.2:80"])]);
+    let demand = |zone: &str| ((service(SERVICE), Some(zone.parse().unwrap())), 100.0);
+    world.told("west-a", |west| {
+        west.demand = [demand("w1")].into();
+        let facts = west.services.values_mut().flat_map(|service| service.zones.values_mut());
+        facts.for_each(|fact| fact.capacity = capacity.map(|each| f64::from(2 * each)));
+    });
+    let mut local = world.inputs.local.as_ref().clone();
+    local.services.values_mut().for_each(|it| Arc::make_mut(it).capacity = capacity.and_then(NonZeroU32::new));
+    (world.inputs.local, world.inputs.demand) = (Arc::new(local), Arc::new([demand("e1"), demand("e2")].into()));
+    world.apply();
+    world
+}
+
+fn scopes(texts: &[&str]) -> Vec<Scopes> {
+    texts.iter().map(|text| text.parse().unwrap()).collect()
+}
+
+fn lose(texts: &[&str]) -> Question {
+    Question { lose: scopes(texts), detail: true, ..Question::default() }
+}
+
+fn ask_in(world: &World, question: &Question, context: &Context) -> Result<Prediction, Error> {
+    predict(world.core.planner.clone(), world.now, question, context, || false)
+}
+
+fn ask(world: &World, question: &Question) -> Result<Prediction, Error> {
+    ask_in(world, question, &Context { exported: world.inputs.local.clone(), overrides: Vec::new() })
+}
+
+fn only(prediction: Result<Prediction, Error>) -> ServicePrediction {
+    prediction.unwrap().cases.remove(0).services.remove(0)
+}
+
+/// The load on `e1`, `e2` and `w1` after the change.
+fn loads(service: &ServicePrediction) -> Vec<f64> {
+    service.localities.iter().map(|row| row.after.requests_per_second.round()).collect()
+}
+
+#[test]
+fn a_lost_region_overloads_its_failover_target() {
+    let world = world(Some(100));
+    let prediction = ask(&world, &lose(&["region=east"])).unwrap();
+    assert!(prediction.assumptions[0].contains("continues, and moves"));
+    assert_eq!(Vec::from_iter(prediction.cases[0].localities.iter().map(|row| row.after.share.round())), [0., 0., 1.]);
+    let cart = only(Ok(prediction));
+    assert_eq!((cart.before.outcome, cart.before.utilization), (Outcome::Ok, Some(0.5)));
+    assert_eq!((cart.after.outcome, loads(&cart)), (Outcome::OverCapacity, vec![0.0, 0.0, 300.0]));
+    // 300 calls a second need 3.75 pods at 80%.
+    assert_eq!((cart.pods_needed, cart.capacity_source), (Some(2), Some(CapacitySource::Configured)));
+
+    let cart = only(ask(&world, &Question { lost_demand: LostDemand::Ends, ..lose(&["region=east"]) }));
+    assert_eq!((cart.after.outcome, loads(&cart), cart.pods_needed), (Outcome::Ok, vec![0.0, 0.0, 100.0], Some(0)));
+}
+
+#[test]
+fn the_prediction_equals_the_plan_that_is_served_after_the_loss() {
+    let mut world = world(Some(100));
+    let predicted = only(ask(&world, &lose(&["zone=e1"]))).flows;
+    let mut local = world.inputs.local.as_ref().clone();
+    let cart = Arc::make_mut(local.services.get_mut(&service(SERVICE)).unwrap());
+    let zones = [("e1", &["10.0.0.1:80!", "10.0.0.2:80!"][..]), ("e2", &["10.0.0.3:80", "10.0.0.4:80"])];
+    cart.endpoints = [(80, crate::catalog::tests::world::zones(&zones))].into();
+    world.inputs.local = Arc::new(local);
+    world.apply();
+    let plan = world.core.explain(&query(SERVICE, "e1/east-a"), world.now).unwrap().plan;
+    assert_eq!(plan.priorities[0].len(), 2, "the zone spills to both others");
+    for planned in &plan.priorities[0] {
+        let flow = predicted.iter().find(|it| (&it.source, &it.destination) == (&plan.client, &planned.locality));
+        assert!((flow.unwrap().after / 100.0 - planned.share).abs() < 0.002, "{flow:?} {planned:?}");
+    }
+}
+
+#[test]
+fn changes_combine_and_each_scope_is_a_case() {
+    let question = Question { drain: scopes(&["zone=e2"]), demand: Some(0.6), ..lose(&["each-zone"]) };
+    let cases = ask(&world(Some(100)), &question).unwrap().cases;
+    assert_eq!(cases[0].name, "lose zone=e1, drain zone=e2, demand 0.6x");
+    let outcomes = Vec::from_iter(cases.iter().map(|case| case.services[0].after.outcome));
+    assert_eq!(outcomes, [Outcome::AboveTarget, Outcome::Ok, Outcome::AboveTarget, Outcome::Ok]);
+    assert_eq!(loads(&cases[0].services[0]), [0.0, 0.0, 180.0]);
+}
+
+#[test]
+fn a_service_can_be_left_with_nothing_or_with_the_drained_scope() {
+    let mut world = world(Some(100));
+    world.facts("west-a", "idle.shop", &[("w1", &["10.1.0.9:80"])]);
+    let outcomes = |question: &Question| {
+        let services = ask(&world, question).unwrap().cases.remove(0).services;
+        Vec::from_iter(services.iter().map(|it| format!("{} {}", it.service, it.after.outcome)))
+    };
+    assert_eq!(outcomes(&lose(&["zone=w1"])), ["idle.shop no endpoints", "cart.shop ok"]);
+    let drain = |texts| Question { drain: scopes(texts), ..Question::default() };
+    assert_eq!(outcomes(&drain(&["region=west"])), ["idle.shop not drained", "cart.shop ok"]);
+    assert_eq!(outcomes(&drain(&["region=west", "region=east"])), ["cart.shop not drained", "idle.shop not drained"]);
+    let cart = only(ask(&world, &lose(&["region=east", "region=west"])));
+    assert_eq!((cart.after.outcome, cart.after.unserved, cart.pods_needed), (Outcome::NoEndpoints, 300.0, Some(4)));
+}
+
+#[test]
+fn capacity_is_unknown_or_estimated_even_if_the_plan_ignores_the_estimate() {
+    let mut world = world(None);
+    let cart = only(ask(&world, &lose(&["region=east"])));
+    assert_eq!((cart.capacity_source, cart.after.utilization, cart.pods_needed), (None, None, None));
+    assert_eq!((cart.after.outcome, loads(&cart)), (Outcome::Ok, vec![0.0, 0.0, 300.0]));
+
+    let estimates = vec![(place("e1/east-a"), Estimate::new(100.0, CapacitySource::Learned))];
+    let scope = NameScope::Federation;
+    let port = PortFindings { port: 80, scope, follows_estimates: true, limits: Vec::new(), estimates };
+    let findings = Findings { ports: vec![port], ..Findings::default() };
+    world.core.set_findings(vec![(cluster("east-a"), service(SERVICE), findings)], world.now);
+    for mode in [Mode::Enforce, Mode::Observe] {
+        let policy = Some(policy(&format!("capacityEstimate: {mode:?}")));
+        let cart = only(ask(&world, &Question { policy, ..lose(&["region=east"]) }));
+        assert_eq!((cart.after.outcome, cart.capacity_source), (Outcome::OverCapacity, Some(CapacitySource::Inferred)));
+    }
+}
+
+fn policy(fields: &str) -> Arc<Extended<PolicySet>> {
+    let text = format!(
+        "{{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {{name: p, namespace: shop}}, \
+         spec: {{targetRefs: [{{group: '', kind: Service, name: cart}}], {fields}}}}}"
+    );
+    Arc::new(with_objects(&Extended::default(), &parse_extended("p.yaml", &text, None).unwrap()))
+}
+
+#[test]
+fn another_policy_or_topology_applies_only_after_the_change() {
+    let world = world(None);
+    let policy = Some(policy("locality: {allowedRegions: [west]}"));
+    let cart = only(ask(&world, &Question { policy, ..lose(&[]) }));
+    assert_eq!((cart.localities[0].before.requests_per_second, loads(&cart)), (100.0, vec![0.0, 0.0, 300.0]));
+
+    let topology = |from, to| Some(Arc::new(Topology::parse("t", &TOPOLOGY.replace(from, to)).unwrap().0));
+    let isolated = topology("{name: west-a,", "{name: west-a, network: other,");
+    let cart = only(ask(&world, &Question { topology: isolated, ..lose(&["region=east"]) }));
+    assert_eq!((cart.after.outcome, cart.after.unserved), (Outcome::NoEndpoints, 200.0));
+    let refused = ask(&world, &Question { topology: topology("east-a", "east-c"), ..lose(&[]) }).unwrap_err();
+    assert_eq!(refused.to_string(), "the topology has no cluster `east-a`; ask a cluster that it lists");
+}
+
+#[test]
+fn local_drains_and_private_endpoints_apply_to_their_own_cluster() {
+    let world = world(None);
+    let local = LocalOverride { cluster: cluster("west-a"), spec: drain("e1", &[]), expires_in_seconds: 60 };
+    let context = Context { exported: world.inputs.local.clone(), overrides: vec![local] };
+    assert_eq!(loads(&only(ask_in(&world, &lose(&["zone=w1"]), &context))), [100.0, 200.0, 0.0]);
+
+    let private = Context { exported: Arc::new(LocalServices { synced: true, ..Default::default() }), ..context };
+    let cart = only(ask_in(&world, &lose(&["zone=w1"]), &private));
+    assert_eq!((cart.after.unserved, loads(&cart)), (100.0, vec![100.0, 100.0, 0.0]));
+    let cart = only(ask_in(&world, &lose(&["cluster=east-a"]), &private));
+    assert_eq!((cart.after.outcome, cart.after.demand), (Outcome::Ok, 100.0));
+}
+
+#[test]
+fn a_failed_cluster_has_neither_endpoints_nor_demand() {
+    let mut world = world(Some(100));
+    world.told("west-a", |west| west.liveness = Liveness::Failed);
+    let prediction = ask(&world, &lose(&["zone=e1"])).unwrap();
+    assert_eq!(prediction.assumptions[2], "Cluster west-a has failed; its endpoints and demand do not count.");
+    let cart = only(Ok(prediction));
+    assert_eq!((cart.before.unserved, loads(&cart)), (0.0, vec![0.0, 200.0, 0.0]));
+}
+
+#[test]
+fn a_wrong_scope_gets_the_nearest_name() {
+    let world = world(None);
+    for (scopes, message) in [
+        (&["region=eats"][..], "the topology has no region `eats`; did you mean `east`?"),
+        (&["zone=west"], "the topology has no zone `west`; did you mean `region=west`?"),
+        (&["zone=q"], "the topology has no zone `q`; expected `e1`, `e2`, `w1` or `f1`"),
+        (&["each-zone", "each-region"], "`each-region` is a second `each-`; give at most one"),
+    ] {
+        assert_eq!(ask(&world, &lose(scopes)).unwrap_err().to_string(), message);
+    }
+    assert!("east".parse::<Scopes>().unwrap_err().ends_with("or `each-region`, `each-cluster` or `each-zone`"));
+    let cancelled = predict(world.core.planner.clone(), world.now, &lose(&[]), &Context::default(), || true);
+    assert_eq!(cancelled, Err(Error::Cancelled));
+}

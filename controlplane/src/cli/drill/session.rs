@@ -1,0 +1,261 @@
+//! Runs a drill: steps and renews its drain, watches the federation meanwhile, and restores.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use hyper::Method;
+use portolan_topology::duration::DurationText;
+use serde_json::Value;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::monitor::{Abort, Monitor, SILENCE, Sample, percent};
+use super::{Drill, PATH};
+use crate::catalog::what_if::model::{Case, Outcome};
+use crate::cli::admin_client::{Parameters, request};
+use crate::cli::{output, what_if};
+use crate::drill::LINGER;
+use crate::drill::model::Status;
+use crate::policy::drain::drill::Renewal;
+
+const POLL: Duration = Duration::from_secs(1);
+/// The timeout of a read, which may be repeated before reports count as missing, and of a write.
+const READ_LIMIT: Duration = Duration::from_secs(5);
+const WRITE_LIMIT: Duration = Duration::from_secs(15);
+/// How often utilization is checked, and for how long that may fail.
+const OVERLOAD_EVERY: Duration = Duration::from_secs(3);
+const OVERLOAD_LIMIT: Duration = Duration::from_secs(30);
+/// The number of samples before the drain. Every replica has been counted by the last.
+const BASELINE_SAMPLES: usize = 3;
+/// Traffic has returned once the scope has this much of its former share.
+pub(super) const RETURNED: f64 = 0.8;
+
+/// What happened.
+pub(super) struct Run {
+    pub(super) monitor: Monitor,
+    /// When each step began, and how much it drained. 0 is the restore.
+    pub(super) steps: Vec<(Duration, u32)>,
+    pub(super) abort: Option<Abort>,
+    /// The last sample before the restore.
+    pub(super) drained: Option<Sample>,
+    /// Why the drain could not be deleted.
+    pub(super) unrestored: Option<String>,
+    /// Whether the command waited for the traffic to return.
+    pub(super) awaited_return: bool,
+    /// The highest utilization of a drilled service, if any is known.
+    pub(super) utilization: Option<f64>,
+    pub(super) duration: Duration,
+}
+
+struct Session<'a> {
+    drill: &'a Drill,
+    id: u64,
+    started: Instant,
+    run: RefCell<Run>,
+}
+
+struct Signals([Signal; 3]);
+
+impl Signals {
+    async fn next(&mut self) {
+        futures::future::select_all(self.0.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
+    }
+}
+
+pub(super) async fn run(drill: &Drill, predicted: &Case) -> anyhow::Result<Run> {
+    let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
+    let mut signals = Signals([signal(kinds[0])?, signal(kinds[1])?, signal(kinds[2])?]);
+    let start = serde_json::to_vec(&drill.start())?;
+    let started = ask(drill, Method::POST, PATH, Parameters::default(), start, WRITE_LIMIT).await?;
+    let id = started["id"].as_u64().context("the response has no drill ID")?;
+    let run = RefCell::new(Run {
+        monitor: Monitor::new(id, drill.abort_if_errors, drill.ignored.clone()),
+        steps: Vec::new(),
+        abort: None,
+        drained: None,
+        unrestored: None,
+        awaited_return: false,
+        utilization: None,
+        duration: Duration::ZERO,
+    });
+    let session = Session { drill, id, started: Instant::now(), run };
+    session.say("waiting for the load reports of every cluster");
+    // The lease is renewed only while both watches run.
+    let abort = tokio::select! {
+        result = session.drain() => result.err(),
+        abort = session.watch_reports() => Some(abort),
+        abort = session.watch_overload(predicted) => Some(abort),
+        () = signals.next() => Some(Abort::Other("interrupted".to_owned())),
+    };
+    session.restore(abort, &mut signals).await;
+    Ok(Run { duration: session.started.elapsed(), ..session.run.into_inner() })
+}
+
+async fn ask(
+    drill: &Drill,
+    method: Method,
+    path: &str,
+    parameters: Parameters,
+    body: Vec<u8>,
+    limit: Duration,
+) -> anyhow::Result<Value> {
+    let answer = timeout(limit, drill.at.answered(request(method, path, parameters, body.into())?)).await;
+    answer.unwrap_or_else(|_| Err(anyhow!("{}: no response within {} s", drill.at, limit.as_secs())))
+}
+
+impl Session<'_> {
+    fn say(&self, text: &str) {
+        let _ = output::prompt(&format!("{:>6.1} s  {text}\n", self.started.elapsed().as_secs_f64()));
+    }
+
+    fn latest(&self) -> Option<Sample> {
+        self.run.borrow().monitor.samples.last().cloned()
+    }
+
+    /// Takes the baseline, and then drains in steps until the time is up.
+    async fn drain(&self) -> Result<(), Abort> {
+        let Drill { scope, steps, duration, .. } = self.drill;
+        let has_baseline = || self.run.borrow().monitor.samples.len() >= BASELINE_SAMPLES;
+        self.hold(0, Duration::ZERO, self.started + 2 * SILENCE, has_baseline).await?;
+        if !has_baseline() {
+            let silent = self.run.borrow().monitor.silent(self.started.elapsed());
+            let silent = silent.unwrap_or_else(|| self.drill.at.to_string());
+            let reason = format!("no load reports from {silent}; to run without a cluster, use --ignore-cluster");
+            return Err(Abort::MissingReports(reason));
+        }
+        self.run.borrow_mut().monitor.begin();
+        if self.latest().is_none_or(|sample| sample.share(scope) <= 0.0) {
+            return Err(Abort::Other(format!("no reported call goes to {scope}, so there is nothing to test")));
+        }
+        let (begun, length) = (Instant::now(), duration.0 / (2 * steps));
+        for step in 1..=*steps {
+            let percent = 100 * step / steps;
+            self.run.borrow_mut().steps.push((self.started.elapsed(), percent));
+            let until = begun + if step == *steps { duration.0 } else { length * step };
+            self.hold(percent, length, until, || false).await?;
+        }
+        Ok(())
+    }
+
+    /// Keeps `drained` percent of the scope drained until `until`, or until `done`.
+    async fn hold(&self, drained: u32, over: Duration, until: Instant, done: impl Fn() -> bool) -> Result<(), Abort> {
+        let Drill { scope, lease, .. } = self.drill;
+        let mut renew_at = if drained == 0 { self.started + lease.0 / 3 } else { Instant::now() };
+        let mut say_at = Instant::now();
+        loop {
+            if renew_at <= Instant::now() {
+                renew_at = Instant::now() + lease.0 / 3;
+                let renewal = Renewal { percent: drained, over: DurationText(over), lease: *lease };
+                let body = serde_json::to_vec(&renewal).unwrap_or_default();
+                let renewed = self.write(Method::PUT, body).await;
+                renewed.map_err(|error| Abort::Other(format!("cannot renew the drain: {error:#}")))?;
+            }
+            if let Some(sample) = self.latest().filter(|_| drained > 0 && say_at <= Instant::now()) {
+                say_at = Instant::now() + SILENCE;
+                let (share, rate, failed) = (percent(sample.share(scope)), sample.rate(), sample.failed_per_second);
+                self.say(&format!(
+                    "draining {drained}%: {scope} gets {share} of {rate:.0} calls/s; {failed:.1}/s fail"
+                ));
+            }
+            if until <= Instant::now() || done() {
+                return Ok(());
+            }
+            sleep_until(until.min(renew_at).min(Instant::now() + POLL / 4)).await;
+        }
+    }
+
+    async fn write(&self, method: Method, body: Vec<u8>) -> anyhow::Result<Value> {
+        ask(self.drill, method, &format!("{PATH}/{}", self.id), Parameters::default(), body, WRITE_LIMIT).await
+    }
+
+    /// Reads the summaries once. Returns whether the drill's Drain exists.
+    async fn poll(&self) -> anyhow::Result<bool> {
+        let status = ask(self.drill, Method::GET, PATH, Parameters::default(), Vec::new(), READ_LIMIT).await?;
+        let status: Status = serde_json::from_value(status)?;
+        let exists = status.id == Some(self.id);
+        self.run.borrow_mut().monitor.observe(status, self.started.elapsed());
+        Ok(exists)
+    }
+
+    async fn watch_reports(&self) -> Abort {
+        loop {
+            let exists = self.poll().await;
+            if let Err(error) = &exists {
+                self.say(&format!("cannot read the load reports: {error:#}"));
+            }
+            if matches!(exists, Ok(false)) && self.run.borrow().monitor.baseline.is_some() {
+                return Abort::Other("the drain has expired or was deleted".to_owned());
+            }
+            if let Some(abort) = self.run.borrow().monitor.abort(self.started.elapsed()) {
+                return abort;
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// A what-if question without changes compares the reported demand with capacity, under the current step.
+    async fn watch_overload(&self, predicted: &Case) -> Abort {
+        let was_well = predicted.services.iter().filter(|service| service.before.outcome < Outcome::OverCapacity);
+        let was_well: std::collections::BTreeSet<_> = was_well.map(|service| &service.service).collect();
+        let mut answered = Instant::now();
+        loop {
+            sleep(OVERLOAD_EVERY).await;
+            let answer = ask(self.drill, Method::GET, what_if::PATH, self.drill.question(), Vec::new(), OVERLOAD_LIMIT);
+            let cases = match answer.await.and_then(|answer| what_if::parse(&answer, &self.drill.at)) {
+                Ok(prediction) => prediction.cases,
+                Err(_) if answered.elapsed() < OVERLOAD_LIMIT => continue,
+                Err(error) => return Abort::MissingReports(format!("cannot read the utilization: {error:#}")),
+            };
+            answered = Instant::now();
+            let mut run = self.run.borrow_mut();
+            for service in cases.iter().flat_map(|case| &case.services).filter(|it| was_well.contains(&it.service)) {
+                let (name, now) = (&service.service, service.after);
+                run.utilization = run.utilization.into_iter().chain(now.utilization).reduce(f64::max);
+                match (now.outcome, now.utilization) {
+                    (Outcome::NoEndpoints, _) => {
+                        return Abort::Overload(format!("{name} has clients without endpoints"));
+                    }
+                    (Outcome::OverCapacity, Some(utilization)) => {
+                        return Abort::Overload(format!(
+                            "{name} is at {} of a locality's capacity",
+                            percent(utilization)
+                        ));
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    /// Deletes the drain. After a complete drill, also waits for the traffic to return. A signal ends either.
+    async fn restore(&self, abort: Option<Abort>, signals: &mut Signals) {
+        let Drill { scope, lease, restore_over, .. } = self.drill;
+        abort.iter().for_each(|abort| self.say(&format!("aborting: {}", abort.reason())));
+        let (complete, drained) = (abort.is_none(), self.latest());
+        self.run.borrow_mut().steps.push((self.started.elapsed(), 0));
+        let deleted = tokio::select! {
+            deleted = self.write(Method::DELETE, Vec::new()) => deleted.map(drop),
+            () = signals.next() => Err(anyhow!("interrupted")),
+        };
+        let unrestored =
+            deleted.err().map(|error| format!("the drain expires within {lease}; cannot delete it: {error:#}"));
+        self.say(unrestored.as_ref().unwrap_or(&format!("restoring {scope} over {restore_over}")));
+        let baseline = self.run.borrow().monitor.baseline.as_ref().map_or(0.0, |sample| sample.share(scope));
+        let returned = async {
+            while self.latest().is_none_or(|sample| sample.share(scope) < RETURNED * baseline) {
+                sleep(POLL).await;
+                // A failure leaves the samples as they are, and the wait then times out.
+                let _ = self.poll().await;
+            }
+        };
+        let awaited_return = complete
+            && unrestored.is_none()
+            && tokio::select! {
+                _ = timeout(restore_over.0 + LINGER - SILENCE, returned) => true,
+                () = signals.next() => false,
+            };
+        let mut run = self.run.borrow_mut();
+        (run.abort, run.drained, run.unrestored, run.awaited_return) = (abort, drained, unrestored, awaited_return);
+    }
+}
