@@ -87,25 +87,25 @@ impl Paths {
     pub(super) fn update(&mut self, paths: &[PathShown], at: Timestamp, now: Instant) -> Vec<Similar> {
         self.healed.retain(|_, healed| now < *healed + PATH_WINDOW);
         let mut before = std::mem::take(&mut self.unhealthy);
-        let similar = |path: &PathShown| Similar {
-            key: format!("path {} {}", path.state(), path.status.destination.cluster),
-            window: PATH_WINDOW,
-            count: 1,
-            event: Event { services: vec![path.service.clone()], ..Event::new(kind::PATH, path.to_string(), at) },
+        let similar = |path: &PathShown, state: &str, verdict: String| {
+            let (source, destination) = (&path.status.source, &path.status.destination);
+            let message = format!("{} {source} → {destination} is {verdict}", path.name());
+            let event = Event { services: vec![path.service.clone()], ..Event::new(kind::PATH, message, at) };
+            Similar { key: format!("path {state} {}", destination.cluster), window: PATH_WINDOW, count: 1, event }
         };
         let mut changes = Vec::new();
         for path in paths.iter().filter(|path| path.status.state != PathState::Healthy) {
             let PathShown { service, port, scope, status } = path.clone();
             let key = (PlanKey { service, port, scope, client: status.source }, status.destination);
             if before.remove(&key).is_none_or(|old| old.status.state != path.status.state) {
-                changes.push(similar(path));
+                changes.push(similar(path, path.state(), path.verdict()));
             }
             self.unhealthy.insert(key, path.clone());
         }
-        for (key, mut path) in before {
+        for (key, path) in before {
             self.healed.extend(path.status.enforced.then_some((key, now)));
-            path.status.state = PathState::Healthy;
-            changes.push(similar(&path));
+            // A path also leaves the list when its endpoints are gone.
+            changes.push(similar(&path, "healthy", format!("no longer listed as {}", path.state())));
         }
         changes
     }

@@ -45,18 +45,20 @@ pub(super) async fn run(lab: Lab) -> anyhow::Result<()> {
     let shift = eventually("the shift has ended", PATIENCE, || async { ended_shift(&planes, &lost).await }).await?;
 
     planes.kill(&[LOST]).await?;
-    for alert in ["PortolanReplicaDown", "PortolanClusterUnreachable"] {
-        holds(&format!("ALERTS{{alertname=~\"{alert}\"}}")).await?;
-    }
-    let events = planes.command(OTHER, &["events"]).await?;
-    ensure!(events.contains(&format!("cluster {lost} is suspect")), "the events miss the silent cluster:\n{events}");
+    holds(r#"ALERTS{alertname="PortolanReplicaDown"}"#).await?;
+    holds(&format!(r#"ALERTS{{alertname="PortolanClusterFailed", cluster="{lost}"}}"#)).await?;
+    let failed = format!("cluster {lost} failed");
+    let recorded = || async { Ok(planes.command(OTHER, &["events"]).await?.contains(&failed).then_some(())) };
+    eventually("the events show the failed cluster", PATIENCE, recorded).await?;
+    // This cluster's backends keep running, so it does not count as failed.
     planes.kill(&[OTHER]).await?;
-    holds("ALERTS{alertname=\"PortolanPolicyNoQuorum\"}").await?;
+    holds(&format!(r#"ALERTS{{alertname="PortolanClusterUnreachable", cluster="{}"}}"#, planes.name(OTHER))).await?;
+    holds(r#"ALERTS{alertname="PortolanPolicyNoQuorum"}"#).await?;
     report(&format!("active alerts without two control planes: {:?}", prometheus.alerts().await?));
 
     planes.start(&[LOST, OTHER]).await?;
-    let restored = ended_shift(&planes, &lost).await?;
-    ensure!(restored.is_some_and(|it| it["id"] == shift["id"]), "SIGKILL lost the event {shift}");
+    let restored = planes.admin(LOST).list("events", "events").await?;
+    ensure!(restored.iter().any(|it| it["id"] == shift["id"]), "SIGKILL lost the event {shift}");
     holds("absent(ALERTS)").await.context("alerts remain after the restart")?;
     load.stop().await;
 
