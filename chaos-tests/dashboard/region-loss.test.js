@@ -23,7 +23,18 @@ test('a region loss', async (t) => {
   const west = await lab.open(await link('usw2-a'), { colorScheme: 'dark' });
   const local = 'us-east-1a/use1-a';
 
-  await t.test('calls stay in their zone', async () => {
+  /**
+   * The scenario does not wait, so the phases after a failed one could only time out.
+   * @param {string} name
+   * @param {() => Promise<void>} check
+   */
+  async function phase(name, check) {
+    let passed = false;
+    await t.test(name, () => check().then(() => void (passed = true)));
+    assert.ok(passed, `failed: ${name}`);
+  }
+
+  await phase('calls stay in their zone', async () => {
     await shows(cell(east, 'measured', local, 'use1-a'), /^100% \d+ rps/);
     await shows(cell(east, 'measured', local, 'cross-zone'), /^0%$/);
     await shows(cell(east, 'planned', 'euw1-b', 'euw1-b'), /^100% \d+ rps$/);
@@ -31,7 +42,7 @@ test('a region loss', async (t) => {
     assert.deepEqual(await east.locator('.measured .from').allInnerTexts(), [local, 'us-east-1b/use1-a']);
   });
 
-  await t.test('failed calls show as errors, and the loss as a 70/30 split', async () => {
+  await phase('failed calls show as errors, and the loss as a 70/30 split', async () => {
     await shows(cell(east, 'measured', local, 'use1-a'), /% errors/);
     await shows(cluster(east, 'use1-a'), /fresh 0\/4 ready/);
     await east.getByLabel('Group by').selectOption('region');
@@ -52,14 +63,14 @@ test('a region loss', async (t) => {
     await screenshot(east, 'failover');
   });
 
-  await t.test('the lost control plane keeps its data on screen, with its age', async () => {
+  await phase('the lost control plane keeps its data on screen, with its age', async () => {
     await shows(east.locator('#banner'), /does not answer.*This data is [3-9] s old/);
     await shows(panel(east, 'Traffic'), /as of \d+ s ago/);
     await shows(cell(east, 'planned', 'euw1-b', 'euw1-b'), /^100%/);
     await screenshot(east, 'disconnected');
   });
 
-  await t.test('another region reports the clusters as failed', async () => {
+  await phase('another region reports the clusters as failed', async () => {
     for (const name of ['use1-a', 'use1-b']) await shows(cluster(west, name), /failed 0\/4 ready heard ([6-9]|\d\d) s ago/);
     await shows(panel(west, 'Needs attention'), /use1-a: no heartbeat/);
     await shows(west.locator('.matrix thead'), /use1-a failed use1-b failed/);
@@ -69,7 +80,7 @@ test('a region loss', async (t) => {
     await screenshot(west, 'region-lost-dark');
   });
 
-  await t.test('both pages recover without a reload', async () => {
+  await phase('both pages recover without a reload', async () => {
     await shows(east.locator('#connection'), /Live$/);
     await shows(east.locator('#banner'), /^$/);
     await shows(west.locator('.stats'), /6 of 6/);
@@ -77,7 +88,7 @@ test('a region loss', async (t) => {
     await east.close();
   });
 
-  await t.test('events, clients and explain tell the story', async () => {
+  await phase('events, clients and explain tell the story', async () => {
     await west.getByRole('link', { name: 'Events', exact: true }).click();
     await shows(panel(west, 'Events'), /use1-a.*failed/);
     await screenshot(west, 'events');
@@ -91,7 +102,7 @@ test('a region loss', async (t) => {
     await screenshot(west, 'explain');
   });
 
-  await t.test('what-if predicts an overload', async () => {
+  await phase('what-if predicts an overload', async () => {
     await west.getByRole('link', { name: 'What-if' }).click();
     await west.getByLabel('Scope').selectOption('region=us-west');
     await west.getByLabel('Demand').fill('3');

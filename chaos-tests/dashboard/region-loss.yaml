@@ -8,11 +8,13 @@ spec:
     - {name: checkout.shop, port: 8080, backendsPerZone: 1, latency: 5ms, capacity: {callsPerSecond: 100, declaredIn: [all]}}
     - {name: cart.shop, port: 8080, backendsPerZone: 1, latency: 5ms}
   clients:
-    - {service: checkout.shop, rate: 40}
-    - {service: cart.shop, rate: 10}
+    - {service: checkout.shop, rate: 40, timeout: 5s}
+    - {service: cart.shop, rate: 10, timeout: 5s}
   policies:
-    - targetRefs: [{group: "", kind: Service, name: cart}]
+    # Only the steps may move traffic. The browser competes for the processors, which would look like slow backends.
+    - targetRefs: [{group: "", kind: Service, name: cart}, {group: "", kind: Service, name: checkout}]
       pathHealth: "Off"
+      capacityEstimate: "Off"
   steps:
     - {name: errors, at: 11s, errors: {scope: {region: us-east}, service: cart.shop, percent: 50}}
     - {name: heal, at: 13s, heal: {step: errors}}
