@@ -29,7 +29,9 @@ pub mod served;
 mod terminating;
 #[cfg(test)]
 mod tests;
+mod traffic;
 pub(crate) mod usage;
+pub(crate) mod what_if;
 
 pub(crate) use self::core::Subscription;
 pub use self::core::{Explanation, Listed, PlanKey, intended};

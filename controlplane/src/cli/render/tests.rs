@@ -3,10 +3,12 @@
 use std::num::NonZeroU32;
 
 use portolan_topology::names::Locality;
-use portolan_topology::plan::{Omitted, OmittedBecause, Route};
+use portolan_topology::plan::{Omitted, OmittedBecause, Plan, Reason, Route, Tier};
+use portolan_topology::view::Liveness;
 use serde_json::json;
 
 use super::*;
+use crate::admin::words::status::EXPIRES_SOON;
 use crate::feedback::paths::tests::degraded;
 
 fn cluster(name: &str, region: &str, own: bool) -> ClusterShown {
