@@ -57,6 +57,8 @@ enum Row {
     Region,
     /// Five clusters with SIZE services start together
     Start,
+    /// `what-if` for the loss of a region, in three clusters with SIZE services that are called; endpoints change meanwhile
+    Whatif,
 }
 
 /// A figure's name, with its unit, and its value.
@@ -68,7 +70,7 @@ impl Row {
             Self::Change => &[100, 1000, 10_000],
             Self::Join | Self::Rest | Self::Policy | Self::Start => &[1000, 10_000],
             Self::Rejoin => &[300, 3000],
-            Self::Demand | Self::Region => &[100, 1000],
+            Self::Demand | Self::Region | Self::Whatif => &[100, 1000],
             Self::Pod => &[500, 5000],
             Self::Check => &[26, 256],
         }
@@ -81,6 +83,8 @@ impl Row {
             (Self::Change, 10_000, "remote_cpu_ms") => Some(2.0 * smallest?[figure].as_f64()?),
             (Self::Change, 10_000, "remote_disk_kb") | (Self::Demand, 1000, "disk_kb_per_s") => Some(50.0),
             (Self::Rejoin, 3000, "longest_wait_ms") | (Self::Check, 256, "ms") => Some(500.0),
+            (Self::Whatif, 1000, "longest_wait_ms") => Some(500.0),
+            (Self::Whatif, 1000, "ms") => Some(2000.0),
             (Self::Rest, 1000, "disk_kb_per_s") => Some(10.0),
             (Self::Demand, 1000, "cpu_percent") | (Self::Pod, 5000, "wan_kb") => Some(5.0),
             (Self::Policy, 1000, "cpu_ms") => Some(20.0),

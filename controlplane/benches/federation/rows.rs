@@ -25,6 +25,7 @@ pub(crate) async fn measure(row: Row, program: &Path, size: usize) -> Figures {
         Row::Check => check(Fleet::new(program, &[0]).await, size).await,
         Row::Region => region(Fleet::new(program, &[0, size, size]).await, size).await,
         Row::Start => start(Fleet::new(program, &[size; 5]).await, size).await,
+        Row::Whatif => what_if(Fleet::new(program, &[size; 3]).await, size).await,
     }
 }
 
@@ -112,6 +113,17 @@ async fn rejoin(fleet: Fleet, size: usize) -> Figures {
     let clients = watch(&planes[0], size, 3, 0.0).await;
     settle(&mut planes).await;
     planes[2].child.kill().await.unwrap();
+    let restart = async {
+        fleet.write(2, size - 1, PODS, 1);
+        let _restarted = fleet.start(2).await;
+        clients.have(size - 1, address(2, size - 1, 0, 1)).await;
+        sleep(4 * SECOND).await;
+    };
+    vec![("longest_wait_ms", ms(longest_wait(&fleet, &clients, restart).await))]
+}
+
+/// Replaces a pod of the second cluster again and again `during` something. Returns the longest time until clients had one.
+async fn longest_wait(fleet: &Fleet, clients: &Clients, during: impl Future<Output = ()>) -> Duration {
     let mut longest = Duration::ZERO;
     let changes = async {
         for generation in 1.. {
@@ -122,17 +134,28 @@ async fn rejoin(fleet: Fleet, size: usize) -> Figures {
             sleep(SECOND / 20).await;
         }
     };
-    let restart = async {
-        fleet.write(2, size - 1, PODS, 1);
-        let _restarted = fleet.start(2).await;
-        clients.have(size - 1, address(2, size - 1, 0, 1)).await;
-        sleep(4 * SECOND).await;
-    };
     tokio::select! {
         () = changes => {}
-        () = restart => {}
+        () = during => {}
     }
-    vec![("longest_wait_ms", ms(longest))]
+    longest
+}
+
+async fn what_if(fleet: Fleet, size: usize) -> Figures {
+    const RUNS: u32 = 10;
+    let planes = fleet.start_all().await;
+    let clients = join_all(planes.iter().map(|plane| watch(plane, size, 3, 10.0))).await;
+    // Services without demand are cheaper to predict.
+    sleep(15 * SECOND).await;
+    let (address, began) = (format!("--address={}", planes[0].admin), Instant::now());
+    let questions = async {
+        for _ in 0..RUNS {
+            let output = fleet.command().args(["what-if", "--lose=region=r1", &address]).output().await.unwrap();
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        }
+    };
+    let longest = longest_wait(&fleet, &clients[0], questions).await;
+    vec![("ms", ms(began.elapsed() / RUNS)), ("longest_wait_ms", ms(longest))]
 }
 
 async fn steady(fleet: Fleet, size: usize, rate: f64) -> Figures {
