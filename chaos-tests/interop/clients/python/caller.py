@@ -66,8 +66,8 @@ def report(call_id: str, call: grpc.Future) -> None:
         say({"id": call_id, "error": f"{call.code().name}: {call.details()}"})
 
 
-def call_on_request(target: str, timeout: float) -> None:
-    call = grpc.insecure_channel(target).unary_unary(METHOD)
+def call_on_request(channel: grpc.Channel, timeout: float) -> None:
+    call = channel.unary_unary(METHOD)
     for line in sys.stdin:
         call.future(b"", timeout=timeout).add_done_callback(functools.partial(report, line.strip()))
 
@@ -77,15 +77,17 @@ def main():
     parser.add_argument("--target", required=True)
     parser.add_argument("--rate", type=float, required=True, help="calls per second")
     parser.add_argument("--timeout", type=float, required=True, help="of a call, in seconds")
+    parser.add_argument("--keepalive", action="store_true", help="use the channel option of docs/clients.md")
     options = parser.parse_args()
+    channel = grpc.insecure_channel(options.target, [("grpc.keepalive_time_ms", 300_000)] if options.keepalive else [])
 
     say({"client": "grpcio", "version": grpc.__version__})
     if options.rate == 0:
-        call_on_request(options.target, options.timeout)
+        call_on_request(channel, options.timeout)
         return
     counts = Counts()
     threading.Thread(target=say_counts, args=[counts], daemon=True).start()
-    call = grpc.insecure_channel(options.target).unary_unary(METHOD)
+    call = channel.unary_unary(METHOD)
     due = time.monotonic()
     for number in itertools.count():
         metadata = LANE if number % 2 else ()
