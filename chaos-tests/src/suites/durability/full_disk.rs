@@ -12,7 +12,7 @@ use serde_json::json;
 use super::volume::Volume;
 use crate::scenario::API_VERSION;
 use crate::suites::ads;
-use crate::suites::checks::Check;
+use crate::suites::checks::{Check, eventually};
 use crate::suites::planes::{Lab, PATIENCE, Planes, VOTERS, report};
 use crate::suites::policies::{self, Batch};
 
@@ -66,6 +66,12 @@ async fn restart(lab: Lab) -> anyhow::Result<()> {
 
     planes.start(&[0, 1]).await?;
     planes.barrier(&[0, 1]).await?;
+    // Until its first append has failed, it does not know that the disk is full, and forwards writes to the leader.
+    let is_reported = || async {
+        let status = planes.admin(FULL).get("status").await?;
+        Ok(status["policy"]["trouble"].as_str().is_some_and(|trouble| trouble.contains("space")).then_some(()))
+    };
+    eventually("the status reports the full disk", PATIENCE, is_reported).await?;
     let refused = Batch::small("refused", 1);
     let Err(refusal) = planes.admin(FULL).apply(&refused).await else { bail!("a write succeeded on the full disk") };
     report(&format!("a write on the full disk: {refusal:#}"));
