@@ -86,6 +86,10 @@ pub struct FilesSource {
     _task: AbortOnDropHandle<()>,
 }
 
+// Part of the public API. The locks around the changed keys hide it from the compiler, but a panic leaves those sets valid.
+impl std::panic::UnwindSafe for FilesSource {}
+impl std::panic::RefUnwindSafe for FilesSource {}
+
 impl FilesSource {
     /// Reads the folder once, and watches it from then on.
     pub async fn start(folder: PathBuf) -> Result<Self, FilesError> {

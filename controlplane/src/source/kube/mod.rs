@@ -45,6 +45,10 @@ pub struct KubeSource {
     _task: AbortOnDropHandle<()>,
 }
 
+// Part of the public API. The locks around the changed keys hide it from the compiler, but a panic leaves those sets valid.
+impl std::panic::UnwindSafe for KubeSource {}
+impl std::panic::RefUnwindSafe for KubeSource {}
+
 impl KubeSource {
     /// Starts watching. The API server may be away, and come. `topology` says which zones the cluster has.
     #[must_use]
