@@ -52,6 +52,16 @@ spec:
     - {name: errors, at: 0s, errors: {scope: {region: west}, service: cart.shop, percent: 50}}
 ";
 
+/// By default the client may eject west's only `cart` pod after one failed call, and the drill then sees no errors.
+const NO_EJECTION: &str = "
+apiVersion: portolan.dev/v1alpha1
+kind: TrafficPolicy
+metadata: {name: cart, namespace: shop}
+spec:
+  targetRefs: [{group: '', kind: Service, name: cart}]
+  outlierDetection: {ejectWholeLocality: false}
+";
+
 /// Its processes end with the runner.
 struct Federation {
     _runner: Child,
@@ -195,10 +205,13 @@ async fn a_drill_aborts_on_errors_and_on_overload_and_restores() {
     assert_eq!(federation.unmet(), ["overload", "drained"]);
     assert_eq!(federation.policies().await, json!([]));
 
+    std::fs::write(federation.directory.path().join("cart.yaml"), NO_EJECTION).unwrap();
+    federation.json("east-a", "policy apply -f cart.yaml").await;
     let cart = "drill region=east --service cart.shop --for 1m --steps 10 --restore-over 0s --yes";
     fails(federation.run("west-a", cart), "aborted: errors of cart.shop rose from 0% to").await;
     assert_eq!(federation.unmet(), ["errors", "drained"]);
-    assert_eq!(federation.policies().await, json!([]));
+    let left = federation.policies().await;
+    assert_eq!(Vec::from_iter(left.as_array().unwrap().iter().map(|it| &it["kind"])), ["TrafficPolicy"]);
     let plan = federation.json("east-a", "explain cart.shop --from e1").await;
     assert_eq!(plan["plan"]["priorities"][0][0]["share"], 1.0, "{plan:#}");
 }
