@@ -24,6 +24,8 @@ use crate::resources::name::ResourceName;
 const IDLE_AFTER: Duration = Duration::from_secs(30);
 /// How often an idle port is stepped.
 const IDLE_STEP: Duration = Duration::from_secs(2);
+/// How often a port with traffic is stepped between reports, while nothing is wrong.
+const QUIET_STEP: Duration = Duration::from_millis(1200);
 /// How long a source counts as silent after a report stream last said so. Streams say so at least every 2.5 s.
 const SILENT_FOR: Duration = Duration::from_secs(3);
 /// The shortest time between two computations of the other clusters' load.
@@ -245,9 +247,14 @@ impl Port {
             (self.paths, self.last_sample) = (Vec::new(), None);
             return outcome;
         };
+        // Capacity is estimated only where this cluster sends calls.
+        for locality in self.rates.keys() {
+            let loads = [&self.remote_loads, other_ports].into_iter().filter_map(|loads| loads.get(locality));
+            if let Some(destination) = self.destinations.get_mut(locality) {
+                destination.remote_load = loads.fold(0.0, |sum, load| sum + load);
+            }
+        }
         for (locality, destination) in &mut self.destinations {
-            destination.remote_load =
-                [&self.remote_loads, other_ports].iter().filter_map(|it| it.get(locality)).fold(0.0, |a, b| a + b);
             if let Some(probe) = &mut destination.probe {
                 probe.answered_before = self.state.answering.contains(&locality.cluster);
             }
@@ -272,7 +279,7 @@ impl Port {
             self.paths = self.state.estimator.paths(now);
         }
         if self.has_traffic(now) || !self.paths.is_empty() {
-            self.next_step = now;
+            self.next_step = if self.state.estimator.is_quiet(now + QUIET_STEP) { now + QUIET_STEP } else { now };
         }
         outcome
     }

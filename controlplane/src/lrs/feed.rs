@@ -140,8 +140,10 @@ impl Feed {
     pub(crate) fn rates(&self) -> Rates {
         let State { rates, logged, .. } = &mut *self.state.lock();
         let mut claims: HashMap<&ServiceId, Claims<'_>> = HashMap::new();
-        for (Claim { key: (service, ..), identity, bounded }, rate) in &*rates {
-            claims.entry(service).or_default().add(identity, *bounded, *rate);
+        if rates.keys().any(|claim| claim.bounded) {
+            for (Claim { key: (service, ..), identity, bounded }, rate) in &*rates {
+                claims.entry(service).or_default().add(identity, *bounded, *rate);
+            }
         }
         let excessive: HashMap<_, _> =
             claims.into_iter().filter_map(|(service, claims)| Some((service, claims.excessive()?))).collect();

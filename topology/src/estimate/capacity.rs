@@ -142,7 +142,8 @@ impl Capacity {
     ) {
         let pending = std::mem::take(&mut self.pending);
         let number = slot_number(now);
-        let new = number.saturating_sub(std::mem::replace(&mut self.slots.1, number)).min(SLOTS as u64) as usize;
+        let previous = std::mem::replace(&mut self.slots.1, number);
+        let new = number.saturating_sub(previous).min(if self.slots.0.is_empty() { 1 } else { SLOTS as u64 }) as usize;
         let unused = pending == Slot::default() && self.slots.0.iter().all(|slot| slot.issued == 0.0);
         if destination.weight <= 0.0 || (unused && self.estimate.is_none()) {
             self.slots.0.clear();
@@ -162,7 +163,9 @@ impl Capacity {
         for measured in [&mut self.learned, &mut self.proven] {
             measured.take_if(|it| now > it.at + EXPIRY || it.generation.is_replaced_by(&destination.endpoints));
         }
-        self.prove(destination, now);
+        if number / SECOND as u64 != previous / SECOND as u64 {
+            self.prove(destination, now);
+        }
         if relieved && self.is_pressed() && self.peak(Slot::served) > 0.0 {
             self.learn(destination, now);
         }

@@ -39,7 +39,7 @@ use crate::topology::Topology;
 /// For how long the paths of a source without subscribers are remembered.
 const REMEMBERED: Duration = Duration::from_secs(600);
 
-/// How often [`Estimator::step`] should be called.
+/// How often [`Estimator::step`] should be called, unless the estimator [is quiet](Estimator::is_quiet).
 pub const STEP: Duration = Duration::from_millis(250);
 
 /// The surroundings of one service port at one moment.
@@ -78,6 +78,7 @@ impl<'a> Context<'a> {
 pub struct Estimator {
     #[serde(with = "pairs")]
     sources: BTreeMap<Locality, Paths>,
+    /// Of the destinations that have had calls.
     #[serde(with = "pairs")]
     capacities: BTreeMap<Locality, Capacity>,
     modes: Modes,
@@ -89,18 +90,14 @@ pub struct Estimator {
 }
 
 impl Estimator {
-    /// Adds a load report. It takes effect at the next step. Reports of paths that no step has seen in a plan are ignored.
+    /// Adds a load report. It takes effect at the next step. Reports count only for destinations in their source's plan.
     pub fn record(&mut self, source: &Locality, destination: &Locality, sample: Sample) {
-        let Some(path) = self.sources.get_mut(source).and_then(|source| source.paths.get_mut(destination)) else {
-            return;
-        };
+        let Some(Paths { paths, .. }) = self.sources.get_mut(source) else { return };
         let sample = self.identities.bound(source, destination, sample);
         if !self.identities.is_contradicted(source, destination, sample.identity) {
-            path.pending.push(sample);
+            paths.entry(destination.clone()).or_default().pending.push(sample);
         }
-        if let Some(capacity) = self.capacities.get_mut(destination) {
-            capacity.record(&sample);
-        }
+        self.capacities.entry(destination.clone()).or_default().record(&sample);
     }
 
     /// Evaluates the reports and probes so far.
@@ -125,29 +122,28 @@ impl Estimator {
         Outcome { changed, probe: findings.probe, transitions: self.transitions(now) }
     }
 
+    /// Whether steps before `until` may be left out, as long as no report or probe arrives and the context stays the same.
+    #[must_use]
+    pub fn is_quiet(&self, until: Duration) -> bool {
+        self.sources.values().all(|source| source.is_quiet(until))
+    }
+
     fn all_paths(&self) -> impl Iterator<Item = (&Locality, &Locality, &path::Path)> {
-        self.sources.iter().flat_map(|(from, source)| source.paths.iter().map(move |(to, path)| (from, to, path)))
+        self.sources.iter().flat_map(|(from, source)| source.paths.iter().map(move |(to, path)| (from, to, &**path)))
     }
 
     fn estimate_capacity(&mut self, context: &Context<'_>, usual_errors: f64, findings: &Findings, now: Duration) {
         if context.modes.capacity == Mode::Off {
             return self.capacities.clear();
         }
-        if !self.capacities.keys().eq(context.destinations.keys()) {
-            // Just after a restart, the endpoints of other clusters may not be known yet.
-            self.capacities.retain(|to, capacity| context.destinations.contains_key(to) || capacity.is_recent(now));
-            for to in context.destinations.keys() {
-                self.capacities.entry(to.clone()).or_default();
-            }
-        }
         let paths = self.sources.values().flat_map(|source| &source.paths);
         let troubled: BTreeSet<_> = paths.filter(|(_, path)| path.is_troubled()).map(|(to, _)| to).collect();
-        let mut destinations = context.destinations.iter().peekable();
-        for (to, capacity) in &mut self.capacities {
-            if let Some((_, destination)) = destinations.next_if(|(next, _)| *next == to) {
-                capacity.step(destination, usual_errors, troubled.contains(to), findings.relieved.contains(to), now);
-            }
-        }
+        self.capacities.retain(|to, capacity| {
+            // Just after a restart, the endpoints of other clusters may not be known yet.
+            let Some(destination) = context.destinations.get(to) else { return capacity.is_recent(now) };
+            capacity.step(destination, usual_errors, troubled.contains(to), findings.relieved.contains(to), now);
+            true
+        });
     }
 
     /// The paths whose state is not the one that was last returned.

@@ -80,6 +80,11 @@ impl Path {
         self.suspect.is_some() || self.avoided.is_some()
     }
 
+    /// Whether it holds nothing that a new path would not.
+    pub(super) fn is_blank(&self) -> bool {
+        *self == Self::default()
+    }
+
     /// Whether it is healthy, has no new reports, and is either unused or has had a success lately.
     pub(super) fn is_quiet(&self, now: Duration) -> bool {
         self.pending.is_empty() && !self.is_troubled() && (self.share == 0.0 || self.reach.is_answered(now))

@@ -85,7 +85,7 @@ impl Trial {
     pub(super) fn start(
         destination: &Locality,
         found: Suspicion,
-        paths: &mut BTreeMap<Locality, Path>,
+        paths: &mut BTreeMap<Locality, Box<Path>>,
         repeated: bool,
         now: Duration,
     ) -> Self {
@@ -138,6 +138,13 @@ impl Trial {
         self.cost * self.rate >= (4.0 * self.sample()).max(CONCLUSIVE)
     }
 
+    /// The fault, as far as it is known by now. The report that raised the suspicion may have covered only its first moments.
+    pub(super) fn fault(&self, paths: &BTreeMap<Locality, Box<Path>>) -> Comparison {
+        let (found, mut all) = (self.found.comparison, self.found.bad);
+        paths.get(&self.first).filter(|_| found.signal == Signal::Errors).into_iter().for_each(|path| all += &path.run);
+        Comparison { level: found.level.max(all.against(&self.found.good, found.signal).level), ..found }
+    }
+
     /// Sizes the first stage.
     fn resize(&mut self) {
         let Comparison { signal, level, .. } = self.found.comparison;
@@ -158,7 +165,7 @@ impl Trial {
     /// Judges the calls so far. `has_room` says whether a destination that is not yet in the trial could take calls.
     pub(super) fn advance(
         &mut self,
-        paths: &mut BTreeMap<Locality, Path>,
+        paths: &mut BTreeMap<Locality, Box<Path>>,
         has_room: impl Fn(&dyn Fn(&Locality) -> bool) -> bool,
         now: Duration,
     ) -> Verdict {
@@ -213,14 +220,12 @@ impl Trial {
     }
 
     /// The report that raised the suspicion may have covered only the fault's first moments.
-    fn follow_worsening(&mut self, paths: &BTreeMap<Locality, Path>) {
+    fn follow_worsening(&mut self, paths: &BTreeMap<Locality, Box<Path>>) {
         if self.capped.len() > 1 || self.signal() == Signal::Errors && self.found.comparison.level >= SEVERE {
             return;
         }
-        let (Some(capped), Some(Path { run, .. })) = (self.capped.get_mut(&self.first), paths.get(&self.first)) else {
-            return;
-        };
-        let run = *run;
+        let (Some(capped), Some(path)) = (self.capped.get_mut(&self.first), paths.get(&self.first)) else { return };
+        let run = path.run;
         let comparison = run.against(&self.found.good, Signal::Errors);
         // A few failures in a row are no news on a path that already fails many calls.
         let worsened = self.found.comparison.signal == Signal::Latency
@@ -258,7 +263,7 @@ impl Trial {
         }
     }
 
-    fn is_better(&self, elsewhere: &Tally, paths: &BTreeMap<Locality, Path>) -> bool {
+    fn is_better(&self, elsewhere: &Tally, paths: &BTreeMap<Locality, Box<Path>>) -> bool {
         let mut bad = self.found.bad;
         // The calls that stayed add to the evidence, unless less load made them better.
         let stayed = paths.get(&self.first).map(|path| &path.run);
@@ -274,7 +279,7 @@ impl Trial {
 
     /// The strength with which the source's calls as a whole got faster. Long streams stay behind, so any new path looks
     /// fast, but only a real gain reduces the total in progress.
-    fn gain(&self, paths: &BTreeMap<Locality, Path>) -> f64 {
+    fn gain(&self, paths: &BTreeMap<Locality, Box<Path>>) -> f64 {
         if self.signal() == Signal::Errors {
             return f64::INFINITY;
         }

@@ -48,7 +48,22 @@ fn not_found_everywhere() {
 #[test]
 fn a_bad_release_in_all_regions() {
     for (rate, errors) in [(25.0, 1.0), (25.0, 0.5), (25.0, 0.1), (2000.0, 1.0), (2000.0, 0.3)] {
-        quiet(|seed| World::standard(rate, seed), everywhere(failing(errors)));
+        check_with(&[5073], 0.95, |seed| World::standard(rate, seed), everywhere(failing(errors)));
+    }
+}
+
+/// The report that starts the trial shows fewer errors than the fault has, which must not look like a second fault.
+#[test]
+fn a_bad_release_that_begins_between_two_reports_gets_one_trial() {
+    for into in [0.25, 0.5, 0.75, 1.0] {
+        each_seed(|seed| {
+            let mut run = Run::new(World::standard(900.0, seed));
+            run.run(30.0 + into).world.everywhere = failing(0.5);
+            let shares: Vec<f64> = run.run(50.0).log.iter().map(|moment| moment.shares[0]).collect();
+            expect!(run, shares.windows(2).filter(|pair| pair[0] == 1.0 && pair[1] < 1.0).count(), == 1);
+            expect!(run, run.fraction(30.0..70.0, |calls| calls.by_zone[0]), >= 0.95);
+            Ok(())
+        });
     }
 }
 

@@ -34,8 +34,9 @@ const JUDGED_EVERY: Duration = Duration::from_secs(1);
 /// Everything known about the paths from one source locality.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Paths {
+    /// Unused standbys are listed only while some path is in trouble.
     #[serde(with = "pairs")]
-    pub(super) paths: BTreeMap<Locality, Path>,
+    pub(super) paths: BTreeMap<Locality, Box<Path>>,
     /// When it last had a subscriber.
     #[serde(skip)]
     pub(super) seen: Duration,
@@ -82,6 +83,11 @@ impl Scope<'_> {
         self.source.plan.priorities.iter().flatten().filter(|planned| planned.ready > 0)
     }
 
+    /// Those of them that get traffic.
+    fn used(&self) -> impl Iterator<Item = &PlannedLocality> {
+        self.source.plan.priorities.iter().take(1).flatten().filter(|planned| planned.ready > 0 && planned.share > 0.0)
+    }
+
     fn planned(&self, destination: &Locality) -> Option<&PlannedLocality> {
         self.usable().find(|planned| planned.locality == *destination)
     }
@@ -104,13 +110,18 @@ impl Scope<'_> {
 impl Paths {
     pub(super) fn step(&mut self, scope: &Scope<'_>, findings: &mut Findings) {
         self.seen = scope.now;
-        let quiet = !self.silent && !scope.source.silent && self.paths.values().all(|path| path.is_quiet(scope.now));
-        if quiet && self.trial.is_none() && scope.now < self.judged + JUDGED_EVERY && self.has_shares(scope) {
+        let quiet = !scope.source.silent && self.is_quiet(scope.now);
+        if quiet && scope.now < self.judged + JUDGED_EVERY && self.has_shares(scope) {
             return;
         }
         self.judged = scope.now;
         self.follow_plan(scope);
         self.absorb(scope);
+        if self.has_trouble() {
+            self.add(scope.usable());
+        } else {
+            self.paths.retain(|_, path| path.share > 0.0 || !path.is_blank());
+        }
         if scope.context.modes.unreachable != Mode::Off {
             self.check_reach(scope, findings);
         }
@@ -119,6 +130,11 @@ impl Paths {
         if self.trial.is_none() {
             self.consider_trial(scope, findings);
         }
+    }
+
+    /// Whether there is nothing to judge up to `until`, unless something new arrives.
+    pub(super) fn is_quiet(&self, until: Duration) -> bool {
+        !self.silent && self.trial.is_none() && self.paths.values().all(|path| path.is_quiet(until))
     }
 
     /// Ends what needs calls, while the source has no subscribers.
@@ -139,10 +155,17 @@ impl Paths {
         }
     }
 
-    /// Whether the served plan has as many localities as there are paths, and those that it uses have their shares.
+    /// Whether the localities that the served plan uses have their shares.
     fn has_shares(&self, scope: &Scope<'_>) -> bool {
-        let has_share = |it: &PlannedLocality| self.paths.get(&it.locality).is_some_and(|path| path.share == it.share);
-        scope.usable().count() == self.paths.len() && scope.usable().filter(|it| it.share > 0.0).all(has_share)
+        scope.used().all(|it| self.paths.get(&it.locality).is_some_and(|path| path.share == it.share))
+    }
+
+    fn add<'a>(&mut self, destinations: impl Iterator<Item = &'a PlannedLocality>) {
+        for PlannedLocality { locality, .. } in destinations {
+            if !self.paths.contains_key(locality) {
+                self.paths.insert(locality.clone(), Box::default());
+            }
+        }
     }
 
     /// Whether a path is not healthy, or was not when its state was last logged.
@@ -153,11 +176,7 @@ impl Paths {
     /// Takes over the served shares, and drops the limits that readiness or a change of mode makes obsolete.
     fn follow_plan(&mut self, scope: &Scope<'_>) {
         let Modes { unreachable, degraded, .. } = scope.context.modes;
-        for planned in scope.usable() {
-            if !self.paths.contains_key(&planned.locality) {
-                self.paths.insert(planned.locality.clone(), Path::default());
-            }
-        }
+        self.add(scope.used());
         self.paths.retain(|to, path| {
             let planned = scope.planned(to);
             path.share = planned.map_or(0.0, |planned| planned.share);
@@ -178,7 +197,7 @@ impl Paths {
     fn absorb(&mut self, scope: &Scope<'_>) {
         let mut measured = None;
         if self.paths.values().any(|path| path.reach.failing_for(scope.now).is_some()) {
-            let all: Vec<Tally> = self.paths.values().map(Path::before_failing).collect();
+            let all: Vec<Tally> = self.paths.values().map(|path| path.before_failing()).collect();
             measured = Some(all.iter().sum::<Tally>()).filter(|all| all.total().finished - all.total().failed >= 20.0);
         }
         let sick = self.paths.values().any(|path| path.avoided.is_some());

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::{Findings, Paths, RECENT, Scope};
 use crate::estimate::history::{CLEARLY, Suspicion};
-use crate::estimate::path::Path;
 use crate::estimate::recovery::Avoided;
 use crate::estimate::tally::{Comparison, Signal, Tally};
 use crate::estimate::trial::{SEVERE, Trial, Verdict};
@@ -38,6 +37,8 @@ pub(super) struct Lost {
     suspected: Duration,
     /// Whether the fault has ended and come back.
     recurs: bool,
+    /// The cost of a first trial that nothing has waited for yet.
+    unpaid: f64,
 }
 
 impl Lost {
@@ -111,13 +112,15 @@ impl Paths {
     }
 
     fn lose(&mut self, trial: &Trial, now: Duration) {
-        let comparison = trial.found.comparison;
-        let (count, recurs) = self.lost.as_ref().map_or((1, false), |lost| (lost.count + 1, lost.recurs));
+        let comparison = trial.fault(&self.paths);
+        let (count, recurs, unpaid) =
+            self.lost.as_ref().map_or((1, false, 0.0), |lost| (lost.count + 1, lost.recurs, lost.unpaid));
         // A small first trial may have been lost by chance, so the second does not wait for the budget.
         let budgeted = count > 1 || recurs || trial.is_conclusive();
-        let affordable = Duration::from_secs_f64(if budgeted { trial.cost * TRIAL_BUDGET } else { 0.0 });
+        let (paid, unpaid) = if budgeted { (unpaid + trial.cost, 0.0) } else { (0.0, trial.cost) };
+        let affordable = Duration::from_secs_f64(paid * TRIAL_BUDGET);
         let wait = (RETRIAL * (1 << (count - 1).min(2))).max(affordable);
-        self.lost = Some(Lost { comparison, count, until: now + wait, suspected: now, recurs });
+        self.lost = Some(Lost { comparison, count, until: now + wait, suspected: now, recurs, unpaid });
         let accept = !is_mostly_failing(&comparison) && (!trial.found.established || count >= TRIALS);
         for (to, path) in self.paths.iter_mut().filter(|(_, path)| path.avoided.is_none()) {
             let capped = trial.capped.get(to);
@@ -164,7 +167,7 @@ impl Paths {
     pub(super) fn consider_trial(&mut self, scope: &Scope<'_>, findings: &mut Findings) {
         let now = scope.now;
         let suspects = self.paths.iter().filter(|(_, path)| path.avoided.is_none() && path.share > 0.0);
-        let suspects = suspects.filter_map(|(to, path): (_, &Path)| Some((to, path.suspect.as_ref()?)));
+        let suspects = suspects.filter_map(|(to, path)| Some((to, path.suspect.as_ref()?)));
         let worst =
             suspects.max_by(|(_, a), (_, b)| a.found.comparison.strength.total_cmp(&b.found.comparison.strength));
         let Some((to, suspect)) = worst.map(|(to, suspect)| (to.clone(), suspect.clone())) else {
