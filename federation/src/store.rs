@@ -82,8 +82,14 @@ impl Records {
 
     /// The stored form of gossiped values.
     pub(crate) fn encode_facts<'a>(values: impl Iterator<Item = (&'a Key, &'a [u8])>) -> Vec<u8> {
-        let (facts, records) = split(values);
-        proto::StoredFacts { format: FORMAT, facts, records }.encode_to_vec()
+        // Concatenated messages decode as one. Built whole, the message would take three times the memory of its bytes.
+        let mut bytes = proto::StoredFacts { format: FORMAT, ..Default::default() }.encode_to_vec();
+        let mut values = values.peekable();
+        while values.peek().is_some() {
+            let (facts, records) = split(values.by_ref().take(256));
+            bytes.extend(proto::StoredFacts { facts, records, ..Default::default() }.encode_to_vec());
+        }
+        bytes
     }
 
     /// All records that begin with `prefix`.
@@ -183,5 +189,15 @@ mod tests {
         let mut facts = Facts::default();
         facts.apply(Incoming { key: key.clone(), raw: value.encode_to_vec().into(), value });
         assert_eq!(read_facts(&[Records::encode_facts(facts.raw())]).unwrap().get(&key), Some(Body::Counts(counts)));
+    }
+
+    #[test]
+    fn a_large_record_decodes_as_one_message() {
+        let keys = (0..600).map(|number| format!("{}/s{number}.shop", ["ports", "record/topic"][number % 2]));
+        let keys: Vec<Key> = keys.map(|key| key.parse().unwrap()).collect();
+        let values = || keys.iter().map(|key| (key, &b"value"[..]));
+        let (facts, records) = split(values());
+        let decoded = proto::StoredFacts::decode(&Records::encode_facts(values())[..]).unwrap();
+        assert_eq!(decoded, proto::StoredFacts { format: FORMAT, facts, records });
     }
 }

@@ -144,7 +144,7 @@ impl Coordinator {
                 let Key::Record(topic, key) = record else { return None };
                 let payload = if let Some(Body::Record(payload)) = facts.get(record) { Some(payload) } else { None };
                 let differs = topics.get(topic, key) != payload.as_ref();
-                differs.then(|| proto::TopicEntry { topic: topic.clone(), key: key.clone(), payload })
+                differs.then(|| proto::TopicEntry { topic: topic.to_string(), key: key.to_string(), payload })
             });
             let entries: Vec<_> = entries.collect();
             differs |= !entries.is_empty();

@@ -122,6 +122,8 @@ pub(crate) struct Coordinator {
     changed: BTreeMap<ClusterName, Changed>,
     /// Clusters whose facts are newer than their record.
     unsaved: BTreeMap<ClusterName, Unsaved>,
+    /// When each cluster's last write was, if it is recent and held only demand.
+    demand_saved: BTreeMap<ClusterName, Instant>,
     /// The writers of those records, except while they write.
     journals: BTreeMap<ClusterName, Journal>,
     remote: tracked::Sender<Remote, Part>,
@@ -195,6 +197,7 @@ impl Coordinator {
             remote_records: Snapshot::default(),
             changed: BTreeMap::new(),
             unsaved: BTreeMap::new(),
+            demand_saved: BTreeMap::new(),
             journals: BTreeMap::new(),
             remote,
             tenure,

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
 use portolan_topology::names::ClusterName;
+use tokio::time::Instant;
 
 use super::Coordinator;
 use crate::disk::Journal;
@@ -13,8 +15,35 @@ use crate::lists::keep::ListKey;
 use crate::store::{FactsWrite, Records};
 use crate::supervisor::joined;
 
+/// The shortest time between two writes of a cluster in which only demand has changed. Each write costs several disk blocks.
+const DEMAND_EVERY: Duration = Duration::from_secs(10);
+
 /// The values of a cluster that are newer than its record; `None` if the record must be written whole.
 pub(super) type Unsaved = Option<BTreeMap<Key, Bytes>>;
+
+/// The inventory is a hash over the other values, so it changes with demand.
+fn is_only_demand(unsaved: &Unsaved) -> bool {
+    unsaved.as_ref().is_some_and(|new| new.keys().all(|key| matches!(key, Key::Demand(..) | Key::Inventory)))
+}
+
+/// Removes the changes that are to be written now.
+fn take_due(
+    unsaved: &mut BTreeMap<ClusterName, Unsaved>,
+    demand_saved: &mut BTreeMap<ClusterName, Instant>,
+    now: Instant,
+) -> BTreeMap<ClusterName, Unsaved> {
+    demand_saved.retain(|_, at| now < *at + DEMAND_EVERY);
+    let due = unsaved.extract_if(.., |cluster, new| {
+        if !is_only_demand(new) {
+            demand_saved.remove(cluster);
+            return true;
+        }
+        let is_due = !demand_saved.contains_key(cluster);
+        demand_saved.entry(cluster.clone()).or_insert(now);
+        is_due
+    });
+    due.collect()
+}
 
 /// What was written, and how that went.
 pub(super) struct Saved {
@@ -31,7 +60,7 @@ impl Coordinator {
             return;
         }
         let epoch = std::mem::take(&mut self.epoch_unsaved);
-        let unsaved = std::mem::take(&mut self.unsaved);
+        let unsaved = take_due(&mut self.unsaved, &mut self.demand_saved, Instant::now());
         let mut facts = Vec::new();
         for (cluster, new) in &unsaved {
             let Some(all) = self.facts.get(cluster) else { continue };
@@ -94,5 +123,28 @@ impl Coordinator {
                 self.lists.save_again(saved.lists);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn demand_alone_is_written_every_ten_seconds_and_anything_else_at_once() {
+        let (mut unsaved, mut demand_saved, start) = (BTreeMap::new(), BTreeMap::new(), Instant::now());
+        let mut written = |second, keys: &[Key]| {
+            let new: &mut Unsaved = unsaved.entry("b".parse().unwrap()).or_insert_with(|| Some(BTreeMap::new()));
+            new.as_mut().unwrap().extend(keys.iter().map(|key| (key.clone(), Bytes::new())));
+            let due = take_due(&mut unsaved, &mut demand_saved, start + Duration::from_secs(second));
+            due.into_values().flatten().flatten().count()
+        };
+        let demand = |service: &str| Key::Demand(service.parse().unwrap(), None);
+        assert_eq!(written(0, &[demand("a.shop")]), 1);
+        assert_eq!(written(1, &[demand("a.shop"), Key::Inventory]), 0);
+        assert_eq!(written(9, &[demand("b.shop")]), 0);
+        assert_eq!(written(10, &[]), 3);
+        assert_eq!(written(11, &[demand("a.shop"), Key::About]), 2);
+        assert_eq!(written(12, &[demand("a.shop")]), 1);
     }
 }

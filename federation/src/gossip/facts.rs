@@ -138,9 +138,9 @@ impl Facts {
 
     /// The records, as (topic, key, payload).
     pub(crate) fn records(&self) -> impl Iterator<Item = (&str, &str, Bytes)> {
-        self.held.range(Key::Record(String::new(), String::new())..).filter_map(|(key, held)| {
+        self.held.range(Key::Record(Box::default(), Box::default())..).filter_map(|(key, held)| {
             match (key, held.body()) {
-                (Key::Record(topic, key), Some(Body::Record(payload))) => Some((topic.as_str(), key.as_str(), payload)),
+                (Key::Record(topic, key), Some(Body::Record(payload))) => Some((&**topic, &**key, payload)),
                 _ => None,
             }
         })

@@ -20,7 +20,7 @@ pub(crate) enum Key {
     /// How many of the above there are, and a hash over them.
     Inventory,
     /// An opaque record, by topic and key. Release 0.1.0 ignores these.
-    Record(String, String),
+    Record(Box<str>, Box<str>),
 }
 
 impl Key {
@@ -90,7 +90,7 @@ impl FromStr for Key {
     fn from_str(text: &str) -> Result<Self, UnknownKey> {
         let unknown = || UnknownKey(text.to_owned());
         if let Some((topic, key)) = text.strip_prefix("record/").and_then(|rest| rest.split_once('/')) {
-            return Ok(Self::Record(topic.to_owned(), key.to_owned()));
+            return Ok(Self::Record(topic.into(), key.into()));
         }
         let mut parts = text.split('/');
         let kind = parts.next().unwrap_or_default();

@@ -256,7 +256,7 @@ impl Publisher {
             if let Some(large) = payload.take_if(|payload| payload.len() > MAX_RECORD || key.len() > MAX_RECORD_KEY) {
                 tracing::warn!(topic, key, bytes = large.len(), "a record is too large to be gossiped; leaving it out");
             }
-            let key = Key::Record(topic, key);
+            let key = Key::Record(topic.into(), key.into());
             if payload.is_some() || self.said.contains_key(&key) {
                 set(self.say(key, payload.map(Body::Record)));
             }
