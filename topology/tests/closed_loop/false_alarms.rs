@@ -149,7 +149,8 @@ fn loaded(seed: u64, load: f64, queue: f64) -> World {
 #[test]
 fn overload_everywhere() {
     for (load, queue) in [(1.2, 0.5), (2.0, 0.5), (1.2, 2.0)] {
-        check(
+        check_with(
+            &[7098],
             0.0,
             |seed| loaded(seed, 0.6, queue),
             |run| {

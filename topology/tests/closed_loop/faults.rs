@@ -93,6 +93,18 @@ fn own_region_is_sick() {
 }
 
 #[test]
+fn a_sick_region_with_most_of_the_pods_loses_what_it_may() {
+    for rate in [25.0, 500.0] {
+        each_seed(|seed| {
+            let mut run = warm(World::new(&[&[3, 3], &[2, 2]], &[1], seed).with_callers(0, 1, rate));
+            run.world.links.insert((0, 0), failing(0.3));
+            expect!(run, run.run(120.0).success(60.0..150.0), >= 0.85);
+            Ok(())
+        });
+    }
+}
+
+#[test]
 fn a_failover_region_is_sick() {
     for (fault, limit) in [(DROPPED, 5.0), (failing(1.0), 5.0), (failing(0.3), 15.0)] {
         each_seed_and(&[1033], |seed| {

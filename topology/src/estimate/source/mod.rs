@@ -92,6 +92,14 @@ impl Scope<'_> {
         self.usable().find(|planned| planned.locality == *destination)
     }
 
+    fn ready(&self, destination: &Locality) -> f64 {
+        self.planned(destination).map_or(0.0, |planned| f64::from(planned.ready))
+    }
+
+    fn all_ready(&self) -> f64 {
+        self.usable().map(|planned| f64::from(planned.ready)).sum()
+    }
+
     fn prior(&self, destination: &Locality) -> Tally {
         let from = &self.source.plan.client.region;
         let link = || self.context.topology.link(from, &destination.region).map_or(UNKNOWN_ROUND_TRIP, |link| link.rtt);

@@ -23,6 +23,8 @@ const ACCEPTED: Duration = Duration::from_secs(600);
 const MOSTLY_FAILING: f64 = 0.5;
 /// Repeated trials move at most one part in this many of a source's calls.
 const TRIAL_BUDGET: f64 = 50.0;
+/// Below this many calls a second, chance alone makes a destination look pressed.
+const BUSY: f64 = 200.0;
 /// The time that queues get to drain after a shift was undone.
 const CALM: Duration = Duration::from_secs(10);
 
@@ -59,7 +61,10 @@ impl Paths {
         let free: Vec<Locality> = self.alternatives(scope).cloned().collect();
         match trial.advance(&mut self.paths, |untried| free.iter().any(untried), scope.now) {
             Verdict::Open => self.trial = Some(trial),
-            Verdict::Won(elsewhere) => self.win(&trial, &elsewhere, scope),
+            Verdict::Won(elsewhere) => {
+                self.win(&trial, &elsewhere, scope);
+                findings.undone |= self.undo_if_widespread(scope);
+            }
             Verdict::Lost if self.undo(&trial.found, scope.now) => findings.undone = true,
             Verdict::Lost => self.lose(&trial, scope.now),
         }
@@ -76,10 +81,8 @@ impl Paths {
     }
 
     fn win(&mut self, trial: &Trial, elsewhere: &Tally, scope: &Scope<'_>) {
-        let ready = |to: &Locality| scope.planned(to).map_or(0.0, |planned| f64::from(planned.ready));
-        let all: f64 = scope.usable().map(|planned| f64::from(planned.ready)).sum();
         let avoided = self.paths.iter().filter(|(_, path)| path.avoided.is_some());
-        let mut removable = all / 2.0 - avoided.map(|(to, _)| ready(to)).sum::<f64>();
+        let mut removable = scope.all_ready() / 2.0 - avoided.map(|(to, _)| scope.ready(to)).sum::<f64>();
         for (to, capped) in &trial.capped {
             let Some(path) = self.paths.get_mut(to).filter(|path| path.avoided.is_none()) else { continue };
             let errors = capped.bad.against(elsewhere, Signal::Errors);
@@ -101,9 +104,9 @@ impl Paths {
             let compared = Comparison { level, reference, ..compared };
             let mut least = 0.0;
             if errors.level < MOSTLY_FAILING {
-                least = capped.share_before.max(path.share) * (1.0 - removable / ready(to)).clamp(0.0, 1.0);
+                least = capped.share_before.max(path.share) * (1.0 - removable / scope.ready(to)).clamp(0.0, 1.0);
             }
-            removable -= ready(to);
+            removable -= scope.ready(to);
             let began = (path.suspect.as_ref().map_or(capped.since, |suspect| suspect.since), capped.share_before);
             let avoided = Avoided::new(compared.evidence(), began, scope.generation(to), scope.now);
             path.avoid(avoided.after_trial(capped.bad, capped.cap, least), scope.hold_down(), scope.now);
@@ -148,6 +151,25 @@ impl Paths {
             }
         }
         undone
+    }
+
+    /// Under overload everywhere, trouble follows the calls, and the last destination looks good only until it gets them all.
+    /// Releases the degraded paths if most endpoints, also in other regions, did badly under added load. Returns whether it did.
+    fn undo_if_widespread(&mut self, scope: &Scope<'_>) -> bool {
+        let is_busy = self.paths.values().map(|path| path.rate(scope.now)).sum::<f64>() >= BUSY;
+        let avoided = self.paths.iter().filter_map(|(to, path)| Some((to, path.avoided.as_ref()?)));
+        let degraded: Vec<_> = avoided.filter(|(_, it)| !it.is_unreachable()).collect();
+        let loaded = degraded.iter().filter(|(to, it)| it.share_before == 0.0 || (is_busy && (scope.is_pressed)(to)));
+        let widespread = loaded.map(|(to, _)| scope.ready(to)).sum::<f64>() > scope.all_ready() / 2.0
+            && degraded.iter().any(|(to, _)| to.region != scope.source.plan.client.region)
+            && degraded.iter().any(|(_, it)| it.share_before > 0.0 && it.bad.level(Signal::Errors) < MOSTLY_FAILING);
+        for path in self.paths.values_mut().filter(|_| widespread) {
+            if path.avoided.as_ref().is_some_and(|avoided| !avoided.is_unreachable()) {
+                path.release(scope.now);
+                path.relearn(scope.now);
+            }
+        }
+        widespread
     }
 
     /// Some source has undone a shift that overloaded a destination. Fleeing that overload would overload the next one.
