@@ -9,12 +9,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use portolan_federation::tls::check_pair;
 use portolan_topology::names::{ClusterName, Locality};
 use portolan_topology::policy::EffectivePolicy;
 use portolan_topology::topology::Topology;
 use tokio::sync::{Notify, watch};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::conditions::Statuses;
@@ -33,6 +34,8 @@ use crate::tasks::{self, Tasks};
 
 /// The longest wait for the first complete listing before services are served as if none had routes.
 const SETTLE: Duration = Duration::from_secs(30);
+/// The longest wait for a backend that a route newly refers to. A Service that is created with its route takes longer to arrive.
+const ARRIVAL: Duration = Duration::from_secs(1);
 
 /// What gateways are made from.
 pub struct Inputs {
@@ -92,7 +95,10 @@ async fn run(
         stage.extension = extension.borrow_and_update().clone();
         // What is there is not known before the first complete listing: nothing that an Envoy holds may go.
         if let Some(place) = topology.locality(&inputs.cluster, None).filter(|_| objects.synced) {
-            let planned = stage.plan(&objects, inputs.catalog.as_ref(), &place);
+            let mut planned = stage.plan(&objects, inputs.catalog.as_ref(), &place);
+            if !withheld && stage.wait_for_new_backends().await {
+                planned = stage.plan(&objects, inputs.catalog.as_ref(), &place);
+            }
             let said = Arc::new(planned.statuses.clone());
             inputs.services.replace_routes(&inputs.cluster, planned.services.clone());
             withheld = false;
@@ -124,6 +130,8 @@ struct Stage {
     certificates: Certificates,
     seen: BTreeMap<ObjectName, Arc<Certificate>>,
     backends: BTreeMap<Backend, Followed>,
+    /// The slots of those that the last plan added.
+    new_backends: Vec<watch::Receiver<Served>>,
     place: Option<Locality>,
     served: BTreeMap<ObjectName, Made>,
     /// What is known of some backend, or its policy, has changed.
@@ -193,6 +201,7 @@ impl Stage {
     fn plan(&mut self, objects: &GatewayObjects, catalog: &dyn Catalog, place: &Locality) -> Planned {
         self.look_at_certificates(objects);
         self.withdraw(objects);
+        self.new_backends.clear();
         if self.place.as_ref() != Some(place) {
             self.backends.clear();
             self.place = Some(place.clone());
@@ -208,9 +217,18 @@ impl Stage {
             }
             for backend in new {
                 let followed = Followed::new(catalog, &backend, place, &self.news);
+                self.new_backends.push(followed.slot.clone());
                 self.backends.insert(backend, followed);
             }
         }
+    }
+
+    /// Waits up to [`ARRIVAL`] until the backends that the last plan added exist. Returns whether it added any.
+    async fn wait_for_new_backends(&mut self) -> bool {
+        let arrivals = self.new_backends.drain(..).map(|mut slot| async move {
+            let _ = slot.wait_for(|served| matches!(served, Served::Present(_))).await;
+        });
+        !timeout(ARRIVAL, join_all(arrivals)).await.is_ok_and(|arrived| arrived.is_empty())
     }
 
     /// Looks at the certificates that changed. One that cannot be used leaves the last that could.
@@ -283,7 +301,7 @@ mod tests {
     use super::*;
     use crate::catalog::served::{NameScope, ServedService};
     use crate::gateway::tests::{GATEWAY, extension, objects};
-    use crate::resources::fixtures::{Told, place, served};
+    use crate::resources::fixtures::{Told, place, served, topology};
 
     #[tokio::test]
     async fn a_backend_that_comes_before_its_follower_has_begun_is_news() {
@@ -316,6 +334,33 @@ metadata: {{name: {name}, namespace: shop}}
 spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: {name}, port: 80}}]}}]}}
 "
         )
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_route_waits_a_moment_for_a_backend_that_is_created_with_it() {
+        for (arrives_after, is_missing) in [(ARRIVAL / 2, false), (ARRIVAL * 2, true)] {
+            let catalog = Arc::new(Told::default());
+            catalog.say("edge.shop", &Served::Absent);
+            let (source, objects_slot) = watch::channel(Arc::new(objects(GATEWAY)));
+            let stage = Gateways::start(Inputs {
+                cluster: place("a").cluster,
+                topology: watch::channel(Arc::new(topology())).1,
+                objects: objects_slot,
+                catalog: catalog.clone(),
+                book: Arc::default(),
+                services: ResourceCache::new(catalog.clone()),
+            });
+            let mut statuses = stage.statuses();
+            statuses.wait_for(|statuses| statuses.synced).await.unwrap();
+            source.send_replace(Arc::new(objects(&gateway("edge"))));
+            let arrives = async {
+                sleep(arrives_after).await;
+                catalog.say("edge.shop", &served(&["10.0.0.1:80"]));
+            };
+            let first = async { statuses.wait_for(|it| !it.routes.is_empty()).await.unwrap().troubles() };
+            let (troubles, ()) = tokio::join!(first, arrives);
+            assert_eq!(troubles.len(), usize::from(is_missing), "{troubles:?}");
+        }
     }
 
     #[tokio::test]
