@@ -9,9 +9,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 spec:
   podSelector:
     matchLabels:
@@ -47,9 +47,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 spec:
   maxUnavailable: 1
   # A replica that is not ready can always be evicted.
@@ -69,9 +69,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
   annotations:
     example.com/role: portolan
 
@@ -86,9 +86,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
     app.kubernetes.io/component: injection
 data:
   server: portolan.portolan.svc:7444
@@ -105,8 +105,8 @@ metadata:
     app.kubernetes.io/instance: portolan
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: portolan
-    app.kubernetes.io/version: 0.1.0
-    helm.sh/chart: portolan-0.1.0
+    app.kubernetes.io/version: 0.1.2
+    helm.sh/chart: portolan-0.1.2
   name: drains.portolan.dev
 spec:
   group: portolan.dev
@@ -364,8 +364,8 @@ metadata:
     app.kubernetes.io/instance: portolan
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: portolan
-    app.kubernetes.io/version: 0.1.0
-    helm.sh/chart: portolan-0.1.0
+    app.kubernetes.io/version: 0.1.2
+    helm.sh/chart: portolan-0.1.2
   name: trafficpolicies.portolan.dev
 spec:
   group: portolan.dev
@@ -937,9 +937,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 rules:
   # Service discovery.
   - apiGroups: [""]
@@ -1013,9 +1013,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -1032,9 +1032,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -1052,9 +1052,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: portolan-portolan}
 subjects:
   - {kind: ServiceAccount, name: portolan, namespace: portolan}
@@ -1070,9 +1070,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -1102,9 +1102,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: portolan}
 subjects:
   - {kind: ServiceAccount, name: portolan, namespace: portolan}
@@ -1120,9 +1120,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
   annotations:
     example.com/internal: "true"
 spec:
@@ -1151,9 +1151,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
   annotations:
     example.com/name: portolan.usw2.example.com
 spec:
@@ -1184,9 +1184,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
     app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
@@ -1210,9 +1210,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 spec:
   replicas: 3
   serviceName: portolan-nodes
@@ -1372,9 +1372,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 spec:
   secretName: portolan-tls
   duration: 2160h
@@ -1406,9 +1406,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
     release: prometheus
 spec:
   selector:

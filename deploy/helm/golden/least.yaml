@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 spec:
   maxUnavailable: 1
   # A replica that is not ready can always be evicted.
@@ -30,9 +30,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 
 ---
 # Source: portolan/templates/topology.yaml
@@ -44,9 +44,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 data:
   topology.yaml: |
     # Three clusters in three regions. The same file goes into every cluster:
@@ -92,8 +92,8 @@ metadata:
     app.kubernetes.io/instance: portolan
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: portolan
-    app.kubernetes.io/version: 0.1.0
-    helm.sh/chart: portolan-0.1.0
+    app.kubernetes.io/version: 0.1.2
+    helm.sh/chart: portolan-0.1.2
   name: drains.portolan.dev
 spec:
   group: portolan.dev
@@ -351,8 +351,8 @@ metadata:
     app.kubernetes.io/instance: portolan
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: portolan
-    app.kubernetes.io/version: 0.1.0
-    helm.sh/chart: portolan-0.1.0
+    app.kubernetes.io/version: 0.1.2
+    helm.sh/chart: portolan-0.1.2
   name: trafficpolicies.portolan.dev
 spec:
   group: portolan.dev
@@ -924,9 +924,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 rules:
   # Service discovery.
   - apiGroups: [""]
@@ -977,9 +977,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -996,9 +996,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -1016,9 +1016,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: portolan-portolan}
 subjects:
   - {kind: ServiceAccount, name: portolan, namespace: portolan}
@@ -1034,9 +1034,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -1066,9 +1066,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: portolan}
 subjects:
   - {kind: ServiceAccount, name: portolan, namespace: portolan}
@@ -1084,9 +1084,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 spec:
   type: ClusterIP
   trafficDistribution: PreferSameZone
@@ -1109,9 +1109,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 spec:
   type: LoadBalancer
   selector:
@@ -1134,9 +1134,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
     app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
@@ -1158,9 +1158,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.0
+    helm.sh/chart: portolan-0.1.2
 spec:
   replicas: 2
   serviceName: portolan-nodes
@@ -1191,7 +1191,7 @@ spec:
         seccompProfile: {"type":"RuntimeDefault"}
       containers:
         - name: portolan
-          image: portolan:0.1.0
+          image: portolan:0.1.2
           imagePullPolicy: IfNotPresent
           args:
             - serve
