@@ -28,7 +28,10 @@ use tokio::sync::watch;
 
 use crate::common::{AdsClient, LIMIT, get, get_json};
 
-/// The interface of the first release.
+/// The folders of `tests/released/`.
+pub(crate) const RELEASES: [&str; 2] = ["0.1.0", "0.1.1"];
+
+/// The interface of a release.
 #[derive(Deserialize)]
 pub(crate) struct Interface {
     pub(crate) commands: Vec<Command>,
@@ -53,8 +56,12 @@ pub(crate) struct Route {
     pub(crate) keys: BTreeSet<String>,
 }
 
-pub(crate) fn interface() -> Interface {
-    serde_json::from_str(include_str!("../released/interface.json")).unwrap()
+pub(crate) fn interface(release: &str) -> Interface {
+    serde_json::from_slice(&recorded(release, "interface.json")).unwrap()
+}
+
+pub(crate) fn recorded(release: &str, file: &str) -> Vec<u8> {
+    std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(release).join(file)).unwrap()
 }
 
 pub(crate) fn repository(path: &str) -> PathBuf {
@@ -68,10 +75,18 @@ pub(crate) struct Fixture {
 }
 
 impl Fixture {
-    pub(crate) fn unpack() -> Self {
+    pub(crate) fn unpack(release: &str) -> Self {
+        println!("release {release}");
         let folder = tempfile::tempdir().unwrap();
-        let archive = flate2::read::GzDecoder::new(&include_bytes!("../released/data.tar.gz")[..]);
+        let archive = flate2::read::GzDecoder::new(io::Cursor::new(recorded(release, "data.tar.gz")));
         tar::Archive::new(archive).unpack(&folder).unwrap();
+        // Overrides expire by the wall clock.
+        let overrides = folder.path().join("voter/records/overrides");
+        if let Ok(bytes) = std::fs::read(&overrides) {
+            let mut record: Value = serde_json::from_slice(&bytes).unwrap();
+            record["savedAt"] = jiff::Timestamp::now().to_string().into();
+            std::fs::write(overrides, record.to_string()).unwrap();
+        }
         let text = std::fs::read_to_string(folder.path().join("topology.yaml")).unwrap();
         let topology = Arc::new(Topology::parse("topology.yaml", &text).unwrap().0);
         certs::dev(&folder.path().join("certs"), &topology, &[], jiff::Timestamp::now()).unwrap();

@@ -1,4 +1,4 @@
-//! Every command, flag, route, JSON key, metric and chart value of the first release still exists.
+//! Every command, flag, route, JSON key, metric and chart value of each release still exists.
 
 use std::process::Command;
 
@@ -6,12 +6,12 @@ use portolan_controlplane::admin::model::{Extended, Extension, Status};
 use regex::Regex;
 use serde_json::Value;
 
-use crate::fixture::{Fixture, call, interface, keys, repository};
+use crate::fixture::{Fixture, RELEASES, call, interface, keys, recorded, repository};
 
 #[test]
 fn commands_keep_their_flags_variables_defaults_and_values() {
     let next_flag = Regex::new(r"\n {2,6}(--?[a-zA-Z])").unwrap();
-    for command in interface().commands {
+    for command in RELEASES.into_iter().flat_map(|release| interface(release).commands) {
         let mut portolan = Command::new(env!("CARGO_BIN_EXE_portolan"));
         let output = portolan.args(&command.path).arg("--help").env_clear().output().unwrap();
         assert!(output.status.success(), "{:?} is gone", command.path);
@@ -35,36 +35,42 @@ fn commands_keep_their_flags_variables_defaults_and_values() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn routes_keep_their_status_codes_and_keys() {
-    let fixture = Fixture::unpack();
-    let (running, _client) = fixture.as_recorded().await;
-    for route in interface().routes {
-        let response = call(&running, &route.method, &route.path, &route.body).await;
-        assert_eq!(response.status(), route.status, "{} {}: {}", route.method, route.path, response.body());
-        let found = keys(&serde_json::from_str(response.body()).unwrap_or_default(), "");
-        let lost: Vec<_> = route.keys.difference(&found).collect();
-        assert!(lost.is_empty(), "{} {} lost {lost:?}", route.method, route.path);
+    for release in RELEASES {
+        let fixture = Fixture::unpack(release);
+        let (running, _client) = fixture.as_recorded().await;
+        for route in interface(release).routes {
+            let response = call(&running, &route.method, &route.path, &route.body).await;
+            assert_eq!(response.status(), route.status, "{} {}: {}", route.method, route.path, response.body());
+            let found = keys(&serde_json::from_str(response.body()).unwrap_or_default(), "");
+            let lost: Vec<_> = route.keys.difference(&found).collect();
+            assert!(lost.is_empty(), "{} {} lost {lost:?}", route.method, route.path);
+        }
+        running.stop().await;
     }
-    running.stop().await;
 }
 
 #[test]
 fn the_status_of_a_released_server_is_readable() {
-    let status: Extended<Status> = serde_json::from_value(Fixture::unpack().json("status.json")).unwrap();
+    let status: Extended<Status> = serde_json::from_value(Fixture::unpack("0.1.0").json("status.json")).unwrap();
     assert_eq!((status.base.policy.revision, status.extension), (1_024, Extension::default()));
+    let status: Extended<Status> = serde_json::from_value(Fixture::unpack("0.1.1").json("status.json")).unwrap();
+    assert_eq!((status.base.policy.revision, status.extension.paths.len()), (1_025, 1));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_keep_their_names_types_and_labels() {
-    let fixture = Fixture::unpack();
-    let (running, _client) = fixture.as_recorded().await;
-    let metrics = call(&running, "GET", "/metrics", "").await.into_body();
-    // A label without a value stands for any value.
-    let any_value = Regex::new(r"=(,|\\\})").unwrap();
-    for series in interface().metrics {
-        let pattern = format!("(?m)^{}( |$)", any_value.replace_all(&regex::escape(&series), r#"="[^"]*"$1"#));
-        assert!(Regex::new(&pattern).unwrap().is_match(&metrics), "{series} is gone:\n{metrics}");
+    for release in RELEASES {
+        let fixture = Fixture::unpack(release);
+        let (running, _client) = fixture.as_recorded().await;
+        let metrics = call(&running, "GET", "/metrics", "").await.into_body();
+        // A label without a value stands for any value.
+        let any_value = Regex::new(r"=(,|\\\})").unwrap();
+        for series in interface(release).metrics {
+            let pattern = format!("(?m)^{}( |$)", any_value.replace_all(&regex::escape(&series), r#"="[^"]*"$1"#));
+            assert!(Regex::new(&pattern).unwrap().is_match(&metrics), "{series} is gone:\n{metrics}");
+        }
+        running.stop().await;
     }
-    running.stop().await;
 }
 
 #[test]
@@ -78,9 +84,11 @@ fn chart_values_keep_their_defaults_and_are_in_the_schema() {
         }
     }
     let read = |file: &str| std::fs::read_to_string(repository("deploy/helm/portolan").join(file)).unwrap();
-    let mut released: Value = serde_saphyr::from_str(include_str!("../released/chart-values.yaml")).unwrap();
-    // An install now gets two replicas. `cargo kube` checks that an upgrade keeps the number that runs.
-    released["replicas"] = Value::Null;
     let schema = serde_json::from_str(&read("values.schema.json")).unwrap();
-    check(&released, &serde_saphyr::from_str(&read("values.yaml")).unwrap(), &schema, "");
+    for release in RELEASES {
+        let mut released: Value = serde_saphyr::from_slice(&recorded(release, "chart-values.yaml")).unwrap();
+        // Since 0.1.1, an install gets two replicas. `cargo kube` checks that an upgrade keeps the number that runs.
+        released["replicas"] = Value::Null;
+        check(&released, &serde_saphyr::from_str(&read("values.yaml")).unwrap(), &schema, release);
+    }
 }

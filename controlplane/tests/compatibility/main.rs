@@ -1,4 +1,4 @@
-//! Checks this version against the fixtures of the first release (`tests/released/`), and the reference pages against this
+//! Checks this version against the fixtures of each release (`tests/released/`), and the reference pages against this
 //! version.
 
 #![expect(clippy::unwrap_used, reason = "what a test cannot set up fails it")]

@@ -39,7 +39,7 @@ fn serde_fields(source: &str) -> BTreeSet<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_admin_api_page_has_every_route_and_method() {
-    let fixture = Fixture::unpack();
+    let fixture = Fixture::unpack("0.1.0");
     let running = fixture.start("voter").await;
     let mut served = BTreeSet::new();
     for path in matches(r#"\.route\(\s*"([^"]+)""#, &source(&repository("controlplane/src/admin"))) {
@@ -54,13 +54,13 @@ async fn the_admin_api_page_has_every_route_and_method() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_admin_api_page_has_every_field_and_no_other() {
-    let fixture = Fixture::unpack();
+    let fixture = Fixture::unpack("0.1.0");
     let (running, _client) = fixture.as_recorded().await;
     let mut fields =
         serde_fields(&["admin", "policy"].map(|module| source(&repository("controlplane/src").join(module))).concat());
     // The fields of policy objects have a page of their own, and the keys of maps are data.
     let elsewhere = Regex::new(r"/(spec|metadata)/|/(east-a|west-a|a\.shop|shop/edge|EDS)$").unwrap();
-    for route in interface().routes {
+    for route in interface("0.1.0").routes {
         let response = call(&running, &route.method, &route.path, &route.body).await;
         let paths = keys(&serde_json::from_str(response.body()).unwrap_or_default(), "");
         let paths = paths.iter().filter(|path| !elsewhere.is_match(path));
@@ -84,7 +84,7 @@ async fn the_admin_api_page_has_every_field_and_no_other() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_metrics_page_has_every_metric_with_its_type_labels_and_help() {
-    let fixture = Fixture::unpack();
+    let fixture = Fixture::unpack("0.1.0");
     let (running, _client) = fixture.as_recorded().await;
     let metrics = call(&running, "GET", "/metrics", "").await.into_body();
     running.stop().await;

@@ -17,10 +17,16 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-HERE = Path(__file__).resolve().parent
-BINARY = str(Path(sys.argv[1]).resolve())
+VERSION, BINARY = sys.argv[1], str(Path(sys.argv[2]).resolve())
+OUTPUT = Path(__file__).resolve().parent / VERSION
+IS_FIRST_RELEASE = VERSION == "0.1.0"
 ENV = {"USER": "operator"}
 DRAIN = '{"scope": {"zone": "e2"}, "reason": "maintenance", "over": "1s"}'
+LOCAL_DRAIN = '{"scope": {"region": "west"}, "services": ["s1.shop"], "percent": 50, "reason": "incident"}'
+EMPTY_BACKUP = json.dumps({
+    "apiVersion": "portolan.dev/v1alpha1", "kind": "PolicyBackup", "cluster": "east-a", "takenAt": "2026-01-01T00:00:00Z",
+    "consistent": True, "policy": {"set": {"revision": 0, "objects": {}}, "history": []},
+})
 
 GATEWAY = """
 apiVersion: gateway.networking.k8s.io/v1
@@ -35,12 +41,13 @@ spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: missing, port: 
 """
 
 
-def policy(name: str, timeout_ms: int) -> str:
+def policy(name: str, timeout_ms: int, **more: str) -> str:
+    target = {"group": "", "kind": "Service", "name": name}
     return json.dumps({
         "apiVersion": "portolan.dev/v1alpha1",
         "kind": "TrafficPolicy",
         "metadata": {"name": name, "namespace": "shop"},
-        "spec": {"targetRefs": [{"group": "", "kind": "Service", "name": name}], "timeout": f"{timeout_ms}ms"},
+        "spec": {"targetRefs": [target], "timeout": f"{timeout_ms}ms", **more},
     })
 
 
@@ -59,8 +66,27 @@ REQUESTS = [
     ("POST", "/api/v1/drains?dryRun=true", DRAIN),
     ("DELETE", "/api/v1/drains/zone=e2?dryRun=true", ""),
     ("POST", "/api/v1/voters", ""),
-    *[("GET", path, "") for path in ["/livez", "/readyz", "/metrics"]],
 ]
+if not IS_FIRST_RELEASE:
+    REQUESTS += [
+        *[("GET", f"/api/v1/{path}", "") for path in [
+            "events", "events?service=a.shop&limit=5", "overrides", "backup", "backup?replaced=true", "security", "drill",
+            "what-if?lose=zone%3De1", "dashboard/overview", "dashboard/measured", "dashboard/planned", "dashboard/services",
+            "dashboard/clients", "dashboard/explain/a.shop?from=e1",
+        ]],
+        ("POST", "/api/v1/what-if", json.dumps({"policy": {"file": "a.json", "text": policy("a", 1)}})),
+        ("POST", "/api/v1/drill?dryRun=true", '{"scope": {"zone": "w1"}, "restoreOver": "1s", "lease": "30s", "force": true}'),
+        ("PUT", "/api/v1/drill/1", '{"percent": 10, "over": "1s", "lease": "30s"}'),
+        ("DELETE", "/api/v1/drill/1", ""),
+        ("POST", "/api/v1/overrides/drains?dryRun=true&duration=1h", LOCAL_DRAIN),
+        ("DELETE", "/api/v1/overrides/drains/region=west?dryRun=true&services=s1.shop", ""),
+        ("POST", "/api/v1/overrides/suspensions/path-health?dryRun=true", ""),
+        ("DELETE", "/api/v1/overrides/suspensions/capacity-estimate?dryRun=true", ""),
+        ("POST", "/api/v1/restore?dryRun=true&file=empty.json", EMPTY_BACKUP),
+        ("POST", "/api/v1/recover?dryRun=true", ""),
+        ("GET", "/", ""),
+    ]
+REQUESTS += [("GET", path, "") for path in ["/livez", "/readyz", "/metrics"]]
 
 
 def commands(path: list[str]) -> Iterator[dict[str, Any]]:
@@ -73,12 +99,12 @@ def commands(path: list[str]) -> Iterator[dict[str, Any]]:
         name = re.match(r"(-\w, )?--[\w-]+", block)
         assert name
         inline = [v for values in re.findall(r"\[possible values: (.*?)\]", block) for v in values.split(", ")]
-        values = inline + re.findall(r" - (\w+)", block.partition("Possible values:")[2])
+        values = inline + re.findall(r" - ([\w-]+)", block.partition("Possible values:")[2])
         flags[name[0]] = re.findall(r"\[(?:env|default): \S+\]", block) + values
     usage = re.search(r"^Usage: (.*)", text, re.MULTILINE)
     assert usage
     yield {"path": path, "usage": usage[1], "flags": flags}
-    for command in re.findall(r"^  (\w+)", listed[1], re.MULTILINE) if listed else []:
+    for command in re.findall(r"^  ([\w-]+)", listed[1], re.MULTILINE) if listed else []:
         if command != "help":
             yield from commands([*path, command])
 
@@ -109,41 +135,67 @@ def until(condition: Callable[[], object]) -> None:
         time.sleep(0.2)
 
 
-def subscribe(address: str) -> socket.socket:
-    """Subscribes to the endpoints of a.shop from zone e1, over plaintext HTTP/2, and reads nothing."""
-    def field(number: int, content: bytes) -> bytes:
-        return bytes([number << 3 | 2, len(content)]) + content
+def field(number: int, content: bytes) -> bytes:
+    """A protobuf field of under 128 bytes."""
+    return bytes([number << 3 | 2, len(content)]) + content
 
-    def frame(kind: int, flags: int, stream: int, content: bytes) -> bytes:
-        return len(content).to_bytes(3, "big") + bytes([kind, flags]) + stream.to_bytes(4, "big") + content
 
+def frame(kind: int, flags: int, stream: int, content: bytes) -> bytes:
+    return len(content).to_bytes(3, "big") + bytes([kind, flags]) + stream.to_bytes(4, "big") + content
+
+
+def send(client: socket.socket, message: bytes) -> None:
+    client.sendall(frame(0, 0, 1, b"\0" + len(message).to_bytes(4, "big") + message))
+
+
+NODE = field(1, b"test") + field(4, field(2, b"e1"))
+
+
+def open_stream(address: str, method: bytes, first: bytes) -> socket.socket:
+    """Starts a gRPC stream over plaintext HTTP/2, and reads nothing."""
     headers = {
-        b":method": b"POST", b":scheme": b"http", b":authority": b"portolan",
-        b":path": b"/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources",
+        b":method": b"POST", b":scheme": b"http", b":authority": b"portolan", b":path": method,
         b"content-type": b"application/grpc",
     }
     block = b"".join(bytes([0, len(name)]) + name + bytes([len(value)]) + value for name, value in headers.items())
-    request = field(2, field(1, b"test") + field(4, field(2, b"e1"))) + field(3, b"a.shop:8080")
-    request += field(4, b"type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment")
     host, port = address.split(":")
     client = socket.create_connection((host, int(port)))
     client.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, 0, b"") + frame(1, 4, 1, block))
-    client.sendall(frame(0, 0, 1, b"\0" + len(request).to_bytes(4, "big") + request))
+    send(client, first)
     return client
 
 
-def manifest(folder: Path, port: int, endpoints: dict[str, str]) -> None:
-    folder.mkdir()
+def subscribe(address: str) -> socket.socket:
+    """Subscribes to the endpoints of a.shop from zone e1."""
+    request = field(2, NODE) + field(3, b"a.shop:8080")
+    request += field(4, b"type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment")
+    method = b"/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources"
+    return open_stream(address, method, request)
+
+
+def report_load(client: socket.socket) -> None:
+    """Reports one second in which 100 calls to e1 failed, and 100 to west succeeded."""
+    def calls(locality: tuple[bytes, bytes, bytes], failed: bool) -> bytes:
+        name = b"".join(field(number, part) for number, part in enumerate(locality, 1))
+        return field(2, field(1, name) + bytes([(4 if failed else 2) << 3, 100, 8 << 3, 100]))
+
+    stats = calls((b"east", b"e1", b"east-a"), True) + calls((b"west", b"w1", b"west-a"), False)
+    time.sleep(1)
+    send(client, field(2, field(1, b"a.shop:8080") + stats + field(4, bytes([1 << 3, 1]))))
+
+
+def manifest(folder: Path, port: int, endpoints: dict[str, str], name: str = "a") -> None:
+    folder.mkdir(exist_ok=True)
     listed = [{"addresses": [address], "zone": zone} for address, zone in endpoints.items()]
-    (folder / "a.yaml").write_text(f"""
+    (folder / f"{name}.yaml").write_text(f"""
 apiVersion: v1
 kind: Service
-metadata: {{name: a, namespace: shop}}
+metadata: {{name: {name}, namespace: shop}}
 spec: {{ports: [{{port: 8080, name: grpc}}]}}
 ---
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
-metadata: {{name: a-1, namespace: shop, labels: {{kubernetes.io/service-name: a}}}}
+metadata: {{name: {name}-1, namespace: shop, labels: {{kubernetes.io/service-name: {name}}}}}
 addressType: IPv4
 ports: [{{port: {port}, name: grpc}}]
 endpoints: {json.dumps(listed)}
@@ -182,6 +234,26 @@ def write_policy(admin: str) -> None:
     assert call(admin, "DELETE", "/api/v1/policies/TrafficPolicy/shop/p0")[0] == 200
 
 
+def write_later_formats(work: Path, backend: int, voter: dict[str, str]) -> None:
+    """What the first release lacks: a policy extension, overrides, a journal of west-a's state, and a failing path."""
+    admin = voter["admin"]
+    assert call(admin, "POST", "/api/v1/policies", policy("s1", 1, pathHealth="Observe"))[0] == 200
+    assert call(admin, "POST", "/api/v1/overrides/drains?duration=168h", LOCAL_DRAIN)[0] == 200
+    assert call(admin, "POST", "/api/v1/overrides/suspensions/capacity-estimate?duration=168h")[0] == 200
+    method = b"/envoy.service.load_stats.v3.LoadReportingService/StreamLoadStats"
+    # A change is sometimes written with the whole record, which leaves no journal.
+    for name in ["s1", "s2", "s3"]:
+        manifest(work / "west-a", backend, {"127.0.0.1": "w1", "127.0.0.3": "w1"}, name)
+        # A subscriber that answers no pings is soon disconnected.
+        with subscribe(voter["xdsPlaintext"]), open_stream(voter["xdsPlaintext"], method, field(1, NODE)) as client:
+            for _ in range(12):
+                report_load(client)
+            assert '"degraded"' in call(admin, "GET", "/api/v1/status")[1]
+        if list((work / "voter/records/changes/facts").glob("west-a/*")):
+            return
+    raise AssertionError("no journal was written")
+
+
 def record(work: Path, backend: int, api_server: int) -> None:
     east, replica, west = free_port(), free_port(), free_port()
     topology = f"""apiVersion: portolan.dev/v1alpha1
@@ -198,6 +270,9 @@ spec:
     manifest(work / "east-a", backend, {"127.0.0.1": "e1", "127.0.0.2": "e2"})
     manifest(work / "west-a", backend, {"127.0.0.1": "w1", "127.0.0.3": "w1"})
     (work / "east-a/gateway.yaml").write_text(GATEWAY)
+    # Only a large record has a journal.
+    for number in range(0 if IS_FIRST_RELEASE else 400):
+        manifest(work / "west-a", backend, {"127.0.0.1": "w1"}, f"s{number}")
 
     with (
         serve(work, "west-a", "learner", west) as learner,
@@ -205,10 +280,12 @@ spec:
         subscribe(voter["xdsPlaintext"]),
     ):
         write_policy(voter["admin"])
+        time.sleep(12)  # Records are written at most every 10 s.
+        if not IS_FIRST_RELEASE:
+            write_later_formats(work, backend, voter)
         history = call(voter["admin"], "GET", "/api/v1/history")
         until(lambda: call(learner["admin"], "GET", "/api/v1/history") == history)
         until(lambda: '"Complete"' in call(voter["admin"], "GET", "/api/v1/policies/Drain/zone-e2")[1])
-        time.sleep(12)  # Records are written at most every 10 s.
 
     # A second replica keeps a copy of policy. It needs no publisher for that, so the API server need not answer.
     (work / "kubeconfig").write_text(json.dumps({
@@ -230,7 +307,9 @@ spec:
         until(lambda: '"unreachable"' in call(at["admin"], "GET", "/api/v1/status")[1])
         until(lambda: call(at["admin"], "GET", "/api/v1/policies?consistent=true")[0] == 200)
         answers = [call(at["admin"], *request) for request in REQUESTS]
-        for name, path in {"history": "history", "policies": "policies", "endpoints": "endpoints/a.shop"}.items():
+        later = [] if IS_FIRST_RELEASE else ["services", "overrides", "events?limit=10000", "backup"]
+        for path in ["history", "policies", "endpoints/a.shop", *later]:
+            name = re.split(r"[/?]", path)[0]
             (work / f"{name}.json").write_text(call(at["admin"], "GET", f"/api/v1/{path}")[1])
         (work / "status.json").write_text(answers[0][1])
 
@@ -245,12 +324,13 @@ spec:
     metrics = [re.sub(r'"west-a",state="(suspect|stale|isolated)"', '"west-a",state=', series) for series in metrics]
     metrics += [line for line in answers[-1][1].splitlines() if line.startswith("# TYPE")]
     interface = {"commands": list(commands([])), "routes": routes, "metrics": sorted(metrics)}
-    (HERE / "interface.json").write_text(json.dumps(interface, indent=1) + "\n")
+    OUTPUT.mkdir(exist_ok=True)
+    (OUTPUT / "interface.json").write_text(json.dumps(interface, indent=1) + "\n")
 
     def anonymous(entry: tarfile.TarInfo) -> tarfile.TarInfo:
         return entry.replace(uid=0, gid=0, uname="", gname="", mtime=0, deep=False)
 
-    with tarfile.open(HERE / "data.tar.gz", "w:gz") as archive:
+    with tarfile.open(OUTPUT / "data.tar.gz", "w:gz") as archive:
         answered = [path.name for path in work.glob("*.json")]
         for name in ["voter", "learner", "replica", "topology.yaml", "east-a", "west-a", *answered]:
             archive.add(work / name, name, filter=anonymous)
