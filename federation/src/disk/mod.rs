@@ -60,6 +60,15 @@ pub trait Store: Send + Sync + 'static {
     fn apply(&self, changes: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> io::Result<()>;
     /// Returns once everything applied before is durable.
     fn flush(&self) -> io::Result<()>;
+    /// A small value that is kept apart from the pairs, so that it can reveal their loss. `None`: there is none, or it is
+    /// damaged.
+    fn watermark(&self) -> Option<Vec<u8>> {
+        None
+    }
+    /// Replaces the watermark, durably. A store that cannot lose pairs need not keep it.
+    fn set_watermark(&self, _value: &[u8]) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Whether `record` may name a record: letters, digits, `.`, `-` and `_`, in parts divided by `/`, none of them empty

@@ -5,13 +5,17 @@
 //!   that the replacement is durable.
 //! * **Space.** sled frees blobs late or never. A bloated database is rewritten into a new folder.
 //! * **Reading on a full disk.** sled writes while it opens, so a copy is opened instead.
+//! * **Damage.** sled may panic on a damaged database, or open it with pairs missing. The watermark is a file that sled
+//!   does not know. It is in the same folder, so that it is set aside with the database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write as _};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 use sled::IVec;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::dir::{create_folders, sync_parent};
 
@@ -22,6 +26,8 @@ pub(super) type Pairs = BTreeMap<Vec<u8>, IVec>;
 const LOG: &str = "db";
 /// sled's folder of large values.
 const BLOBS: &str = "blobs";
+/// A checksum of eight bytes, then the value.
+const WATERMARK: &str = "watermark";
 /// A database is rewritten when it exceeds twice its compact size by this many bytes.
 const SLACK: u64 = 8 << 20;
 
@@ -44,7 +50,18 @@ impl SledFiles {
 
     /// Reads the whole database, creating it if there is none.
     pub(super) fn read(&mut self) -> io::Result<Pairs> {
-        self.database()?.read()
+        let read = catch_unwind(AssertUnwindSafe(|| self.database()?.read()));
+        read.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::InvalidData, "sled panicked while reading it")))
+    }
+
+    pub(super) fn read_watermark(&self) -> Option<Vec<u8>> {
+        let bytes = fs::read(self.folder.join(WATERMARK)).ok()?;
+        let (checksum, value) = bytes.split_first_chunk()?;
+        (u64::from_be_bytes(*checksum) == xxh3_64(value)).then(|| value.to_vec())
+    }
+
+    pub(super) fn write_watermark(&self, value: &[u8]) -> io::Result<()> {
+        write_watermark(&self.folder, value)
     }
 
     /// Applies all changes or none, durably.
@@ -75,6 +92,7 @@ impl SledFiles {
         let (new, old) = (self.sibling("new"), self.sibling("old"));
         remove_folder(&new)?;
         Database::open(&new)?.write(pairs.iter().map(|(key, value)| (key, Some(value))))?;
+        self.read_watermark().map_or(Ok(()), |value| write_watermark(&new, &value))?;
         self.open = None;
         fs::rename(&self.folder, &old)?;
         sync_parent(&old)?;
@@ -139,7 +157,7 @@ impl Database {
         // What a killed process left in the page cache counts as written from now on.
         sync_all(folder)?;
         // No background flush: it would write to the log before the blobs are synced.
-        let db = sled::Config::default().path(folder).flush_every_ms(None).open()?;
+        let db = sled::Config::default().path(folder).flush_every_ms(None).open().map_err(read_error)?;
         let log = Log(File::open(folder.join(LOG))?);
         let mut database = Self { db, folder: folder.to_owned(), synced: BTreeSet::new(), log };
         database.sync()?;
@@ -148,7 +166,7 @@ impl Database {
     }
 
     fn read(&self) -> io::Result<Pairs> {
-        self.db.iter().map(|pair| Ok(pair.map(|(key, value)| (key.to_vec(), value))?)).collect()
+        self.db.iter().map(|pair| pair.map(|(key, value)| (key.to_vec(), value)).map_err(read_error)).collect()
     }
 
     fn write<'a>(&mut self, changes: impl Iterator<Item = (&'a Vec<u8>, Option<&'a IVec>)>) -> io::Result<()> {
@@ -175,6 +193,28 @@ impl Database {
         self.db.flush()?;
         self.log.0.sync_data()
     }
+}
+
+/// Reports every error that the operating system did not cause, and a file that is missing or too short, as damage.
+fn read_error(error: sled::Error) -> io::Error {
+    match error {
+        sled::Error::Io(error) if !matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound) => {
+            error
+        }
+        error => io::Error::new(io::ErrorKind::InvalidData, error),
+    }
+}
+
+/// Overwrites the file in place, which takes one sync and no free space. A write that a power cut interrupts fails its
+/// checksum, and the next start replaces it.
+fn write_watermark(folder: &Path, value: &[u8]) -> io::Result<()> {
+    let (path, bytes) = (folder.join(WATERMARK), [&xxh3_64(value).to_be_bytes(), value].concat());
+    let is_new = !path.exists();
+    let mut file = File::options().create(true).truncate(false).write(true).open(&path)?;
+    file.write_all(&bytes)?;
+    file.set_len(bytes.len() as u64)?;
+    file.sync_data()?;
+    if is_new { sync_parent(&path) } else { Ok(()) }
 }
 
 /// Reads the database in `folder` without writing to its file system. The copy links to the blobs, so it is small.

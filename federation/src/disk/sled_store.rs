@@ -15,6 +15,7 @@ use super::sled_files::{Pairs, SledFiles, read_copy};
 pub struct SledStore {
     /// Everything that is durable. The values share their memory with sled's cache.
     pairs: RwLock<Pairs>,
+    watermark: Mutex<Option<Vec<u8>>>,
     files: Mutex<SledFiles>,
 }
 
@@ -35,7 +36,8 @@ impl SledStore {
             }
             Err(error) => return Err(error),
         };
-        Ok(Self { pairs: RwLock::new(pairs), files: Mutex::new(files) })
+        let watermark = Mutex::new(files.read_watermark());
+        Ok(Self { pairs: RwLock::new(pairs), watermark, files: Mutex::new(files) })
     }
 }
 
@@ -80,6 +82,16 @@ impl Store for SledStore {
     fn flush(&self) -> io::Result<()> {
         Ok(())
     }
+
+    fn watermark(&self) -> Option<Vec<u8>> {
+        self.watermark.lock().clone()
+    }
+
+    fn set_watermark(&self, value: &[u8]) -> io::Result<()> {
+        self.files.lock().write_watermark(value)?;
+        *self.watermark.lock() = Some(value.to_vec());
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -112,12 +124,16 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().join("store");
         let store = SledStore::open(&folder).unwrap();
+        store.set_watermark(b"a longer one").unwrap();
+        store.set_watermark(b"kept").unwrap();
         for round in 0..40 {
             put(&store, "large", vec![round; 1 << 20]);
             assert!(size_on_disk(&folder).unwrap() < 16 << 20, "in round {round}");
         }
         drop(store);
-        assert_eq!(SledStore::open(&folder).unwrap().get(b"large").unwrap(), Some(vec![39; 1 << 20]));
+        let store = SledStore::open(&folder).unwrap();
+        assert_eq!(store.get(b"large").unwrap(), Some(vec![39; 1 << 20]));
+        assert_eq!(store.watermark().unwrap(), b"kept");
     }
 
     #[test]

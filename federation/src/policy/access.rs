@@ -10,9 +10,10 @@ use tokio::sync::watch;
 use super::caller::CallError;
 use super::copy::Copy;
 use super::machine::{Change, Machine};
+use super::message::Proposal;
 use super::recovery::{Recovery, RecoveryError};
 use super::seat::Seat;
-use super::status::{Outputs, Progress, Standing};
+use super::status::{GroupPolicy, Outputs, Progress, Standing};
 use super::types::{Command, Outcome};
 use super::voters::VotersChanged;
 
@@ -43,6 +44,12 @@ impl Policy {
     #[must_use]
     pub fn extended_set(&self) -> watch::Receiver<Arc<Extended<PolicySet>>> {
         self.outputs().extended_set.subscribe()
+    }
+
+    /// Watches the applied policy together with its group, for readers that compare revisions.
+    #[must_use]
+    pub fn group_policy(&self) -> watch::Receiver<GroupPolicy> {
+        self.outputs().group_policy.subscribe()
     }
 
     /// Watches the cluster's Raft status.
@@ -77,9 +84,24 @@ impl Policy {
     /// Like [`Self::write`], for objects with extensions. Version 0.1.0 ignores those, so the caller must first check that
     /// every cluster supports them.
     pub async fn write_extended(&self, command: Extended<Command>) -> Result<Outcome, WriteError> {
+        self.propose(command.into()).await
+    }
+
+    /// Like [`Self::write_extended`], for a command that was validated against the Drains of `revision`. If one has been
+    /// written since, the outcome is a [conflict](Outcome::Conflict) that names it, and this replica has then applied it.
+    /// A leader that runs 0.1.0 or 0.1.1 does not check this.
+    pub async fn write_unless_drains_changed(
+        &self,
+        command: Extended<Command>,
+        revision: u64,
+    ) -> Result<Outcome, WriteError> {
+        self.propose(Proposal { command, drains_as_of: Some(revision) }).await
+    }
+
+    async fn propose(&self, proposal: Proposal) -> Result<Outcome, WriteError> {
         match self {
-            Self::Seat(seat) => seat.write_extended(command).await,
-            Self::Copy(copy) => copy.write_extended(command).await,
+            Self::Seat(seat) => seat.propose(proposal).await,
+            Self::Copy(copy) => copy.propose(proposal).await,
         }
     }
 

@@ -17,6 +17,7 @@ use super::access::{Reason, WriteError};
 use super::caller::{CallError, was_not_sent};
 use super::elections::Reach;
 use super::machine::{Change, Machine, Update};
+use super::message::Proposal;
 use super::record::{self, RecordError};
 use super::recovery::{Recovery, RecoveryError};
 use super::seat::Seat;
@@ -43,7 +44,7 @@ pub(crate) trait ToSeat: Send + Sync + 'static {
 /// A replica's request to the Raft member.
 #[derive(Debug, Serialize, Deserialize)]
 enum Question {
-    Write(Extended<Command>),
+    Write(Proposal),
     Barrier,
     Voters { topology_hash: u64 },
     Recover { backup: Option<Arc<Machine>>, dry_run: bool },
@@ -121,8 +122,8 @@ impl Seat {
             Err(error) => Answer::Refused { reason: error.reason(), said: error.to_string() },
         };
         record::encode(&match record::decode(body)? {
-            Question::Write(command) => {
-                done(self.write_extended(command).await.map(|outcome| (outcome, VotersChanged::default())))
+            Question::Write(proposal) => {
+                done(self.propose(proposal).await.map(|outcome| (outcome, VotersChanged::default())))
             }
             Question::Barrier => done(self.read_barrier().await.map(|()| Default::default())),
             Question::Voters { topology_hash } => {
@@ -214,11 +215,11 @@ impl Copy {
 
     /// Writes through the Raft member, and returns once this replica has the write.
     pub async fn write(&self, command: Command) -> Result<Outcome, WriteError> {
-        self.write_extended(command.into()).await
+        self.propose(Extended::from(command).into()).await
     }
 
-    pub(super) async fn write_extended(&self, command: Extended<Command>) -> Result<Outcome, WriteError> {
-        self.ask_and_wait(Question::Write(command)).await.map(|(outcome, _)| outcome)
+    pub(super) async fn propose(&self, proposal: Proposal) -> Result<Outcome, WriteError> {
+        self.ask_and_wait(Question::Write(proposal)).await.map(|(outcome, _)| outcome)
     }
 
     /// Changes the voters through the Raft member.

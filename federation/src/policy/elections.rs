@@ -15,6 +15,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::instance::Instance;
 use super::message::Report;
+use super::recovery::awaited;
+use super::rollback;
 use super::types::Member;
 use super::voters::{Answers, Voter};
 
@@ -83,15 +85,15 @@ pub(super) async fn guard(instance: &Instance) {
         majority_since = is_majority(&silence(|voter| voter.replied), timing.election_min)
             .then(|| majority_since.unwrap_or_else(Instant::now));
         // A member that comes back must hear the leader first: its own timer ran out while it was cut off.
-        instance
-            .raft
-            .runtime_config()
-            .elect(majority_since.is_some_and(|since| since.elapsed() >= 2 * timing.heartbeat));
+        let has_majority = majority_since.is_some_and(|since| since.elapsed() >= 2 * timing.heartbeat);
+        let log_is_complete = rollback::may_lead(instance);
+        instance.raft.runtime_config().elect(has_majority && log_is_complete && !instance.evidence.borrow().checking);
 
         let last_sign = |voter: &Probed| voter.replied.or(Some(voter.since));
         let in_minority = !probed.is_empty() && !is_majority(&silence(last_sign), timing.quorum_lost());
         let can_lead = |seat: &u64, voter: &Probed| {
-            let reported = voter.report.as_ref().filter(|_| *seat != instance.seat).map(|report| report.majority);
+            let own = (*seat == instance.seat).then_some(!in_minority && log_is_complete);
+            let reported = own.or(voter.report.as_ref().map(|report| report.majority));
             last_sign(voter).is_some_and(|at| at.elapsed() <= timing.quorum_lost()) && reported.unwrap_or(!in_minority)
         };
         let unable_to_lead: BTreeSet<u64> =
@@ -115,11 +117,27 @@ pub(super) async fn guard(instance: &Instance) {
             lag: report.map(|report| report.lag.clone()).unwrap_or_default(),
         };
         let before = instance.quorum.send_replace(now.clone());
+        log_changes(&before.voters, &now.voters);
         let Reach { voters, answering: reachable } = Reach::of(&now.voters);
         match (before.lost, now.lost) {
             (false, true) => tracing::warn!(reachable, voters, "no Raft quorum; policy is read-only"),
             (true, false) => tracing::info!(reachable, voters, "the Raft quorum is back"),
             _ => {}
+        }
+    }
+}
+
+/// Logs each voter that stops or resumes answering. openraft's own log, which has a line for every retry, is off by default.
+fn log_changes(before: &[Voter], now: &[Voter]) {
+    for Voter { cluster, answers } in now {
+        let old = before.iter().find(|old| old.cluster == *cluster).map_or(Answers::Yes, |old| old.answers);
+        match answers {
+            _ if *answers == old => {}
+            Answers::Yes => tracing::info!(%cluster, "the Raft voter is reachable"),
+            Answers::No => tracing::warn!(%cluster, "the Raft voter is unreachable"),
+            Answers::WithAnotherSeat => {
+                tracing::warn!(%cluster, "the Raft voter has lost its data; run `portolan policy voters --as-topology`");
+            }
         }
     }
 }
@@ -130,13 +148,17 @@ async fn probe(instance: &Instance, cluster: &str) -> Option<(u64, Option<Report
         return Some((instance.seat, Some(report(instance))));
     }
     let found = instance.caller.introduction(cluster, instance.context.timing.heartbeat).await?;
+    rollback::observe(instance, cluster, &found);
     instance.caller.is_ours(&found).then_some((found.seat, found.report))
 }
 
 /// What this member tells a probe.
 pub(super) fn report(instance: &Instance) -> Report {
-    let majority = !instance.quorum.borrow().in_minority;
-    Report { majority, lag: lag(&instance.metrics()) }
+    let majority = !instance.quorum.borrow().in_minority && rollback::may_lead(instance);
+    let (metrics, applied) = (instance.metrics(), instance.last_applied());
+    let rejected_leader = instance.evidence.borrow().rejected_leader(applied);
+    let awaited = awaited(metrics.membership_config.membership()).map(str::to_owned).collect();
+    Report { majority, lag: lag(&metrics), applied, rejected_leader, awaited }
 }
 
 /// On the leader: how many entries each cluster lacks. A cluster with a replaced disk counts by its new member.

@@ -16,7 +16,7 @@ use serde_json::json;
 use super::copy::{Copy, RECORD, ToSeat};
 use super::log::LogStore;
 use super::machine::Machine;
-use super::message::{Frame, Reply, Request};
+use super::message::{Frame, Proposal, Reply, Request};
 use super::record::{self, FORMAT, Record};
 use super::state::{Applied, StateMachine};
 use super::status::Standing;
@@ -47,7 +47,7 @@ pub(crate) fn raft_frame(body: &[u8]) {
     let _ = record::decode::<Frame<Reply>>(&bytes).map(|frame| frame.message.unexpected());
     match record::decode::<Frame<Request>>(&bytes).map(|frame| frame.message) {
         Ok(Request::Append { request, .. }) => apply(request.entries),
-        Ok(Request::Write(command)) => {
+        Ok(Request::Write(Proposal { command, .. })) => {
             apply(vec![Entry { log_id: LogId::default(), payload: EntryPayload::Normal(command) }]);
         }
         Ok(Request::Part(part)) => drop(Reassembly::default().add(&"b".parse().expect("it is a name"), part, body)),
@@ -125,7 +125,7 @@ pub(crate) fn samples(policy: &str) -> Samples {
     let (vote, entries) = (Vote::new(1, 1), vec![entry.clone()]);
     let request = AppendEntriesRequest { vote, prev_log_id: None, entries, leader_commit: Some(log_id) };
     let part = Request::Part(Part { message: 1, length: 500, offset: 0 });
-    let requests = [Request::Append { seat: 1, request }, Request::Write(command), part];
+    let requests = [Request::Append { seat: 1, request }, Request::Write(command.into()), part];
     let bytes = |value: serde_json::Value| value.to_string().into_bytes();
     let standing = Standing { group: Some("g".to_owned()), ..Standing::default() };
     let news = [0, 1].map(|since| bytes(json!({"standing": standing, "update": applied.machine.since(since)})));

@@ -2,6 +2,7 @@
 //! so it must come back as another member.
 
 use std::io;
+use std::ops::Range;
 
 use rand::{Rng, RngExt};
 use tokio::sync::watch;
@@ -93,7 +94,10 @@ pub(super) async fn seat(storage: &Storage, rng: &mut impl Rng) -> io::Result<u6
     Ok(seat)
 }
 
+/// The ids of members that do not exist. They stand for the clusters that a recovery has not reached yet.
+pub(super) const PLACEHOLDERS: Range<u64> = 1..1 << 12;
+
 /// 53 bits, because some JSON readers know no larger integer. 0 means no member.
 pub(super) fn new_seat(rng: &mut impl Rng) -> u64 {
-    rng.random_range(1..1 << 53)
+    rng.random_range(PLACEHOLDERS.end..1 << 53)
 }

@@ -1,14 +1,15 @@
 //! One run of Raft on the store, and its background work. A recovery stops it and starts another.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::{Raft, RaftMetrics};
+use openraft::{LogId, Raft, RaftMetrics};
 use portolan_topology::names::ClusterName;
 use portolan_topology::topology::{Extension, Topology};
 use rand::rngs::StdRng;
-use tokio::sync::watch;
+use tokio::sync::{RwLock, watch};
 use tokio::time::timeout;
 
 use super::caller::{Caller, Courier};
@@ -19,12 +20,14 @@ use super::membership::Keeper;
 use super::network::Network;
 use super::recovery;
 use super::rights::Rights;
+use super::rollback::{self, Evidence};
 use super::seat::StartError;
 use super::state::{Applied, StateMachine};
 use super::status::Outputs;
 use super::storage::Storage;
 use super::timing::Timing;
 use super::types::{Member, PolicyRaft};
+use super::watermark::Watermark;
 use crate::disk::Store;
 
 /// A snapshot is taken whenever the log has grown by this many bytes. openraft also takes one every 1,000 entries.
@@ -52,27 +55,42 @@ pub(super) struct Instance {
     pub(super) log: LogStore,
     pub(super) applied: watch::Receiver<Arc<Applied>>,
     pub(super) quorum: watch::Sender<Quorum>,
+    pub(super) evidence: watch::Sender<Evidence>,
+    /// On the leader: shared by writes, and held alone by one that has a precondition.
+    pub(super) writing: RwLock<()>,
+    /// What the store held at the start, and the clusters that voted then.
+    at_start: (Watermark, BTreeSet<String>),
     storage: Storage,
 }
 
 impl Instance {
-    /// Starts Raft. When this returns, everything that the store knows to be committed is applied.
-    pub(super) async fn start(context: Context, rng: &mut StdRng) -> Result<Self, StartError> {
+    /// Starts Raft. When this returns, everything that the store knows to be committed is applied. `restarted`: the
+    /// store comes from an earlier process, so it may have been rolled back.
+    pub(super) async fn start(context: Context, restarted: bool, rng: &mut StdRng) -> Result<Self, StartError> {
         let storage = Storage::new(Arc::clone(&context.store));
         let (log, machine) = open(&storage, rng).await?;
         let seat = seat(&storage, rng).await?;
+        let stored = Watermark::of(&storage)?;
+        let current = stored.clone();
+        // A full disk must not prevent the start. Raft's next write reports it.
+        let _ = storage.mark(move |mark| mark.reset(&current)).await;
         let (courier, timing) = (Arc::clone(&context.courier), context.timing);
         let rights = Rights { topology: context.topology.clone(), extension: context.extension.clone() };
         let caller = Caller { courier, group: Group::open(storage.clone())?, rights, timing };
         let applied = machine.applied();
         let raft = Raft::new(seat, Arc::new(timing.config()), Network(caller.clone()), log.clone(), machine).await?;
-        Ok(Self { context, seat, raft, caller, log, applied, quorum: watch::Sender::default(), storage })
+        let members = raft.with_raft_state(|state| state.membership_state.effective().membership().clone()).await?;
+        let voters = members.voter_ids().filter_map(|id| Some(members.get_node(&id)?.cluster.clone())).collect();
+        let evidence = watch::Sender::new(Evidence::new(restarted && members.voter_ids().any(|id| id == seat)));
+        let (quorum, writing, at_start) = (watch::Sender::default(), RwLock::default(), (stored, voters));
+        Ok(Self { context, seat, raft, caller, log, applied, quorum, evidence, writing, at_start, storage })
     }
 
     /// Does the background work for as long as it is polled.
     pub(super) async fn work(&self, outputs: &Outputs, rng: StdRng) {
         let keeper = Keeper::new(self, rng).run();
-        tokio::join!(keeper, elections::guard(self), self.compact(), outputs.follow(self));
+        let check = rollback::check_after_restart(self, &self.at_start.1, &self.at_start.0);
+        tokio::join!(check, keeper, elections::guard(self), self.compact(), outputs.follow(self));
     }
 
     /// Stops Raft. Nothing of it writes to the store afterwards.
@@ -85,12 +103,16 @@ impl Instance {
         self.raft.metrics().borrow().clone()
     }
 
+    pub(super) fn last_applied(&self) -> Option<LogId<u64>> {
+        self.applied.borrow().last
+    }
+
     /// Compacts the log by size, until Raft stops.
     async fn compact(&self) -> Option<()> {
         let mut metrics = self.raft.metrics();
         loop {
             self.log.grown_by(COMPACT_EVERY).await;
-            let applied = self.applied.borrow().last;
+            let applied = self.last_applied();
             // openraft ignores the trigger while it builds an earlier snapshot.
             while metrics.borrow().snapshot < applied {
                 self.raft.trigger().snapshot().await.ok()?;

@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::record;
-use super::storage::{COMMITTED, ENTRIES, ENTRIES_END, PURGED, Storage, VOTE, put};
+use super::rollback::without_leadership;
+use super::storage::{COMMITTED, ENTRIES, ENTRIES_END, PURGED, SEAT, Storage, VOTE, put};
 use super::types::PolicyRaft;
 
 /// One append carries entries up to this many bytes, or a single larger one. gRPC accepts 4 MB a message.
@@ -108,6 +109,21 @@ impl LogStore {
         Ok(LogState { last_purged_log_id: purged, last_log_id: last.map(|entry| entry.log_id).or(purged) })
     }
 
+    /// The stored vote.
+    pub(super) fn vote(&self) -> io::Result<Option<Vote<u64>>> {
+        self.storage.get(VOTE)
+    }
+
+    /// Removes the entries from `index` on.
+    async fn remove_from(&self, index: u64) -> io::Result<()> {
+        let kept = self.entries(index.saturating_sub(1)..index)?.pop().map(|entry| entry.log_id);
+        let kept = kept.or(self.storage.get(PURGED)?);
+        self.storage.mark(move |mark| mark.last = mark.last.min(kept)).await?;
+        self.storage.commit(self.storage.removals(&entry_key(index), ENTRIES_END)?).await?;
+        self.last_sent.lock().clear();
+        Ok(())
+    }
+
     /// Removes the entries up to `last`, once the snapshot on disk contains them. openraft asks for the purge while it
     /// is still installing that snapshot; a crash in between would leave neither.
     pub(super) async fn remove_up_to(&mut self, last: LogId<u64>) -> io::Result<()> {
@@ -162,11 +178,15 @@ impl RaftLogStorage<PolicyRaft> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), StorageError<u64>> {
         let failed = |error| failed(ErrorSubject::Vote, ErrorVerb::Write, &error);
-        self.storage.commit(vec![put(VOTE, vote).map_err(failed)?]).await.map_err(failed)
+        self.storage.commit(vec![put(VOTE, vote).map_err(failed)?]).await.map_err(failed)?;
+        let leader = vote.leader_id;
+        self.storage.mark(move |mark| mark.vote = Some(leader)).await.map_err(failed)
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, StorageError<u64>> {
-        self.storage.get(VOTE).map_err(|error| failed(ErrorSubject::Vote, ErrorVerb::Read, &error))
+        let failed = |error| failed(ErrorSubject::Vote, ErrorVerb::Read, &error);
+        let member = self.storage.get(SEAT).map_err(failed)?;
+        Ok(self.vote().map_err(failed)?.map(|vote| without_leadership(vote, member)))
     }
 
     /// Called once per commit. It is durable so that a member that restarts without a leader serves all it had applied.
@@ -187,22 +207,20 @@ impl RaftLogStorage<PolicyRaft> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let failed = |error| failed(ErrorSubject::Logs, ErrorVerb::Write, &error);
-        let writes: io::Result<Vec<_>> =
-            entries.into_iter().map(|entry| put(&entry_key(entry.log_id.index), &entry)).collect();
+        let mut last = None;
+        let entries = entries.into_iter().inspect(|entry| last = Some(entry.log_id));
+        let writes: io::Result<Vec<_>> = entries.map(|entry| put(&entry_key(entry.log_id.index), &entry)).collect();
         let writes = writes.map_err(failed)?;
         let size: usize = writes.iter().filter_map(|(_, value)| value.as_ref()).map(Vec::len).sum();
         self.storage.commit(writes).await.map_err(failed)?;
+        self.storage.mark(move |mark| mark.last = mark.last.max(last)).await.map_err(failed)?;
         self.growth.send_modify(|growth| *growth += size);
         callback.log_io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate(&mut self, log_id: LogId<u64>) -> Result<(), StorageError<u64>> {
-        let failed = |error| failed(ErrorSubject::Logs, ErrorVerb::Delete, &error);
-        let writes = self.storage.removals(&entry_key(log_id.index), ENTRIES_END).map_err(failed)?;
-        self.storage.commit(writes).await.map_err(failed)?;
-        self.last_sent.lock().clear();
-        Ok(())
+        self.remove_from(log_id.index).await.map_err(|error| failed(ErrorSubject::Logs, ErrorVerb::Delete, &error))
     }
 
     async fn purge(&mut self, log_id: LogId<u64>) -> Result<(), StorageError<u64>> {

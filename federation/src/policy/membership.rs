@@ -20,6 +20,7 @@ use super::caller::Introduction;
 use super::group::Lineage;
 use super::instance::Instance;
 use super::types::Member;
+use super::{recovery, rollback};
 
 /// How often the founder asks, and the leader looks for learners.
 const EVERY: Duration = Duration::from_millis(500);
@@ -55,6 +56,8 @@ pub(super) struct Keeper<'a> {
     awaited: Option<(ClusterName, &'static str)>,
     /// The clusters that were logged as belonging to another group.
     foreign: BTreeSet<ClusterName>,
+    /// The error of the last step, which is logged only when it changes.
+    failure: Option<String>,
 }
 
 /// Every other cluster, and what it reports about itself. `None`: it is unreachable.
@@ -72,7 +75,7 @@ pub(super) async fn introductions<'a>(
 
 impl<'a> Keeper<'a> {
     pub(super) fn new(instance: &'a Instance, rng: StdRng) -> Self {
-        Self { instance, rng, awaited: None, foreign: BTreeSet::new() }
+        Self { instance, rng, awaited: None, foreign: BTreeSet::new(), failure: None }
     }
 
     /// Founds the group if that is our part, then keeps its members in order while we lead, as long as openraft runs.
@@ -83,11 +86,13 @@ impl<'a> Keeper<'a> {
             ticks.tick().await;
             let topology = self.instance.context.topology.borrow().clone();
             match self.step(&topology).await {
-                Ok(()) => {}
+                Ok(()) => self.failure = None,
                 // The standing says why.
                 Err(MembershipError::Stopped(_)) => return,
                 Err(error) => {
-                    tracing::warn!(%error, "Raft membership update failed; retrying");
+                    if self.failure.replace(error.to_string()) != self.failure {
+                        tracing::warn!(%error, "Raft membership update failed; retrying");
+                    }
                 }
             }
         }
@@ -175,8 +180,16 @@ impl<'a> Keeper<'a> {
         let mut gone: BTreeMap<u64, &str> = learners.map(|(seat, member)| (*seat, member.cluster.as_str())).collect();
         for (Cluster { name: cluster, .. }, found) in introductions(self.instance, topology).await {
             let is_ours = |found: &Introduction| self.instance.caller.is_ours(found);
-            if found.as_ref().is_some_and(|found| !is_ours(found)) && self.foreign.insert(cluster.clone()) {
-                tracing::warn!(%cluster, "the cluster belongs to another Raft group and gets no policy from this one");
+            if let Some(found) = &found {
+                if rollback::stop_if_forked(self.instance, cluster, found).await {
+                    return Err(Fatal::Stopped.into());
+                }
+                if !is_ours(found)
+                    && !recovery::replace_if_awaited(self.instance, cluster.as_str(), found).await?
+                    && self.foreign.insert(cluster.clone())
+                {
+                    tracing::warn!(%cluster, "the cluster belongs to another Raft group and gets no policy from this one");
+                }
             }
             let Some(Introduction { seat, .. }) = found.filter(is_ours) else {
                 // Who is silent may come back with the seat that it has.

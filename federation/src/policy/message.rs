@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use openraft::LogId;
 use openraft::error::{InstallSnapshotError, RaftError};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
     VoteResponse,
 };
+use openraft::{LeaderId, LogId};
 use portolan_topology::policy::Extended;
 use serde::{Deserialize, Serialize};
 
@@ -62,7 +62,7 @@ pub(super) enum Request {
         request: InstallSnapshotRequest<PolicyRaft>,
     },
     /// For the leader: append this command.
-    Write(Extended<Command>),
+    Write(Proposal),
     /// For the leader: make the voters those of the topology with this hash.
     Voters {
         topology_hash: u64,
@@ -73,6 +73,22 @@ pub(super) enum Request {
     LastLog,
     /// A part of a larger frame, in the record's attachment. Needs [`POLICY_CHUNKED_APPEND`].
     Part(Part),
+}
+
+/// A command on its way to the leader. Only the command enters the log.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Proposal {
+    #[serde(flatten)]
+    pub(super) command: Extended<Command>,
+    /// The leader rejects the command if a Drain was written after this revision. 0.1.0 and 0.1.1 ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) drains_as_of: Option<u64>,
+}
+
+impl From<Extended<Command>> for Proposal {
+    fn from(command: Extended<Command>) -> Self {
+        Self { command, drains_as_of: None }
+    }
 }
 
 impl Request {
@@ -126,10 +142,16 @@ impl Reply {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Report {
-    /// Whether it reaches a majority of the voters.
+    /// Whether it could lead: it reaches a majority of the voters, and its log lacks nothing known to be committed.
     pub(super) majority: bool,
     /// From the leader: how many log entries each cluster lacks.
     pub(super) lag: BTreeMap<String, u64>,
+    /// The last entry that it has applied.
+    pub(super) applied: Option<LogId<u64>>,
+    /// The leader whose log contradicts that.
+    pub(super) rejected_leader: Option<LeaderId<u64>>,
+    /// The clusters that its group has not reached since a recovery.
+    pub(super) awaited: BTreeSet<String>,
 }
 
 /// Why a request is rejected. It had no effect.

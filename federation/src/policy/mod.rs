@@ -20,6 +20,7 @@ mod network;
 mod record;
 mod recovery;
 mod rights;
+mod rollback;
 mod seat;
 mod server;
 mod state;
@@ -29,6 +30,7 @@ mod timing;
 mod transfer;
 mod types;
 mod voters;
+mod watermark;
 mod writes;
 
 #[cfg(test)]
@@ -43,6 +45,6 @@ pub use machine::{Change, Machine};
 pub use record::RecordError;
 pub use recovery::{Recovery, RecoveryError};
 pub use seat::{Config, HEARTBEAT_FLOOR, Seat, StartError};
-pub use status::{Progress, Standing};
+pub use status::{GroupPolicy, Progress, Standing};
 pub use types::{Command, Member, Outcome, PolicyChange};
 pub use voters::{Answers, Voter, VotersChanged};

@@ -19,6 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::caller::{CallError, Caller};
 use super::message::{Reply, Request};
+use super::rollback::without_leadership;
 use super::types::{Member, PolicyRaft};
 
 type RpcError<E> = RPCError<u64, Member, E>;
@@ -64,7 +65,11 @@ impl Target {
     }
 
     async fn append(&self, request: AppendEntriesRequest<PolicyRaft>, limit: Duration) -> Appended {
+        let own = request.vote.leader_id.voted_for();
         match self.call(Request::Append { seat: self.seat, request }, limit).await? {
+            Reply::Append(Ok(AppendEntriesResponse::HigherVote(vote))) => {
+                Ok(AppendEntriesResponse::HigherVote(without_leadership(vote, own)))
+            }
             Reply::Append(result) => result.map_err(|error| self.remote(error)),
             other => Err(self.unexpected(&other)),
         }
@@ -128,7 +133,11 @@ impl RaftNetwork<PolicyRaft> for Connection {
                 self.matched = Some(sent);
                 Ok(AppendEntriesResponse::PartialSuccess(Some(sent)))
             }
-            other => Ok(other),
+            other => {
+                // The member's log may have been rolled back.
+                self.matched = None;
+                Ok(other)
+            }
         }
     }
 
@@ -140,7 +149,10 @@ impl RaftNetwork<PolicyRaft> for Connection {
         let (target, vote) = (&self.target, request.vote);
         let chunk = target.call(Request::Snapshot { seat: target.seat, request }, option.hard_ttl());
         match target.with_heartbeats(vote, Duration::ZERO, chunk).await? {
-            Reply::Snapshot(result) => result.map_err(|error| target.remote(error)),
+            Reply::Snapshot(Ok(reply)) => {
+                Ok(InstallSnapshotResponse { vote: without_leadership(reply.vote, vote.leader_id.voted_for()) })
+            }
+            Reply::Snapshot(Err(error)) => Err(target.remote(error)),
             other => Err(target.unexpected(&other)),
         }
     }
@@ -150,8 +162,11 @@ impl RaftNetwork<PolicyRaft> for Connection {
         request: VoteRequest<u64>,
         option: RPCOption,
     ) -> Result<VoteResponse<u64>, RpcError<RaftError<u64>>> {
+        let own = request.vote.leader_id.voted_for();
         match self.target.call(Request::Vote { seat: self.target.seat, request }, option.hard_ttl()).await? {
-            Reply::Vote(result) => result.map_err(|error| self.target.remote(error)),
+            Reply::Vote(Ok(reply)) if reply.vote_granted => Ok(reply),
+            Reply::Vote(Ok(reply)) => Ok(VoteResponse { vote: without_leadership(reply.vote, own), ..reply }),
+            Reply::Vote(Err(error)) => Err(self.target.remote(error)),
             other => Err(self.target.unexpected(&other)),
         }
     }

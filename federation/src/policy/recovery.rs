@@ -3,6 +3,9 @@
 //! The new group has a new id and lists the groups that it replaces in every frame. A member of a replaced group stops
 //! on first contact, sets its policy aside, and joins as a new member. It serves its old policy until the new group's
 //! snapshot arrives. The new group's log continues after the highest revision, so revisions stay log indexes.
+//!
+//! The group of an unreachable cluster is not known. So every other cluster has a placeholder in the membership until it has
+//! joined, and whichever leader first reaches it adds its group to the replaced ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::caller::Introduction;
-use super::group::{Lineage, new_seat};
+use super::group::{Lineage, PLACEHOLDERS, new_seat};
 use super::instance::Instance;
 use super::machine::Machine;
 use super::membership::{LIMIT, introductions};
@@ -90,7 +93,7 @@ impl From<io::Error> for RecoveryError {
 /// How a member leaves its group.
 pub(super) enum Transition {
     /// It starts a new group, from a backup or else from its log.
-    Found { backup: Option<Arc<Machine>>, replaces: Vec<String> },
+    Found { backup: Option<Arc<Machine>>, replaces: Vec<String>, others: Vec<String> },
     /// It joins the group that replaced its own.
     Join(Lineage),
 }
@@ -134,7 +137,9 @@ impl Seat {
         let ours = instance.caller.group.lineage().map(|ours| [ours.replaces, vec![ours.id]].concat());
         let theirs = peers.values().filter_map(|found| found.group.clone());
         let replaces: BTreeSet<String> = ours.into_iter().flatten().chain(theirs).collect();
-        self.transition(Transition::Found { backup, replaces: replaces.into_iter().collect() }).await?;
+        let others =
+            topology.clusters().map(|it| it.name.to_string()).filter(|name| *name != recovery.cluster).collect();
+        self.transition(Transition::Found { backup, replaces: replaces.into_iter().collect(), others }).await?;
         let instance = self.instance();
         // Without the trigger, the election would wait for the first probes.
         let _ = instance.raft.trigger().elect().await;
@@ -160,6 +165,28 @@ impl Seat {
     pub(super) fn replaced_policy(&self) -> io::Result<Option<Machine>> {
         Storage::new(Arc::clone(&self.instance().context.store)).get(storage::REPLACED_POLICY)
     }
+}
+
+/// The clusters that the group has not reached since its recovery.
+pub(super) fn awaited(membership: &Membership<u64, Member>) -> impl Iterator<Item = &str> {
+    membership.nodes().filter(|(id, _)| PLACEHOLDERS.contains(*id)).map(|(_, member)| member.cluster.as_str())
+}
+
+/// On the leader: replaces the group of `cluster` if it has not joined since a recovery. Returns whether that group is replaced.
+pub(super) async fn replace_if_awaited(instance: &Instance, cluster: &str, found: &Introduction) -> io::Result<bool> {
+    let (Some(mut ours), Some(theirs)) = (instance.caller.group.lineage(), &found.group) else { return Ok(false) };
+    if ours.replaces.contains(theirs) {
+        return Ok(true);
+    }
+    // Of two recoveries that missed each other, neither is known to be the later one.
+    let is_mutual = found.report.as_ref().is_some_and(|it| it.awaited.contains(instance.context.own.as_str()));
+    let is_awaited = awaited(instance.metrics().membership_config.membership()).any(|name| name == cluster);
+    if is_mutual || !is_awaited || instance.caller.group.is_fenced() {
+        return Ok(false);
+    }
+    tracing::info!(cluster, group = theirs, "replacing the Raft group of a cluster that the recovery did not reach");
+    ours.replaces.push(theirs.clone());
+    instance.caller.group.join(ours).await.map(|()| true)
 }
 
 /// Checks that this member has data, and that no reachable member of its group has more.
@@ -194,11 +221,12 @@ pub(super) async fn carry_out(old: &Instance, transition: Transition, rng: &mut 
     let (held, seat) = (whole_log(old)?, new_seat(rng));
     let mut writes = leave(&storage, &held.machine, seat)?;
     let (lineage, applied) = match transition {
-        Transition::Found { backup, replaces } => {
+        Transition::Found { backup, replaces, others } => {
             let machine = backup.unwrap_or(held.machine);
             let index = machine.set().revision.max(held.last.map_or(0, |last| last.index)) + 1;
             let last = Some(LogId::new(CommittedLeaderId::new(1, seat), index));
-            let members = BTreeMap::from([(seat, Member { cluster: old.context.own.to_string() })]);
+            let members = PLACEHOLDERS.zip(others).chain([(seat, old.context.own.to_string())]);
+            let members: BTreeMap<_, _> = members.map(|(id, cluster)| (id, Member { cluster })).collect();
             let membership = StoredMembership::new(last, Membership::new(vec![BTreeSet::from([seat])], members));
             writes.extend([put(storage::VOTE, &Vote::new(1, seat))?, put(storage::PURGED, &last)?]);
             (Lineage::new(rng, replaces), Applied { last, membership, machine, of_replaced_group: None })

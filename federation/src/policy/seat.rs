@@ -23,8 +23,10 @@ use super::record::RecordError;
 use super::recovery::{self, Transition};
 use super::server;
 use super::status::{Outputs, Published, Standing};
+use super::storage::Storage;
 use super::timing::Timing;
 use super::transfer::Reassembly;
+use super::watermark::find_loss;
 use crate::disk::{Disk, Store};
 
 /// The settings of a Raft member.
@@ -49,8 +51,9 @@ pub enum StartError {
     /// A voter's store is damaged.
     #[error(
         "the policy store is damaged ({source}). It is not reset automatically, because {cluster} is a voter and could \
-         vote twice. If the other voters are healthy, move the folder `store` out of the data directory, restart, and \
-         run `portolan policy voters --as-topology`"
+         vote twice. To repair it, move the folder `store` out of the data directory and restart. If the other voters \
+         have a quorum, then run `portolan policy voters --as-topology`. Otherwise run `portolan policy recover` against \
+         a cluster that has its data, or `portolan policy restore` with a backup"
     )]
     DamagedVoter {
         /// The cluster.
@@ -84,18 +87,20 @@ pub struct Seat {
 
 /// Opens the store. A learner sets a damaged one aside, and receives the group's snapshot into a new one.
 fn open_store(disk: &dyn Disk, config: &Config) -> Result<Arc<dyn Store>, StartError> {
-    match disk.open_store() {
-        Err(source) if source.kind() == io::ErrorKind::InvalidData => {
-            let voter = config.topology.borrow().voters().iter().any(|voter| voter.name == config.cluster);
-            if voter {
-                return Err(StartError::DamagedVoter { cluster: config.cluster.clone(), source });
-            }
-            let kept = disk.set_store_aside()?;
-            tracing::warn!(error = %source, kept, "the policy store is damaged; moved it aside and rejoining with an empty one");
-            Ok(disk.open_store()?)
-        }
-        opened => Ok(opened?),
+    let source = match disk.open_store() {
+        Ok(store) => match find_loss(&Storage::new(Arc::clone(&store)))? {
+            Some(loss) => io::Error::new(io::ErrorKind::InvalidData, loss),
+            None => return Ok(store),
+        },
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => error,
+        Err(error) => return Err(error.into()),
+    };
+    if config.topology.borrow().voters().iter().any(|voter| voter.name == config.cluster) {
+        return Err(StartError::DamagedVoter { cluster: config.cluster.clone(), source });
     }
+    let kept = disk.set_store_aside()?;
+    tracing::warn!(error = %source, kept, "the policy store is damaged; moved it aside and rejoining with an empty one");
+    Ok(disk.open_store()?)
 }
 
 impl Seat {
@@ -120,7 +125,7 @@ impl Seat {
         let store = open_store(disk, &config)?;
         let timing = Timing::new(&config.topology.borrow(), config.heartbeat_floor);
         let context = Context { own: config.cluster, topology: config.topology, extension, timing, store, courier };
-        let first = Instance::start(context, rng).await?;
+        let first = Instance::start(context, true, rng).await?;
         let outputs = Outputs::default();
         outputs.publish(Published::of(&first));
         let (current, instance) = watch::channel(Arc::new(first));
@@ -201,7 +206,7 @@ async fn run(
         instance.stop().await;
         let next = async {
             recovery::carry_out(&instance, transition, &mut rng).await?;
-            let next = Instance::start(instance.context.clone(), &mut rng).await.map_err(io::Error::other)?;
+            let next = Instance::start(instance.context.clone(), false, &mut rng).await.map_err(io::Error::other)?;
             outputs.publish(Published::of(&next));
             current.send_replace(Arc::new(next));
             Ok(())

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use openraft::error::RaftError;
 use portolan_topology::names::ClusterName;
-use portolan_topology::policy::Extended;
+use portolan_topology::policy::PolicyObject;
 use tokio::time::timeout;
 
 use super::elections;
 use super::instance::Instance;
-use super::message::{Frame, Refusal, Reply, Request};
+use super::message::{Frame, Proposal, Refusal, Reply, Request};
 use super::record::{self, RecordError};
+use super::rollback;
 use super::transfer::{Reassembly, Received};
-use super::types::Command;
+use super::types::Outcome;
 use super::voters;
 use crate::fleet::POLICY_CHUNKED_APPEND;
 
@@ -79,9 +80,9 @@ pub(super) async fn handle(instance: &Instance, from: &ClusterName, request: Req
         Request::Write(_) | Request::Voters { .. } if !instance.caller.rights.may_write(from) => failed(format!(
             "cluster {from} may not write policy: the leader's topology does not mark it `writer: true`"
         )),
-        Request::Write(mut command) => {
-            command.verified.get_or_insert_default().cluster = from.to_string();
-            write(instance, command).await
+        Request::Write(mut proposal) => {
+            proposal.command.verified.get_or_insert_default().cluster = from.to_string();
+            write(instance, proposal).await
         }
         Request::Voters { topology_hash } => {
             let changed = voters::change(raft, &instance.caller, &instance.context.own, &topology, topology_hash).await;
@@ -98,21 +99,57 @@ pub(super) async fn handle(instance: &Instance, from: &ClusterName, request: Req
 }
 
 /// Appends a command and waits for its commit. Once it is appended, a later leader may commit it whatever happens here.
-async fn write(instance: &Instance, command: Extended<Command>) -> Reply {
+async fn write(instance: &Instance, proposal: Proposal) -> Reply {
     let mut quorum = instance.quorum.subscribe();
     if !instance.metrics().state.is_leader() || quorum.borrow().in_minority {
         return Reply::Refused(Refusal::NotLeader);
     }
     tokio::select! {
         biased;
-        written = timeout(COMMIT_LIMIT, instance.raft.client_write(command)) => match written {
-            Ok(Ok(written)) => Reply::Written { index: written.log_id.index, outcome: written.data },
-            Ok(Err(RaftError::APIError(_))) => Reply::Unknown("it lost its leadership before the commit".to_owned()),
-            Ok(Err(RaftError::Fatal(error))) => Reply::Unknown(error.to_string()),
-            Err(_) => Reply::Unknown(format!("no commit within {COMMIT_LIMIT:?}")),
-        },
+        written = timeout(COMMIT_LIMIT, append(instance, proposal)) => {
+            written.unwrap_or_else(|_| Reply::Unknown(format!("no commit within {COMMIT_LIMIT:?}")))
+        }
         _ = quorum.wait_for(|quorum| quorum.in_minority) => Reply::Unknown("it lost its quorum before the commit".to_owned()),
     }
+}
+
+/// The precondition is checked here and not in the state machine, where members that do not know it would disagree.
+async fn append(instance: &Instance, Proposal { command, drains_as_of }: Proposal) -> Reply {
+    let (_shared, _exclusive);
+    match drains_as_of {
+        None => _shared = instance.writing.read().await,
+        Some(revision) => {
+            _exclusive = instance.writing.write().await;
+            if let Some(rejection) = check_drains(instance, revision).await {
+                return rejection;
+            }
+        }
+    }
+    match instance.raft.client_write(command).await {
+        Ok(written) => Reply::Written { index: written.log_id.index, outcome: written.data },
+        Err(RaftError::APIError(_)) => Reply::Unknown("it lost its leadership before the commit".to_owned()),
+        Err(RaftError::Fatal(error)) => Reply::Unknown(error.to_string()),
+    }
+}
+
+/// Waits until the whole log is applied, and rejects a write if some Drain is newer than `revision`.
+async fn check_drains(instance: &Instance, revision: u64) -> Option<Reply> {
+    // A write whose caller gave up, or that an earlier leader appended, holds no lock.
+    // The first call returns once Raft has stored every write that it was given before.
+    let (Ok(()), Ok(log)) = (instance.raft.with_raft_state(|_| ()).await, instance.log.state()) else {
+        return Some(Reply::Refused(Refusal::NotLeader));
+    };
+    let end = log.last_log_id;
+    let mut metrics = instance.raft.metrics();
+    let applied = metrics.wait_for(|now| now.last_applied >= end || !now.state.is_leader()).await;
+    if !applied.is_ok_and(|now| now.state.is_leader()) {
+        return Some(Reply::Refused(Refusal::NotLeader));
+    }
+    let applied = instance.applied.borrow().clone();
+    let mut objects = applied.machine.set().objects.iter();
+    let (key, newer) = objects.find(|(_, it)| it.revision > revision && matches!(it.object, PolicyObject::Drain(_)))?;
+    let outcome = Outcome::Conflict { key: key.clone(), found: newer.revision };
+    Some(Reply::Written { index: applied.last.map_or(0, |last| last.index), outcome })
 }
 
 /// Checks that a request is for this member and this group, and that the sender speaks for itself.
@@ -150,7 +187,7 @@ async fn admit(instance: &Instance, from: &ClusterName, frame: &Frame<Request>) 
         }
     }
     match (group.id(), frame.lineage()) {
-        (Some(ours), Some(theirs)) if ours == theirs.id => Ok(()),
+        (Some(ours), Some(theirs)) if ours == theirs.id => rollback::admit(instance, from, &frame.message).await,
         // A new member learns its group from Raft's first request.
         (None, Some(theirs)) if seats.is_some() => {
             group.join(theirs).await.map_err(|error| Refusal::Failed(format!("it cannot store the group id: {error}")))

@@ -125,6 +125,8 @@ impl StateMachine {
         }
         let stored = StoredSnapshot { meta: meta.clone(), applied };
         self.storage.commit(vec![blocking(move || put(SNAPSHOT, &stored)).await?]).await?;
+        let last = meta.last_log_id;
+        self.storage.mark(move |mark| mark.last = mark.last.max(last)).await?;
         self.snapshot_index.send_modify(|index| *index = Ok(meta.last_log_id.map(|last| last.index)));
         *current = Some(Encoded { meta, bytes });
         Ok(())

@@ -1,6 +1,7 @@
 //! What a member publishes to the rest of the control plane: the applied policy, and the state of the group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 
 use openraft::ServerState;
@@ -12,6 +13,7 @@ use tokio::sync::watch;
 use super::elections::Reach;
 use super::instance::Instance;
 use super::machine::{Change, Machine};
+use super::recovery::awaited;
 use super::voters::Voter;
 use crate::model::Role;
 
@@ -46,6 +48,22 @@ pub struct Progress {
     pub no_quorum: bool,
     /// How many of the leader's log entries each cluster lacks. Clusters that lack none are left out.
     pub lag: BTreeMap<String, u64>,
+    /// Set while this cluster or its leader lacks acknowledged writes, as after a volume was rolled back. It names the fix.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_loss: Option<String>,
+    /// The clusters that have not joined the group since a restore or recovery. Their revisions are another group's.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub awaited: BTreeSet<String>,
+}
+
+/// The applied policy, and the Raft group whose revisions it has.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct GroupPolicy {
+    /// As [`Standing::group`].
+    pub group: Option<String>,
+    /// The objects and their history.
+    pub machine: Arc<Machine>,
 }
 
 /// Everything that a member publishes, as of one moment.
@@ -65,6 +83,7 @@ pub(super) struct Outputs {
     pub(super) set: watch::Sender<Arc<PolicySet>>,
     pub(super) extended_set: watch::Sender<Arc<Extended<PolicySet>>>,
     pub(super) standing: watch::Sender<Standing>,
+    pub(super) group_policy: watch::Sender<GroupPolicy>,
 }
 
 impl Outputs {
@@ -81,6 +100,10 @@ impl Outputs {
         if !same_policy && last.machine.extended_set() != next.machine.extended_set() {
             self.extended_set.send_replace(Arc::new(next.machine.extended_set().clone()));
             self.set.send_replace(Arc::new(next.machine.set().clone()));
+        }
+        if !same_policy || last.standing.group != next.standing.group {
+            let (group, machine) = (next.standing.group.clone(), Arc::clone(&next.machine));
+            self.group_policy.send_replace(GroupPolicy { group, machine });
         }
         if last.standing != next.standing {
             self.standing.send_replace(next.standing.clone());
@@ -100,6 +123,7 @@ impl Outputs {
     pub(super) async fn follow(&self, instance: &Instance) {
         let (mut metrics, mut applied) = (instance.raft.metrics(), instance.applied.clone());
         let (mut quorum, mut group) = (instance.quorum.subscribe(), instance.caller.group.watch());
+        let mut evidence = instance.evidence.subscribe();
         loop {
             self.publish(Published::of(instance));
             tokio::select! {
@@ -107,11 +131,16 @@ impl Outputs {
                 Ok(()) = applied.changed() => {}
                 Ok(()) = quorum.changed() => {}
                 Ok(()) = group.changed() => {}
+                Ok(()) = evidence.changed() => {}
             }
         }
         let state = metrics.borrow().running_state.clone();
         match state {
             Err(Fatal::StorageError(error)) => self.end(&error),
+            Err(Fatal::Stopped) if evidence.borrow().has_stopped() => {
+                self.publish(Published::of(instance));
+                self.end(&io::Error::other("it has lost policy writes"));
+            }
             Err(Fatal::Stopped) => {}
             Ok(()) | Err(Fatal::Panicked) => panic!("the Raft core has panicked"),
         }
@@ -123,7 +152,8 @@ impl Outputs {
         let last = self.published.borrow().clone();
         let Standing { group, revision, .. } = last.standing;
         let standing = Standing { group, revision, ended: Some(error.to_string()), ..Standing::default() };
-        self.publish(Published { standing, progress: Progress::default(), ..last });
+        let progress = Progress { data_loss: last.progress.data_loss, ..Progress::default() };
+        self.publish(Published { standing, progress, ..last });
     }
 }
 
@@ -148,7 +178,9 @@ impl Published {
             voters: quorum.voters,
             ended: None,
         };
-        let progress = Progress { no_quorum: quorum.lost, lag: quorum.lag };
+        let awaited = awaited(membership).map(str::to_owned).collect();
+        let data_loss = instance.evidence.borrow().describe(applied.last);
+        let progress = Progress { no_quorum: quorum.lost, lag: quorum.lag, data_loss, awaited };
         Self { machine: Arc::clone(&applied.machine), applied: applied.last.map(|last| last.index), standing, progress }
     }
 }

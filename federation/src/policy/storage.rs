@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::record;
+use super::watermark::Watermark;
 use crate::disk::Store;
 
 /// This member's Raft id.
@@ -58,14 +59,28 @@ impl Storage {
 
     /// Applies all writes or none, and returns when they are durable.
     pub(super) async fn commit(&self, writes: Vec<Write>) -> io::Result<()> {
+        self.write(|store| store.apply(writes).and_then(|()| store.flush())).await
+    }
+
+    /// Changes the watermark, durably. Raise it after the commit that it covers, and lower it before.
+    pub(super) async fn mark(&self, change: impl FnOnce(&mut Watermark) + Send + 'static) -> io::Result<()> {
+        self.write(|store| {
+            let before = Watermark::read(store);
+            let mut after = before.clone().unwrap_or_default();
+            change(&mut after);
+            if before.as_ref() == Some(&after) { Ok(()) } else { store.set_watermark(&record::encode(&after)?) }
+        })
+        .await
+    }
+
+    async fn write(&self, write: impl FnOnce(&dyn Store) -> io::Result<()> + Send + 'static) -> io::Result<()> {
         let storage = self.clone();
         blocking(move || {
             let closed = storage.closed.lock();
             if *closed {
                 return Err(io::Error::other("the Raft instance has stopped"));
             }
-            storage.store.apply(writes)?;
-            storage.store.flush()
+            write(&*storage.store)
         })
         .await
     }

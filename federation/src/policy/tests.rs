@@ -6,6 +6,7 @@ mod damaged;
 mod extensions;
 mod harness;
 mod lifecycle;
+mod lost_state;
 mod quorum;
 mod recovery;
 mod rights;

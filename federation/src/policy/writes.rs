@@ -6,11 +6,11 @@ use std::time::Duration;
 use portolan_topology::policy::Extended;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::access::WriteError;
+use super::access::{Reason, WriteError};
 use super::caller::CallError;
 use super::elections::Reach;
 use super::membership::LIMIT;
-use super::message::{Refusal, Reply, Request};
+use super::message::{Proposal, Refusal, Reply, Request};
 use super::seat::Seat;
 use super::server::{self, COMMIT_LIMIT};
 use super::status::Published;
@@ -28,13 +28,14 @@ impl Seat {
     /// Writes through the leader, and returns once this member has applied the write. A write that changes nothing is
     /// not appended to the log.
     pub async fn write(&self, command: Command) -> Result<Outcome, WriteError> {
-        self.write_extended(command.into()).await
+        self.propose(Extended::from(command).into()).await
     }
 
-    pub(super) async fn write_extended(&self, command: Extended<Command>) -> Result<Outcome, WriteError> {
+    pub(super) async fn propose(&self, proposal: Proposal) -> Result<Outcome, WriteError> {
         // The leader confirms its quorum first. Without one, the write is certain not to be applied later.
         let index = self.read_index().await?;
-        let without_change = || self.outputs.published.borrow().machine.extended_outcome_without_change(&command);
+        let command = &proposal.command;
+        let without_change = || self.outputs.published.borrow().machine.extended_outcome_without_change(command);
         if without_change().is_some()
             && self.wait_applied(index, PATIENCE).await.is_ok()
             && let Some(outcome) = without_change()
@@ -45,7 +46,7 @@ impl Seat {
             Reply::Written { index, outcome } => Some((*index, outcome.clone())),
             _ => None,
         };
-        let (index, outcome) = self.through_leader(Request::Write(command), written).await?;
+        let (index, outcome) = self.through_leader(Request::Write(proposal), written).await?;
         self.wait_applied(index, APPLY_LIMIT).await?;
         Ok(outcome)
     }
@@ -86,10 +87,17 @@ impl Seat {
         let mut published = self.outputs.published.subscribe();
         loop {
             let Published { standing, progress, .. } = published.borrow_and_update().clone();
+            let has_failed = progress.no_quorum || Instant::now() >= until;
+            if let Some(loss) = progress.data_loss.filter(|_| has_failed || standing.ended.is_some()) {
+                return Err(WriteError::AtSeat {
+                    reason: Reason::ReadOnly,
+                    said: format!("policy is read-only: {loss}"),
+                });
+            }
             if let Some(why) = standing.ended {
                 return Err(WriteError::Ended { why });
             }
-            if progress.no_quorum || Instant::now() >= until {
+            if has_failed {
                 let Reach { voters, answering } = standing.reach;
                 return Err(WriteError::ReadOnly { answering, voters });
             }

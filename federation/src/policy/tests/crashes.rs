@@ -93,6 +93,7 @@ async fn a_store_whose_log_was_purged_before_its_snapshot_arrived_rejoins_as_a_n
     group.crash(NAMES[follower]).await;
     // Version 0.1.0 left this state behind when it was killed during a snapshot install.
     group.stores[NAMES[follower]].apply(vec![(b"snapshot".to_vec(), None)]).unwrap();
+    group.stores[NAMES[follower]].watermark.lock().take();
     let restarted = group.start(NAMES[follower]).await;
     has(&restarted, "Drain/before").await;
     until(&restarted, |standing| standing.role == Some(Role::Learner)).await;

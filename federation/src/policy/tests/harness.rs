@@ -141,16 +141,19 @@ impl Group {
 
     pub(super) async fn start(&mut self, cluster: &str) -> Seat {
         let store = Arc::clone(self.stores.entry(cluster.to_owned()).or_default());
+        self.start_on(cluster, &OneStore(store)).await.unwrap()
+    }
+
+    pub(super) async fn start_on(&mut self, cluster: &str, disk: &dyn Disk) -> Result<Seat, StartError> {
         let name = ClusterName::new(cluster).unwrap();
         self.seed += 1;
         let config =
             Config { cluster: name.clone(), topology: self.topology.subscribe(), heartbeat_floor: self.heartbeat };
         let wire = Arc::new(Wire { from: name, wires: Arc::clone(&self.wires) });
         let mut rng = StdRng::seed_from_u64(self.seed);
-        let policy =
-            Seat::start_with(config, self.extension.subscribe(), &OneStore(store), wire, &mut rng).await.unwrap();
+        let policy = Seat::start_with(config, self.extension.subscribe(), disk, wire, &mut rng).await?;
         self.wires.nodes.lock().insert(cluster.to_owned(), policy.clone());
-        policy
+        Ok(policy)
     }
 
     pub(super) async fn start_all(&mut self) -> Vec<Seat> {
@@ -171,12 +174,16 @@ impl Group {
         node.change_voters(HASH).await
     }
 
-    /// Stops a node as a power failure would.
-    pub(super) async fn crash(&self, cluster: &str) {
+    pub(super) async fn stop(&self, cluster: &str) {
         let node = self.wires.nodes.lock().remove(cluster);
         if let Some(node) = node {
             node.stop().await;
         }
+    }
+
+    /// Stops a node as a power failure would.
+    pub(super) async fn crash(&self, cluster: &str) {
+        self.stop(cluster).await;
         self.stores[cluster].crash();
     }
 }
@@ -232,6 +239,10 @@ pub(super) async fn has(node: &Seat, key: &str) {
     let mut set = node.set();
     let found = timeout(LONG, set.wait_for(|set| set.objects.contains_key(key))).await.is_ok();
     assert!(found, "{key} never arrived");
+}
+
+pub(super) fn machine(node: &Seat) -> Arc<Machine> {
+    Policy::Seat(node.clone()).machine()
 }
 
 pub(super) fn last_index(node: &Seat) -> u64 {

@@ -3,6 +3,21 @@
 use super::*;
 
 #[tokio::test(start_paused = true)]
+async fn of_writes_that_were_checked_against_the_same_drains_only_one_is_committed() {
+    let (group, nodes, _) = three().await;
+    *group.wires.speed.lock() = Some((1 << 20, Duration::from_millis(40)));
+    let checked = revision(&write_at_last(&nodes[0], command("old", 10)).await);
+    let policies: Vec<_> = nodes.iter().cloned().map(Policy::Seat).collect();
+    let writes = policies.iter().zip(NAMES);
+    let writes = writes.map(|(policy, name)| policy.write_unless_drains_changed(command(name, 100).into(), checked));
+    let outcomes = futures::future::try_join_all(writes).await.unwrap();
+    let winner = outcomes.iter().position(|outcome| matches!(outcome, Outcome::Applied { .. })).unwrap();
+    let conflict = Outcome::Conflict { key: format!("Drain/{}", NAMES[winner]), found: revision(&outcomes[winner]) };
+    assert_eq!(outcomes.iter().filter(|outcome| **outcome == conflict).count(), 3, "{outcomes:?}");
+    assert!(nodes.iter().all(|node| node.set().borrow().objects.len() == 2), "the losers have the winner's Drain");
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_group_is_born_once_and_every_cluster_has_its_part() {
     let mut group = Group::of(THREE);
     let nodes = group.start_all().await;

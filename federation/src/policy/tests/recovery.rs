@@ -9,10 +9,6 @@ fn keys(node: &Seat) -> Vec<String> {
     node.set().borrow().objects.keys().cloned().collect()
 }
 
-fn machine(node: &Seat) -> Arc<Machine> {
-    Policy::Seat(node.clone()).machine()
-}
-
 /// Writes an object of a Kubernetes owner twice, so that it has a history.
 async fn write_owned(node: &Seat) {
     for percent in [10, 20] {
@@ -155,6 +151,52 @@ async fn a_backup_is_restored_whole_into_a_new_federation() {
         assert_eq!(machine(node), backup);
     }
     assert!(revision(&write_at_last(&nodes[1], command("after", 10)).await) > backup.set().revision);
+}
+
+/// The voters have lost their disks, so none of them knows the learner's group.
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_was_down_during_a_restore_joins_on_first_contact() {
+    for new_leader in [false, true] {
+        let (mut group, mut nodes, _) = three().await;
+        write_at_last(&nodes[0], command("saved", 10)).await;
+        let backup = machine(&nodes[0]);
+        write_at_last(&nodes[3], command("later", 10)).await;
+        for name in NAMES {
+            group.crash(name).await;
+        }
+        for at in 0..3 {
+            nodes[at] = wipe(&mut group, NAMES[at]).await;
+        }
+        joined(&nodes[..3]).await;
+        let done = nodes[1].recover(Some(Arc::clone(&backup)), false).await.unwrap();
+        assert_eq!(done.unreachable, ["d".to_owned()].into());
+        if new_leader {
+            group.crash("b").await;
+        }
+        write_at_last(&nodes[0], command("after", 10)).await;
+
+        let returned = group.start("d").await;
+        has(&returned, "Drain/after").await;
+        assert_eq!(keys(&returned), ["Drain/after", "Drain/saved"]);
+        assert!(returned.replaced_policy().unwrap().unwrap().set().objects.contains_key("Drain/later"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_restores_that_missed_each_other_both_keep_their_policy() {
+    let mut group = Group::of(&[("a", true), ("b", false)]);
+    group.wires.cut.lock().insert("b".to_owned());
+    let nodes = group.start_all().await;
+    for (node, name) in nodes.iter().zip(NAMES) {
+        node.recover(Some(Arc::default()), false).await.unwrap();
+        write_at_last(node, command(name, 10)).await;
+    }
+    group.wires.cut.lock().clear();
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    for (node, name) in nodes.iter().zip(NAMES) {
+        node.write(command(name, 20)).await.unwrap();
+        assert_eq!(keys(node), [format!("Drain/{name}")]);
+    }
 }
 
 #[tokio::test(start_paused = true)]

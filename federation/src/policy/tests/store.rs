@@ -24,6 +24,7 @@ type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
 pub(super) struct CrashStore {
     volatile: Mutex<Pairs>,
     durable: Mutex<Pairs>,
+    pub(super) watermark: Mutex<Option<Vec<u8>>>,
     flush_does_nothing: bool,
     full: Mutex<bool>,
     /// How many more writes and flushes succeed. `None`: all.
@@ -64,6 +65,12 @@ impl CrashStore {
         pairs.iter().filter(|(key, _)| key.starts_with(prefix.as_bytes())).map(|(_, value)| value.len()).sum()
     }
 
+    /// A copy of what is durable, as a snapshot of the volume would have it.
+    pub(super) fn snapshot(&self) -> Arc<Self> {
+        let copy = || Mutex::new(self.durable.lock().clone());
+        Arc::new(Self { volatile: copy(), durable: copy(), watermark: Mutex::new(self.watermark()), ..Self::default() })
+    }
+
     /// Loses everything that was not flushed.
     pub(super) fn crash(&self) {
         *self.volatile.lock() = self.durable.lock().clone();
@@ -100,6 +107,16 @@ impl Store for CrashStore {
         if !self.flush_does_nothing {
             *self.durable.lock() = self.volatile.lock().clone();
         }
+        Ok(())
+    }
+
+    fn watermark(&self) -> Option<Vec<u8>> {
+        self.watermark.lock().clone()
+    }
+
+    fn set_watermark(&self, value: &[u8]) -> io::Result<()> {
+        self.count_operation()?;
+        *self.watermark.lock() = (!self.flush_does_nothing).then(|| value.to_vec());
         Ok(())
     }
 }
