@@ -2,6 +2,11 @@
 
 #![expect(clippy::unwrap_used, reason = "a test's helpers fail the test")]
 
+#[expect(dead_code, reason = "shared with other tests")]
+mod common;
+#[path = "policy_commands/federation.rs"]
+mod federation;
+
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::process::Stdio;

@@ -6,11 +6,10 @@ use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Query, State};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use portolan_federation::policy::Recovery;
 use serde::Deserialize;
 
 use super::Admin;
-use crate::policy::backup::{Backup, LARGEST_BACKUP};
+use crate::policy::backup::{Backup, LARGEST_BACKUP, Recovered};
 use crate::policy::{Refusal, WriteOptions, Writer};
 
 #[derive(Debug, Default, Deserialize)]
@@ -53,7 +52,7 @@ async fn restore(
     Query(options): Query<RecoveryOptions>,
     writer: Writer,
     body: Bytes,
-) -> Result<Json<Recovery>, Refusal> {
+) -> Result<Json<Recovered>, Refusal> {
     admin.policy.recover(Some(&body), &options.into(), &writer).await.map(Json)
 }
 
@@ -61,6 +60,6 @@ async fn recover(
     State(admin): State<Arc<Admin>>,
     Query(options): Query<RecoveryOptions>,
     writer: Writer,
-) -> Result<Json<Recovery>, Refusal> {
+) -> Result<Json<Recovered>, Refusal> {
     admin.policy.recover(None, &options.into(), &writer).await.map(Json)
 }

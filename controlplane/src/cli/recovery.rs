@@ -13,6 +13,8 @@ use super::admin_client::{At, Parameters};
 use super::format::{self, Format, Output};
 use super::policy::read_input;
 use super::{Failure, output};
+use crate::policy::backup::Recovered;
+use crate::policy::difference::Difference;
 
 #[derive(Debug, Args)]
 pub(super) struct Backup {
@@ -121,7 +123,7 @@ pub(super) fn confirm(plan: &str) -> Result<(), Failure> {
     }
 }
 
-fn describe(recovery: &Recovery) -> String {
+fn describe(Recovered { recovery, differences }: &Recovered) -> String {
     let Recovery { cluster, revision, objects, changes, .. } = recovery;
     let verb = if recovery.dry_run { "would start" } else { "started" };
     let mut text = format!(
@@ -136,6 +138,14 @@ fn describe(recovery: &Recovery) -> String {
     list("unreachable, joining on first contact", &recovery.unreachable);
     list("staying in the old group until upgraded", &recovery.outdated);
     list("voters", &recovery.voters);
+    if let Some(differences) = differences {
+        let none = if differences.is_empty() { " none" } else { "" };
+        text.push_str(&format!("Differences from the policy of cluster {cluster}:{none}\n"));
+        for Difference { key, change, drains } in differences {
+            let drains = drains.as_ref().map(|what| format!(" (drains {what})")).unwrap_or_default();
+            text.push_str(&format!("  {change:<7}  {key}{drains}\n"));
+        }
+    }
     text.push_str(if recovery.dry_run {
         "This replaces the policy of every cluster and fences off the old group. Later writes of the old group are \
          discarded; `portolan policy backup --replaced` exports them from a cluster that had them.\n"

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use portolan_federation::fleet::Fleet;
 use portolan_federation::model::Remote;
-use portolan_federation::policy::{Change, Machine};
+use portolan_federation::policy::{Change, GroupPolicy, Machine};
 use portolan_topology::estimate::PathState;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::policy::{PolicyObject, TargetRef};
@@ -19,6 +19,7 @@ use super::model::{Event, kind};
 use crate::catalog::PlanKey;
 use crate::feedback::paths::PathShown;
 use crate::overrides::Active;
+use crate::policy::difference;
 use crate::xds::nacks::Nack;
 
 /// Paths that change alike within this time are one event. A healed path explains shifts for as long.
@@ -128,6 +129,24 @@ pub(super) fn overrides(before: &Active, after: &Active, at: Timestamp) -> Vec<E
         ..Event::new(kind::OVERRIDE, message, at)
     });
     events.collect()
+}
+
+/// An event if policy came from another Raft group as a whole, as after a restore or recovery.
+pub(super) fn group(before: &GroupPolicy, after: &GroupPolicy, at: Timestamp) -> Option<Event> {
+    let (group, revision) = (after.group.as_ref()?, after.machine.set().revision);
+    let what = match &before.group {
+        Some(old) if old != group => "a restore or recovery replaced policy with",
+        None if revision > 0 => "policy was loaded:",
+        _ => return None,
+    };
+    let differences = difference::between(before.machine.extended_set(), after.machine.extended_set());
+    let named: Vec<_> = differences.iter().take(MAX_OBJECTS).map(|it| format!("{} {}", it.change, it.key)).collect();
+    let objects = match differences.len() {
+        0 => "no object changed".to_owned(),
+        1..=MAX_OBJECTS => named.join(", "),
+        count => format!("{} and {} more", named.join(", "), count - MAX_OBJECTS),
+    };
+    Some(Event::new(kind::POLICY, format!("{what} r{revision} of Raft group {group:.8}; {objects}"), at))
 }
 
 /// One event for each revision after `mark`, which is advanced.

@@ -107,7 +107,8 @@ impl Recorder {
     async fn run(mut self, inputs: Inputs, shutdown: CancellationToken) {
         let Inputs { federation, mut topology, mut overrides, mut paths, nacks, .. } = inputs;
         let (mut remote, mut fleet) = (federation.remote(), federation.fleet());
-        let (mut policy, mut standing) = (federation.policy().set(), federation.policy().standing());
+        let mut policy = federation.policy().group_policy();
+        let mut applied = policy.borrow().clone();
         let (mut active, mut hash) = (overrides.borrow().clone(), topology.borrow().short_hash());
         policy.mark_changed();
         let mut update = None;
@@ -125,13 +126,14 @@ impl Recorder {
                     let events = self.clusters.update(&remote.borrow(), &fleet, Timestamp::now());
                     self.put(events);
                 }
-                () = either(&mut policy, &mut standing) => {
-                    let machine = federation.policy().machine();
+                () = changed(&mut policy) => {
+                    let before = std::mem::replace(&mut applied, policy.borrow().clone());
                     edit(&self.history, |history, now| {
-                        for event in changes::policy(&machine, &mut history.policy, now) {
+                        for event in changes::policy(&applied.machine, &mut history.policy, now) {
                             history.put(event, now);
                         }
                     });
+                    self.put(changes::group(&before, &applied, Timestamp::now()));
                 }
                 () = changed(&mut overrides) => {
                     let before = std::mem::replace(&mut active, overrides.borrow().clone());

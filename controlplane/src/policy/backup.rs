@@ -10,6 +10,7 @@ use portolan_topology::policy::{Extended, PolicySet};
 use portolan_topology::topology::API_VERSION;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::difference::{self, Difference};
 use super::refusal::without_places;
 use super::{PolicyService, Refusal, WriteOptions, Writer};
 
@@ -30,6 +31,16 @@ pub(crate) struct Backup {
     consistent: bool,
     #[serde(deserialize_with = "complete")]
     policy: Arc<Machine>,
+}
+
+/// What a restore or recovery does, or would do.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Recovered {
+    #[serde(flatten)]
+    pub(crate) recovery: Recovery,
+    /// For a restore: how the backup differs from the policy that this cluster has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) differences: Option<Vec<Difference>>,
 }
 
 /// Reads a [`Machine`] without its defaults: a backup that lacks a part must not restore as empty.
@@ -68,16 +79,18 @@ impl PolicyService {
         body: Option<&[u8]>,
         options: &WriteOptions,
         writer: &Writer,
-    ) -> Result<Recovery, Refusal> {
+    ) -> Result<Recovered, Refusal> {
         self.check_writer()?;
         let file = options.file.as_deref().unwrap_or("body");
         let backup = body.map(read).transpose().map_err(|error| Refusal::invalid(format!("{file}: {error}")))?;
+        let current = self.raft().machine();
+        let differences = backup.as_ref().map(|it| difference::between(current.extended_set(), it.extended_set()));
         let recovery = self.raft().recover(backup, options.dry_run).await?;
         if !options.dry_run {
             let (from_backup, revision) = (body.is_some(), recovery.revision);
             tracing::warn!(by = writer.by, from_backup, revision, "policy recovered into a new Raft group");
         }
-        Ok(recovery)
+        Ok(Recovered { recovery, differences })
     }
 }
 

@@ -1,7 +1,9 @@
 //! The policy service: validates, writes and reports on TrafficPolicies and Drains for the admin API and the Kubernetes
 //! controllers. Replication and storage are in [`portolan_federation::policy`].
 
+pub(crate) mod agreement;
 pub(crate) mod backup;
+pub(crate) mod difference;
 pub(crate) mod drain;
 mod kubernetes;
 pub(crate) mod preview;
@@ -19,12 +21,14 @@ use portolan_topology::names::ClusterName;
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
 
+use self::agreement::Agreement;
 use self::refusal::Class;
 pub(crate) use self::refusal::Refusal;
 use self::status::Known;
 pub(crate) use self::write::{WriteOptions, Writer, Written};
 use crate::catalog::LiveCatalog;
 use crate::exports::Exports;
+use crate::overrides::Overrides;
 use crate::timings::Timings;
 
 /// Reads and writes policy.
@@ -35,6 +39,8 @@ pub(crate) struct PolicyService {
     pub(crate) catalog: Arc<LiveCatalog>,
     pub(crate) exports: watch::Receiver<Arc<Exports>>,
     pub(crate) federation: Arc<Federation>,
+    pub(crate) overrides: Overrides,
+    pub(crate) agreement: Agreement,
     pub(crate) timings: Arc<Timings>,
 }
 
@@ -71,6 +77,7 @@ impl PolicyService {
         let exported = self.exports.borrow().of(&inputs.local);
         let history = |key: &str| policy.history(Some(key));
         let (nacked, now) = (self.federation.nacked(), Timestamp::now());
-        Ok(read(Known { set: &set, history: &history, inputs: &inputs, exported: &exported, nacked, now }))
+        let mismatches = &self.agreement.clusters();
+        Ok(read(Known { set: &set, history: &history, inputs: &inputs, exported: &exported, mismatches, nacked, now }))
     }
 }

@@ -15,6 +15,7 @@ use portolan_topology::view::Liveness;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::agreement::Mismatch;
 use super::drain::progress::{Phase, Progress, drains_since, progress};
 use crate::catalog::Inputs;
 
@@ -27,6 +28,8 @@ pub(crate) struct Known<'a> {
     pub(super) inputs: &'a Inputs,
     /// What the other clusters are told of our own services.
     pub(super) exported: &'a LocalServices,
+    /// The clusters whose revisions do not mean the same policy as ours.
+    pub(super) mismatches: &'a BTreeMap<ClusterName, Mismatch>,
     /// How many clients of our own cluster refuse what they were sent.
     pub(super) nacked: u32,
     pub(super) now: Timestamp,
@@ -76,6 +79,8 @@ struct ClusterStatus {
     revision: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     nacked: Option<u32>,
+    #[serde(skip)]
+    mismatch: Option<Mismatch>,
 }
 
 impl Known<'_> {
@@ -130,7 +135,9 @@ impl Known<'_> {
         };
         let status = |name: &ClusterName| {
             let (revision, nacked) = said(name);
-            ClusterStatus { name: name.clone(), revision, nacked }
+            let mismatch = self.mismatches.get(name).copied();
+            let revision = revision.filter(|_| mismatch != Some(Mismatch::OtherGroup));
+            ClusterStatus { name: name.clone(), revision, nacked, mismatch }
         };
         self.inputs.topology.clusters().map(|cluster| status(&cluster.name)).collect()
     }
@@ -172,6 +179,14 @@ pub(super) fn conflict(conflict: &Conflict) -> String {
 
 fn programmed<'a>(revision: u64, clusters: impl Iterator<Item = &'a ClusterStatus> + Clone) -> Condition {
     let condition = |status, reason, message| Condition { kind: "Programmed", status, reason, message };
+    let differs = |cluster: &ClusterStatus| match cluster.mismatch? {
+        Mismatch::OtherGroup => Some(format!("{} has the policy of another Raft group", cluster.name)),
+        Mismatch::Diverged(revision) => Some(format!("{} has different policy at r{revision}", cluster.name)),
+    };
+    let different: Vec<_> = clusters.clone().filter_map(differs).collect();
+    if !different.is_empty() {
+        return condition("False", "Diverged", Some(different.join(", ")));
+    }
     let behind: Vec<_> = clusters.clone().filter(|cluster| cluster.revision.is_some_and(|r| r < revision)).collect();
     let unheard: Vec<_> = clusters.filter(|cluster| cluster.revision.is_none()).collect();
     if !behind.is_empty() {
@@ -304,6 +319,7 @@ spec:
             set: &set.into(),
             history: &|_| Vec::new(),
             inputs: &inputs,
+            mismatches: &BTreeMap::new(),
             exported: &inputs.local,
             nacked: 1,
             now,

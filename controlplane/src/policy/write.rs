@@ -1,10 +1,13 @@
 //! Validates policy changes against the current state and writes them through Raft.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use jiff::Timestamp;
 use portolan_federation::fleet::{Fleet, POLICY_FEEDBACK_FIELDS, POLICY_ZONE_NAMES};
 use portolan_federation::policy::{Command, Outcome, PolicyChange};
 use portolan_topology::document::decode;
-use portolan_topology::names::ClusterName;
+use portolan_topology::names::{ClusterName, ServiceId};
 use portolan_topology::policy::document::parse_extended;
 use portolan_topology::policy::{
     Drain, Extended, Extension, Owner, PolicyObject, PolicySet, Scope, StoredPolicy, conflicts,
@@ -12,12 +15,15 @@ use portolan_topology::policy::{
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 
-use super::drain::reach::{Stranded, stranded, unknown_services};
+use super::drain::reach::{stranded, unknown_services};
 use super::{PolicyService, Refusal, status};
 use crate::catalog::Inputs;
 
 /// The largest change, as JSON. Version 0.1.0 receives it in one message, and gRPC accepts 4 MB.
 const LARGEST_CHANGE: usize = 2 << 20;
+
+/// How often a Drain is validated again because another was committed first. Each round has a winner.
+const ATTEMPTS: usize = 100;
 
 /// How a write is to be done.
 #[derive(Debug, Default, Deserialize)]
@@ -82,13 +88,30 @@ impl PolicyService {
         writer: Writer,
     ) -> Result<Written, Refusal> {
         self.check_writer()?;
+        let change = change.into();
+        for _ in 0..ATTEMPTS {
+            if let Some(written) = self.try_write(change.clone(), options, writer.clone()).await? {
+                return Ok(written);
+            }
+        }
+        Err(Refusal::conflict("Conflict", "other Drains keep changing, so this one cannot be checked; try again"))
+    }
+
+    /// `None`: nothing was written, because the change was checked against Drains that have changed since.
+    async fn try_write(
+        &self,
+        change: Extended<PolicyChange>,
+        options: &WriteOptions,
+        writer: Writer,
+    ) -> Result<Option<Written>, Refusal> {
         let (Writer { owner, by, token }, at) = (writer, Timestamp::now());
         let policy = self.raft();
-        let (change, before) = (change.into(), policy.extended_set().borrow().clone());
+        let before = policy.extended_set().borrow().clone();
         let after = preview(&before, &change);
-        let mut warnings = Vec::new();
+        let (mut warnings, mut unforced) = (Vec::new(), Vec::new());
         if let PolicyChange::Apply(objects) = &change.base {
             warnings = self.check_reach(&after, objects, at)?;
+            unforced.extend(drains(objects).filter(|drain| !drain.spec.force).cloned());
             let conflicts = conflicts(&after);
             for (key, conflict) in objects.iter().filter_map(|object| conflicts.get_key_value(&object.key())) {
                 let said = conflict.iter().map(status::conflict);
@@ -132,7 +155,11 @@ impl PolicyService {
                 .unwrap_or(Outcome::Unchanged { revision: before.revision })
         } else {
             let began = tokio::time::Instant::now();
-            let outcome = policy.write_extended(command).await?;
+            let outcome = if unforced.is_empty() {
+                policy.write_extended(command).await?
+            } else {
+                policy.write_unless_drains_changed(command, before.revision).await?
+            };
             if matches!(outcome, Outcome::Applied { .. }) {
                 self.timings.commit.observe(began.elapsed().as_secs_f64());
             }
@@ -140,8 +167,10 @@ impl PolicyService {
         };
         match outcome {
             Outcome::Applied { revision } | Outcome::Unchanged { revision } => {
-                Ok(Written { revision, dry_run, objects, warnings })
+                warnings.extend(self.concurrent_drain_warning(&unforced, before.revision + 1..revision, at));
+                Ok(Some(Written { revision, dry_run, objects, warnings }))
             }
+            Outcome::Conflict { found, .. } if !unforced.is_empty() && found > before.revision => Ok(None),
             Outcome::NotFound { key } => Err(self.no_such(&key)),
             Outcome::Owned { key, owner } => Err(owned(&key, &owner)),
             Outcome::Conflict { key, found } => Err(conflict(&key, found, options.expect_revision)),
@@ -168,27 +197,46 @@ impl PolicyService {
     /// Refuses Drains that would leave a service nothing, and warns of those that say that they know.
     fn check_reach(&self, after: &PolicySet, objects: &[PolicyObject], now: Timestamp) -> Result<Vec<String>, Refusal> {
         let inputs = self.catalog.inputs();
-        let exported = self.exports.borrow().of(&inputs.local);
-        let drains = || {
-            objects.iter().filter_map(|object| match object {
-                PolicyObject::Drain(drain) => Some(drain),
-                PolicyObject::TrafficPolicy(_) => None,
-            })
-        };
-        let (forced, careful): (Vec<&Drain>, Vec<&Drain>) = drains().partition(|drain| drain.spec.force);
-        let refused = stranded(&inputs, &exported, after, &careful, now);
+        let (forced, careful): (Vec<&Drain>, Vec<&Drain>) = drains(objects).partition(|drain| drain.spec.force);
+        let refused = self.stranded(after, &careful, now);
         if !refused.is_empty() {
-            let services: Vec<String> = refused.iter().map(|stranded| stranded.service.to_string()).collect();
+            let services: Vec<String> = refused.keys().map(ToString::to_string).collect();
             let error = format!("{}; use --force or `force: true` to drain anyway", left_nothing(&refused));
             return Err(Refusal::conflict("LeavesNothing", error).with("services", services));
         }
-        let left = stranded(&inputs, &exported, after, &forced, now);
+        let left = self.stranded(after, &forced, now);
         let mut warnings: Vec<String> = (!left.is_empty()).then(|| left_nothing(&left)).into_iter().collect();
-        for drain in drains() {
+        for drain in drains(objects) {
             let unknown = unknown_services(&inputs, &drain.spec);
             warnings.extend(unknown.iter().map(|service| format!("no cluster has a service {service}")));
         }
         Ok(warnings)
+    }
+
+    /// The services that `drains` leave without endpoints, each with its description in a message.
+    fn stranded(&self, after: &PolicySet, drains: &[&Drain], now: Timestamp) -> BTreeMap<ServiceId, String> {
+        if drains.is_empty() {
+            return BTreeMap::new();
+        }
+        let inputs = self.catalog.inputs();
+        let exported = self.exports.borrow().of(&inputs.local);
+        let local = self.stranded_beside_local_drains(after, drains, now).into_iter().map(|(service, cluster)| {
+            let described = format!("{service} (for clients in {cluster}, which has a local drain)");
+            (service, described)
+        });
+        let everywhere = stranded(&inputs, &exported, after, drains, now);
+        local.chain(everywhere.iter().map(|it| (it.service.clone(), it.to_string()))).collect()
+    }
+
+    /// A leader that runs 0.1.0 or 0.1.1 commits `drains` although another Drain was written at a revision `between` their
+    /// check and their commit. They are then checked again.
+    fn concurrent_drain_warning(&self, drains: &[Drain], between: Range<u64>, now: Timestamp) -> Option<String> {
+        let set = self.raft().set().borrow().clone();
+        let mut all = set.objects.iter().filter(|(_, it)| matches!(it.object, PolicyObject::Drain(_)));
+        let (other, _) = all.find(|(_, stored)| between.contains(&stored.revision))?;
+        let stranded = self.stranded(&set, &Vec::from_iter(drains), now);
+        let problem = (!stranded.is_empty()).then(|| left_nothing(&stranded))?;
+        Some(format!("{other} was written at the same time, and with it {problem}; end one of them"))
     }
 
     pub(crate) fn no_such(&self, key: &str) -> Refusal {
@@ -211,8 +259,15 @@ fn has_given_up(inputs: &Inputs, cluster: &ClusterName) -> bool {
     !topology.is_config(cluster) && (topology.cluster(cluster).is_none() || agrees())
 }
 
-fn left_nothing(stranded: &[Stranded]) -> String {
-    let names: Vec<String> = stranded.iter().map(ToString::to_string).collect();
+fn drains(objects: &[PolicyObject]) -> impl Iterator<Item = &Drain> {
+    objects.iter().filter_map(|object| match object {
+        PolicyObject::Drain(drain) => Some(drain),
+        PolicyObject::TrafficPolicy(_) => None,
+    })
+}
+
+fn left_nothing(stranded: &BTreeMap<ServiceId, String>) -> String {
+    let names: Vec<String> = stranded.values().cloned().collect();
     let which = if let [only] = names.as_slice() {
         only.clone()
     } else {

@@ -38,6 +38,7 @@ use crate::lrs::evidence;
 use crate::lrs::store::LoadStore;
 use crate::overrides::Overrides;
 use crate::policy::PolicyService;
+use crate::policy::agreement::Agreement;
 use crate::readiness::Readiness;
 use crate::slots::changed;
 use crate::source::files::FilesSource;
@@ -241,6 +242,8 @@ impl Pipeline {
             catalog: catalog.clone(),
             exports,
             federation: federation.clone(),
+            overrides: overrides.clone(),
+            agreement: Agreement::start(federation.clone()),
             timings: xds.services().timings().clone(),
         };
         Self {

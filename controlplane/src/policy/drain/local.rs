@@ -1,18 +1,22 @@
 //! Validates a local drain as a Drain is validated, and words the command that turns a refused Drain into a local one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use portolan_federation::policy::PolicyChange;
 use portolan_topology::diagnostic::nearest;
 use portolan_topology::duration::DurationText;
-use portolan_topology::names::ServiceId;
-use portolan_topology::policy::{Drain, DrainSpec, Owner, PolicyObject, PolicySet, StoredPolicy};
+use portolan_topology::names::{ClusterName, ServiceId};
+use portolan_topology::policy::{Drain, DrainSpec, PolicyObject, PolicySet};
+use portolan_topology::view::Liveness;
 use serde_json::{Value, json};
 
-use super::reach::stranded_at;
+use super::reach::{Stranded, stranded, stranded_at};
 use super::spec_of;
+use crate::catalog::Inputs;
 use crate::overrides::{Active, Effect, MAX_DURATION, MAX_REASON, Override, one_line};
+use crate::policy::write::preview;
 use crate::policy::{PolicyService, Refusal};
 
 impl PolicyService {
@@ -63,18 +67,13 @@ impl PolicyService {
 
     /// Refuses a drain that leaves this cluster's clients no endpoints of some service, or warns if it is forced.
     fn check_local_reach(&self, drain: &Drain, active: &Active) -> Result<Vec<String>, Refusal> {
-        let mut after = PolicySet::clone(&self.raft().set().borrow());
-        for drain in active.0.iter().filter_map(as_drain).chain([drain.clone()]) {
-            let (object, owner, at) = (PolicyObject::Drain(drain), Owner::default(), Timestamp::UNIX_EPOCH);
-            let stored = StoredPolicy { object, owner, created: u64::MAX, revision: u64::MAX, by: String::new(), at };
-            after.objects.insert(stored.object.key(), stored);
-        }
+        let set = self.raft().set().borrow().clone();
+        let after = with_drains(&set, active.0.iter().filter_map(as_drain).chain([drain.clone()]));
         let inputs = self.catalog.inputs();
         let exported = self.exports.borrow().of(&inputs.local);
-        let network = inputs.topology.cluster(&self.cluster).map(|cluster| &cluster.network);
         let services: Vec<_> = stranded_at(&inputs, &exported, &after, &[drain], Timestamp::now())
             .into_iter()
-            .filter(|it| it.networks.is_empty() || network.is_some_and(|network| it.networks.contains(network)))
+            .filter(|it| affects(it, &inputs, &self.cluster))
             .map(|stranded| stranded.service.to_string())
             .collect();
         let problem = format!(
@@ -90,6 +89,49 @@ impl PolicyService {
             }
         }
     }
+
+    /// The services that `drains` leave without endpoints for the clients of a cluster, together with its local drains.
+    pub(in crate::policy) fn stranded_beside_local_drains(
+        &self,
+        after: &PolicySet,
+        drains: &[&Drain],
+        now: Timestamp,
+    ) -> BTreeMap<ServiceId, ClusterName> {
+        let mut by_cluster: BTreeMap<ClusterName, Vec<Drain>> = BTreeMap::new();
+        for local in self.overrides.list() {
+            if let Some(mut drain) = as_drain(&local.spec) {
+                drain.spec.end_time = now.checked_add(Duration::from_secs(local.expires_in_seconds)).ok();
+                by_cluster.entry(local.cluster).or_default().push(drain);
+            }
+        }
+        let inputs = self.catalog.inputs();
+        let exported = self.exports.borrow().of(&inputs.local);
+        let remote = &inputs.remote.clusters;
+        // A cluster that has failed has no clients.
+        by_cluster.retain(|cluster, _| remote.get(cluster).is_none_or(|it| it.liveness != Liveness::Failed));
+        let is_federated = |service: &ServiceId| {
+            exported.services.contains_key(service) || remote.values().any(|it| it.services.contains_key(service))
+        };
+        let mut found = BTreeMap::new();
+        for (cluster, local) in by_cluster {
+            for it in stranded(&inputs, &exported, &with_drains(after, local), drains, now) {
+                if affects(&it, &inputs, &cluster) && (cluster == self.cluster || is_federated(&it.service)) {
+                    found.entry(it.service).or_insert_with(|| cluster.clone());
+                }
+            }
+        }
+        found
+    }
+}
+
+/// Whether the clients of `cluster` are among those left without endpoints.
+fn affects(stranded: &Stranded, inputs: &Inputs, cluster: &ClusterName) -> bool {
+    let cluster = inputs.topology.cluster(cluster);
+    stranded.networks.is_empty() || cluster.is_some_and(|cluster| stranded.networks.contains(&cluster.network))
+}
+
+fn with_drains(set: &PolicySet, drains: impl IntoIterator<Item = Drain>) -> PolicySet {
+    preview(set, &PolicyChange::Apply(drains.into_iter().map(PolicyObject::Drain).collect()))
 }
 
 fn as_drain(local: &Override) -> Option<Drain> {

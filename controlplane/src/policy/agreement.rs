@@ -1,0 +1,199 @@
+//! Compares this replica's policy with that of every other cluster and replica.
+//!
+//! Raft guarantees equal policy at equal revisions only while every disk keeps what it has acknowledged. This check does not
+//! depend on Raft: each replica publishes its group, revision and a hash of its objects.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use portolan_federation::Federation;
+use portolan_federation::exchange::Entries;
+use portolan_federation::policy::{GroupPolicy, Machine};
+use portolan_topology::names::{ClusterName, NodeName};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::slots::changed;
+use crate::tasks;
+
+/// The topic in the exchange, and its only key. A release that hashes differently must use another key.
+const TOPIC: &str = "policy-hash";
+
+/// What one replica has applied.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Fingerprint {
+    group: String,
+    revision: u64,
+    hash: u64,
+}
+
+/// Why another control plane's revision does not mean the same policy as ours.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mismatch {
+    /// It belongs to another Raft group.
+    OtherGroup,
+    /// It has different objects at this revision.
+    Diverged(u64),
+}
+
+impl Fingerprint {
+    fn compare(&self, entries: &Entries) -> Option<Mismatch> {
+        let theirs: Self = serde_json::from_slice(entries.get(TOPIC)?).ok()?;
+        if theirs.group != self.group {
+            return Some(Mismatch::OtherGroup);
+        }
+        (theirs.revision == self.revision && theirs.hash != self.hash).then_some(Mismatch::Diverged(self.revision))
+    }
+}
+
+/// Publishes this replica's fingerprint, and compares it on request.
+#[derive(Clone)]
+pub(crate) struct Agreement {
+    federation: Arc<Federation>,
+    own: watch::Receiver<Option<Fingerprint>>,
+    _task: Arc<AbortOnDropHandle<()>>,
+}
+
+impl Agreement {
+    pub(crate) fn start(federation: Arc<Federation>) -> Self {
+        let (sender, own) = watch::channel(None);
+        Self { _task: Arc::new(tasks::spawn("policy hash", publish(federation.clone(), sender))), federation, own }
+    }
+
+    /// The clusters that differ from this replica. Releases 0.1.0 and 0.1.1 publish no hash, so they are listed only while a
+    /// restore or recovery has not reached them.
+    pub(crate) fn clusters(&self) -> BTreeMap<ClusterName, Mismatch> {
+        let awaited = self.federation.policy().progress().awaited;
+        let awaited = awaited.iter().filter_map(|name| Some((name.parse().ok()?, Mismatch::OtherGroup)));
+        let (own, records) = (self.own.borrow().clone(), self.federation.exchange().records().borrow().clone());
+        let differs = |(name, entries): (&ClusterName, _)| Some((name.clone(), own.as_ref()?.compare(entries)?));
+        awaited.chain(records.topic(TOPIC).filter_map(differs)).collect()
+    }
+
+    /// The other replicas of this cluster that have different objects at this replica's revision, with that revision.
+    pub(crate) fn diverged_replicas(&self) -> Vec<(NodeName, u64)> {
+        let (own, shared) = (self.own.borrow().clone(), self.federation.exchange().shared().borrow().clone());
+        let diverged = |(name, entries): (&NodeName, _)| match own.as_ref()?.compare(entries)? {
+            Mismatch::Diverged(revision) => Some((name.clone(), revision)),
+            Mismatch::OtherGroup => None,
+        };
+        shared.topic(TOPIC).filter_map(diverged).collect()
+    }
+}
+
+async fn publish(federation: Arc<Federation>, own: watch::Sender<Option<Fingerprint>>) {
+    let (mut policy, mut hasher) = (federation.policy().group_policy(), Hasher::default());
+    loop {
+        let GroupPolicy { group, machine, .. } = policy.borrow_and_update().clone();
+        let revision = machine.set().revision;
+        let hash = hasher.hash(machine).await;
+        let fingerprint = group.map(|group| Fingerprint { group, revision, hash });
+        let payload = fingerprint.as_ref().map(|it| (TOPIC.to_owned(), json!(it).to_string().into()));
+        let entries = Entries::from_iter(payload);
+        own.send_replace(fingerprint);
+        federation.exchange().share(TOPIC, entries.clone());
+        federation.exchange().gossip(TOPIC, entries);
+        changed(&mut policy).await;
+    }
+}
+
+/// Hashes policy, and encodes only the objects that changed since the last call.
+#[derive(Default)]
+struct Hasher {
+    last: Arc<Machine>,
+    /// The hash of each object of `last`, in the order of their keys.
+    hashes: Vec<u64>,
+}
+
+impl Hasher {
+    async fn hash(&mut self, machine: Arc<Machine>) -> u64 {
+        let (before, set) = (self.last.extended_set(), machine.extended_set());
+        let mut known = before.objects.iter().zip(&self.hashes).peekable();
+        let mut hashes = Vec::with_capacity(set.objects.len());
+        for (key, stored) in &set.objects {
+            while known.next_if(|((old, _), _)| *old < key).is_some() {}
+            let extension = set.extension(key);
+            hashes.push(match known.next_if(|(old, _)| *old == (key, stored) && before.extension(key) == extension) {
+                Some((_, hash)) => *hash,
+                None => {
+                    // The first call may encode thousands of objects.
+                    tokio::task::consume_budget().await;
+                    let object = json!([key, stored.revision, stored.owner, stored.object, extension]);
+                    xxh3_64(canonical(object).to_string().as_bytes())
+                }
+            });
+        }
+        (self.last, self.hashes) = (machine, hashes);
+        self.hashes.iter().fold(0, |sum, hash| sum.wrapping_add(*hash))
+    }
+}
+
+/// Removes what may differ between equal objects: the order of fields, fields that are not set, which later releases add, and
+/// the last bits of a fraction, which JSON parsing does not preserve.
+fn canonical(value: Value) -> Value {
+    match value {
+        Value::Object(fields) => {
+            let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
+            json!(fields.map(|(name, value)| (name, canonical(value))).collect::<BTreeMap<_, _>>())
+        }
+        Value::Array(items) => items.into_iter().map(canonical).collect(),
+        Value::Number(number) if number.is_f64() => json!(number.as_f64().map(|number| format!("{number:.9e}"))),
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+    use portolan_federation::policy::{Command, PolicyChange};
+    use portolan_topology::policy::Owner;
+    use portolan_topology::policy::document::parse;
+
+    use super::*;
+
+    fn apply(machine: &mut Machine, change: PolicyChange) {
+        let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);
+        let command = Command { change, expected_revision: None, owner: Owner::Admin, take_over: false, by, at };
+        machine.apply(machine.set().revision + 1, &command);
+    }
+
+    fn put(kind: &str, name: &str, spec: &str) -> PolicyChange {
+        let namespace = if kind == "Drain" { "" } else { ", namespace: shop" };
+        let text = format!(
+            "{{apiVersion: portolan.dev/v1alpha1, kind: {kind}, metadata: {{name: {name}{namespace}}}, spec: {spec}}}"
+        );
+        PolicyChange::Apply(parse("test", &text, None).unwrap())
+    }
+
+    fn drain(name: &str, percent: u32) -> PolicyChange {
+        put("Drain", name, &format!("{{scope: {{region: east}}, reason: test, percent: {percent}}}"))
+    }
+
+    #[tokio::test]
+    async fn every_change_gives_a_new_hash_that_does_not_depend_on_earlier_calls() {
+        let (mut machine, mut hasher, mut seen) = (Machine::default(), Hasher::default(), vec![0]);
+        let delete = PolicyChange::Delete(vec!["Drain/b".to_owned()]);
+        for change in [drain("b", 10), drain("c", 10), drain("a", 10), drain("c", 20), delete] {
+            apply(&mut machine, change);
+            let hash = hasher.hash(Arc::new(machine.clone())).await;
+            let copy = serde_json::from_value(json!(machine)).unwrap();
+            assert_eq!(hash, Hasher::default().hash(copy).await);
+            assert!(!seen.contains(&hash));
+            seen.push(hash);
+        }
+    }
+
+    /// Releases compare their hashes, so a change of this value would raise false alerts during an upgrade.
+    #[tokio::test]
+    async fn the_hash_is_the_same_in_every_release() {
+        let mut machine = Machine::default();
+        apply(&mut machine, drain("a", 10));
+        let spec = "{targetRefs: [{group: '', kind: Service, name: a}], timeout: 2s, retry: {}, locality: {}, \
+                    outlierDetection: {}, capacity: {requestsPerSecond: 0.1}}";
+        apply(&mut machine, put("TrafficPolicy", "a", spec));
+        assert_eq!(Hasher::default().hash(Arc::new(machine)).await, 0);
+    }
+}
