@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::current::{Callers, Current, OurCertificate, TheirCertificates};
 use super::material::{Bytes, Material};
-use super::{ClientCertificates, HTTP2, verify};
+use super::{ClientCertificates, ExpiringCa, HTTP2, verify};
 use crate::identity::{IdentityError, SpiffeId};
 
 /// How often the files are looked at.
@@ -118,6 +118,21 @@ impl Credentials {
         self.status.subscribe()
     }
 
+    /// Checks that the CA bundle in use trusts the certificate in use. Loading the files does not require this, because
+    /// peers may have other bundles.
+    pub fn verify(&self) -> Result<(), CredentialsError> {
+        let material = self.current.read().clone();
+        material.verify(&self.files)
+    }
+
+    /// The CAs that expire before `deadline` and have no replacement: one that the certificate in use depends on, and the
+    /// last of the xDS clients' own CAs.
+    #[must_use]
+    pub fn expiring_cas(&self, deadline: Timestamp) -> Vec<ExpiringCa> {
+        let material = self.current.read().clone();
+        material.expiring_cas(deadline)
+    }
+
     /// Checks that it is `cluster`'s, in `trust_domain`.
     pub fn check(&self, trust_domain: &str, cluster: &ClusterName) -> Result<(), CredentialsError> {
         let expected = SpiffeId::of_cluster(trust_domain, cluster).map_err(|source| self.identity(source))?;
@@ -125,7 +140,8 @@ impl Credentials {
     }
 
     /// Reads the files again. Says whether they hold something new, which is then in force for every handshake to come;
-    /// connections that are open stay. Files that do not fit change nothing.
+    /// connections that are open stay. Files that do not fit change nothing, and a certificate that its CA bundle does
+    /// not trust never replaces a trusted one.
     pub fn reload(&self) -> Result<bool, CredentialsError> {
         let before = self.current.read().clone();
         let read = Bytes::read(&self.files, self.client_ca.as_deref()).and_then(|bytes| {
@@ -134,6 +150,9 @@ impl Credentials {
             }
             let material = Material::check(bytes, &self.files)?;
             self.must_be(&material.id, &self.id)?;
+            if before.verify(&self.files).is_ok() {
+                material.verify(&self.files)?;
+            }
             Ok(Arc::new(material))
         });
         let expires = read.as_ref().map_or(before.expires, |material| material.expires);

@@ -12,6 +12,7 @@ use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
+use super::trust::{self, Ca, ExpiringCa};
 use super::{CredentialFiles, CredentialsError};
 use crate::identity::{IdentityError, SpiffeId};
 
@@ -53,6 +54,10 @@ pub(super) struct Material {
     pub(super) id: SpiffeId,
     /// When the certificate expires.
     pub(super) expires: Timestamp,
+    /// The roots and the certificate's intermediates.
+    cas: Vec<Ca>,
+    /// The xDS clients' own CAs, if they have any.
+    client_cas: Vec<Ca>,
 }
 
 impl Material {
@@ -79,7 +84,24 @@ impl Material {
             Some((file, pem)) => verifier(self::roots(pem, file)?)?,
             None => peers.clone(),
         };
-        Ok(Self { bytes, roots, chain, key, certified: Arc::new(certified), peers, clients, id, expires })
+        let mut cas = bundle(&bytes.ca, &files.ca)?;
+        cas.extend(chain[1..].iter().map(|der| Ca::new(der.clone(), &files.cert, false)));
+        let client_cas = bytes.client_ca.as_ref().map_or(Ok(Vec::new()), |(file, pem)| bundle(pem, file))?;
+        let certified = Arc::new(certified);
+        Ok(Self { bytes, roots, chain, key, certified, peers, clients, id, expires, cas, client_cas })
+    }
+
+    /// Checks that a peer with the same CA bundle accepts the certificate now.
+    pub(super) fn verify(&self, files: &CredentialFiles) -> Result<(), CredentialsError> {
+        trust::verify(&self.chain[0], &self.cas).map_err(|error| CredentialsError::Unusable {
+            file: files.cert.clone(),
+            why: format!("the CA bundle {} does not trust it ({error})", files.ca.display()),
+        })
+    }
+
+    pub(super) fn expiring_cas(&self, deadline: Timestamp) -> Vec<ExpiringCa> {
+        let issuer = trust::expiring_issuer(&self.chain[0], &self.cas, deadline);
+        issuer.into_iter().chain(trust::expiring_bundle(&self.client_cas, deadline)).collect()
     }
 
     /// Whether xDS clients have their own CAs, none of which can also issue a control plane's certificate.
@@ -99,6 +121,10 @@ pub(super) fn roots(pem: &[u8], file: &Path) -> Result<Arc<RootCertStore>, Crede
         roots.add(certificate).map_err(|error| unreadable(file, "a CA certificate", error.to_string()))?;
     }
     Ok(Arc::new(roots))
+}
+
+fn bundle(pem: &[u8], file: &Path) -> Result<Vec<Ca>, CredentialsError> {
+    Ok(certificates(pem, file, "a CA certificate")?.into_iter().map(|der| Ca::new(der, file, true)).collect())
 }
 
 /// Whether a certificate chain and a private key, both PEM, can be presented together; otherwise why not.

@@ -10,6 +10,7 @@ mod material;
 mod refusals;
 #[cfg(test)]
 mod tests;
+mod trust;
 mod verify;
 
 use std::io;
@@ -27,6 +28,7 @@ pub use credentials::{CertificateStatus, CredentialFiles, Credentials, Credentia
 pub use listener::{Accepted, Incoming, KEEPALIVE, KEEPALIVE_TIMEOUT, PeerIdentity, Rule};
 pub use material::check_pair;
 pub use refusals::{Refusal, Refusals};
+pub use trust::ExpiringCa;
 
 use crate::net::{BoxStream, Net};
 

@@ -527,3 +527,75 @@ async fn the_admin_client_accepts_only_a_control_plane_of_its_ca() {
         server.abort();
     }
 }
+
+#[tokio::test]
+async fn a_renewal_that_its_own_bundle_does_not_trust_is_rejected() {
+    let (ours, foreign, dir) = (ca(), ca(), tempfile::tempdir().unwrap());
+    let files = write(dir.path(), &ours, A, 1);
+    let own = Credentials::from_files(&files).unwrap();
+    // Another issuer, expired, and not valid yet.
+    for (issuer, days) in [(&foreign, 0), (&ours, 1000), (&ours, -5)] {
+        write(dir.path(), issuer, A, days);
+        std::fs::write(&files.ca, ours.pem()).unwrap();
+        let error = own.reload().unwrap_err().to_string();
+        assert!(error.contains("ca.pem does not trust it"), "{error}");
+        assert_eq!(own.status().borrow().error, Some(error));
+    }
+    own.verify().unwrap();
+    let mut port = port(&own).await;
+    let _dialled = dial_as(&credentials(&ours, B, 0), A, &port).await.unwrap();
+    assert!(port.incoming.next().await.is_some());
+
+    write(dir.path(), &foreign, A, 0);
+    std::fs::write(&files.ca, ours.pem() + &foreign.pem()).unwrap();
+    assert!(own.reload().unwrap(), "the bundle has caught up");
+}
+
+#[test]
+fn an_untrusted_certificate_is_reported_and_can_be_renewed() {
+    let (issuer, trusted, dir) = (ca(), ca(), tempfile::tempdir().unwrap());
+    let issue = |days| {
+        let files = write(dir.path(), &issuer, A, days);
+        std::fs::write(&files.ca, trusted.pem()).unwrap();
+        files
+    };
+    let own = Credentials::from_files(&issue(1)).unwrap();
+    issue(0);
+    assert!(own.reload().unwrap());
+    assert!(own.verify().unwrap_err().to_string().contains("does not trust it"));
+}
+
+#[test]
+fn only_an_expiring_ca_that_is_needed_is_reported() {
+    let days = |days: i64| now() + jiff::SignedDuration::from_secs(days * DAY);
+    let (old, new, dir) = (certs::authority(days(-360)).unwrap(), ca(), tempfile::tempdir().unwrap());
+    let client_ca = dir.path().join("clients.pem");
+    let expiring = |issuer: &Authority, intermediate: &str, bundle: &str, clients: &str| {
+        let files = write(dir.path(), issuer, A, 0);
+        std::fs::write(&files.cert, std::fs::read_to_string(&files.cert).unwrap() + intermediate).unwrap();
+        std::fs::write(&files.ca, bundle).unwrap();
+        std::fs::write(&client_ca, clients).unwrap();
+        let own = Credentials::with_client_ca(&files, Some(&client_ca)).unwrap();
+        own.verify().unwrap();
+        assert_eq!(own.expiring_cas(days(2)), []);
+        let file = |ca: ExpiringCa| ca.file.file_name().unwrap().to_str().unwrap().to_owned();
+        own.expiring_cas(days(28)).into_iter().map(file).collect::<Vec<_>>()
+    };
+    let both = old.pem() + &new.pem();
+    assert_eq!(expiring(&old, "", &both, &both), ["ca.pem"]);
+    assert_eq!(expiring(&new, "", &both, &both), [""; 0]);
+    assert_eq!(expiring(&new, "", &both, &old.pem()), ["clients.pem"]);
+
+    let params = |name: &str| {
+        let mut params = rcgen::CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, name);
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params
+    };
+    let key = || rcgen::KeyPair::generate().unwrap();
+    let root = Authority::self_signed(params("root"), key()).unwrap();
+    let (mut short, end) = (params("intermediate"), days(5).to_zoned(jiff::tz::TimeZone::UTC));
+    short.not_after = rcgen::date_time_ymd(end.year().into(), end.month().unsigned_abs(), end.day().unsigned_abs());
+    let intermediate = Authority::signed_by(short, key(), &root).unwrap();
+    assert_eq!(expiring(&intermediate, &intermediate.pem(), &root.pem(), &both), ["cert.pem"]);
+}
