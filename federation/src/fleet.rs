@@ -66,6 +66,9 @@ pub struct ClusterStatus {
     /// When the local copy of its gossiped state fell behind. Set only after 5 seconds of lag, and only while the cluster's
     /// heartbeats arrive.
     pub lagging_since: Option<Instant>,
+    /// Whether a second control plane publishes under the cluster's name. Versions before 0.1.2 do not report this of their
+    /// own cluster.
+    pub duplicated: bool,
 }
 
 /// The software that a replica runs, or that all replicas of a cluster run.

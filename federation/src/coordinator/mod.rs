@@ -3,6 +3,7 @@
 //! The publisher receives cluster state by gossip, and endpoint lists from the other clusters. Every other replica receives
 //! both from the publisher; see [`nodes`].
 
+mod duplicates;
 mod evidence;
 mod followers;
 #[cfg(any(test, feature = "fuzz"))]
@@ -49,6 +50,7 @@ use crate::peers::{PeerEvent, Remembered, Shared};
 use crate::store::Records;
 use crate::supervisor::{Progress, joined};
 use crate::{proto, tracked};
+use duplicates::Duplicates;
 use followers::Followers;
 use merge::Changed;
 use nodes::Followed;
@@ -133,6 +135,7 @@ pub(crate) struct Coordinator {
     /// When the run of gossip for the current epoch begins.
     raised: Option<Instant>,
     epoch_unsaved: bool,
+    duplicates: Duplicates,
     /// What is to be said has changed.
     republish: bool,
     local: Arc<Local>,
@@ -204,6 +207,7 @@ impl Coordinator {
             publisher: None,
             raised: None,
             epoch_unsaved: false,
+            duplicates: Duplicates::default(),
             republish: false,
             local: Arc::default(),
             services: LocalServices::default(),
@@ -339,6 +343,7 @@ impl Coordinator {
                     self.judge(now);
                     self.sample_lag(&seen, now);
                     self.combine_builds();
+                    self.report_duplicates(now);
                     self.tell_states(now);
                     self.probe(now);
                     self.republish |= self.publisher.as_ref().is_some_and(|publisher| publisher.is_due(now));

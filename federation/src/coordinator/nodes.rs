@@ -57,6 +57,10 @@ impl Coordinator {
         if self.tenure.newest() != before {
             tracing::info!(epoch = publisher.epoch, "learned of a newer publisher epoch for this cluster");
             self.epoch_unsaved = true;
+            // Peers may remember several old epochs, which arrive while the next one is still pending.
+            if self.tenure.speaks().is_some() && self.raised.is_none() {
+                self.duplicates.outbid(Instant::now());
+            }
             self.turn();
         }
     }

@@ -134,3 +134,71 @@ async fn a_follower_that_ignored_the_publisher_asks_for_everything_again() {
     sleep(SETTLE).await;
     assert!(!anew.has_changed().unwrap(), "once is enough");
 }
+
+fn duplicated(replica: &Replica) -> Vec<String> {
+    let fleet = replica.fleet();
+    fleet.clusters.iter().filter(|(_, status)| status.duplicated).map(|(name, _)| name.to_string()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_control_plane_of_one_cluster_is_reported_everywhere_while_it_runs() {
+    let mut simulation = Simulation::new(1, &[("a", 1), ("b", 1)]);
+    simulation.start_all();
+    sleep(SETTLE).await;
+    // It dials `b`, but the topology's address leads to the first one, so it receives only heartbeats.
+    let mut second = simulation.replica("a", "0", Election::Us { until: None });
+    let (b, events) = (simulation.running["b"].shared.clone(), second.shared.events.clone());
+    let carry = simulation.network.clone().carry(second.shared.clone(), name("b"));
+    second.tasks.push(AbortOnDropHandle::new(tokio::spawn(carry)));
+    second.tasks.push(AbortOnDropHandle::new(tokio::spawn(async move {
+        loop {
+            sleep(HEARTBEAT).await;
+            let remembered = (b.remembered)(&name("a"));
+            events.send(PeerEvent::Heard { cluster: name("b"), remembered }).await.unwrap();
+        }
+    })));
+    sleep(Duration::from_secs(30)).await;
+    for _ in 0..200 {
+        sleep(Duration::from_millis(700)).await;
+        assert_eq!([&simulation.running["a"], &simulation.running["b"], &second].map(duplicated), [["a"]; 3]);
+    }
+    drop(second);
+    sleep(minutes(1) + SETTLE).await;
+    assert!(simulation.running.values().all(|replica| duplicated(replica).is_empty()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarts_and_replaced_disks_are_not_taken_for_a_second_control_plane() {
+    let mut simulation = Simulation::new(1, &[("a", 1), ("b", 1), ("c", 1)]);
+    simulation.start_all();
+    for restart in 0..24 {
+        if restart % 3 > 0 {
+            simulation.site("a").disk = MemoryDisk::default();
+        }
+        simulation.start("a");
+        for _ in 0..=restart % 8 {
+            sleep(Duration::from_secs(1)).await;
+            assert!(simulation.running.values().all(|replica| duplicated(replica).is_empty()), "restart {restart}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_reports_the_duplicate_that_its_publisher_detects() {
+    let mut simulation = Simulation::new(1, &[("a", 1), ("b", 1)]);
+    simulation.site("a").replicas = vec!["0", "1"];
+    simulation.start_all();
+    sleep(SETTLE).await;
+    let (follower, publisher) = (follow(&mut simulation, "a").await, &simulation.running["a"]);
+    for round in 1..=6 {
+        let newest = proto::Publisher { epoch: 1000 * round, incarnation: round };
+        publisher.nodes.send(NodeEvent::Standing { newest }).await.unwrap();
+        sleep(SETTLE).await;
+    }
+    assert_eq!(duplicated(&follower), [""; 0]);
+    let shared = publisher.shared.nodes.exchange.feed(&follower.shared.node).next().await;
+    let proto::follow_response::Frame::Shared(update) = shared else { panic!("a stream begins with the shared state") };
+    follower.shared.nodes.merge_shared(&publisher.shared.node, update);
+    sleep(SETTLE).await;
+    assert_eq!(duplicated(&follower), ["a"]);
+}
