@@ -26,7 +26,7 @@ use crate::gossip::node::Ground;
 use crate::lists::serve::ListService;
 use crate::model::{Local, NodeShown, Part, Remote, Unreachable, Wanted};
 use crate::net::{Listener, Net};
-use crate::nodes::{self, Demand, NodeService, Nodes, RelayLayer, SeatCourier, place_of};
+use crate::nodes::{self, Demand, Inbound, NodeService, Nodes, RelayLayer, SeatCourier, place_of};
 use crate::peers::budget::{Budget, GOSSIP_FRAME};
 use crate::peers::{self, Links, PeerCourier, PeerService, PolicyService, Shared};
 use crate::policy::{self, Policy};
@@ -87,6 +87,7 @@ pub struct Federation {
     demand: watch::Receiver<Arc<Demand>>,
     nacked: watch::Receiver<u32>,
     caught_up: watch::Receiver<bool>,
+    inbound: Inbound,
     options: Options,
     progress: Progress,
     shared: Arc<Shared>,
@@ -165,6 +166,13 @@ impl Federation {
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeShown> {
         self.shared.nodes.shown()
+    }
+
+    /// Whether heartbeats arrive on a connection that `replica` opened to this one. [`Federation::nodes`] covers the other
+    /// direction.
+    #[must_use]
+    pub fn hears_from(&self, replica: &NodeName) -> bool {
+        self.inbound.hears(replica)
     }
 
     /// The clusters that this node cannot dial. Their endpoint lists are updated only through [`Federation::tunnels`].
@@ -327,6 +335,7 @@ pub async fn start_with(
     let place = place_of(&topology.borrow(), &shared.cluster);
     let lists = ListService::new(shared.clone(), coordinator.published(), place);
 
+    let inbound = Inbound::default();
     let accounts = shared.clone();
     let incoming = incoming.filter_map(move |accepted| {
         let charged = |accepted: Accepted| {
@@ -344,7 +353,7 @@ pub async fn start_with(
         )
         .add_service(PolicyGroupServer::new(PolicyService::new(policy.clone())))
         .add_service(
-            NodeServer::new(NodeService::new(shared.clone(), policy.clone(), node_events.clone()))
+            NodeServer::new(NodeService::new(shared.clone(), policy.clone(), node_events.clone(), inbound.clone()))
                 .max_decoding_message_size(nodes::REQUEST),
         )
         .add_service(AggregatedDiscoveryServiceServer::new(lists))
@@ -375,6 +384,7 @@ pub async fn start_with(
         demand,
         nacked,
         caught_up,
+        inbound,
         options,
         progress,
         shared,

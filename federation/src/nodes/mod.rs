@@ -20,7 +20,7 @@ use tokio::sync::{mpsc, watch};
 
 pub(crate) use dial::{SeatCourier, keep_following};
 pub(crate) use relay::RelayLayer;
-pub(crate) use serve::NodeService;
+pub(crate) use serve::{Inbound, NodeService};
 pub use tenure::Election;
 pub(crate) use tenure::Tenure;
 

@@ -1,9 +1,11 @@
 //! The answering end: what another node of our cluster follows, and writes that it passes to the seat.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use portolan_topology::names::NodeName;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
@@ -21,17 +23,34 @@ use crate::{exchange, fleet, proto};
 /// Frames that may wait for the connection.
 const FRAMES: usize = 16;
 
+/// When a request last arrived from each replica that follows this one.
+#[derive(Clone, Default)]
+pub(crate) struct Inbound(Arc<Mutex<BTreeMap<NodeName, Instant>>>);
+
+impl Inbound {
+    fn record(&self, node: &NodeName) {
+        let mut heard = self.0.lock();
+        heard.retain(|_, at| at.elapsed() < SILENCE);
+        heard.insert(node.clone(), Instant::now());
+    }
+
+    pub(crate) fn hears(&self, node: &NodeName) -> bool {
+        self.0.lock().get(node).is_some_and(|at| at.elapsed() < SILENCE)
+    }
+}
+
 /// Serves [`proto::node_server::Node`].
 pub(crate) struct NodeService {
     shared: Arc<Shared>,
     policy: Policy,
     events: mpsc::Sender<NodeEvent>,
+    inbound: Inbound,
     streams: AtomicU64,
 }
 
 impl NodeService {
-    pub(crate) fn new(shared: Arc<Shared>, policy: Policy, events: mpsc::Sender<NodeEvent>) -> Self {
-        Self { shared, policy, events, streams: AtomicU64::new(0) }
+    pub(crate) fn new(shared: Arc<Shared>, policy: Policy, events: mpsc::Sender<NodeEvent>, inbound: Inbound) -> Self {
+        Self { shared, policy, events, inbound, streams: AtomicU64::new(0) }
     }
 }
 
@@ -72,14 +91,21 @@ impl proto::node_server::Node for NodeService {
             Policy::Seat(seat) => Some(seat.feed()),
             Policy::Copy(_) => None,
         };
-        let events = self.events.clone();
+        let (events, inbound) = (self.events.clone(), self.inbound.clone());
         tokio::spawn(async move {
             let status = match tokio::time::timeout(SILENCE, requests.message()).await {
                 Ok(Ok(Some(first))) => match admit(&shared, &peer, first.sender.as_ref()) {
                     Ok(node) => {
                         shared.nodes.came(id, &node, &first.address);
-                        let stream =
-                            Stream { shared: &shared, events: &events, node: node.clone(), id, out: &out, feed };
+                        let stream = Stream {
+                            shared: &shared,
+                            events: &events,
+                            inbound,
+                            node: node.clone(),
+                            id,
+                            out: &out,
+                            feed,
+                        };
                         let status = stream.run(first, requests).await;
                         shared.nodes.left(id);
                         // The coordinator is gone only at the end.
@@ -117,6 +143,7 @@ impl proto::node_server::Node for NodeService {
 struct Stream<'a> {
     shared: &'a Shared,
     events: &'a mpsc::Sender<NodeEvent>,
+    inbound: Inbound,
     node: NodeName,
     id: u64,
     out: &'a mpsc::Sender<Result<proto::FollowResponse, Status>>,
@@ -185,6 +212,7 @@ impl Stream<'_> {
     }
 
     async fn take(&self, request: proto::FollowRequest) -> Result<(), Status> {
+        self.inbound.record(&self.node);
         let proto::FollowRequest { sender: _, newest, needs, address: _ } = request;
         let newest = newest.map(|newest| NodeEvent::Standing { newest });
         let needs =

@@ -59,6 +59,7 @@ pub struct Refusals {
 struct State {
     counts: BTreeMap<Refusal, u64>,
     over_budget: u64,
+    last_over_budget: Option<(Instant, String)>,
     logged: HashMap<(IpAddr, &'static str), Instant>,
 }
 
@@ -77,8 +78,18 @@ impl Refusals {
 
     /// Like [`Self::refuse`], for a peer or client that exceeds a budget.
     pub fn over_budget(&self, peer: IpAddr, why: &dyn fmt::Display) -> bool {
-        self.state.lock().over_budget += 1;
+        {
+            let mut state = self.state.lock();
+            state.over_budget += 1;
+            state.last_over_budget = Some((Instant::now(), why.to_string()));
+        }
         self.log(peer, BUDGET, why)
+    }
+
+    /// When and why [`Self::over_budget`] was last called.
+    #[must_use]
+    pub fn last_over_budget(&self) -> Option<(Instant, String)> {
+        self.state.lock().last_over_budget.clone()
     }
 
     fn log(&self, peer: IpAddr, reason: &'static str, why: &dyn fmt::Display) -> bool {

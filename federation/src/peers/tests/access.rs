@@ -119,6 +119,7 @@ async fn open_calls_are_limited_per_cluster_over_all_its_connections() {
     let wanted = "cluster `b` exceeds the peer budget of 256 open calls";
     assert_eq!((refusal.code(), refusal.message()), (Code::ResourceExhausted, wanted));
     assert!(plane.over_budget());
+    assert_eq!(plane.federation.refusals().last_over_budget().unwrap().1, wanted);
     introduce(&plane.connect("c").await, None).await.unwrap();
 }
 
@@ -174,4 +175,20 @@ async fn a_gossip_frame_has_a_largest_size() {
         let first = answers.message().await.map(drop).map_err(|status| status.code());
         assert_eq!(first, if fits { Ok(()) } else { Err(Code::OutOfRange) });
     }
+}
+
+#[tokio::test]
+async fn a_replica_that_cannot_be_dialed_is_heard_on_its_own_connection() {
+    let (plane, other) = (Plane::start().await, NodeName::new("1").unwrap());
+    assert!(!plane.federation.hears_from(&other));
+    let sender = Some(proto::Sender { cluster: "a".to_owned(), node: other.to_string() });
+    let first = proto::FollowRequest { sender, ..proto::FollowRequest::default() };
+    let requests = futures::stream::iter([first]).chain(futures::stream::pending());
+    let mut client = proto::node_client::NodeClient::new(plane.connect("a").await);
+    let mut frames = client.follow(requests).await.unwrap().into_inner();
+    frames.message().await.unwrap();
+    assert!(plane.federation.hears_from(&other));
+    // It sends no heartbeats, so the stream ends.
+    while let Ok(Some(_)) = frames.message().await {}
+    assert!(!plane.federation.hears_from(&other));
 }
