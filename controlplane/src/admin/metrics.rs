@@ -1,5 +1,6 @@
 //! `/metrics`: what the stages count, in Prometheus' text format, gathered when it is asked for.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 use super::Admin;
-use super::model::{Extended, Extension, PathShown, Status};
+use super::model::{Extended, Extension, PathShown, Problem, Status};
+use super::problems::KINDS;
 use crate::events::model::kind;
 use crate::timings::Timings;
 use crate::xds::counters::Counts;
@@ -84,6 +86,7 @@ impl Admin {
     pub(super) fn metrics(&self) -> String {
         let Extended { base: status, extension } = self.summary();
         let mut metrics = of_status(&status, &extension);
+        metrics.push(of_problems(&extension.problems));
         metrics.extend(of_fleet(&extension));
         metrics.extend(of_paths(&extension.paths));
         metrics.extend(of_xds(self.xds.counts(), self.xds.encodes()));
@@ -167,7 +170,15 @@ fn of_status(status: &Status, extension: &Extension) -> Vec<Metric> {
         let unheard = if it.state == Liveness::Fresh { 0.0 } else { status.uptime_seconds as f64 };
         (cluster(&it.name), it.heard_ms.map_or(unheard, |age| age as f64 / 1000.0))
     });
+    let replicas = status.nodes.iter().map(|node| {
+        ([cluster(&status.cluster), vec![("replica", node.name.to_string())]].concat(), flag(node.reachable))
+    });
     vec![
+        Metric {
+            name: "portolan_replica_reachable",
+            help: "Whether each replica of this cluster, including this one, is reachable from here",
+            values: Values::Gauge(replicas.collect()),
+        },
         Metric {
             name: "portolan_gossip_age_seconds",
             help: "Seconds for which another cluster's state has been out of date, for either reason; 0 while it is fresh",
@@ -248,6 +259,19 @@ fn of_status(status: &Status, extension: &Extension) -> Vec<Metric> {
             values: Values::Gauge(heard.collect()),
         },
     ]
+}
+
+fn of_problems(problems: &[Problem]) -> Metric {
+    let mut counts: BTreeMap<&str, f64> = KINDS.iter().map(|kind| (kind.name, 0.0)).collect();
+    for problem in problems {
+        *counts.entry(&problem.kind).or_default() += 1.0;
+    }
+    let values = counts.into_iter().map(|(kind, count)| (vec![("kind", kind.to_owned())], count));
+    Metric {
+        name: "portolan_problems",
+        help: "Current problems that an operator must fix",
+        values: Values::Gauge(values.collect()),
+    }
 }
 
 fn of_fleet(extension: &Extension) -> Vec<Metric> {

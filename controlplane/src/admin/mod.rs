@@ -15,6 +15,7 @@ mod metrics;
 pub mod model;
 mod overrides;
 mod policy;
+mod problems;
 mod recovery;
 mod refusal;
 mod show;
@@ -28,7 +29,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use portolan_federation::Federation;
-use portolan_federation::tls::{CertificateStatus, Refusals};
+use portolan_federation::tls::{Credentials, Refusals};
 use portolan_topology::names::{ClusterName, NodeName};
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
@@ -60,7 +61,7 @@ pub(crate) struct Admin {
     pub(crate) cluster: ClusterName,
     pub(crate) node: NodeName,
     pub(crate) started: Instant,
-    pub(crate) certificate: watch::Receiver<CertificateStatus>,
+    pub(crate) credentials: Arc<Credentials>,
     pub(crate) addresses: Addresses,
     pub(crate) xds_security: model::XdsSecurity,
     pub(crate) plaintext_from: Vec<Network>,

@@ -111,6 +111,35 @@ pub struct Extension {
     /// The unreachable clusters whose endpoint lists arrive through another cluster, and that cluster.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tunnels: BTreeMap<ClusterName, ClusterName>,
+    /// What an operator must fix, errors first. Only `status` has them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<Problem>,
+}
+
+/// Something that an operator must fix. It is listed for as long as it lasts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Problem {
+    /// A stable name, which is also the label of `portolan_problems`. Later versions add kinds.
+    pub kind: String,
+    /// Whether `portolan check` fails on it.
+    pub severity: Severity,
+    /// What is wrong, and where.
+    pub message: String,
+    /// What to do about it.
+    pub fix: String,
+}
+
+/// How serious a [`Problem`] is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Severity {
+    /// `portolan check` fails.
+    Error,
+    /// `portolan check` fails only with `--strict`.
+    #[serde(other)]
+    Warning,
 }
 
 /// The fields that `GET /api/v1/explain/SERVICE` adds to [`Explained`]: what the plan is based on.

@@ -42,7 +42,8 @@ impl Admin {
     /// The status without notes, utilization and gateways. At rest, its cost does not depend on the number of services.
     pub(super) fn summary(&self) -> Extended<Status> {
         let inputs = self.catalog.inputs();
-        let extension = Extension { tunnels: self.federation.tunnels(), ..self.extension(&inputs) };
+        let mut extension = Extension { tunnels: self.federation.tunnels(), ..self.extension(&inputs) };
+        extension.problems = self.problems(&inputs, &extension.overrides);
         let standing = self.federation.policy().standing().borrow().clone();
         let mut source = self.source.status.borrow().as_ref().clone();
         for (kind, why) in self.forbidden.kinds().borrow().iter() {
@@ -119,7 +120,7 @@ impl Admin {
     }
 
     fn certificate(&self) -> CertificateShown {
-        let CertificateStatus { expires, error } = self.certificate.borrow().clone();
+        let CertificateStatus { expires, error } = self.credentials.status().borrow().clone();
         let expires_in_seconds = expires.duration_since(Timestamp::now()).as_secs();
         CertificateShown { expires, expires_in_seconds, error }
     }

@@ -49,7 +49,7 @@ pub(super) async fn start(
         cluster: cluster.clone(),
         node: pipeline.node.clone(),
         started,
-        certificate: credentials.status(),
+        credentials: credentials.clone(),
         addresses: listeners.addresses(pipeline.federation.peer_addr()),
         xds_security: XdsSecurity::of(listeners.xds_tls),
         plaintext_from: listeners.plaintext_from.clone(),

@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 use portolan_topology::names::ClusterName;
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::metadata::MetadataValue;
@@ -109,6 +110,11 @@ impl XdsServer {
 
     pub(crate) fn nacks(&self) -> &Arc<Nacks> {
         &self.shared.nacks
+    }
+
+    /// When and why a client was last refused for its memory budget.
+    pub(crate) fn last_over_budget(&self) -> Option<(Instant, String)> {
+        self.shared.budgets.last_refusal()
     }
 
     /// Who is connected.

@@ -24,7 +24,11 @@ const LOG_EVERY: Duration = Duration::from_secs(60);
 pub(crate) struct Budgets {
     limit: usize,
     clients: Mutex<HashMap<String, Weak<Budget>>>,
+    last_refusal: LastRefusal,
 }
+
+/// When and why any client was last refused. It outlives that client's budget.
+type LastRefusal = Arc<Mutex<Option<(Instant, String)>>>;
 
 #[derive(Debug)]
 struct Budget {
@@ -32,6 +36,7 @@ struct Budget {
     limit: usize,
     used: AtomicUsize,
     logged: Mutex<Option<Instant>>,
+    last_refusal: LastRefusal,
 }
 
 /// One connection's use of its client's budget. The default has no limit.
@@ -47,7 +52,12 @@ pub(crate) struct Charge {
 
 impl Budgets {
     pub(crate) fn new(mebibytes: NonZeroU32) -> Self {
-        Self { limit: (mebibytes.get() as usize).saturating_mul(1 << 20), clients: Mutex::default() }
+        let limit = (mebibytes.get() as usize).saturating_mul(1 << 20);
+        Self { limit, clients: Mutex::default(), last_refusal: Arc::default() }
+    }
+
+    pub(crate) fn last_refusal(&self) -> Option<(Instant, String)> {
+        self.last_refusal.lock().clone()
     }
 
     /// The account of a new connection.
@@ -61,7 +71,13 @@ impl Budgets {
             clients.reserve(live);
         }
         let entry = clients.entry(client.clone()).or_default();
-        let new = || Budget { client, limit: self.limit, used: AtomicUsize::new(0), logged: Mutex::new(None) };
+        let new = || Budget {
+            client,
+            limit: self.limit,
+            used: AtomicUsize::new(0),
+            logged: Mutex::new(None),
+            last_refusal: self.last_refusal.clone(),
+        };
         let budget = entry.upgrade().unwrap_or_else(|| Arc::new(new()));
         *entry = Arc::downgrade(&budget);
         Account(Some(Arc::new((AtomicUsize::new(0), budget))))
@@ -130,10 +146,9 @@ impl Drop for Charge {
 impl Budget {
     fn refusal(&self) -> Status {
         let (client, limit) = (&self.client, self.limit >> 20);
-        let message = format!(
-            "client {client} exceeds its memory budget of {limit} MiB: use fewer streams and resource names, or raise \
-             --xds-client-memory"
-        );
+        let why = format!("client {client} exceeds its memory budget of {limit} MiB");
+        let message = format!("{why}: use fewer streams and resource names, or raise --xds-client-memory");
+        *self.last_refusal.lock() = Some((Instant::now(), why));
         let mut logged = self.logged.lock();
         if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
             *logged = Some(Instant::now());

@@ -6,7 +6,8 @@ use portolan_federation::model::NodeShown;
 use portolan_topology::view::Liveness;
 
 use super::{age, not_fresh};
-use crate::admin::model::{Extension, Status};
+use crate::admin::model::{Extension, Problem, Severity, Status};
+use crate::admin::problems::CERTIFICATE_REJECTED;
 use crate::gateway::conditions::{Condition, Trouble};
 
 /// A certificate that is not renewed this many seconds before its end needs somebody.
@@ -21,8 +22,16 @@ const MAX_PATHS: usize = 20;
 /// Everything that needs attention, one sentence each. Long lists are cut short unless `wide` is set.
 pub(crate) fn problems(status: &Status, extension: &Extension, wide: bool) -> Vec<String> {
     let overrides = extension.overrides.iter().map(|it| format!("local override in {it}"));
-    let problems = path_notes(extension, wide).into_iter().chain(overrides);
+    let problems = extension.problems.iter().map(problem).chain(path_notes(extension, wide)).chain(overrides);
     problems.chain(notes(status, extension)).chain(service_notes(extension, wide)).collect()
+}
+
+fn problem(Problem { kind, severity, message, fix }: &Problem) -> String {
+    let severity = match severity {
+        Severity::Error => "ERROR",
+        Severity::Warning => "WARNING",
+    };
+    format!("{severity} {kind}: {message}. Fix: {fix}")
 }
 
 fn path_notes(Extension { paths, .. }: &Extension, wide: bool) -> Vec<String> {
@@ -55,10 +64,15 @@ fn service_notes(extension: &Extension, wide: bool) -> Vec<String> {
 }
 
 /// What is to be done about the control plane's own certificate.
-fn certificate(status: &Status) -> Vec<String> {
+fn certificate(status: &Status, extension: &Extension) -> Vec<String> {
     let own = &status.certificate;
-    let in_force =
-        own.error.iter().map(|error| format!("{}; the previous certificate remains in use", first_line(error)));
+    // Servers before 0.1.2 do not list it as a problem.
+    let unlisted = extension.problems.iter().all(|problem| problem.kind != CERTIFICATE_REJECTED.name);
+    let in_force = own
+        .error
+        .iter()
+        .filter(|_| unlisted)
+        .map(|error| format!("{}; the previous certificate remains in use", first_line(error)));
     let away = age(own.expires_in_seconds.unsigned_abs().saturating_mul(1_000));
     let when = match own.expires_in_seconds {
         ..0 => Some(format!("the certificate of {} expired {away} ago", status.cluster)),
@@ -155,7 +169,7 @@ fn notes(status: &Status, extension: &Extension) -> Vec<String> {
             notes.push(if has_file { warning.to_owned() } else { format!("{file}: {warning}") });
         }
     }
-    notes.extend(certificate(status));
+    notes.extend(certificate(status, extension));
     if !status.plaintext_from.is_empty() {
         let (at, from) = (status.addresses.xds_plaintext, status.plaintext_from.join(", "));
         let at = at.map_or(String::new(), |at| format!(" at {at}"));

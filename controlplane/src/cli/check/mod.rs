@@ -23,7 +23,7 @@ use self::finding::{Finding, Mark};
 use self::permissions::Who;
 use super::admin_client::At;
 use super::{Failure, output};
-use crate::admin::model::Status;
+use crate::admin::model::{Extended, Status};
 use crate::kube::api::Causes;
 use crate::topology_file;
 
@@ -223,23 +223,29 @@ impl Report {
     /// Takes in what a control plane says of itself, or why it does not.
     async fn ask(&mut self, at: &At, topology: Option<&Topology>, mend: &str) {
         let status = at.read("/api/v1/status").await.and_then(|answer| {
-            serde_json::from_value::<Status>(answer).context("this version of portolan cannot parse the response")
+            serde_json::from_value::<Extended<Status>>(answer)
+                .context("this version of portolan cannot parse the response")
         });
         match status {
-            Ok(status) => {
+            Ok(Extended { base: status, extension }) => {
                 if std::mem::take(&mut self.defined) {
                     self.findings.extend(plane::objects(&status));
                 }
                 self.findings.extend(plane::judge(&status, topology));
+                self.add_new(extension.problems.into_iter().map(plane::problem).collect());
                 // Older versions do not have this route, nor the modes.
                 if let Ok(security) = at.read("/api/v1/security").await {
-                    let mut advice = hardening::of_control_plane(&security);
-                    advice.retain(|finding| !self.findings.contains(finding));
-                    self.findings.extend(advice);
+                    self.add_new(hardening::of_control_plane(&security));
                 }
             }
             Err(error) => self.findings.push(Finding::bad("control plane", Causes(error.as_ref()).to_string(), mend)),
         }
+    }
+
+    /// Adds the findings that no other replica has reported.
+    fn add_new(&mut self, mut findings: Vec<Finding>) {
+        findings.retain(|finding| !self.findings.contains(finding));
+        self.findings.extend(findings);
     }
 
     async fn own_definitions(&mut self, client: &Client) {

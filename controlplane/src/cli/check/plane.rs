@@ -4,7 +4,7 @@ use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 
 use super::finding::Finding;
-use crate::admin::model::Status;
+use crate::admin::model::{Problem, Severity, Status};
 use crate::admin::words::age;
 
 /// This program's version.
@@ -39,6 +39,14 @@ pub(super) fn objects(status: &Status) -> Option<Finding> {
     let seen = "TrafficPolicies and Drains in Kubernetes have no effect: the topology has no config cluster";
     let mend = "add config: true to one cluster's controlPlane; until then use portolan policy apply";
     status.policy.config.is_empty().then(|| Finding::warning("policy", seen, mend))
+}
+
+pub(super) fn problem(Problem { kind, severity, message, fix }: Problem) -> Finding {
+    let seen = format!("{kind}: {message}");
+    match severity {
+        Severity::Error => Finding::bad("problem", seen, fix),
+        Severity::Warning => Finding::warning("problem", seen, fix),
+    }
 }
 
 fn version(status: &Status) -> Finding {

@@ -567,3 +567,20 @@ fn a_certificate_that_nobody_renews_is_told() {
         ["! key.pem: expected a private key in PEM: no items found; the previous certificate remains in use"]
     );
 }
+
+#[test]
+fn problems_come_first_and_unknown_kinds_are_shown_too() {
+    let mut status = json!(a_status());
+    status["certificate"]["error"] = json!("bad key");
+    status["problems"] = json!([
+        {"kind": "certificate_rejected", "severity": "error", "message": "bad key", "fix": "correct it"},
+        {"kind": "newer", "severity": "newer", "message": "something", "fix": "anything"},
+    ]);
+    let text = super::status(&serde_json::from_value(status).unwrap(), false);
+    let notes: Vec<_> = text.lines().filter(|line| line.starts_with('!')).collect();
+    assert_eq!(notes.len(), 3, "{text}");
+    assert_eq!(
+        notes[..2],
+        ["! ERROR certificate_rejected: bad key. Fix: correct it", "! WARNING newer: something. Fix: anything"]
+    );
+}

@@ -1,0 +1,130 @@
+//! Finds what an operator must fix. `status`, `check`, the dashboard and `portolan_problems` all show this one list.
+//!
+//! It is computed from the current state at every request and scrape, so a problem ends with its cause. A new kind needs a
+//! constant, an entry in [`KINDS`], a source in [`Admin::problems`], and an alert with a runbook section.
+
+mod unknown_names;
+
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use tokio::time::Instant;
+
+use super::Admin;
+use super::model::{Problem, Severity};
+use super::words::age;
+use crate::catalog::Inputs;
+use crate::overrides::LocalOverride;
+
+/// A kind of problem. Its name is part of the API.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Kind {
+    pub(super) name: &'static str,
+    severity: Severity,
+}
+
+pub(super) const CERTIFICATE_REJECTED: Kind = Kind { name: "certificate_rejected", severity: Severity::Error };
+const CERTIFICATE_UNTRUSTED: Kind = Kind { name: "certificate_untrusted", severity: Severity::Error };
+const CA_EXPIRING: Kind = Kind { name: "ca_expiring", severity: Severity::Warning };
+const DUPLICATE_CLUSTER: Kind = Kind { name: "duplicate_cluster", severity: Severity::Error };
+const UNKNOWN_NAME: Kind = Kind { name: "unknown_name", severity: Severity::Error };
+const BUDGET_EXCEEDED: Kind = Kind { name: "budget_exceeded", severity: Severity::Error };
+
+/// Each of these has a series even while it has no problem.
+pub(super) const KINDS: &[Kind] =
+    &[CERTIFICATE_REJECTED, CERTIFICATE_UNTRUSTED, CA_EXPIRING, DUPLICATE_CLUSTER, UNKNOWN_NAME, BUDGET_EXCEEDED];
+
+/// Time enough to replace a CA, and less than the 30 days that cert-manager's default certificate has left at its renewal.
+const CA_NOTICE: SignedDuration = SignedDuration::from_hours(28 * 24);
+/// How long a refusal is reported. It is longer than gRPC's longest reconnect backoff.
+const REFUSAL_LASTS: Duration = Duration::from_secs(300);
+
+impl Kind {
+    fn problem(self, message: String, fix: &str) -> Problem {
+        let message = message.replace('\n', " ");
+        Problem { kind: self.name.to_owned(), severity: self.severity, message, fix: fix.to_owned() }
+    }
+}
+
+impl Admin {
+    pub(super) fn problems(&self, inputs: &Inputs, overrides: &[LocalOverride]) -> Vec<Problem> {
+        let now = Timestamp::now();
+        let mut problems = self.duplicate_clusters();
+        problems.extend(self.certificate_problems(now));
+        problems.extend(self.exceeded_budgets());
+        problems.extend(unknown_names::find(inputs, overrides, now));
+        problems.sort_by_key(|problem| problem.severity);
+        problems
+    }
+
+    fn duplicate_clusters(&self) -> Vec<Problem> {
+        let fleet = self.federation.fleet().borrow().clone();
+        let duplicated = fleet.clusters.iter().filter(|(_, status)| status.duplicated);
+        let problems = duplicated.map(|(name, _)| {
+            DUPLICATE_CLUSTER.problem(
+                format!("two control planes publish as cluster {name}, and each keeps replacing the other's state"),
+                "stop the one that is not at the topology's controlPlane.address, or give it its own cluster name and \
+                 certificate; replicas of one cluster must share --nodes and --publisher-lease",
+            )
+        });
+        problems.collect()
+    }
+
+    fn certificate_problems(&self, now: Timestamp) -> Vec<Problem> {
+        let node = &self.node;
+        let rejected = self.credentials.status().borrow().error.clone().map(|error| {
+            CERTIFICATE_REJECTED.problem(
+                format!("{node} rejected its certificate files and still uses the previous ones: {error}"),
+                "correct the files before the replica restarts; add a new CA to every bundle before it issues certificates",
+            )
+        });
+        let untrusted = self.credentials.verify().err().map(|error| {
+            CERTIFICATE_UNTRUSTED.problem(
+                format!("{node} presents a certificate that peers with the same CA bundle reject: {error}"),
+                "reissue the certificate, or add its CA to the bundle of every cluster and client",
+            )
+        });
+        let expiring = self.credentials.expiring_cas(now + CA_NOTICE).into_iter().map(|ca| {
+            let verb = if ca.expires < now { "expired" } else { "expires" };
+            CA_EXPIRING.problem(
+                format!("the CA `{}` in {} of {node} {verb} at {}", ca.subject, ca.file.display(), ca.expires),
+                "renew or replace the CA; see docs/certificates.md",
+            )
+        });
+        rejected.into_iter().chain(untrusted).chain(expiring).collect()
+    }
+
+    fn exceeded_budgets(&self) -> impl Iterator<Item = Problem> {
+        let client = exceeded_budget(
+            self.node.as_str(),
+            self.xds.last_over_budget(),
+            "make the client use fewer streams and resource names, or raise --xds-client-memory",
+        );
+        let peer = exceeded_budget(
+            self.node.as_str(),
+            self.federation.refusals().last_over_budget(),
+            "check that cluster's control plane and the network to it; see docs/security.md",
+        );
+        client.into_iter().chain(peer)
+    }
+}
+
+fn exceeded_budget(node: &str, last: Option<(Instant, String)>, fix: &str) -> Option<Problem> {
+    let (at, why) = last.filter(|(at, _)| at.elapsed() < REFUSAL_LASTS)?;
+    let ago = age(at.elapsed().as_secs() * 1000);
+    Some(BUDGET_EXCEEDED.problem(format!("{node} refused a request {ago} ago: {why}"), fix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_is_reported_for_five_minutes() {
+        let last = Some((Instant::now(), "too much".to_owned()));
+        tokio::time::advance(Duration::from_secs(299)).await;
+        assert_eq!(exceeded_budget("a", last.clone(), "").unwrap().message, "a refused a request 4m ago: too much");
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(exceeded_budget("a", last, ""), None);
+    }
+}
