@@ -25,6 +25,14 @@ tests:
       - {series: 'portolan_topology_refused', values: 0x20}
       - {series: 'portolan_certificate_expires_in_seconds', values: 2592000x20}
       - {series: 'portolan_certificate_refused', values: 0x20}
+      - {series: 'portolan_problems{kind="certificate_untrusted"}', values: 0 1 0x18}
+      - {series: 'portolan_problems{kind="ca_expiring"}', values: 0 1 0x18}
+      - {series: 'portolan_problems{kind="duplicate_cluster"}', values: 0 1 0x18}
+      - {series: 'portolan_problems{kind="unknown_name"}', values: 0 1 0x18}
+      - {series: 'portolan_problems{kind="budget_exceeded"}', values: 0 1 0x18}
+      - {series: 'portolan_replica_reachable{instance="a", replica="restarting"}', values: 1 0 0 1x17}
+      - {series: 'portolan_replica_reachable{instance="a", replica="cut-off"}', values: 0x20}
+      - {series: 'portolan_replica_reachable{instance="b", replica="cut-off"}', values: 1x20}
     promql_expr_test:
       - expr: max_over_time(ALERTS{alertstate="firing"}[20m])
         eval_time: 15m
@@ -54,6 +62,11 @@ tests:
       - {series: 'portolan_topology_refused', values: 1x20}
       - {series: 'portolan_certificate_expires_in_seconds', values: 86400x20}
       - {series: 'portolan_certificate_refused', values: 1x20}
+      - {series: 'portolan_problems{kind="certificate_untrusted"}', values: 1x20}
+      - {series: 'portolan_problems{kind="ca_expiring"}', values: 1x20}
+      - {series: 'portolan_problems{kind="duplicate_cluster"}', values: 1x20}
+      - {series: 'portolan_problems{kind="unknown_name"}', values: 1x20}
+      - {series: 'portolan_problems{kind="budget_exceeded"}', values: 1x20}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 15m
@@ -74,3 +87,48 @@ tests:
           - {labels: '{alertname="PortolanTopologyRejected"}', value: 1}
           - {labels: '{alertname="PortolanCertificateExpiring"}', value: 1}
           - {labels: '{alertname="PortolanCertificateRejected"}', value: 1}
+          - {labels: '{alertname="PortolanCertificateUntrusted"}', value: 1}
+          - {labels: '{alertname="PortolanCaExpiring"}', value: 1}
+          - {labels: '{alertname="PortolanDuplicateCluster"}', value: 1}
+          - {labels: '{alertname="PortolanUnknownName"}', value: 1}
+          - {labels: '{alertname="PortolanBudgetExceeded"}', value: 1}
+  - name: a replica that stays down keeps alerting until it is back
+    interval: 1m
+    input_series:
+      - {series: 'up{job="p", instance="b"}', values: 1 0x180 1x10}
+      - {series: 'portolan_ready{job="p", instance="b"}', values: 1 stale _x180 1x10}
+      - {series: 'portolan_ready{job="p", instance="a"}', values: 1x200}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="PortolanReplicaDown", alertstate="firing"})
+        eval_time: 3h
+        exp_samples: [{labels: '{instance="b"}', value: 1}]
+      - expr: ALERTS
+        eval_time: 3h5m
+        exp_samples: []
+  - name: a Pending replica is no scrape target, but the others report it
+    interval: 1m
+    input_series:
+      - {series: 'portolan_ready{job="p", instance="a"}', values: 1x10}
+      - {series: 'portolan_replica_reachable{job="p", instance="a", cluster="x", replica="portolan-1"}', values: 0x10}
+      - {series: 'portolan_replica_reachable{job="p", instance="b", cluster="x", replica="portolan-1"}', values: 0x10}
+      - {series: 'portolan_replica_reachable{job="p", instance="c", cluster="y", replica="portolan-1"}', values: 1x10}
+    alert_rule_test:
+      - alertname: PortolanReplicaDown
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: p, cluster: x, replica: portolan-1}
+            exp_annotations:
+              summary: The replica portolan-1 is down.
+              runbook_url: docs/monitoring.md#portolanreplicadown
+  - name: no replica runs at all
+    interval: 1m
+    input_series:
+      - {series: 'up{job="other", instance="c"}', values: 1x10}
+    alert_rule_test:
+      - alertname: PortolanReplicaDown
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: Prometheus scrapes no replica.
+              runbook_url: docs/monitoring.md#portolanreplicadown

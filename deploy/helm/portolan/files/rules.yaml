@@ -2,11 +2,16 @@ groups:
   - name: portolan
     rules:
       - alert: PortolanReplicaDown
-        expr: up == 0 and on (job, instance) last_over_time(portolan_ready[1h])
+        # A target that was a replica, for as long as it fails; a replica that no other reaches; or no replica at all.
+        expr: >-
+          up == 0 and on (job, instance)
+          (last_over_time(portolan_ready[1h]) or last_over_time(ALERTS{alertname="PortolanReplicaDown"}[1h]))
+          or max by (job, namespace, cluster, replica) (portolan_replica_reachable) == 0
+          or on () absent(portolan_ready)
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Prometheus cannot scrape the replica {{ $labels.instance }}."
+          summary: "{{ with or $labels.instance $labels.replica }}The replica {{ . }} is down.{{ else }}Prometheus scrapes no replica.{{ end }}"
           runbook_url: docs/monitoring.md#portolanreplicadown
       - alert: PortolanReplicaNotReady
         expr: portolan_ready == 0
@@ -113,3 +118,38 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejected its renewed certificate and uses an earlier one."
           runbook_url: docs/monitoring.md#portolancertificaterejected
+      - alert: PortolanCertificateUntrusted
+        expr: portolan_problems{kind="certificate_untrusted"} > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The CA bundle of {{ $labels.instance }} does not trust the certificate that it presents."
+          runbook_url: docs/monitoring.md#portolancertificateuntrusted
+      - alert: PortolanCaExpiring
+        expr: portolan_problems{kind="ca_expiring"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A CA that {{ $labels.instance }} depends on expires within 28 days."
+          runbook_url: docs/monitoring.md#portolancaexpiring
+      - alert: PortolanDuplicateCluster
+        expr: portolan_problems{kind="duplicate_cluster"} > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports two control planes under one cluster name."
+          runbook_url: docs/monitoring.md#portolanduplicatecluster
+      - alert: PortolanUnknownName
+        expr: portolan_problems{kind="unknown_name"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A drain or policy names a region, cluster or zone that the topology of {{ $labels.instance }} lacks."
+          runbook_url: docs/monitoring.md#portolanunknownname
+      - alert: PortolanBudgetExceeded
+        expr: portolan_problems{kind="budget_exceeded"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refused a client or peer that exceeded its budget."
+          runbook_url: docs/monitoring.md#portolanbudgetexceeded
