@@ -33,6 +33,7 @@ use crate::config::{
 };
 use crate::kube::client::{self as kube_client, Access};
 use crate::kube::lease::{Claim, Timing};
+use crate::kube::silent_replicas;
 use crate::liveness::Liveness;
 use crate::ports::Addresses;
 use crate::publishing::{self, PublisherFrom};
@@ -389,21 +390,21 @@ impl Serve {
         let _ = std::fs::remove_file(&addresses_file);
         let credentials = Credentials::with_client_ca(&self.credentials(&topology)?, self.xds_client_ca.as_deref())?;
         self.admin.check(self.admin_addr)?;
-        let _marking = if self.mark_silent_replicas {
-            let replicas = self.nodes.iter().map(|node| (node.name.as_str(), node.address.as_str()));
-            let net: Arc<dyn portolan_federation::net::Net> = Arc::new(TokioNet);
-            Some(crate::kube::silent_replicas::start(self.kubernetes().await?, &net, self.node.as_str(), replicas))
-        } else {
-            None
-        };
+        let marking = if self.mark_silent_replicas { Some(self.kubernetes().await?) } else { None };
         let seed: [u8; 32] = rand::random();
         let (source, publisher) = (self.source_from().await?, self.publisher().await?);
         let options = self.options();
         let config = self.config(source, publisher, Arc::new(credentials));
+        let (name, replicas) = (config.node.clone(), config.nodes.clone());
         let running =
             crate::run::start_with(config, options, Arc::new(TokioNet), Arc::new(disk), StdRng::from_seed(seed))
                 .await?;
         let addresses = running.addresses();
+        let marking = marking.map(|client| {
+            let (net, streams) = (Arc::new(TokioNet), running.federation().clone());
+            let own = silent_replicas::Own { name, xds_port: addresses.xds.port(), net, streams };
+            silent_replicas::start(client, own, replicas)
+        });
         if let Err(error) = write_addresses(&addresses_file, &addresses) {
             // A full disk must not keep the control plane from serving.
             tracing::warn!(file = %addresses_file.display(), %error, "cannot record the listening addresses");
@@ -422,6 +423,8 @@ impl Serve {
                 () = announce => {}
                 () = signal => tracing::info!("shutting down"),
             }
+            // A replica that is stopping must not remove the one that remains.
+            drop(marking);
         };
         let served = running.run_until(shutdown).await;
         let _ = std::fs::remove_file(&addresses_file);
