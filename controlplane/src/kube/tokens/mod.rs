@@ -1,7 +1,8 @@
 //! Verifies service-account tokens with TokenReviews.
 //!
-//! While the API server is unreachable, earlier verdicts remain in effect, and other tokens are checked against the
-//! cluster's signing keys. The kubelet cannot renew a token then, so expiry is judged by the time of the last contact.
+//! While the API server is unreachable or too slow, earlier verdicts remain in effect, and other tokens are checked against
+//! the cluster's signing keys. The kubelet cannot renew a token during an outage, so expiry is judged by the time of the last
+//! contact.
 
 mod jwt;
 #[cfg(test)]
@@ -16,7 +17,7 @@ use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
 use kube::api::PostParams;
 use kube::{Api, Client};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::jwt::{Claims, Keys};
@@ -24,7 +25,8 @@ use super::api::Causes;
 
 /// How long a verdict is reused, and how often the signing keys are read.
 const FRESH: Duration = Duration::from_secs(60);
-/// How long the API server may take, and how long it is left alone after a failure.
+/// How long a client waits for a review, including its time in the queue. Also the timeout of a request to the API server,
+/// and how long that is left alone after a failure.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Concurrent reviews of tokens with a known signature, and separately of all others, so that forged tokens delay no
 /// real one.
@@ -49,6 +51,9 @@ pub(crate) enum TokenError {
     Unverifiable(String),
 }
 
+/// The result of a review. The outer error is an outage.
+type Review = Result<Result<(), TokenError>, String>;
+
 pub(crate) struct Verifier {
     client: Client,
     audience: String,
@@ -65,6 +70,8 @@ struct State {
     /// When and why it last did not.
     failure: Option<(Instant, String)>,
     verdicts: HashMap<String, (Instant, Result<(), TokenError>)>,
+    /// The reviews that are queued or running, by token.
+    pending: HashMap<String, watch::Sender<Option<Review>>>,
 }
 
 impl Verifier {
@@ -96,7 +103,7 @@ impl Verifier {
         }
     }
 
-    pub(crate) async fn verify(&self, token: &str) -> Result<ServiceAccount, TokenError> {
+    pub(crate) async fn verify(self: &Arc<Self>, token: &str) -> Result<ServiceAccount, TokenError> {
         let invalid = TokenError::Invalid;
         let claims = Claims::of(token);
         let claims =
@@ -115,7 +122,7 @@ impl Verifier {
         })
     }
 
-    async fn verdict(&self, token: &str, claims: &Claims) -> Result<(), TokenError> {
+    async fn verdict(self: &Arc<Self>, token: &str, claims: &Claims) -> Result<(), TokenError> {
         let (earlier, keys) = {
             let state = self.state.lock();
             (state.verdicts.get(token).cloned(), state.keys.clone())
@@ -127,34 +134,74 @@ impl Verifier {
             return verdict.clone();
         }
         let signed = keys.signed(token);
-        let _turn = self.reviews[usize::from(signed)].acquire().await;
-        let outage = self.state.lock().failure.clone().filter(|(at, _)| at.elapsed() < PATIENCE);
-        let review = match outage {
-            Some((_, cause)) => Err(cause),
-            None => self.review(token, claims).await,
-        };
-        let mut state = self.state.lock();
-        match review {
-            Ok(verdict) => {
-                let genuine = verdict.is_ok() || (signed && matches!(verdict, Err(TokenError::Invalid(_))));
-                if genuine && (earlier.is_some() || state.verdicts.len() < MAX_VERDICTS) {
-                    state.verdicts.insert(token.to_owned(), (Instant::now(), verdict.clone()));
-                }
-                verdict
-            }
+        let mut pending = self.join_review(token, &claims.subject, signed);
+        // A timeout here affects only this client. Otherwise a queue of forged tokens could stop the reviews of real ones.
+        let review =
+            timeout(PATIENCE, pending.wait_for(Option::is_some)).await.ok().and_then(|done| done.ok()?.clone());
+        match review.unwrap_or_else(|| Err(format!("no token review within {} s", PATIENCE.as_secs()))) {
+            Ok(verdict) => verdict,
             Err(cause) => match earlier {
-                _ if state.contact.is_some_and(|contact| claims.expires <= contact) => {
+                _ if self.state.lock().contact.is_some_and(|contact| claims.expires <= contact) => {
                     Err(TokenError::Invalid(format!("it expired at {}", claims.expires)))
                 }
                 Some((_, verdict)) => verdict,
                 None if signed => Ok(()),
-                None => Err(TokenError::Unverifiable(format!("the API server is unreachable: {cause}"))),
+                None => Err(TokenError::Unverifiable(format!("the API server is unreachable or slow: {cause}"))),
             },
         }
     }
 
-    /// The outer error is an outage.
-    async fn review(&self, token: &str, claims: &Claims) -> Result<Result<(), TokenError>, String> {
+    /// Subscribes to the pending review of `token`, and starts one if there is none.
+    fn join_review(self: &Arc<Self>, token: &str, subject: &str, signed: bool) -> watch::Receiver<Option<Review>> {
+        let mut state = self.state.lock();
+        if let Some(pending) = state.pending.get(token) {
+            return pending.subscribe();
+        }
+        let (result, receiver) = watch::channel(None);
+        state.pending.insert(token.to_owned(), result.clone());
+        tokio::spawn(self.clone().run_review(token.to_owned(), subject.to_owned(), signed, result));
+        receiver
+    }
+
+    /// A review leaves the queue when no client waits for it. Once sent, it finishes, so that its verdict is kept.
+    async fn run_review(
+        self: Arc<Self>,
+        token: String,
+        subject: String,
+        signed: bool,
+        result: watch::Sender<Option<Review>>,
+    ) {
+        let _turn = loop {
+            tokio::select! {
+                biased;
+                () = result.closed() => {
+                    // Clients subscribe under this lock.
+                    let mut state = self.state.lock();
+                    if result.is_closed() {
+                        state.pending.remove(&token);
+                        return;
+                    }
+                }
+                turn = self.reviews[usize::from(signed)].acquire() => break turn,
+            }
+        };
+        let outage = self.state.lock().failure.clone().filter(|(at, _)| at.elapsed() < PATIENCE);
+        let review = match outage {
+            Some((_, cause)) => Err(cause),
+            None => self.review(&token, &subject).await,
+        };
+        let mut state = self.state.lock();
+        state.pending.remove(&token);
+        if let Ok(verdict) = &review {
+            let genuine = verdict.is_ok() || (signed && matches!(verdict, Err(TokenError::Invalid(_))));
+            if genuine && (state.verdicts.contains_key(&token) || state.verdicts.len() < MAX_VERDICTS) {
+                state.verdicts.insert(token, (Instant::now(), verdict.clone()));
+            }
+        }
+        result.send_replace(Some(review));
+    }
+
+    async fn review(&self, token: &str, subject: &str) -> Review {
         let spec = TokenReviewSpec { token: token.to_owned().into(), audiences: Some(vec![self.audience.clone()]) };
         let (api, review) = (Api::all(self.client.clone()), TokenReview { spec, ..TokenReview::default() });
         let status = match self.ask(api.create(&PostParams::default(), &review)).await? {
@@ -166,7 +213,7 @@ impl Verifier {
         };
         let confirmed = status.authenticated == Some(true)
             && status.audiences.is_some_and(|audiences| audiences.contains(&self.audience))
-            && status.user.and_then(|user| user.username).as_ref() == Some(&claims.subject);
+            && status.user.and_then(|user| user.username).as_deref() == Some(subject);
         let why = || status.error.unwrap_or_else(|| "the API server does not accept it".to_owned());
         Ok(confirmed.then_some(()).ok_or_else(|| TokenError::Invalid(why())))
     }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use futures::future::join_all;
 use kube::client::Body;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair as _};
@@ -18,13 +19,15 @@ pub(crate) struct ApiServer {
     pub(crate) status: AtomicU16,
     valid: Mutex<Vec<String>>,
     reviews: AtomicU16,
+    /// The seconds that every response takes.
+    delay: AtomicU16,
 }
 
 impl ApiServer {
     pub(crate) fn new() -> Arc<Self> {
         let key = EcdsaKeyPair::generate_pkcs8(&ES256, &SystemRandom::new()).unwrap();
         let key = EcdsaKeyPair::from_pkcs8(&ES256, key.as_ref(), &SystemRandom::new()).unwrap();
-        Arc::new(Self { key, status: 200.into(), valid: Mutex::default(), reviews: 0.into() })
+        Arc::new(Self { key, status: 200.into(), valid: Mutex::default(), reviews: 0.into(), delay: 0.into() })
     }
 
     /// A token of `shop/cart` on the Node `worker`.
@@ -45,6 +48,9 @@ impl ApiServer {
         let service = tower::service_fn(move |request: http::Request<Body>| {
             let server = server.clone();
             async move {
+                if let seconds @ 1.. = server.delay.load(Relaxed) {
+                    sleep(Duration::from_secs(seconds.into())).await;
+                }
                 let status = server.status.load(Relaxed);
                 let request = serde_json::from_slice(&request.into_body().collect_bytes().await?).ok();
                 let body =
@@ -80,7 +86,7 @@ async fn start() -> (Arc<ApiServer>, Arc<Verifier>) {
     (server, verifier)
 }
 
-async fn refusal(verifier: &Verifier, token: &str) -> String {
+async fn refusal(verifier: &Arc<Verifier>, token: &str) -> String {
     verifier.verify(token).await.unwrap_err().to_string()
 }
 
@@ -121,4 +127,64 @@ async fn real_tokens_work_while_the_api_server_is_down_and_no_others() {
     assert!(refusal(&verifier, &expired).await.contains("it expired at"));
     verifier.state.lock().contact = Some(Timestamp::now() - Duration::from_secs(900));
     verifier.verify(&expired).await.expect("it expired during the outage");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_api_server_delays_no_client_beyond_the_limit() {
+    let (server, verifier) = start().await;
+    let revoked = server.issue("portolan", 3000);
+    server.valid.lock().clear();
+    verifier.verify(&revoked).await.unwrap_err();
+    sleep(FRESH).await;
+    server.delay.store(1, Relaxed);
+    let (forger, started) = (ApiServer::new(), Instant::now());
+    let mut tokens: Vec<_> = (0..400).map(|n| server.issue("portolan", 3600 + n)).collect();
+    tokens.extend((0..100).map(|n| forger.issue("portolan", 3600 + n)));
+    tokens.extend([revoked, server.issue("portolan", -600)]);
+    let calls = tokens.into_iter().map(|token| {
+        let verifier = verifier.clone();
+        tokio::spawn(async move { verifier.verify(&token).await })
+    });
+    let results: Vec<_> = join_all(calls).await.into_iter().map(Result::unwrap).collect();
+    assert_eq!(started.elapsed(), PATIENCE);
+    assert!(results[..400].iter().all(Result::is_ok) && results[400..].iter().all(Result::is_err));
+    assert!(matches!(
+        results[499..],
+        [Err(TokenError::Unverifiable(_)), Err(TokenError::Invalid(_)), Err(TokenError::Invalid(_))]
+    ));
+    sleep(Duration::from_secs(2)).await;
+    assert!(verifier.state.lock().pending.is_empty(), "abandoned reviews leave the queue");
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_clients_share_one_review_even_if_the_first_leaves() {
+    let (server, verifier) = start().await;
+    server.delay.store(2, Relaxed);
+    let token = server.issue("portolan", 3600);
+    let first = timeout(Duration::from_secs(1), verifier.verify(&token));
+    let (first, others) = tokio::join!(first, join_all((0..10).map(|_| verifier.verify(&token))));
+    assert!(first.is_err() && others.iter().all(Result::is_ok));
+    assert_eq!(server.reviews.load(Relaxed), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_of_forged_tokens_does_not_get_a_revoked_one_accepted() {
+    let (server, verifier) = start().await;
+    server.delay.store(2, Relaxed);
+    let (revoked, forger) = (server.issue("portolan", 3600), ApiServer::new());
+    server.valid.lock().clear();
+    let forged: Vec<_> = (0..100).map(|n| forger.issue("portolan", 3600 + n)).collect();
+    join_all(forged.iter().map(|token| verifier.verify(token))).await;
+    assert!(refusal(&verifier, &revoked).await.contains("invalid bearer token"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_api_server_that_hangs_is_not_waited_for_again_at_once() {
+    let (server, verifier) = start().await;
+    server.delay.store(600, Relaxed);
+    verifier.verify(&server.issue("portolan", 3600)).await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    let started = Instant::now();
+    verifier.verify(&server.issue("portolan", 3601)).await.unwrap();
+    assert_eq!(started.elapsed(), Duration::ZERO);
 }
