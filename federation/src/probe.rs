@@ -1,10 +1,13 @@
 //! Opens TCP connections to the endpoints of a cluster whose control plane is silent, to find out whether they are down.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use portolan_topology::names::ClusterName;
+use portolan_topology::topology::Topology;
 
 use crate::liveness::Round;
 use crate::net::Net;
@@ -13,6 +16,22 @@ use crate::net::Net;
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(700);
 /// How many endpoints are tried in a round.
 pub(crate) const SAMPLE: usize = 8;
+
+/// Whether a probe may connect to an `address` that another `cluster` lists.
+///
+/// Loopback, link-local and unspecified addresses would lead to this host or its metadata service instead. Loopback is
+/// allowed if the topology puts that cluster's control plane on loopback too, as in a trial on one machine.
+#[must_use]
+pub fn may_probe(topology: &Topology, cluster: &ClusterName, address: IpAddr) -> bool {
+    let is_loopback = |host: &str| {
+        host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
+    };
+    match address.to_canonical() {
+        ip if ip.is_loopback() => topology.cluster(cluster).is_some_and(|it| is_loopback(&it.control_plane.host)),
+        IpAddr::V4(ip) => !ip.is_link_local() && !ip.is_unspecified(),
+        IpAddr::V6(ip) => !ip.is_unicast_link_local() && !ip.is_unspecified(),
+    }
+}
 
 /// Connects to each of `addresses` at once, and counts what came of it.
 pub(crate) async fn round(net: Arc<dyn Net>, addresses: Vec<String>) -> Round {

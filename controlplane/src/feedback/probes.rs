@@ -12,8 +12,11 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use portolan_federation::may_probe;
 use portolan_federation::net::Net;
-use portolan_topology::names::Locality;
+use portolan_topology::names::{ClusterName, Locality};
+use portolan_topology::topology::Topology;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::port::{Port, PortKey};
@@ -44,6 +47,8 @@ pub(super) struct Finished {
 /// The probes that are waiting or running.
 pub(super) struct Probes {
     net: Arc<dyn Net>,
+    cluster: ClusterName,
+    topology: watch::Receiver<Arc<Topology>>,
     urgent: VecDeque<Target>,
     routine: BTreeSet<Target>,
     running: FuturesUnordered<BoxFuture<'static, Finished>>,
@@ -55,9 +60,16 @@ pub(super) struct Probes {
 }
 
 impl Probes {
-    pub(super) fn new(net: Arc<dyn Net>, now: Duration) -> Self {
+    pub(super) fn new(
+        net: Arc<dyn Net>,
+        cluster: ClusterName,
+        topology: watch::Receiver<Arc<Topology>>,
+        now: Duration,
+    ) -> Self {
         Self {
             net,
+            cluster,
+            topology,
             urgent: VecDeque::new(),
             routine: BTreeSet::new(),
             running: FuturesUnordered::new(),
@@ -118,6 +130,10 @@ impl Probes {
             }
             let Some(target) = self.urgent.pop_front() else { return };
             let mut addresses = ports.get(&target.0).map(|port| port.ready_addresses(&target.1)).unwrap_or_default();
+            if target.1.cluster != self.cluster {
+                let topology = self.topology.borrow();
+                addresses.retain(|address| may_probe(&topology, &target.1.cluster, address.ip()));
+            }
             if addresses.is_empty() {
                 self.busy.remove(&target);
                 continue;
@@ -169,7 +185,7 @@ mod tests {
     use crate::catalog::Subscription;
     use crate::catalog::served::{NameScope, Served};
     use crate::feedback::port::Probed;
-    use crate::resources::fixtures::{place, served};
+    use crate::resources::fixtures::{place, served, topology};
 
     /// Accepts connections to the `open` addresses, and drops all other packets.
     struct Fake {
@@ -198,6 +214,42 @@ mod tests {
         }
     }
 
+    /// The prober of `cluster`, in a topology that has the control plane of `use1-a` at `host`.
+    fn probes_of(cluster: &str, host: &str, net: &Arc<Fake>) -> Probes {
+        let mut topology = topology();
+        topology.regions[0].clusters[0].control_plane.host = host.to_owned();
+        Probes::new(net.clone(), cluster.parse().unwrap(), watch::channel(Arc::new(topology)).1, Duration::ZERO)
+    }
+
+    /// A port with endpoints in `use1-a`.
+    fn port_with(port: u16, addresses: &[&str]) -> (PortKey, Port) {
+        let key = PortKey { service: "checkout.shop".parse().unwrap(), port, scope: NameScope::Federation };
+        let Served::Present(served) = served(addresses) else { panic!("it has an endpoint") };
+        let subscription = Subscription { query: key.name().query(place("a")), served, modes: Modes::default() };
+        let mut port = Port::new(Duration::ZERO);
+        port.serve([&subscription].into_iter(), Duration::ZERO);
+        (key, port)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn addresses_of_this_host_in_another_clusters_list_are_not_probed() {
+        let local = ["0.0.0.0:80", "127.0.0.1:80", "169.254.0.1:80", "[::ffff:127.0.0.1]:80"];
+        for (cluster, host, listed, expected) in [
+            ("use1-b", "a.test", &local[..], &[][..]),
+            ("use1-b", "a.test", &["[fe80::1]:80", "192.0.2.1:80"][..], &["192.0.2.1:80"][..]),
+            ("use1-b", "127.0.0.1", &local[..], &[local[1], local[3]][..]),
+            ("use1-a", "a.test", &local[..], &local[..]),
+        ] {
+            let (net, (key, port)) = (fake(&[]), port_with(80, listed));
+            let mut probes = probes_of(cluster, host, &net);
+            probes.request(&key, &port, BTreeSet::new());
+            probes.start(&[(key, port)].into(), Duration::ZERO);
+            assert_eq!(probes.running.next().await.is_some(), !expected.is_empty(), "no probe is no evidence");
+            net.dialed.lock().sort();
+            assert_eq!(*net.dialed.lock(), expected, "from {cluster}, with the peer at {host}");
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_probe_ends_with_the_first_connection_or_the_timeout() {
         let addresses: Vec<SocketAddr> = (1..=9).map(|last| ([10, 0, 0, last], 80).into()).collect();
@@ -212,13 +264,9 @@ mod tests {
     async fn ports_take_turns_and_all_probe_a_destination_that_stops_answering() {
         let addresses = ["10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80", "10.0.0.4:80"];
         let net = fake(&addresses[..3]);
-        let (mut probes, mut ports) = (Probes::new(net.clone(), Duration::ZERO), BTreeMap::new());
+        let (mut probes, mut ports) = (probes_of("use1-a", "127.0.0.1", &net), BTreeMap::new());
         for (port, address) in (1..).zip(addresses) {
-            let key = PortKey { service: "checkout.shop".parse().unwrap(), port, scope: NameScope::Federation };
-            let Served::Present(served) = served(&[address]) else { panic!("it has an endpoint") };
-            let subscription = Subscription { query: key.name().query(place("a")), served, modes: Modes::default() };
-            let mut port = Port::new(Duration::ZERO);
-            port.serve([&subscription].into_iter(), Duration::ZERO);
+            let (key, port) = port_with(port, &[address]);
             probes.request(&key, &port, BTreeSet::new());
             ports.insert(key, port);
         }
