@@ -90,7 +90,7 @@ impl Stage {
             states: Entries::new(),
             queries: BTreeMap::new(),
             held: BTreeMap::new(),
-            probes: Probes::new(inputs.net.clone(), ORIGIN),
+            probes: Probes::new(inputs.net.clone(), inputs.cluster.clone(), inputs.topology.clone(), ORIGIN),
             replicas: Replicas::new(exchange.clone()),
             gossip: Gossip::new(exchange),
             records,
