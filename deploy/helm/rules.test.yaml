@@ -30,6 +30,8 @@ tests:
       - {series: 'portolan_problems{kind="duplicate_cluster"}', values: 0 1 0x18}
       - {series: 'portolan_problems{kind="unknown_name"}', values: 0 1 0x18}
       - {series: 'portolan_problems{kind="budget_exceeded"}', values: 0 1 0x18}
+      - {series: 'portolan_problems{kind="policy_diverged"}', values: 0 1 0x18}
+      - {series: 'portolan_problems{kind="policy_data_lost"}', values: 0 1 0x18}
       - {series: 'portolan_replica_reachable{instance="a", replica="restarting"}', values: 1 0 0 1x17}
       - {series: 'portolan_replica_reachable{instance="a", replica="cut-off"}', values: 0x20}
       - {series: 'portolan_replica_reachable{instance="b", replica="cut-off"}', values: 1x20}
@@ -67,6 +69,8 @@ tests:
       - {series: 'portolan_problems{kind="duplicate_cluster"}', values: 1x20}
       - {series: 'portolan_problems{kind="unknown_name"}', values: 1x20}
       - {series: 'portolan_problems{kind="budget_exceeded"}', values: 1x20}
+      - {series: 'portolan_problems{kind="policy_diverged"}', values: 1x20}
+      - {series: 'portolan_problems{kind="policy_data_lost"}', values: 1x20}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 15m
@@ -92,6 +96,8 @@ tests:
           - {labels: '{alertname="PortolanDuplicateCluster"}', value: 1}
           - {labels: '{alertname="PortolanUnknownName"}', value: 1}
           - {labels: '{alertname="PortolanBudgetExceeded"}', value: 1}
+          - {labels: '{alertname="PortolanPolicyDiverged"}', value: 1}
+          - {labels: '{alertname="PortolanPolicyDataLost"}', value: 1}
   - name: a replica that stays down keeps alerting until it is back
     interval: 1m
     input_series:

@@ -547,9 +547,9 @@ fn end_asked() -> std::io::Result<impl Future<Output = ()>> {
 /// The log goes to standard error: standard output is for what was asked for. A second start in one process keeps the
 /// first one's log.
 fn start_log(log: Log) {
-    // The Kubernetes client tells of every try; what comes of them is told once, where it matters.
+    // The Kubernetes client and openraft log every retry. Portolan logs their changes of state instead.
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| {
-        EnvFilter::new("info,openraft=warn,sled=warn,chitchat=warn,kube_client=off,kube_runtime=off")
+        EnvFilter::new("info,openraft=off,sled=warn,chitchat=warn,kube_client=off,kube_runtime=off")
     });
     // A failed write would otherwise be reported with `eprintln!`, which panics if the log is on a full disk.
     let subscriber =

@@ -3,6 +3,7 @@
 //! It is computed from the current state at every request and scrape, so a problem ends with its cause. A new kind needs a
 //! constant, an entry in [`KINDS`], a source in [`Admin::problems`], and an alert with a runbook section.
 
+mod policy;
 mod unknown_names;
 
 use std::time::Duration;
@@ -29,10 +30,20 @@ const CA_EXPIRING: Kind = Kind { name: "ca_expiring", severity: Severity::Warnin
 const DUPLICATE_CLUSTER: Kind = Kind { name: "duplicate_cluster", severity: Severity::Error };
 const UNKNOWN_NAME: Kind = Kind { name: "unknown_name", severity: Severity::Error };
 const BUDGET_EXCEEDED: Kind = Kind { name: "budget_exceeded", severity: Severity::Error };
+const POLICY_DIVERGED: Kind = Kind { name: "policy_diverged", severity: Severity::Error };
+const POLICY_DATA_LOST: Kind = Kind { name: "policy_data_lost", severity: Severity::Error };
 
 /// Each of these has a series even while it has no problem.
-pub(super) const KINDS: &[Kind] =
-    &[CERTIFICATE_REJECTED, CERTIFICATE_UNTRUSTED, CA_EXPIRING, DUPLICATE_CLUSTER, UNKNOWN_NAME, BUDGET_EXCEEDED];
+pub(super) const KINDS: &[Kind] = &[
+    CERTIFICATE_REJECTED,
+    CERTIFICATE_UNTRUSTED,
+    CA_EXPIRING,
+    DUPLICATE_CLUSTER,
+    UNKNOWN_NAME,
+    BUDGET_EXCEEDED,
+    POLICY_DIVERGED,
+    POLICY_DATA_LOST,
+];
 
 /// Time enough to replace a CA, and less than the 30 days that cert-manager's default certificate has left at its renewal.
 const CA_NOTICE: SignedDuration = SignedDuration::from_hours(28 * 24);
@@ -49,7 +60,8 @@ impl Kind {
 impl Admin {
     pub(super) fn problems(&self, inputs: &Inputs, overrides: &[LocalOverride]) -> Vec<Problem> {
         let now = Timestamp::now();
-        let mut problems = self.duplicate_clusters();
+        let mut problems = policy::find(&self.policy, inputs);
+        problems.extend(self.duplicate_clusters());
         problems.extend(self.certificate_problems(now));
         problems.extend(self.exceeded_budgets());
         problems.extend(unknown_names::find(inputs, overrides, now));

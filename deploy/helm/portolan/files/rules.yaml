@@ -153,3 +153,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refused a client or peer that exceeded its budget."
           runbook_url: docs/monitoring.md#portolanbudgetexceeded
+      - alert: PortolanPolicyDiverged
+        # Policy is compared only while the revisions are equal, so each write hides a difference for a moment.
+        expr: max_over_time(portolan_problems{kind="policy_diverged"}[1m]) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "The policy of {{ $labels.instance }} differs from that of another control plane."
+          runbook_url: docs/monitoring.md#portolanpolicydiverged
+      - alert: PortolanPolicyDataLost
+        expr: portolan_problems{kind="policy_data_lost"} > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports that a Raft member has lost acknowledged policy writes."
+          runbook_url: docs/monitoring.md#portolanpolicydatalost
