@@ -26,6 +26,8 @@ use rand::rngs::StdRng;
 
 use common::{LIMIT, Site, get, get_json};
 
+const POLL: Duration = Duration::from_millis(50);
+
 async fn start(config: Config, options: Options) -> Running {
     let (net, disk) = (Arc::new(TokioNet), Arc::new(MemoryDisk::default()));
     let running =
@@ -45,7 +47,7 @@ async fn portolan(running: &Running, arguments: &str) -> (bool, String) {
 async fn until_problems(running: &Running, kinds: &[&str]) {
     let mut status = serde_json::Value::Null;
     let reached = tokio::time::timeout(LIMIT, async {
-        let mut polls = tokio::time::interval(Duration::from_millis(50));
+        let mut polls = tokio::time::interval(POLL);
         loop {
             polls.tick().await;
             status = get_json(running, "/api/v1/status").await;
@@ -66,8 +68,14 @@ async fn is_reported(running: &Running, mark: char, kind: &str, text: &str) {
     assert!(status.lines().find(|line| line.starts_with('!')).is_some_and(shows), "{status}");
     let (passed, check) = portolan(running, "check --strict").await;
     assert!(!passed && check.lines().any(|line| line.starts_with(mark) && shows(line)), "{check}");
-    let overview = get_json(running, "/api/v1/dashboard/overview").await;
-    assert!(shows(overview["problems"][0].as_str().unwrap()), "{overview}");
+    // The overview is cached briefly.
+    let shown = async {
+        let mut polls = tokio::time::interval(POLL);
+        while !get_json(running, "/api/v1/dashboard/overview").await["problems"][0].as_str().is_some_and(shows) {
+            polls.tick().await;
+        }
+    };
+    tokio::time::timeout(LIMIT, shown).await.expect("the dashboard lists it first");
     let (_, metrics) = get(running.addresses().metrics, "/metrics").await;
     let active = metrics.lines().filter(|line| line.starts_with("portolan_problems") && !line.ends_with(" 0.0"));
     assert_eq!(Vec::from_iter(active), [format!("portolan_problems{{kind=\"{kind}\"}} 1.0")]);

@@ -122,7 +122,7 @@ mod tests {
     fn a_name_is_reported_once_without_ended_drains_and_other_clusters_overrides() {
         let local = |cluster: &str| -> LocalOverride {
             serde_json::from_value(json!({
-                "cluster": cluster, "name": format!("local/{cluster}"), "kind": "Drain", "scope": {"zone": "gone"},
+                "cluster": cluster, "name": format!("local/{cluster}"), "kind": "drain", "scope": {"zone": "gone"},
                 "percent": 100, "over": "0s", "restoreOver": "0s", "services": [], "reason": "", "by": "",
                 "at": "2029-01-01T00:00:00Z", "expiresInSeconds": 9,
             }))
