@@ -90,10 +90,23 @@ pub struct LocalService {
 }
 
 impl LocalService {
-    /// The endpoints of its first port. The pods behind its other ports are the same.
+    /// The endpoints of its first port. Other ports may have other pods.
     #[must_use]
     pub fn of_first_port(&self) -> Option<&EndpointsByZone> {
         self.endpoints.get(&self.ports.first()?.number)
+    }
+
+    /// The counts of each zone for all ports together: those of the port with the most ready endpoints there, and the
+    /// largest total. No port has more ready or listed endpoints.
+    #[must_use]
+    pub fn counts_by_zone(&self) -> BTreeMap<&Option<ZoneName>, EndpointCounts> {
+        let mut zones: BTreeMap<_, EndpointCounts> = BTreeMap::new();
+        for (zone, endpoints) in self.ports.iter().filter_map(|port| self.endpoints.get(&port.number)).flatten() {
+            let (counts, most) = (EndpointCounts::of(endpoints), zones.entry(zone).or_default());
+            let best = if (counts.ready, counts.draining) > (most.ready, most.draining) { counts } else { *most };
+            *most = EndpointCounts { total: counts.total.max(most.total), ..best };
+        }
+        zones
     }
 
     /// Requests a second that `counts` of its endpoints carry, where the source says what one does.

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
-use portolan_federation::model::{Fact, RemoteCluster, RemoteService};
-use portolan_topology::names::{ClusterName, Locality, ServicePort, ZoneName};
+use portolan_federation::model::{Fact, RemoteCluster};
+use portolan_topology::names::{ClusterName, Locality, RegionName, ServicePort, ZoneName};
 use portolan_topology::service::{Endpoint, EndpointCounts, EndpointsByZone, Health, Port};
 use portolan_topology::topology::Cluster;
 use portolan_topology::view::{Liveness, LocalityFacts, ServiceView};
@@ -13,6 +13,7 @@ use portolan_topology::view::{Liveness, LocalityFacts, ServiceView};
 use super::core::PlanKey;
 use super::inputs::Inputs;
 use super::ports::Reference;
+use super::ports::counts::{RemotePort, fewer};
 use super::served::NameScope;
 
 /// A service port as a client somewhere may see it.
@@ -26,7 +27,7 @@ pub(super) struct Assembled {
     pub(super) waiting: BTreeSet<Locality>,
     /// Whether one of those can serve calls.
     pub(super) awaits_serving: bool,
-    /// The other numbers that clusters have for the port.
+    /// The other ports whose lists are needed, such as the numbers that other clusters have for this one.
     pub(super) other_ports: BTreeSet<u16>,
 }
 
@@ -51,7 +52,7 @@ pub(super) fn assemble(inputs: &Inputs, key: &PlanKey, waiting: Waiting) -> Asse
         inputs,
         key,
         keep_waiting: waiting == Waiting::Counted,
-        reference: Reference::find(inputs, &key.service, key.port).filter(|_| key.scope == NameScope::Federation),
+        reference: reference(inputs, key),
         made: Assembled {
             view,
             endpoints: BTreeMap::new(),
@@ -60,8 +61,7 @@ pub(super) fn assemble(inputs: &Inputs, key: &PlanKey, waiting: Waiting) -> Asse
             other_ports: BTreeSet::new(),
         },
     };
-    let in_scope = |cluster: &ClusterName| key.scope == NameScope::Federation || *cluster == key.client.cluster;
-    if in_scope(&inputs.cluster)
+    if in_scope(key, &inputs.cluster)
         && let Some(service) = inputs.local.services.get(&key.service)
         && let Some(endpoints) = join.number_in(&service.ports).and_then(|port| service.endpoints.get(&port))
     {
@@ -74,10 +74,31 @@ pub(super) fn assemble(inputs: &Inputs, key: &PlanKey, waiting: Waiting) -> Asse
     let told = inputs.others().map(|cluster| &cluster.name);
     let clusters: BTreeSet<&ClusterName> =
         told.chain(inputs.topology.clusters().map(|cluster| &cluster.name)).collect();
-    for cluster in clusters.into_iter().filter(|cluster| **cluster != inputs.cluster && in_scope(cluster)) {
+    for cluster in clusters.into_iter().filter(|cluster| **cluster != inputs.cluster && in_scope(key, cluster)) {
         join.remote(cluster, inputs.remote.clusters.get(cluster).map(AsRef::as_ref));
     }
     join.finish()
+}
+
+/// The regions whose lists of `key` are needed even if no plan uses them.
+pub(super) fn listed_regions(inputs: &Inputs, key: &PlanKey) -> BTreeSet<RegionName> {
+    let reference = reference(inputs, key);
+    let others = inputs.others().filter(|cluster| in_scope(key, &cluster.name));
+    let regions = others.filter_map(|cluster| {
+        let ports = &cluster.services.get(&key.service).filter(|service| service.ports.len() > 1)?.ports;
+        let number = reference.map_or(Some(key.port), |reference| reference.number_in(ports))?;
+        RemotePort::find(inputs, &cluster.name, &key.service, number).filter(RemotePort::needs_list)?;
+        Some(inputs.topology.cluster(&cluster.name)?.region.clone())
+    });
+    regions.collect()
+}
+
+fn reference<'a>(inputs: &'a Inputs, key: &PlanKey) -> Option<Reference<'a>> {
+    Reference::find(inputs, &key.service, key.port).filter(|_| key.scope == NameScope::Federation)
+}
+
+fn in_scope(key: &PlanKey, cluster: &ClusterName) -> bool {
+    key.scope == NameScope::Federation || *cluster == key.client.cluster
 }
 
 fn demand(inputs: &Inputs, key: &PlanKey) -> BTreeMap<Locality, f64> {
@@ -130,17 +151,9 @@ impl Join<'_> {
         }
     }
 
-    /// Adds to what the view knows of a locality. Facts and lists travel apart, and the one that knows of fewer counts:
-    /// a fact tells of a failure before the list arrives, and nothing can be served before it is listed. Endpoints that
-    /// are listed only as a last resort are not in the facts, and must not make the place look half dead.
+    /// Adds to what the view knows of a locality.
     fn count(&mut self, locality: &Locality, listed: EndpointCounts, fact: Option<&Fact>) {
-        let counts = match fact.map(|fact| fact.endpoints) {
-            Some(told) => {
-                let fewer = if told.ready < listed.ready { told } else { listed };
-                EndpointCounts { total: told.total.min(listed.total).max(fewer.ready), ..fewer }
-            }
-            None => listed,
-        };
+        let counts = fact.map_or(listed, |fact| fewer(fact.endpoints, listed));
         let facts = self.made.view.localities.entry(locality.clone()).or_default();
         add(&mut facts.endpoints, counts);
         if let Some(fact) = fact {
@@ -152,38 +165,27 @@ impl Join<'_> {
         let Some(cluster) = self.inputs.topology.cluster(name) else { return };
         let service = told.and_then(|told| told.services.get(&self.key.service));
         let Some(number) = self.number_in(service.map_or(&[], |service| &service.ports)) else { return };
-        let facts = service.filter(|service| service.ports.iter().any(|port| port.number == number));
-        if self.through_gateways(cluster) {
-            // A gateway selects the port by the number that the client dialed.
-            if let Some(facts) = facts.filter(|_| number == self.key.port) {
-                self.gateways(cluster, facts);
-            }
+        // A gateway selects the port by the number that the client dialed.
+        let through_gateways = self.through_gateways(cluster);
+        if through_gateways && number != self.key.port {
             return;
         }
+        let port = RemotePort::find(self.inputs, name, &self.key.service, number);
         self.made.other_ports.extend((number != self.key.port).then_some(number));
-        let port = ServicePort { service: self.key.service.clone(), port: number };
-        let list = self.inputs.remote.lists.get(&(name.clone(), port));
-        // Facts count the first port's endpoints. Who is ready behind another is known by its list, once that is whole.
-        let first = facts.and_then(|facts| facts.ports.first()).is_some_and(|port| port.number == number);
-        let by_list = !first && list.is_some_and(|list| list.synced);
-        if let Some(list) = list {
-            self.zones(name, &list.endpoints, |zone, listed| {
-                let mut fact = facts?.zones.get(zone)?.clone();
-                let EndpointCounts { total, ready, .. } = fact.endpoints;
-                // Where the list's stream is dead it is old: a place with nobody ready is lost for every port.
-                let lost = total > 0 && ready == 0;
-                if by_list && !lost {
-                    fact.endpoints = EndpointCounts { total, ..listed };
-                }
-                Some(fact)
-            });
+        self.made.other_ports.extend(port.as_ref().and_then(RemotePort::also_needs));
+        if port.as_ref().is_some_and(RemotePort::is_unknown) && self.made.view.liveness_of(name) != Liveness::Failed {
+            self.wait_for(Locality { region: cluster.region.clone(), zone: None, cluster: name.clone() }, true);
         }
-        if by_list {
+        let facts = port.map(|port| port.zones()).unwrap_or_default();
+        if through_gateways {
+            self.gateways(cluster, &facts);
             return;
         }
-        for (zone, fact) in
-            facts.into_iter().flat_map(|facts| &facts.zones).filter(|(_, fact)| fact.endpoints.total > 0)
-        {
+        let port = ServicePort { service: self.key.service.clone(), port: number };
+        if let Some(list) = self.inputs.remote.lists.get(&(name.clone(), port)) {
+            self.zones(name, &list.endpoints, |zone, _| facts.get(zone).cloned());
+        }
+        for (zone, fact) in facts.iter().filter(|(_, fact)| fact.endpoints.total > 0) {
             let Some(locality) = self.inputs.topology.locality(name, zone.as_ref()) else { continue };
             if !self.made.endpoints.contains_key(&locality) {
                 if self.keep_waiting {
@@ -200,8 +202,8 @@ impl Join<'_> {
     }
 
     /// Adds a cluster of another network: its zones are planned by their facts, and served as its gateways.
-    fn gateways(&mut self, cluster: &Cluster, service: &RemoteService) {
-        let zones = || service.zones.iter().filter(|(_, fact)| fact.endpoints.total > 0);
+    fn gateways(&mut self, cluster: &Cluster, facts: &BTreeMap<Option<ZoneName>, Fact>) {
+        let zones = || facts.iter().filter(|(_, fact)| fact.endpoints.total > 0);
         if zones().next().is_none() {
             return;
         }
@@ -267,7 +269,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use portolan_federation::model::{Remote, RemoteList};
+    use portolan_federation::model::{Remote, RemoteList, RemoteService};
     use portolan_topology::policy::{ActiveDrain, EffectivePolicy};
     use portolan_topology::topology::Topology;
 

@@ -11,7 +11,7 @@ use portolan_topology::policy::{EffectivePolicy, Extended, PolicySet, Warmup};
 use portolan_topology::topology::Topology;
 
 use super::arrivals::Arrivals;
-use super::assemble::{Assembled, Waiting, assemble};
+use super::assemble::{Assembled, Waiting, assemble, listed_regions};
 use super::core::{PlanKey, timestamp};
 use super::distinct::{Duplicate, has_duplicates, keep_nearest};
 use super::findings::{AllFindings, Controls};
@@ -52,6 +52,8 @@ pub(super) struct Prepared {
     pub(super) changes_in: Option<Duration>,
     /// Whether terminating endpoints are served as ready.
     pub(super) terminating: bool,
+    /// The regions that are in every horizon, because only their lists show who has the port.
+    listed_regions: Horizon,
 }
 
 impl Prepared {
@@ -61,7 +63,9 @@ impl Prepared {
     }
 
     pub(super) fn horizon(&self, plan: &Plan) -> Horizon {
-        horizon::of(plan, &self.assembled.view, self.feedback.limits.get(&plan.client))
+        let mut horizon = horizon::of(plan, &self.assembled.view, self.feedback.limits.get(&plan.client));
+        horizon.extend(self.listed_regions.iter().cloned());
+        horizon
     }
 }
 
@@ -153,7 +157,18 @@ impl Planner {
             aged.changes_in
         });
         let terminating = terminating::fall_back(&mut assembled, &key.client, topology, &policy);
-        Prepared { assembled, policy, modes, feedback, local_demand, duplicates, changes_in, terminating }
+        let listed_regions = listed_regions(&self.inputs, key);
+        Prepared {
+            assembled,
+            policy,
+            modes,
+            feedback,
+            local_demand,
+            duplicates,
+            changes_in,
+            terminating,
+            listed_regions,
+        }
     }
 
     /// The requests per second that other clusters are planned to send to each locality of `key`'s port. Calls that enter

@@ -28,7 +28,7 @@ pub(super) struct Planned {
     /// The regions that are served, and how many others have endpoints.
     pub(super) regions: Selection<RegionName>,
     pub(super) further_regions: usize,
-    /// The other numbers that clusters have for the port.
+    /// The other ports whose lists it needs.
     pub(super) other_ports: BTreeSet<u16>,
     /// Endpoints that it needs are not here, and the wait for it is not over: questions are left unanswered.
     pub(super) unanswered: bool,

@@ -2,6 +2,8 @@
 //!
 //! A port number means the port of the nearest cluster that has it. Other clusters serve it by the port of the same name.
 
+pub(super) mod counts;
+
 use std::collections::BTreeSet;
 
 use portolan_topology::names::{ClusterName, ServiceId};

@@ -55,8 +55,8 @@ impl Published {
     /// What the facts of `service` come to. Without any, the epoch alone tells how new that is.
     pub(crate) fn stamp(&self, service: &ServiceId) -> ServiceStamp {
         let sequence = self.services.get(service).map_or(0, |(_, sequence)| *sequence);
-        let listed = self.service(service).and_then(|service| service.of_first_port());
-        let count = listed.into_iter().flat_map(|zones| zones.values()).map(|endpoints| endpoints.len() as u64).sum();
+        let zones = self.service(service).into_iter().flat_map(|service| service.counts_by_zone().into_values());
+        let count = zones.map(|counts| u64::from(counts.total)).sum();
         ServiceStamp { version: Version { epoch: self.epoch, sequence }, count }
     }
 }
@@ -375,7 +375,7 @@ fn export(export: &Export) -> proto::Export {
     }
 }
 
-/// What is to be said of a service, if there is one. Its facts count the endpoints of its first port.
+/// What is to be said of a service, if there is one.
 fn facts(service: Option<&Arc<LocalService>>, exports: &BTreeMap<ServiceId, Export>) -> BTreeMap<Key, Body> {
     let mut facts = BTreeMap::new();
     let Some(service) = service else { return facts };
@@ -392,8 +392,7 @@ fn facts(service: Option<&Arc<LocalService>>, exports: &BTreeMap<ServiceId, Expo
     if ports.encoded_len() <= MAX_BODY_LEN {
         facts.insert(Key::Ports(id.clone()), Body::Ports(ports));
     }
-    for (zone, endpoints) in service.of_first_port().into_iter().flatten() {
-        let counts = EndpointCounts::of(endpoints);
+    for (zone, counts) in service.counts_by_zone() {
         let capacity = service.capacity_of(counts);
         let EndpointCounts { total, ready, draining, ready_weight } = counts;
         let counts = proto::Counts { total, ready, draining, ready_weight, capacity, recovering_millis: None };
@@ -515,6 +514,39 @@ mod tests {
             });
             assert_eq!(ages, said, "after {seconds} s");
         }
+    }
+
+    #[test]
+    fn a_zone_is_counted_by_the_port_with_the_most_ready_endpoints() {
+        let id: ServiceId = "turn.media".parse().unwrap();
+        let zone = |name: &str, ready: u8, total: u8| {
+            let endpoint = |n: u8| Endpoint {
+                address: ([10, 0, 0, n], 80).into(),
+                weight: NonZeroU32::MIN,
+                health: if n < ready { Health::Ready } else { Health::NotReady },
+                shard: None,
+            };
+            (name.parse().ok(), (0..total).map(endpoint).collect::<Vec<_>>())
+        };
+        let first = [zone("b", 1, 5), zone("c", 2, 2)].into();
+        let second = [zone("a", 10, 10), zone("b", 3, 3)].into();
+        let service = LocalService {
+            id: id.clone(),
+            ports: [80, 90].map(|number| Port { number, name: None }).into(),
+            endpoints: [(80, first), (90, second)].into(),
+            capacity: None,
+            warmup: None,
+        };
+        let services = LocalServices { synced: true, services: [(id.clone(), Arc::new(service))].into() };
+        let local = Local { services: Arc::new(services), ..Local::default() };
+        let (mut publisher, mut seen) =
+            (Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 }), Facts::default());
+        for Outgoing { key, value } in publisher.update(&local) {
+            seen.apply(Incoming { key, raw: value.encode_to_vec().into(), value });
+        }
+        let counts: Vec<_> = seen.counts(&id).map(|(_, _, counts)| (counts.ready, counts.total)).collect();
+        assert_eq!(counts, [(10, 10), (3, 5), (2, 2)]);
+        assert_eq!(seen.stamp(&id), Some(publisher.published(&local).stamp(&id)), "its lists are believed");
     }
 
     #[test]

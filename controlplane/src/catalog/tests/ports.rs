@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use portolan_topology::names::ServicePort;
-use portolan_topology::service::{LocalService, Port};
+use portolan_topology::service::{EndpointsByZone, LocalService, Port};
 
 use super::world::{cluster, facts, local_service};
 use super::*;
 use crate::catalog::details::Details;
-use crate::catalog::notes;
+use crate::catalog::{PlanKey, notes};
 
 /// Parses `grpc:80 90`.
 fn ports(text: &str) -> Vec<Port> {
@@ -81,4 +81,109 @@ fn conflicts_and_unknown_zones_are_named() {
         notes_of(&world),
         ["endpoints in zone `E1` are treated as having no zone; add it to cluster east-a in the topology"]
     );
+}
+
+/// `a.shop` has the ports 80 and 90. Its only pods are in `owner`, which gossips the counts of the port `counted`. Each
+/// port's endpoints are in the owner's first zone.
+struct Uneven {
+    world: World,
+    owner: &'static str,
+    lists: [(u16, EndpointsByZone); 2],
+}
+
+impl Uneven {
+    fn new(owner: &'static str, endpoints: [&[&str]; 2], counted: u16) -> Self {
+        let zone = if owner == "far-a" { "f1" } else { "w1" };
+        let in_zone = |all: &[&str]| if all.is_empty() { zones(&[]) } else { zones(&[(zone, all)]) };
+        let lists = [(80, in_zone(endpoints[0])), (90, in_zone(endpoints[1]))];
+        let mut facts = facts(&lists[usize::from(counted == 90)].1);
+        facts.ports = ports("admin:80 grpc:90");
+        for fact in facts.zones.values_mut() {
+            fact.capacity = Some(100.0 * f64::from(fact.endpoints.ready));
+        }
+        let mut world = World::new();
+        world.told(owner, |told| drop(told.services.insert(service("a.shop"), facts)));
+        Self { world, owner, lists }
+    }
+
+    fn query(port: u16) -> Query {
+        Query { port: PortRef::Number(port), ..query("a.shop", "e1/east-a") }
+    }
+
+    /// Delivers the lists that the catalog asks the owner for, and drops the others.
+    fn fetch(&mut self) {
+        let wanted = self.world.core.plans.wanted_from().borrow().clone();
+        let region = self.world.inputs.topology.cluster(&cluster(self.owner)).unwrap().region.clone();
+        let lists = self.lists.iter().filter_map(|(port, endpoints)| {
+            let port = ServicePort { service: service("a.shop"), port: *port };
+            let is_wanted = wanted.get(&port)?.contains(&region);
+            is_wanted.then(|| ((cluster(self.owner), port), Arc::new(list(endpoints.clone()))))
+        });
+        Arc::make_mut(&mut self.world.inputs.remote).lists = lists.collect();
+        self.world.apply();
+        self.world.wait(seconds(10));
+    }
+
+    /// The ready and listed endpoints that get the calls to `port`, once that has settled.
+    fn serving(mut self, port: u16) -> Option<(u32, u32)> {
+        let served = self.world.watch(Self::query(port));
+        let mut seen = Vec::new();
+        for _ in 0..6 {
+            self.fetch();
+            let served = world::present(&served.borrow());
+            let first = served.plan.priorities.iter().flatten().find(|it| it.share > 0.0);
+            seen.push(first.map(|it| (it.ready, it.total)));
+        }
+        assert!(seen[2..].iter().all(|it| *it == seen[5]), "it flaps: {seen:?}");
+        seen[5]
+    }
+}
+
+const THREE: &[&str] = &["10.2.0.1:1", "10.2.0.2:1", "10.2.0.3:1"];
+
+#[test]
+fn each_port_fails_over_to_the_pods_that_have_it() {
+    let (one, unready, third): (&[&str], &[&str], &[&str]) =
+        (&["10.2.0.9:1"], &["10.2.0.9:1!"], &["10.2.0.1:1", "10.2.0.2:1!", "10.2.0.3:1!"]);
+    let mut wrong = Vec::new();
+    // Earlier releases count the first port, and this one the port with the most ready endpoints.
+    for (endpoints, counted, expected) in [
+        ([&[][..], THREE], &[80, 90][..], [None, Some((3, 3))]),
+        ([THREE, &[]], &[80], [Some((3, 3)), None]),
+        ([one, THREE], &[80, 90], [Some((1, 1)), Some((3, 3))]),
+        ([one, third], &[80], [Some((1, 1)), Some((1, 3))]),
+        ([unready, THREE], &[80, 90], [None, Some((3, 3))]),
+        ([THREE, unready], &[80], [Some((3, 3)), None]),
+    ] {
+        for (owner, counted) in
+            ["west-a", "far-a"].into_iter().flat_map(|it| counted.iter().map(move |port| (it, port)))
+        {
+            let found = [80, 90].map(|port| Uneven::new(owner, endpoints, *counted).serving(port));
+            if found != expected {
+                wrong.push(format!("{endpoints:?} in {owner}, which counts port {counted}: {found:?}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn the_first_answer_waits_for_a_port_that_gossip_does_not_count() {
+    let mut uneven = Uneven::new("west-a", [&[], THREE], 80);
+    let served = uneven.world.watch(Uneven::query(90));
+    assert_eq!(shown(&served.borrow()), ["?"]);
+    uneven.fetch();
+    assert_eq!(shown(&served.borrow()), ["0 w1/west-a 100% 10.2.0.1:1 10.2.0.2:1 10.2.0.3:1"]);
+}
+
+#[test]
+fn a_port_has_the_capacity_of_its_own_pods() {
+    for (counted, port, capacity) in [(80, 90, 300.0), (90, 80, 100.0)] {
+        let mut uneven = Uneven::new("west-a", [&["10.2.0.9:1"], THREE], counted);
+        let _served = uneven.world.watch(Uneven::query(port));
+        uneven.fetch();
+        let key =
+            PlanKey { service: service("a.shop"), port, scope: NameScope::Federation, client: place("e1/east-a") };
+        assert_eq!(uneven.world.core.basis(&key, uneven.world.now).loads[0].capacity, Some(capacity));
+    }
 }
