@@ -279,9 +279,7 @@ fn other_cluster(inputs: &Inputs, name: &ClusterName, lagging_ms: Option<u64>, l
 }
 
 fn local_counts(service: &LocalService) -> ReadyOfTotal {
-    let first = service.of_first_port().into_iter();
-    let counts = first.flat_map(|zones| zones.values()).map(|endpoints| EndpointCounts::of(endpoints));
-    counts.map(ready_of_total).fold(ReadyOfTotal::default(), add)
+    service.counts_by_zone().into_values().map(ready_of_total).fold(ReadyOfTotal::default(), add)
 }
 
 fn remote_counts(remote: &RemoteCluster, id: &ServiceId) -> ReadyOfTotal {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use portolan_topology::names::{ClusterName, ServiceId};
 use portolan_topology::policy::Capacity;
-use portolan_topology::service::EndpointCounts;
 use portolan_topology::view::Liveness;
 
 use super::findings::AllFindings;
@@ -49,10 +48,8 @@ pub(crate) fn usages(
         });
         let estimates = findings.estimates(inputs, id, None);
         let local = inputs.local.services.get(id).into_iter().flat_map(|service| {
-            service.of_first_port().into_iter().flatten().map(|(zone, endpoints)| {
-                let counts = EndpointCounts::of(endpoints);
-                (&inputs.cluster, zone, counts, service.capacity_of(counts))
-            })
+            let zones = service.counts_by_zone().into_iter();
+            zones.map(|(zone, counts)| (&inputs.cluster, zone, counts, service.capacity_of(counts)))
         });
         let remote = inputs.others().flat_map(|cluster| {
             let zones = cluster.services.get(id).into_iter().flat_map(|service| &service.zones);
