@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use portolan_topology::names::{ClusterName, Locality};
-use portolan_topology::plan::{PlannedLocality, Reason, Route};
+use portolan_topology::plan::{Carries, PlannedLocality, Reason, Route};
 use portolan_topology::policy::{ActiveDrain, Scope};
 
 use crate::catalog::served::ServedService;
@@ -21,6 +21,8 @@ pub(super) enum Cause {
     Topology,
     ClusterFailed(ClusterName),
     EndpointsLost(ClusterName),
+    /// As many are ready as before, but more are expected to be.
+    EndpointsUnready(ClusterName),
     PathUnhealthy(ClusterName),
     PathRecovered(ClusterName),
     Recovery(ClusterName),
@@ -37,7 +39,7 @@ impl Cause {
             Self::Policy => "policy",
             Self::Topology => "topology",
             Self::ClusterFailed(_) => "clusterFailed",
-            Self::EndpointsLost(_) => "endpointsLost",
+            Self::EndpointsLost(_) | Self::EndpointsUnready(_) => "endpointsLost",
             Self::PathUnhealthy(_) => "pathUnhealthy",
             Self::PathRecovered(_) => "pathRecovered",
             Self::Recovery(_) => "recovery",
@@ -62,6 +64,7 @@ impl fmt::Display for Cause {
             Self::Topology => f.write_str("the failover order of the topology changed"),
             Self::ClusterFailed(cluster) => write!(f, "cluster {cluster} failed"),
             Self::EndpointsLost(cluster) => write!(f, "cluster {cluster} lost ready endpoints"),
+            Self::EndpointsUnready(cluster) => write!(f, "too few endpoints are ready in cluster {cluster}"),
             Self::PathUnhealthy(cluster) => write!(f, "calls to cluster {cluster} fail or are slow"),
             Self::PathRecovered(cluster) => write!(f, "calls to cluster {cluster} are recovering"),
             Self::Recovery(cluster) => write!(f, "endpoints in cluster {cluster} became available"),
@@ -175,7 +178,15 @@ pub(super) fn of(before: &ServedService, after: &ServedService, context: &Contex
         it.ready().1 > it.ready().0
             || it.either(|planned| ramps(planned) || matches!(planned.because, Reason::HeldDown | Reason::ClusterStale))
     };
+    let by_demand = |it: &&Destination<'_>| {
+        it.after.is_some_and(|planned| match planned.because {
+            Reason::Full { demand, .. } => demand.is_some(),
+            Reason::Overload => matches!(planned.carries, Carries::RequestsPerSecond(_)),
+            _ => false,
+        })
+    };
     let full = |it: &&Destination<'_>| it.is_now(|reason| matches!(reason, Reason::Full { .. } | Reason::Overload));
+    let unready = |it: &&Destination<'_>| full(it) && it.after.is_some_and(|planned| planned.ready < planned.total);
     let reordered = |it: &Destination<'_>| it.before.zip(it.after).is_some_and(|(a, b)| a.tier != b.tier);
     // Rules from the most specific. Within one, the largest change counts.
     let cause = (losers().find(failed).map(|it| Cause::ClusterFailed(it.cluster())))
@@ -186,6 +197,27 @@ pub(super) fn of(before: &ServedService, after: &ServedService, context: &Contex
         .or_else(|| gainers().find(recovers).map(|it| Cause::Recovery(it.cluster())))
         .or_else(|| all.iter().any(reordered).then_some(Cause::Topology))
         .or_else(|| losers().find_map(drain))
-        .or_else(|| losers().find(full).map(|it| Cause::Overload(it.cluster())));
+        .or_else(|| losers().find(by_demand).map(|it| Cause::Overload(it.cluster())))
+        .or_else(|| losers().find(unready).map(|it| Cause::EndpointsUnready(it.cluster())));
     Some(cause.unwrap_or(Cause::Rebalance))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resources::fixtures::{place, place_in, planned, service};
+
+    #[test]
+    fn unready_endpoints_are_not_blamed_on_demand() {
+        let plan = |share: f64, total, because| {
+            let near = PlannedLocality { share, ready: 3, total, because, ..planned(&place("a"), 1) };
+            let far = PlannedLocality { share: 1.0 - share, ..planned(&place_in("use1-b", "b"), 1) };
+            service(vec![vec![near, far]], [])
+        };
+        let context = Context { has_failed: &|_| false, is_limited: &|_| false };
+        for because in [Reason::Full { demand: None, target_utilization_percent: None }, Reason::Overload] {
+            let cause = of(&plan(1.0, 3, Reason::Nearest), &plan(0.47, 9, because), &context).unwrap();
+            assert_eq!(cause.to_string(), "too few endpoints are ready in cluster use1-a");
+        }
+    }
 }
