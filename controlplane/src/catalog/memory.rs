@@ -234,6 +234,11 @@ impl From<ServiceEntry> for LocalService {
     }
 }
 
+/// The local services as they were stored last. An unreadable record counts as none, and the catalog logs it.
+pub(crate) fn stored_services(disk: &dyn Disk) -> BTreeMap<ServiceId, Arc<LocalService>> {
+    load_services(disk).ok().flatten().map(|last| last.services).unwrap_or_default()
+}
+
 pub(super) fn load_services(disk: &dyn Disk) -> Result<Option<Last>, MemoryError> {
     let mut last: Option<Last> = None;
     for Services { saved, services, removed } in read_all(disk, SERVICES)? {

@@ -10,6 +10,7 @@ pub mod kube;
 mod listing;
 pub mod manifest;
 mod objects;
+pub(crate) mod starting;
 
 pub(crate) use damped::damp;
 pub use damped::damped;
