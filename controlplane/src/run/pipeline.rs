@@ -155,13 +155,16 @@ impl Pipeline {
         cluster: ClusterName,
         node: NodeName,
         options: &Options,
-        inputs: Inputs,
+        mut inputs: Inputs,
         federation: Arc<Federation>,
         overrides: Overrides,
         net: Arc<dyn Net>,
         disk: Arc<dyn Disk>,
         shutdown: &CancellationToken,
     ) -> Self {
+        let stored = crate::catalog::memory::stored_services(&*disk);
+        inputs.services = source::starting::leave_out(inputs.services, stored, federation.exchange());
+        inputs.source.services = inputs.services.snapshots();
         let Inputs { topology, source, .. } = &inputs;
         let loads = Arc::new(LoadStore::default());
         let (hanging_slot, hanging) = watch::channel(BTreeSet::new());

@@ -1,0 +1,54 @@
+//! Starting pods, on control planes with the real source, data directory and sockets.
+#![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
+
+#[allow(dead_code, reason = "other test binaries use the rest of this module")]
+mod common;
+
+use std::sync::Arc;
+
+use common::{AdsClient, LIMIT, Site};
+use portolan_controlplane::Running;
+use portolan_federation::disk::MemoryDisk;
+
+const OLD: [(&str, &str, bool); 2] = [("e1", "127.0.0.2", true), ("e2", "127.0.1.1", true)];
+const STARTING: [(&str, &str, bool); 2] = [("e1", "127.0.0.3", false), ("e1", "127.0.0.4", false)];
+
+async fn start_east(site: &mut Site, disk: &MemoryDisk) -> Running {
+    let running = common::start(site.config("east-a"), Arc::new(disk.clone())).await.unwrap();
+    tokio::time::timeout(LIMIT, running.readiness().wait()).await.unwrap();
+    running
+}
+
+fn has(address: &'static str) -> impl Fn(&[String]) -> bool {
+    move |lines| lines.iter().any(|line| line.contains(address))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scale_up_moves_nothing_here_or_elsewhere_or_after_a_restart() {
+    let (mut site, disk) = (Site::new().await, MemoryDisk::default());
+    site.write("east-a", &OLD);
+    let (east, west) = (start_east(&mut site, &disk).await, site.start("west-a").await);
+    let mut near = AdsClient::connect(&east, "e1", "a.shop:8080").await;
+    let mut far = AdsClient::connect(&west, "w1", "a.shop:8080").await;
+    near.until(has("127.0.0.2")).await;
+    far.until(has("127.0.0.2")).await;
+
+    // The new ready pod in the other zone shows that the change has arrived.
+    site.write("east-a", &[&OLD[..], &STARTING, &[("e2", "127.0.1.2", true)]].concat());
+    let at_home = ["0 e1/east-a 10000 127.0.0.2", "1 e2/east-a 10000 127.0.1.1 127.0.1.2"];
+    assert_eq!(near.until(has("127.0.1.2")).await, at_home);
+    let abroad = far.until(has("127.0.1.2")).await;
+    assert!(abroad.iter().all(|line| line.starts_with("0 ") && !line.contains('!')), "{abroad:?}");
+    drop((near, far));
+    west.stop().await;
+    east.stop().await;
+
+    let east = start_east(&mut site, &disk).await;
+    let mut near = AdsClient::connect(&east, "e1", "a.shop:8080").await;
+    assert_eq!(near.next().await, at_home);
+
+    // The old pod is replaced by one more that does not start.
+    site.write("east-a", &[&OLD[1..], &STARTING, &[("e1", "127.0.0.5", false)]].concat());
+    near.until(|lines| lines[0].starts_with("0 e2/east-a 10000 ")).await;
+    east.stop().await;
+}
