@@ -273,6 +273,11 @@ impl Fleet {
         Ok(going)
     }
 
+    /// Lists the backends that wait for a scale-up of `service`, and returns how many they are.
+    pub(crate) fn scale_up(&self, service: &ServiceId, ready_after: Duration) -> anyhow::Result<usize> {
+        self.kubelet.scale_up(service, ready_after).context("cannot write manifests")
+    }
+
     /// An error if a process ended that nobody killed.
     pub(crate) fn check(&mut self) -> anyhow::Result<()> {
         let processes = self.planes.iter_mut().chain(&mut self.backends).flatten();

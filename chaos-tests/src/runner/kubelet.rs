@@ -14,7 +14,7 @@ use portolan_topology::names::{ClusterName, ServiceId};
 use super::manifests::{self, Pod, Readiness};
 use super::portolan::RunPaths;
 use super::site::Site;
-use crate::scenario::Experiment;
+use crate::scenario::{Change, Experiment};
 
 /// A shared handle.
 #[derive(Debug, Clone)]
@@ -29,6 +29,9 @@ struct State {
     scenario: Arc<Experiment>,
     /// Backends that are unready because a fault fails their readiness probes.
     failing: Vec<usize>,
+    /// Backends that are not listed before their service scales up, and those that are starting after that.
+    unlisted: Vec<usize>,
+    starting: Vec<usize>,
     /// By backend; `None`: its pod is gone.
     readiness: Vec<Option<Readiness>>,
     /// By backend: whether its process runs.
@@ -45,6 +48,8 @@ impl Kubelet {
     pub(super) fn new(site: Arc<Site>, paths: RunPaths, scenario: Arc<Experiment>) -> Self {
         let backends = site.backends.len();
         let state = State {
+            unlisted: added_later(&site, &scenario),
+            starting: Vec::new(),
             site,
             paths,
             scenario,
@@ -98,6 +103,24 @@ impl Kubelet {
         });
     }
 
+    /// Lists the unlisted backends of `service` as unready, until `ready_after` has passed. Returns how many they are.
+    pub(super) fn scale_up(&self, service: &ServiceId, ready_after: Duration) -> io::Result<usize> {
+        let mut state = self.state.lock();
+        let site = state.site.clone();
+        let added: Vec<_> = state.unlisted.extract_if(.., |it| site.backends[*it].service == *service).collect();
+        state.starting.extend(&added);
+        let (count, this) = (added.len(), self.clone());
+        tokio::spawn(async move {
+            tokio::time::sleep(ready_after).await;
+            let mut state = this.state.lock();
+            state.starting.retain(|backend| !added.contains(backend));
+            if let Err(error) = state.write() {
+                tracing::error!(%error, "cannot write manifests");
+            }
+        });
+        state.write().map(|()| count)
+    }
+
     /// Backends run again and are ready.
     pub(super) fn returned(&self, backends: &[usize]) -> io::Result<()> {
         let mut state = self.state.lock();
@@ -119,6 +142,20 @@ impl Kubelet {
     }
 }
 
+/// The backends that the scenario's `scaleUp` steps add.
+fn added_later(site: &Site, scenario: &Experiment) -> Vec<usize> {
+    let mut added = Vec::new();
+    for step in &scenario.steps {
+        let Change::ScaleUp { service, from, .. } = &step.action else { continue };
+        let mut zones: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+        for (index, backend) in site.backends.iter().enumerate().filter(|(_, it)| it.service == *service) {
+            zones.entry(&backend.locality).or_default().push(index);
+        }
+        added.extend(zones.into_values().flat_map(|backends| backends.into_iter().skip(usize::from(*from))));
+    }
+    added
+}
+
 impl State {
     fn tended(&self, backend: usize) -> bool {
         !self.frozen.contains(&self.site.backends[backend].locality.cluster)
@@ -130,7 +167,9 @@ impl State {
             clusters.entry(&plane.cluster).or_default();
         }
         for (index, (backend, readiness)) in self.site.backends.iter().zip(&self.readiness).enumerate() {
-            let readiness = readiness.map(|own| if self.failing.contains(&index) { Readiness::Unready } else { own });
+            let unready = self.failing.contains(&index) || self.starting.contains(&index);
+            let readiness = readiness.filter(|_| !self.unlisted.contains(&index));
+            let readiness = readiness.map(|own| if unready { Readiness::Unready } else { own });
             let pods = clusters.entry(&backend.locality.cluster).or_default().entry(&backend.service).or_default();
             if let (Some(readiness), Some(zone)) = (readiness, &backend.locality.zone) {
                 pods.push(Pod { name: backend.name.clone(), address: backend.address, zone: zone.clone(), readiness });

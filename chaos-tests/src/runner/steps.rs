@@ -98,6 +98,9 @@ impl Stage<'_> {
                 self.load.set(demand);
                 String::new()
             }
+            Change::ScaleUp { service, ready_after, .. } => {
+                format!("{} backends added", self.fleet.scale_up(service, *ready_after)?)
+            }
             Change::Delete { service, scope, count } => {
                 let keep = |now: usize| now.saturating_sub(usize::from(*count));
                 let gone = self.fleet.scale(service, &Target::Scope(scope.clone()), keep)?;

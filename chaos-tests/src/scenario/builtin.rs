@@ -55,6 +55,8 @@ const MORE: &[Builtin] = builtin![
     "not-found-everywhere",
     "bad-release",
     "peers-partitioned",
+    "scale-up",
+    "staggered-return",
     "uneven-zones",
     "small-failover",
     "pods-deleted",
@@ -64,6 +66,7 @@ const MORE: &[Builtin] = builtin![
     "shared-neighbor",
     "restart-while-spilling",
     "demand-step",
+    "three-regions-spill",
     "all-regions-busy",
     "what-if"
 ];
@@ -75,8 +78,13 @@ macro_rules! topologies {
 }
 
 /// The topologies of [`MORE`]: the path in a scenario, the path in the repository, and the text.
-pub(crate) const TOPOLOGIES: &[(&str, &str, &str)] =
-    topologies!["topologies/two-zones.yaml", "topologies/three-zones.yaml", "topologies/four-regions.yaml"];
+pub(crate) const TOPOLOGIES: &[(&str, &str, &str)] = topologies![
+    "topologies/two-zones.yaml",
+    "topologies/three-zones.yaml",
+    "topologies/four-regions.yaml",
+    "topologies/five-regions.yaml",
+    "topologies/six-clusters.yaml"
+];
 
 /// Every built-in scenario. [`Experiment::parse`](super::Experiment::parse) accepts them all.
 pub fn all() -> impl Iterator<Item = &'static Builtin> + Clone {

@@ -325,6 +325,9 @@ fn action(
         actions.push(self::scale(scale, &ids, services, report));
     }
     let mut actions: Vec<Option<Change>> = actions.into_iter().map(|action| action.map(Change::Basic)).collect();
+    if let Some(raw) = &step.scale_up {
+        actions.push(scale_up(raw, earlier, &ids, services, report));
+    }
     if let Some(delete) = &step.delete {
         at_least_one(&delete.count, report);
         let whom = service(&delete.service, &ids, report).zip(roles.scope(&delete.scope, report));
@@ -340,8 +343,8 @@ fn action(
     actions.extend(Faults { roles, services: &ids, earlier }.actions(step, report));
     if actions.len() != 1 {
         report.error(step.span, format!("the step `{}` has {} actions", *step.name, actions.len())).expected(
-            "exactly one of `kill`, `restart`, `degrade`, `drain`, `undrain`, `policy`, `scale`, `delete`, `demand`, \
-                 `partition`, `loss`, `delay`, `errors`, `slow`, `pause`, `flap`, `heal`",
+            "exactly one of `kill`, `restart`, `degrade`, `drain`, `undrain`, `policy`, `scale`, `scaleUp`, `delete`, \
+                 `demand`, `partition`, `loss`, `delay`, `errors`, `slow`, `pause`, `flap`, `heal`",
         );
         return None;
     }
@@ -403,6 +406,27 @@ fn scale(scale: &Spanned<doc::Scale>, ids: &[ServiceId], services: &[Service], r
         return None;
     }
     Some(Action::Scale { service: id, per_zone })
+}
+
+fn scale_up(
+    raw: &doc::ScaleUp,
+    earlier: &[Event],
+    ids: &[ServiceId],
+    services: &[Service],
+    report: &mut Report,
+) -> Option<Change> {
+    let id = service(&raw.service, ids, report)?;
+    let to = services.iter().find(|service| service.id == id)?.backends_per_zone;
+    at_least_one(&raw.from, report);
+    if *raw.from >= to {
+        report
+            .error(raw.from.span, format!("cannot scale up from {} to {to} backends per zone", *raw.from))
+            .expected("less than the service's `backendsPerZone`");
+    }
+    if earlier.iter().any(|step| matches!(&step.action, Change::ScaleUp { service, .. } if *service == id)) {
+        report.error(raw.service.span, format!("{id} is already scaled up")).expected("one `scaleUp` for each service");
+    }
+    Some(Change::ScaleUp { service: id, from: *raw.from, ready_after: time(&raw.ready_after, report)? })
 }
 
 /// A TrafficPolicy document around a `spec` as the scenario gives it. Its name comes from its target, so that a later

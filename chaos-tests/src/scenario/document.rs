@@ -113,6 +113,7 @@ pub(super) struct Step {
     pub(super) undrain: Option<Undrain>,
     pub(super) policy: Option<Spanned<serde_json::Value>>,
     pub(super) scale: Option<Spanned<Scale>>,
+    pub(super) scale_up: Option<ScaleUp>,
     pub(super) delete: Option<Delete>,
     pub(super) demand: Option<Demand>,
     pub(super) partition: Option<Partition>,
@@ -123,6 +124,14 @@ pub(super) struct Step {
     pub(super) pause: Option<Pause>,
     pub(super) flap: Option<Flap>,
     pub(super) heal: Option<Spanned<Heal>>,
+}
+
+#[derive(Debug, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ScaleUp {
+    pub(super) service: Spanned<String>,
+    pub(super) from: Spanned<u16>,
+    pub(super) ready_after: Spanned<String>,
 }
 
 #[derive(Debug, serde::Deserialize)]

@@ -92,6 +92,12 @@ pub(crate) enum Change {
         faults: Vec<usize>,
     },
     Demand(Demand),
+    /// Lists the backends of each zone beyond the first `from`, which were not listed before.
+    ScaleUp {
+        service: ServiceId,
+        from: u16,
+        ready_after: Duration,
+    },
     /// Deletes `count` backends in each zone of `scope`.
     Delete {
         service: ServiceId,
@@ -336,6 +342,10 @@ impl fmt::Display for Change {
             Self::Demand(Demand { clients_in, rate, .. }) => {
                 let clients = clients_in.as_ref().map_or("all zones".to_owned(), spoken);
                 write!(f, "set the rate of clients in {clients} to {rate} calls a second")
+            }
+            Self::ScaleUp { service, from, ready_after } => {
+                let after = crate::verdict::spoken(*ready_after);
+                write!(f, "scale {service} up from {from} a zone, ready after {after}")
             }
             Self::Delete { service, scope, count } => {
                 write!(f, "delete {count} backends of {service} per zone in {}", spoken(scope))
