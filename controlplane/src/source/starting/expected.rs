@@ -97,7 +97,9 @@ impl Counts {
 
 fn zones(service: &LocalService) -> impl Iterator<Item = (Key, EndpointCounts)> {
     let ports = service.endpoints.iter();
-    ports.flat_map(|(port, zones)| zones.iter().map(|(zone, all)| (key(*port, zone.as_ref()), EndpointCounts::of(all))))
+    ports.flat_map(|(port, zones)| {
+        zones.iter().map(move |(zone, all)| (key(*port, zone.as_ref()), EndpointCounts::of(all)))
+    })
 }
 
 /// `endpoints` without `count` unready ones. Those that were not listed `before` go first, and those that were ready last.

@@ -1,7 +1,7 @@
 use std::future::pending;
 use std::num::NonZeroU32;
 
-use portolan_topology::service::{Endpoint, EndpointCounts, Health, Port};
+use portolan_topology::service::{Endpoint, EndpointCounts, EndpointsByZone, Health, Port};
 use tokio::sync::{oneshot, watch};
 
 use super::*;
@@ -14,7 +14,8 @@ fn services(zone: &str) -> LocalServices {
         Some(Endpoint { address: ([10, 0, 0, host], 80).into(), weight: NonZeroU32::MIN, health, shard: None })
     });
     let endpoints: Vec<_> = endpoints.collect();
-    let zones = (!endpoints.is_empty()).then(|| ("AD_1".parse().ok(), endpoints)).into_iter().collect();
+    let zones: EndpointsByZone =
+        (!endpoints.is_empty()).then(|| ("AD_1".parse().ok(), endpoints)).into_iter().collect();
     let (id, ports) = ("a.shop".parse::<ServiceId>().unwrap(), vec![Port { number: 80, name: None }]);
     let service = LocalService { id: id.clone(), ports, endpoints: [(80, zones)].into(), capacity: None, warmup: None };
     LocalServices { synced: true, services: [(id, Arc::new(service))].into() }
