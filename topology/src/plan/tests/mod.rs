@@ -2,11 +2,13 @@
 
 mod capacity;
 mod cases;
+mod failback;
 mod limits;
 mod pace_properties;
 mod pacing;
 mod scenarios;
 mod solver_properties;
 mod speed;
+mod spill;
 mod target_properties;
 mod world;
