@@ -3,6 +3,7 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use portolan_topology::changes::{Selection, catch_up, differing};
 use portolan_topology::feedback::Modes;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::plan::{Paced, Plan, pace_with, target};
-use portolan_topology::policy::{EffectivePolicy, PolicyObject};
+use portolan_topology::policy::EffectivePolicy;
 use portolan_topology::service::{Endpoint, LocalServices};
 use portolan_topology::view::{Liveness, ServiceView};
 use serde::{Deserialize, Serialize};
@@ -27,9 +28,9 @@ use super::inputs::{Inputs, RemoteChange, Seen};
 use super::observer::{Observer, Replanned};
 use super::planner::{Basis, Planner, Prepared};
 use super::plans::{Planned, Plans};
-use super::policies;
 use super::resolve::{FIRST_ANSWER, Meaning, SETTLE, all_heard, resolve};
 use super::served::{NameScope, Query, Served, ServedService};
+use super::{policies, schedule};
 
 /// A batch of planning ends once its plans have this many localities together, which takes about 10 ms. Subscriptions and
 /// new inputs get their turn between batches.
@@ -121,8 +122,8 @@ pub(super) struct Core {
     pub(super) planner: Planner,
     started: Duration,
     settled: bool,
-    /// When the next Drain begins or ends by itself, by the wall clock.
-    policy_change: Option<Duration>,
+    /// The wall-clock period for which the plans have the right Drains; see [`schedule::period`].
+    period: Range<Duration>,
     /// When questions that nobody asks any more are looked for next.
     sweep: Duration,
     /// The questions, each with the slot of its answer.
@@ -144,13 +145,13 @@ pub(super) struct Core {
 impl Core {
     /// A catalog over `inputs` that goes on from what was `remembered` before a restart. All times are since the Unix epoch, by one clock.
     pub(super) fn new(inputs: Inputs, remembered: HashMap<PlanKey, Remembered>, now: Duration) -> Self {
-        let mut core = Self {
+        Self {
+            period: schedule::period(inputs.policy.as_deref(), now),
             plans: Plans::new(inputs.cluster.clone()),
             seen: Seen::new(&inputs.remote),
             planner: Planner::new(inputs, now),
             started: now,
             settled: false,
-            policy_change: None,
             sweep: now + SWEEP,
             slots: BTreeMap::new(),
             remembered: remembered
@@ -163,9 +164,7 @@ impl Core {
             observers: Vec::new(),
             unsaved_plans: BTreeSet::new(),
             unsaved_services: Selection::all(),
-        };
-        core.policy_change = core.next_policy_change(now);
-        core
+        }
     }
 
     /// What the plans are made from.
@@ -197,10 +196,11 @@ impl Core {
             }
         }
         if self.inputs().policy.as_ref().map(Arc::as_ptr) != policy.as_ref().map(Arc::as_ptr) {
+            self.follow_schedule(now);
+            self.period = schedule::period(policy.as_deref(), self.planner.wall_at(now));
             if let Some((before, policy)) = self.planner.replace_policy(policy.clone()).zip(policy) {
                 self.queue_all(policies::concerned(&before, &policy), now);
             }
-            self.policy_change = self.next_policy_change(now);
         }
         let inputs = &mut self.planner.inputs;
         (inputs.topology, inputs.demand, inputs.gateways) = (topology, demand, gateways);
@@ -312,7 +312,10 @@ impl Core {
 
     /// The wall clock reads `wall` now. It may be set while we run: it says which drains are in force, and nothing else.
     pub(super) fn read_wall(&mut self, wall: Duration, now: Duration) {
+        // Plans may have been made by the previous reading, after its period ended.
+        self.follow_schedule(now);
         self.planner.wall = (wall, now);
+        self.follow_schedule(now);
     }
 
     /// Does what the time asks for, and plans a batch.
@@ -331,12 +334,15 @@ impl Core {
             self.settled = true;
             self.queue_all(|_| true, now);
         }
-        if now >= self.sweep || self.policy_change.is_some_and(|at| at <= self.planner.wall_at(now)) {
-            let next = self.next_policy_change(now);
-            // Another one than before: its time has come, or the clock was set back.
-            if std::mem::replace(&mut self.policy_change, next) != next {
-                self.queue_all(|_| true, now);
-            }
+        self.follow_schedule(now);
+    }
+
+    /// Queues every service if a Drain has begun or ended, or if the wall clock was set back across such a time.
+    fn follow_schedule(&mut self, now: Duration) {
+        let wall = self.planner.wall_at(now);
+        if !self.period.contains(&wall) {
+            self.period = schedule::period(self.inputs().policy.as_deref(), wall);
+            self.queue_all(|_| true, now);
         }
     }
 
@@ -344,9 +350,9 @@ impl Core {
     pub(super) fn next_tick(&self) -> Duration {
         let settle = (!self.settled).then_some(self.started + SETTLE);
         let (wall, read) = self.planner.wall;
-        let policy_change = self.policy_change.map(|at| read + at.saturating_sub(wall));
+        let period_end = read.saturating_add(self.period.end.saturating_sub(wall));
         let backlog = (!self.backlog.is_empty()).then_some(Duration::ZERO);
-        let times = self.plans.next_wake().into_iter().chain(settle).chain(policy_change).chain(backlog);
+        let times = self.plans.next_wake().into_iter().chain(settle).chain([period_end]).chain(backlog);
         times.fold(self.sweep, Duration::min)
     }
 
@@ -611,18 +617,6 @@ impl Core {
         }
         let expired = self.remembered.extract_if(|_, remembered| now >= remembered.used + REMEMBERED);
         self.unsaved_plans.extend(expired.map(|(key, _)| key));
-    }
-
-    /// When the next Drain begins or ends by itself, by the wall clock.
-    fn next_policy_change(&self, now: Duration) -> Option<Duration> {
-        let after = self.planner.wall_at(now);
-        let objects = self.inputs().policy.iter().flat_map(|policy| policy.objects.values());
-        let times = objects.filter_map(|stored| match &stored.object {
-            PolicyObject::Drain(drain) => Some([drain.spec.start_time, drain.spec.end_time]),
-            PolicyObject::TrafficPolicy(_) => None,
-        });
-        let times = times.flatten().flatten().filter_map(since_epoch);
-        times.filter(|at| *at > after).min()
     }
 }
 

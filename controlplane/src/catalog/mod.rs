@@ -25,6 +25,7 @@ mod resolve;
 #[cfg(test)]
 mod restart_tests;
 mod saver;
+mod schedule;
 pub mod served;
 mod terminating;
 #[cfg(test)]

@@ -396,6 +396,41 @@ fn a_drain_with_a_time_goes_by_the_wall_clock_as_it_is_set() {
     }
 }
 
+/// `a.shop` is drained from `east-a` until `ends`, and has a client.
+fn drained_until(ends: Duration) -> (World, tokio::sync::watch::Receiver<super::served::Served>) {
+    let mut world = drained_from(START);
+    let policy = std::sync::Arc::make_mut(world.inputs.policy.as_mut().unwrap());
+    let PolicyObject::Drain(drain) = &mut policy.objects.get_mut("Drain/d").unwrap().object else { unreachable!() };
+    drain.spec.end_time = Some(super::core::timestamp(ends));
+    world.apply();
+    let answer = world.watch(query("a.shop", "e1/east-a"));
+    a_minute_passes(&mut world);
+    assert_eq!(shown(&answer.borrow())[0], "0 w1/west-a 100% 10.2.0.1:80");
+    (world, answer)
+}
+
+#[test]
+fn a_drain_ends_although_other_policy_is_written_at_its_end_time() {
+    let ends = START + seconds(65);
+    let (mut world, answer) = drained_until(ends);
+    world.now = ends;
+    std::sync::Arc::make_mut(world.inputs.policy.as_mut().unwrap()).revision += 1;
+    world.apply();
+    a_minute_passes(&mut world);
+    assert_eq!(shown(&answer.borrow())[0], "0 e1/east-a 100% 10.0.0.1:80");
+}
+
+#[test]
+fn a_drain_ends_although_the_clock_is_set_back_just_after_its_end_time() {
+    let ends = START + seconds(65);
+    let (mut world, answer) = drained_until(ends);
+    world.wait(ends - world.now);
+    world.core.read_wall(ends - seconds(1), world.now);
+    world.local("a.shop", &[("e1", &["10.0.0.2:80"])]);
+    a_minute_passes(&mut world);
+    assert_eq!(shown(&answer.borrow())[0], "0 e1/east-a 100% 10.0.0.2:80");
+}
+
 #[test]
 fn explain_shows_what_a_client_would_get_before_anybody_asks() {
     let mut world = World::new();
