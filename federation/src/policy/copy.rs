@@ -148,8 +148,10 @@ pub struct Copy {
 impl Copy {
     /// Starts with the copy on disk.
     pub(crate) fn open(seat: NodeName, way: Arc<dyn ToSeat>, disk: Arc<dyn Disk>) -> io::Result<Self> {
-        let Stored { group, machine } = match disk.read(RECORD)?.map(|bytes| record::decode(&bytes)) {
+        let stored = disk.read(RECORD).transpose().map(|bytes| io::Result::Ok(record::decode(&bytes?)?));
+        let Stored { group, machine } = match stored {
             Some(Ok(stored)) => stored,
+            Some(Err(error)) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
             Some(Err(error)) => {
                 tracing::warn!(record = RECORD, %error, "cannot read the cached policy; waiting for the Raft member's");
                 Stored::default()
