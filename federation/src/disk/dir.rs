@@ -1,11 +1,11 @@
-//! The real data directory: a file per record, replaced atomically, and a lock against a second process.
+//! The real data directory: a file per record, with a checksum and replaced atomically, and a lock against a second process.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Disk, SledStore, Store, Writing, check_record};
+use super::{Disk, SledStore, Store, Writing, check_record, checksum};
 
 /// The folder of records within the data directory.
 const RECORDS: &str = "records";
@@ -15,6 +15,8 @@ const STORE: &str = "store";
 const LOCK: &str = "lock";
 /// The file that names the owner, as given to [`DirDisk::open`].
 const OWNER: &str = "owner";
+/// The same name with a checksum, which [`OWNER`] cannot have because earlier releases compare all of its bytes.
+const OWNER_COPY: &str = "owner.checked";
 /// What a record's new content is called until it replaces the old; no record's name ends so.
 const UNFINISHED: &str = "~";
 
@@ -72,14 +74,22 @@ impl DirDisk {
             Err(fs::TryLockError::WouldBlock) => return Err(DirDiskError::InUse { path: root }),
             Err(fs::TryLockError::Error(source)) => return Err(DirDiskError::Io { path, source }),
         }
-        let path = root.join(OWNER);
-        match read_if_there(&path).map_err(at(&path))? {
-            Some(found) if found != owner.as_bytes() => {
+        let (path, copy_path) = (root.join(OWNER), root.join(OWNER_COPY));
+        let (named, copy) = (read_if_there(&path).map_err(at(&path))?, read_checked(&copy_path).ok().flatten());
+        if named.as_deref() != Some(owner.as_bytes()) {
+            // The copy tells a damaged name from that of another owner.
+            let found = named.and_then(|named| copy.iter().chain([&named]).find(|name| !name.is_empty()).cloned());
+            if let Some(found) = found.filter(|found| found != owner.as_bytes()) {
                 let found = String::from_utf8_lossy(&found).into_owned();
                 return Err(DirDiskError::OtherOwner { path: root, found, expected: owner.to_owned() });
             }
-            Some(_) => {}
-            None => replace(&path, &mut |file| file.write_all(owner.as_bytes())).map_err(at(&path))?,
+            replace(&path, &mut |file| file.write_all(owner.as_bytes())).map_err(at(&path))?;
+        }
+        // A full disk must not prevent the start.
+        if copy.as_deref() != Some(owner.as_bytes())
+            && let Err(error) = replace_checked(&copy_path, &mut |file| file.write_all(owner.as_bytes()))
+        {
+            tracing::warn!(%error, path = %copy_path.display(), "cannot write to the data directory");
         }
         Ok(Self { root, _lock: lock })
     }
@@ -92,7 +102,7 @@ impl DirDisk {
 
 impl Disk for DirDisk {
     fn read(&self, record: &str) -> io::Result<Option<Vec<u8>>> {
-        read_if_there(&self.path(record)?)
+        read_checked(&self.path(record)?)
     }
 
     fn write(&self, record: &str, bytes: &[u8]) -> io::Result<()> {
@@ -104,7 +114,7 @@ impl Disk for DirDisk {
         if let Some(folder) = path.parent() {
             create_folders(folder)?;
         }
-        replace(&path, write)
+        replace_checked(&path, write)
     }
 
     fn remove(&self, record: &str) -> io::Result<()> {
@@ -147,6 +157,14 @@ fn read_if_there(path: &Path) -> io::Result<Option<Vec<u8>>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+fn read_checked(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    read_if_there(path)?.map(checksum::verify).transpose()
+}
+
+fn replace_checked(path: &Path, write: &mut Writing<'_>) -> io::Result<()> {
+    replace(path, &mut |file| checksum::write(file, write))
 }
 
 /// After a crash at any moment the file holds either the old bytes or the new: the new ones are on disk before their
@@ -211,6 +229,30 @@ mod tests {
         drop(DirDisk::open(dir.path(), "use1-a/0").unwrap());
         let error = DirDisk::open(dir.path(), "usw2-a/0").unwrap_err();
         assert!(error.to_string().contains("belongs to use1-a/0, not to usw2-a/0"), "{error}");
+    }
+
+    #[test]
+    fn a_damaged_owner_is_repaired_and_admits_nobody_else() {
+        let dir = tempfile::tempdir().unwrap();
+        drop(DirDisk::open(dir.path(), "use1-a/0").unwrap());
+        for (file, damaged) in [(OWNER, "use1-a/8"), (OWNER, ""), (OWNER_COPY, "")] {
+            fs::write(dir.path().join(file), damaged).unwrap();
+            let error = DirDisk::open(dir.path(), "use1-a/1").unwrap_err();
+            assert!(error.to_string().contains("belongs to use1-a/0,"), "{error}");
+            drop(DirDisk::open(dir.path(), "use1-a/0").unwrap());
+            assert_eq!(fs::read(dir.path().join(OWNER)).unwrap(), b"use1-a/0");
+        }
+    }
+
+    #[test]
+    fn a_damaged_record_is_an_error_and_one_rewritten_by_an_earlier_release_is_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, path) = (DirDisk::open(dir.path(), "a").unwrap(), dir.path().join("records/plans"));
+        disk.write("plans", b"[1]").unwrap();
+        fs::write(&path, fs::read_to_string(&path).unwrap().replace('1', "3")).unwrap();
+        assert_eq!(disk.read("plans").unwrap_err().kind(), io::ErrorKind::InvalidData);
+        fs::write(&path, "[2]").unwrap();
+        assert_eq!(disk.read("plans").unwrap().unwrap(), b"[2]");
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The data directory: named records, and a key-value store for the Raft log. Callers pass in a [`Disk`], so that tests
 //! can run many control planes in one process and simulate crashes.
 
+mod checksum;
 mod dir;
 mod journal;
 mod memory;
@@ -20,7 +21,7 @@ pub type Writing<'a> = dyn FnMut(&mut dyn io::Write) -> io::Result<()> + 'a;
 
 /// A node's data directory.
 pub trait Disk: Send + Sync + 'static {
-    /// A record's bytes, if it exists.
+    /// A record's bytes, if it exists. Fails with `InvalidData` if the record is known to be damaged.
     fn read(&self, record: &str) -> io::Result<Option<Vec<u8>>>;
     /// Replaces a record as a whole; durable once it returns.
     fn write(&self, record: &str, bytes: &[u8]) -> io::Result<()>;
