@@ -43,14 +43,11 @@ pub(crate) async fn frames(topology: Arc<Topology>, mut bytes: &[u8]) {
     }
 }
 
-/// Starts on a disk with one record. Only a damaged epoch may prevent the start.
+/// Starts on a disk with one record. No content may prevent the start.
 pub(crate) async fn record(topology: Arc<Topology>, record: &str, bytes: &[u8]) {
     let disk = MemoryDisk::default();
     disk.write(record, bytes).expect("memory is writable");
-    match open(topology, disk) {
-        Ok(mut coordinator) => coordinator.elected(crate::nodes::Election::Us { until: None }),
-        Err(error) => assert_eq!(record, RECORDS[0], "{error}"),
-    }
+    open(topology, disk).expect("no record prevents the start").elected(crate::nodes::Election::Us { until: None });
 }
 
 pub(crate) struct Samples {

@@ -175,7 +175,7 @@ impl Coordinator {
         memory: Memory,
         rng: StdRng,
     ) -> Result<(Self, tracked::Receiver<Remote, Part>), StartError> {
-        let tenure = Tenure::new(shared.nodes.position(), records.epoch()?);
+        let tenure = Tenure::new(shared.nodes.position(), records.epoch());
         let facts = records.facts()?;
         let (events, list_events) = mpsc::channel(8);
         let lists = Lists::load(&records, Subscriptions::new(shared.clone(), events), Instant::now())?;
@@ -226,6 +226,7 @@ impl Coordinator {
             caught_up: watch::Sender::default(),
             progress: Progress::default(),
         };
+        coordinator.remember_stored_epochs();
         coordinator.follow_topology();
         coordinator.combine_builds();
         coordinator.hand_out();
