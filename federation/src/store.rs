@@ -1,5 +1,6 @@
 //! The records in the data directory: the epoch and the last known state of other clusters. They are read once at startup
-//! and written in the background, so a slow disk does not block the coordinator.
+//! and written in the background, so a slow disk does not block the coordinator. Peers can supply all of them again, so an
+//! unreadable one is ignored.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -43,16 +44,10 @@ impl Records {
         Self { disk }
     }
 
-    /// The highest epoch that our cluster is known to have published with, 0 if none.
-    pub(crate) fn epoch(&self) -> Result<u64, StartError> {
-        let Some(bytes) = self.disk.read(EPOCH).map_err(failed(EPOCH))? else { return Ok(0) };
-        match proto::StoredEpoch::decode(&*bytes) {
-            Ok(stored) if stored.format == FORMAT => Ok(stored.epoch),
-            _ => Err(failed(EPOCH)(io::Error::new(
-                io::ErrorKind::InvalidData,
-                "it is corrupt or from a newer version; delete it, and the epoch will be recovered from peers",
-            ))),
-        }
+    /// The highest epoch that our cluster is known to have published with, 0 if none. Peers report a lost one.
+    pub(crate) fn epoch(&self) -> u64 {
+        let Some(bytes) = readable(EPOCH, self.disk.read(EPOCH)).flatten() else { return 0 };
+        readable(EPOCH, read_epoch(&bytes)).unwrap_or_default()
     }
 
     /// The record of the highest epoch that our cluster is known to have published with.
@@ -67,10 +62,9 @@ impl Records {
             let Some(cluster) = record.strip_prefix(FACTS).and_then(|name| ClusterName::new(name).ok()) else {
                 continue;
             };
-            match read_facts(&Journal::read(&*self.disk, &record).map_err(failed(&record))?) {
-                Ok(facts) => drop(known.insert(cluster, facts)),
-                Err(error) => tracing::warn!(record, error, "ignoring an unreadable record in the data directory"),
-            }
+            let facts = readable(&record, Journal::read(&*self.disk, &record))
+                .and_then(|parts| readable(&record, read_facts(&parts)));
+            known.extend(facts.map(|facts| (cluster, facts)));
         }
         Ok(known)
     }
@@ -92,11 +86,11 @@ impl Records {
         bytes
     }
 
-    /// All records that begin with `prefix`.
+    /// All readable records that begin with `prefix`.
     pub(crate) fn all(&self, prefix: &str) -> Result<Vec<(String, Vec<u8>)>, StartError> {
         let mut all = Vec::new();
         for record in self.disk.list(prefix).map_err(failed(prefix))? {
-            if let Some(bytes) = self.disk.read(&record).map_err(failed(&record))? {
+            if let Some(bytes) = readable(&record, self.disk.read(&record)).flatten() {
                 all.push((record, bytes));
             }
         }
@@ -137,6 +131,19 @@ fn failed(record: &str) -> impl FnOnce(io::Error) -> StartError + use<> {
     move |source| StartError::Disk { record, source }
 }
 
+/// Logs the error of a record that cannot be read.
+fn readable<T>(record: &str, read: Result<T, impl std::fmt::Display>) -> Option<T> {
+    read.inspect_err(|error| tracing::warn!(record, %error, "ignoring an unreadable record in the data directory")).ok()
+}
+
+fn read_epoch(bytes: &[u8]) -> Result<u64, String> {
+    let stored = proto::StoredEpoch::decode(bytes).map_err(|error| error.to_string())?;
+    if stored.format != FORMAT {
+        return Err(format!("it has format {}; this version reads {FORMAT}", stored.format));
+    }
+    Ok(stored.epoch)
+}
+
 /// Reads a record and its changes.
 fn read_facts(parts: &[Vec<u8>]) -> Result<Facts, String> {
     let mut values = Vec::new();
@@ -172,6 +179,22 @@ mod tests {
         let records = vec![("not a valid name".to_owned(), Some(Vec::new())), ("lists/obsolete".to_owned(), None)];
         assert!(Records::new(disk.clone()).write(records, Vec::new()).await.is_err());
         assert_eq!(disk.read("lists/obsolete").unwrap(), None);
+    }
+
+    #[test]
+    fn damaged_records_are_ignored() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = Arc::new(crate::disk::DirDisk::open(folder.path(), "test").unwrap());
+        let (records, epoch) = (Records::new(disk.clone()), Records::epoch_record(64).1.unwrap());
+        let written = [(EPOCH, epoch), ("facts/b", Records::encode_facts([].into_iter())), ("lists/b", vec![8, 1])];
+        written.iter().for_each(|(record, bytes)| disk.write(record, bytes).unwrap());
+        let read = || (records.epoch(), records.facts().unwrap().len(), records.all("lists/").unwrap().len());
+        assert_eq!(read(), (64, 1, 1));
+        for path in written.map(|(record, _)| folder.path().join("records").join(record)) {
+            let bytes = std::fs::read(&path).unwrap();
+            std::fs::write(path, &bytes[..bytes.len() - 2]).unwrap();
+        }
+        assert_eq!(read(), (0, 0, 0));
     }
 
     #[test]

@@ -6,13 +6,16 @@ mod common;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use common::{Ground, Member, checkout_at, cluster, local, service};
+use common::{Ground, Member, checkout_at, cluster, local, ready_of, service};
+use portolan_federation::disk::{DirDisk, Disk, MemoryDisk};
 use portolan_federation::model::{Local, Remote};
 use portolan_federation::net::{Net, TokioNet};
 use portolan_topology::names::{ClusterName, ServicePort};
 use portolan_topology::service::Health;
 use portolan_topology::view::Liveness;
 use tokio::sync::watch;
+
+const LIST: &str = "lists/a/checkout.shop-8080";
 
 fn checkout() -> ServicePort {
     ServicePort { service: service("checkout"), port: 8080 }
@@ -93,13 +96,92 @@ async fn a_restart_during_a_partition_serves_the_lists_at_once() {
     want(&b);
     a.local.send_replace(local(&[("checkout", 4, 4)]));
     b.until("the list", |remote| hosts(remote) == (4, 0)).await;
-    ground.saved("b", "lists/a/checkout.shop-8080").await;
+    ground.saved("b", LIST).await;
     ground.saved("b", "facts/a").await;
     drop((a, b));
     let b = ground.start("b").await;
     let remote = b.remote.borrow().clone();
     assert_eq!(hosts(&remote), (4, 0));
     assert!(remote.clusters[&cluster("a")].services.contains_key(&service("checkout")));
+}
+
+/// Leaves both clusters stopped. `b` has stored five endpoints of `a`, from a later epoch than an empty disk starts with.
+async fn stored_after_restarts() -> Ground {
+    let mut ground = Ground::new(&["a", "b"]).await;
+    // An epoch record of format 1 with epoch 1000.
+    ground.disks[&cluster("a")].write("epoch", &[8, 1, 16, 0xe8, 7]).unwrap();
+    let (a, mut b) = (ground.start("a").await, ground.start("b").await);
+    want(&b);
+    a.local.send_replace(local(&[("checkout", 5, 5)]));
+    b.until("the list", |remote| hosts(remote) == (5, 0) && remote.lists[&key("a")].version.0 > 1000).await;
+    ground.saved("b", LIST).await;
+    ground.saved("b", "facts/a").await;
+    ground
+}
+
+#[tokio::test]
+async fn a_cluster_that_is_removed_and_rebuilt_replaces_its_stored_lists() {
+    let mut ground = stored_after_restarts().await;
+    let both = ground.topology.borrow().clone();
+    ground.topology.send_modify(|topology| drop(Arc::make_mut(topology).regions.remove(0)));
+    let mut b = ground.start("b").await;
+    let disk = ground.disks[&cluster("b")].clone();
+    let old_facts = disk.read("facts/a").unwrap();
+    ground.topology.send_replace(both);
+    let a = ground.start_on("a", Arc::new(MemoryDisk::default())).await;
+    a.local.send_replace(local(&[("checkout", 2, 2)]));
+    b.until("the new facts", |remote| remote.clusters.contains_key(&cluster("a")) && ready_of(remote, "a") == Some(2))
+        .await;
+    while disk.read("facts/a").unwrap() == old_facts {
+        tokio::task::yield_now().await;
+    }
+    drop(b);
+    let mut b = ground.start("b").await;
+    want(&b);
+    b.until("the new list", |remote| hosts(remote).0 == 2).await;
+}
+
+#[tokio::test]
+async fn a_rebuilt_cluster_replaces_stored_lists_that_outlived_its_facts() {
+    let mut ground = stored_after_restarts().await;
+    ground.disks[&cluster("b")].remove("facts/a").unwrap();
+    let (a, mut b) = (ground.start_on("a", Arc::new(MemoryDisk::default())).await, ground.start("b").await);
+    a.local.send_replace(local(&[("checkout", 2, 2)]));
+    want(&b);
+    b.until("the new list", |remote| hosts(remote).0 == 2).await;
+}
+
+#[tokio::test]
+async fn a_stored_list_with_a_flipped_bit_is_not_served_and_is_fetched_again() {
+    let mut ground = stored_after_restarts().await;
+    let folder = tempfile::tempdir().unwrap();
+    let disk = Arc::new(DirDisk::open(folder.path(), "b/0").unwrap());
+    disk.write(LIST, &ground.disks[&cluster("b")].read(LIST).unwrap().unwrap()).unwrap();
+    let path = folder.path().join("records").join(LIST);
+    let mut bytes = std::fs::read(&path).unwrap();
+    let address = bytes.windows(8).position(|window| window == b"10.0.0.3").unwrap();
+    bytes[address + 3] ^= 1;
+    std::fs::write(path, bytes).unwrap();
+
+    let mut b = ground.start_on("b", disk).await;
+    assert_eq!(hosts(&b.remote.borrow()), (0, 0));
+    let a = ground.start("a").await;
+    a.local.send_replace(local(&[("checkout", 5, 5)]));
+    want(&b);
+    b.until("the list", |remote| hosts(remote) == (5, 0)).await;
+}
+
+#[tokio::test]
+async fn a_lost_epoch_is_recovered_from_a_peer() {
+    for damaged in [&b""[..], b"\xff"] {
+        let mut ground = stored_after_restarts().await;
+        let disk = MemoryDisk::default();
+        disk.write("epoch", damaged).unwrap();
+        let (a, mut b) = (ground.start_on("a", Arc::new(disk)).await, ground.start("b").await);
+        a.local.send_replace(local(&[("checkout", 2, 2)]));
+        want(&b);
+        b.until("the new list", |remote| hosts(remote).0 == 2).await;
+    }
 }
 
 #[tokio::test]

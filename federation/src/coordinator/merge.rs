@@ -86,9 +86,28 @@ impl Coordinator {
     fn note_publisher(&mut self, cluster: &ClusterName) {
         let Some(facts) = self.facts.get(cluster) else { return };
         if let Some(publisher) = facts.publisher() {
-            self.memory.0.lock().insert(cluster.clone(), publisher);
+            self.remember(cluster, publisher);
         }
         self.monitor.says_failed(cluster, remote::says_failed(facts));
+    }
+
+    /// Remembers the newest epoch of everything in the data directory, even of clusters that are not in the topology now. A
+    /// cluster that returns with an empty disk hears of it and goes above it. Otherwise its state would be rejected as older.
+    pub(super) fn remember_stored_epochs(&self) {
+        for (cluster, epoch) in self.lists.epochs() {
+            self.remember(cluster, proto::Publisher { epoch, incarnation: 0 });
+        }
+        // Facts come last, because only they have the incarnation.
+        for (cluster, facts) in &self.facts {
+            facts.publisher().into_iter().for_each(|publisher| self.remember(cluster, publisher));
+        }
+    }
+
+    fn remember(&self, cluster: &ClusterName, publisher: proto::Publisher) {
+        let mut memory = self.memory.0.lock();
+        if memory.get(cluster).is_none_or(|known| known.epoch <= publisher.epoch) {
+            memory.insert(cluster.clone(), publisher);
+        }
     }
 
     /// Updates the parts of the snapshot that have changed.

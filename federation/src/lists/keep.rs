@@ -141,6 +141,11 @@ impl Lists {
         self.held.iter().filter(|(_, entry)| entry.from_disk).map(|((cluster, _), _)| cluster)
     }
 
+    /// The cluster and epoch of each list.
+    pub(crate) fn epochs(&self) -> impl Iterator<Item = (&ClusterName, u64)> {
+        self.held.iter().map(|((cluster, _), entry)| (cluster, entry.list.list().stamp.version.epoch))
+    }
+
     fn is_wanted(&self, cluster: &ClusterName, port: &ServicePort) -> bool {
         self.wanted.get(port).zip(self.regions.get(cluster)).is_some_and(|(regions, region)| regions.contains(region))
     }
