@@ -201,7 +201,7 @@ impl Pipeline {
             federation: federation.clone(),
             subscribers: xds.subscribers().clone(),
             defaults: options.modes,
-            overrides: overrides.active(),
+            overrides: overrides.clone(),
             net,
             disk: disk.clone(),
         };

@@ -195,6 +195,16 @@ impl Estimator {
         self.all_paths().filter_map(|(from, to, _)| self.sources[from].status(from, to, self.modes, now)).collect()
     }
 
+    /// Discards what is known about paths, including their baselines.
+    pub fn forget_paths(&mut self) {
+        self.sources.clear();
+    }
+
+    /// Discards the capacity estimates and the evidence for them.
+    pub fn forget_capacities(&mut self) {
+        self.capacities.clear();
+    }
+
     /// Takes over the paths that `other` avoids and this estimator does not. Both must be on this process's clock.
     pub fn absorb(&mut self, other: Self) {
         for (from, source) in other.sources {
