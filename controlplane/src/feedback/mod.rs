@@ -28,7 +28,7 @@ use self::paths::PathShown;
 use self::stage::Stage;
 use crate::catalog::{Demand, LiveCatalog};
 use crate::lrs::feed::Feed;
-use crate::overrides::Active;
+use crate::overrides::Overrides;
 use crate::tasks;
 use crate::xds_common::subscribers::Subscribers;
 
@@ -41,7 +41,7 @@ pub(crate) struct Inputs {
     pub(crate) federation: Arc<Federation>,
     pub(crate) subscribers: Arc<Subscribers>,
     pub(crate) defaults: ModeDefaults,
-    pub(crate) overrides: watch::Receiver<Arc<Active>>,
+    pub(crate) overrides: Overrides,
     pub(crate) net: Arc<dyn Net>,
     pub(crate) disk: Arc<dyn Disk>,
 }

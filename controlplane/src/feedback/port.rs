@@ -18,6 +18,7 @@ use crate::catalog::findings::PortFindings;
 use crate::catalog::served::{NameScope, PortRef, ServedService};
 use crate::catalog::{PlanKey, Subscription};
 use crate::lrs::feed::Batch;
+use crate::overrides::Mechanism;
 use crate::resources::name::ResourceName;
 
 /// A port without samples for this long, and without unhealthy paths, is idle.
@@ -130,6 +131,21 @@ impl Port {
         self.state.estimator.absorb(other.estimator.resumed(now));
         self.state.answering.extend(other.answering);
         self.conclude(key, now);
+    }
+
+    /// Discards what `mechanism` has learned.
+    pub(super) fn reset(&mut self, key: &PortKey, mechanism: Mechanism, now: Duration) {
+        match mechanism {
+            Mechanism::PathHealth => {
+                self.state.estimator.forget_paths();
+                self.destinations.values_mut().for_each(|destination| destination.probe = None);
+            }
+            Mechanism::CapacityEstimate => self.state.estimator.forget_capacities(),
+        }
+        if self.state.findings.is_some() {
+            self.conclude(key, now);
+        }
+        self.next_step = now;
     }
 
     /// Takes the port's current subscriptions.

@@ -117,7 +117,7 @@ impl Stage {
         let mut steps = tokio::time::interval(STEP);
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut policy, mut fleet) = (self.inputs.federation.policy().extended_set(), self.inputs.federation.fleet());
-        let mut overrides = self.inputs.overrides.clone();
+        let mut overrides = self.inputs.overrides.active();
         self.update_controls();
         loop {
             tokio::select! {
@@ -129,6 +129,7 @@ impl Stage {
                 () = changed(&mut overrides) => self.update_controls(),
             }
         }
+        self.follow_resets(self.now());
         self.checkpoint(usize::MAX, self.now());
         self.publish(self.now());
         self.records.close(&self.states).await;
@@ -143,7 +144,8 @@ impl Stage {
         let fleet = federation.fleet().borrow().clone();
         let mut builds = fleet.clusters.values().filter_map(|cluster| cluster.build.as_ref());
         let old_cluster = builds.any(|build| !build.features.contains(POLICY_FEEDBACK_FIELDS));
-        let (policy, overrides) = (federation.policy().extended_set().borrow().clone(), overrides.borrow().clone());
+        let (policy, overrides) =
+            (federation.policy().extended_set().borrow().clone(), overrides.active().borrow().clone());
         catalog.set_controls(Controls { policy, defaults: *defaults, old_cluster, overrides });
     }
 
@@ -152,6 +154,7 @@ impl Stage {
             self.publish_demand();
         }
         self.follow_replicas(now);
+        self.follow_resets(now);
         self.follow_catalog(now);
         let batches = self.replicas.route(self.feed.take(), now);
         self.report_successes(&batches);
@@ -234,6 +237,21 @@ impl Stage {
         }
         for (key, state) in handed_over {
             self.change(key.clone(), now).absorb(&key, state, now);
+        }
+    }
+
+    /// Discards what suspended mechanisms have learned. A follower leaves the publisher's states to the publisher.
+    fn follow_resets(&mut self, now: Duration) {
+        let judges = self.replicas.judges();
+        for reset in self.inputs.overrides.take_resets() {
+            let mechanism = reset.mechanism;
+            tracing::info!(%mechanism, "discarding what a suspended mechanism has learned");
+            let ports = self.ports.iter_mut().filter(|(key, _)| reset.applies_to(&key.service));
+            for (key, port) in ports.filter(|(_, port)| judges || port.judged_here) {
+                port.reset(key, mechanism, now);
+                self.dirty.ports.insert(key.clone());
+            }
+            self.next_show = now;
         }
     }
 

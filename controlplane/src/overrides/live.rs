@@ -18,7 +18,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::model::{Active, LocalOverride, Override};
+use super::model::{Active, LocalOverride, Override, Reset};
 use super::set::{Millis, Record, Set};
 use crate::slots::changed;
 use crate::tasks;
@@ -71,6 +71,8 @@ struct State {
     rng: StdRng,
     /// The set's IDs when it was last published, and whether each had ended.
     published: Vec<(String, bool)>,
+    /// Of the suspensions that have become known since [`Overrides::take_resets`].
+    resets: Vec<Reset>,
     gossiped_at: Millis,
     saved_at: Millis,
     /// The overrides of other clusters by ID, with their expiry.
@@ -91,8 +93,9 @@ impl Overrides {
             Set::default()
         });
         let restored = set.active(0).next().is_some();
-        let (published, gossiped_at, saved_at, remote) = Default::default();
-        let state = Mutex::new(State { set, rng, published, gossiped_at, saved_at, remote });
+        let published = set.ids().map(|(id, ended)| (id.to_owned(), ended)).collect();
+        let (resets, gossiped_at, saved_at, remote) = Default::default();
+        let state = Mutex::new(State { set, rng, published, resets, gossiped_at, saved_at, remote });
         let (active, edited, to_save, saved) = Default::default();
         let started = Instant::now();
         let inner = Arc::new(Inner { cluster, federation, started, state, active, edited, to_save, saved });
@@ -110,6 +113,12 @@ impl Overrides {
     /// The overrides in effect in this cluster. The value changes when one begins, ends or expires.
     pub(crate) fn active(&self) -> watch::Receiver<Arc<Active>> {
         self.inner.active.subscribe()
+    }
+
+    /// The resets of the suspensions that have become known since the last call. [`Overrides::active`] may never show one that
+    /// ended at once.
+    pub(crate) fn take_resets(&self) -> Vec<Reset> {
+        std::mem::take(&mut self.inner.state.lock().resets)
     }
 
     /// The overrides of this cluster, then those that other clusters have gossiped.
@@ -260,6 +269,8 @@ impl Inner {
     /// Passes the set on to the catalog, the other replicas, the other clusters and the disk.
     fn publish(&self, state: &mut State, now: Millis) {
         state.set.expire(now);
+        let new = state.set.resets(now).filter(|(id, _)| state.published.iter().all(|(known, _)| known != id));
+        state.resets.extend(new.map(|(_, reset)| reset.clone()));
         let mut active: Vec<_> = state.set.active(now).map(|(_, spec, _)| spec.clone()).collect();
         active.sort_by(|a, b| a.name.cmp(&b.name));
         let (any_active, before) = (!active.is_empty(), self.active.borrow().clone());

@@ -78,7 +78,27 @@ pub enum Mechanism {
     CapacityEstimate,
 }
 
+/// The order to discard what a mechanism has learned. Every suspension gives it once, however briefly it lasts.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Reset {
+    pub(crate) mechanism: Mechanism,
+    /// Empty for all.
+    services: Vec<ServiceId>,
+}
+
+impl Reset {
+    pub(crate) fn applies_to(&self, service: &ServiceId) -> bool {
+        self.services.is_empty() || self.services.contains(service)
+    }
+}
+
 impl Override {
+    /// `None` unless it is a suspension.
+    pub(super) fn reset(&self) -> Option<Reset> {
+        let Effect::Suspension { mechanism } = self.effect else { return None };
+        Some(Reset { mechanism, services: self.services.clone() })
+    }
+
     fn applies_to(&self, service: &ServiceId) -> bool {
         self.services.is_empty() || self.services.contains(service)
     }

@@ -12,7 +12,7 @@ use std::collections::btree_map::Entry as Slot;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::model::Override;
+use super::model::{Override, Reset};
 
 /// Milliseconds on this process's monotonic clock, or a difference of them.
 pub(super) type Millis = i64;
@@ -37,6 +37,9 @@ pub(super) struct Record {
     pub(super) left_ms: Millis,
     /// Whether the time left depends on a wall clock.
     pub(super) estimated: bool,
+    /// In the tombstone of a suspension, for a replica that never saw it in effect. Release 0.1.1 ignores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reset: Option<Reset>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -52,9 +55,15 @@ struct Entry {
     spec: Option<Override>,
     expires: Millis,
     estimated: bool,
+    reset: Option<Reset>,
 }
 
 impl Entry {
+    fn new(Record { spec, left_ms, estimated, reset }: Record, now: Millis) -> Self {
+        let reset = spec.as_ref().map_or(reset, Override::reset);
+        Self { spec, expires: now.saturating_add(left_ms), estimated, reset }
+    }
+
     fn active(&self, now: Millis) -> Option<&Override> {
         self.spec.as_ref().filter(|_| now < self.expires)
     }
@@ -75,8 +84,14 @@ impl Set {
         self.0.iter().map(|(id, entry)| (id.as_str(), entry.spec.is_none()))
     }
 
+    /// The ID and reset of each suspension that has not reached its expiry, even if it was ended.
+    pub(super) fn resets(&self, now: Millis) -> impl Iterator<Item = (&str, &Reset)> {
+        let current = self.0.iter().filter(move |(_, entry)| now < entry.expires);
+        current.filter_map(|(id, entry)| Some((id.as_str(), entry.reset.as_ref()?)))
+    }
+
     pub(super) fn add(&mut self, id: String, spec: Override, expires: Millis) {
-        self.0.insert(id, Entry { spec: Some(spec), expires, estimated: false });
+        self.0.insert(id, Entry { reset: spec.reset(), spec: Some(spec), expires, estimated: false });
     }
 
     /// Ends the overrides that `matches` selects, and returns their IDs. That includes one whose expiry is only estimated,
@@ -88,10 +103,9 @@ impl Set {
 
     /// Merges in a record from another replica.
     pub(super) fn merge(&mut self, id: &str, record: Record, now: Millis) {
-        let Record { spec, left_ms, estimated } = record;
-        let expires = now.saturating_add(left_ms);
+        let Entry { spec, expires, estimated, reset } = Entry::new(record, now);
         match self.0.entry(id.to_owned()) {
-            Slot::Vacant(slot) => drop(slot.insert(Entry { spec, expires, estimated })),
+            Slot::Vacant(slot) => drop(slot.insert(Entry { spec, expires, estimated, reset })),
             Slot::Occupied(slot) => {
                 let own = slot.into_mut();
                 if spec.is_none() {
@@ -124,11 +138,12 @@ impl Set {
 
     /// What the other replicas merge, by ID.
     pub(super) fn records(&self, now: Millis) -> impl Iterator<Item = (&str, Record)> {
-        self.0.iter().map(move |(id, Entry { spec, expires, estimated })| {
+        self.0.iter().map(move |(id, Entry { spec, expires, estimated, reset })| {
             let step = if spec.is_some() { 1 } else { TOMBSTONE_STEP };
             let left = expires.saturating_sub(now);
             let left_ms = left.saturating_add(left.wrapping_neg().rem_euclid(step));
-            (id.as_str(), Record { spec: spec.clone(), left_ms, estimated: *estimated })
+            let reset = reset.as_ref().filter(|_| spec.is_none() && left > 0).cloned();
+            (id.as_str(), Record { spec: spec.clone(), left_ms, estimated: *estimated, reset })
         })
     }
 
@@ -145,11 +160,7 @@ impl Set {
             return Err(format!("it has format {format}; this version reads {FORMAT}"));
         }
         let down = (wall.as_millisecond() - saved_at.as_millisecond()).max(0);
-        let entry = |Record { spec, left_ms, .. }| Entry {
-            spec,
-            expires: (now - down).saturating_add(left_ms),
-            estimated: true,
-        };
+        let entry = |record| Entry { estimated: true, ..Entry::new(record, now - down) };
         Ok(Self(records.into_iter().map(|(id, record)| (id, entry(record))).collect()))
     }
 }
@@ -219,6 +230,18 @@ mod tests {
             sync((&running, now), (&mut restarted, 0));
             assert_eq!((left(&running, now), left(&restarted, 0)), (vec![("2", HOUR)], vec![("2", HOUR)]));
         }
+    }
+
+    #[test]
+    fn the_tombstone_of_a_suspension_carries_its_reset_until_the_expiry() {
+        let effect = super::super::Effect::Suspension { mechanism: super::super::Mechanism::PathHealth };
+        let spec = Override { effect, ..drain("a", &["cart.shop"]) };
+        let (mut set, mut late) = (with_drain(), Set::default());
+        set.add("2".to_owned(), spec.clone(), HOUR);
+        set.end(|_| true);
+        sync((&Set::load(&set.save(0, wall(0)).unwrap(), 0, wall(0)).unwrap(), 0), (&mut late, 0));
+        assert_eq!(Vec::from_iter(late.resets(0)), [("2", &spec.reset().unwrap())]);
+        assert_eq!((left(&late, 0), late.resets(HOUR).count()), (vec![], 0));
     }
 
     #[test]

@@ -247,6 +247,57 @@ fn local_overrides_drain_and_clear_what_was_learned() {
     }
 }
 
+/// Suspends path health at the replica `at`, and resumes it without a pause.
+fn reset_path_health(fleet: &mut Fleet, at: &str) {
+    fleet.request(at, "POST", "/api/v1/overrides/suspensions/path-health", "{}");
+    fleet.request(at, "DELETE", "/api/v1/overrides/suspensions/path-health", "");
+}
+
+/// Makes the caller's own region look unhealthy, although it works again.
+fn mislead(fleet: &mut Fleet, caller: &Caller) {
+    caller.fail("us", 1.0);
+    leaves(fleet, caller);
+    fleet.pass(seconds(3));
+    caller.fail("us", 0.0);
+    fleet.pass(seconds(2));
+    assert!(caller.share("us") < 0.5, "{}", caller.share("us"));
+}
+
+#[test]
+fn suspend_and_resume_reset_path_health_without_a_pause() {
+    let (mut fleet, caller) = healthy(46);
+    for round in 0..3 {
+        mislead(&mut fleet, &caller);
+        reset_path_health(&mut fleet, "a");
+        fleet.pass(seconds(2));
+        assert_eq!((caller.share("us"), paths(&mut fleet, "a")), (1.0, json!([])), "round {round}");
+        fleet.pass(seconds(15));
+    }
+}
+
+#[test]
+fn suspend_and_resume_at_a_follower_reset_every_replica_even_if_the_publisher_hears_of_them_late() {
+    let mut fleet = Fleet::unwatched(47, &NODES);
+    let (publisher, followers) = (publisher(&fleet), others(publisher(&fleet)));
+    let caller = fleet.call(followers[1], PORT);
+    let (at, siblings) = (host_of(followers[0]), [host_of(publisher), host_of(followers[1])]);
+    let siblings = siblings.each_ref().map(String::as_str);
+    for cut_off in [false, true] {
+        fleet.pass(seconds(15));
+        mislead(&mut fleet, &caller);
+        if cut_off {
+            fleet.partition(&at, &siblings);
+        }
+        reset_path_health(&mut fleet, followers[0]);
+        fleet.repair(&at, &siblings);
+        fleet.pass(seconds(if cut_off { 10 } else { 2 }));
+        assert_eq!(caller.share("us"), 1.0, "cut off: {cut_off}");
+        for node in NODES {
+            assert_eq!(paths(&mut fleet, node), json!([]), "{node}, cut off: {cut_off}");
+        }
+    }
+}
+
 #[test]
 fn a_step_of_demand_spills_at_once_and_a_restart_moves_nothing() {
     let (mut fleet, caller) = healthy(37);
@@ -286,6 +337,26 @@ fn reported_utilization_becomes_a_capacity_in_every_cluster() {
         assert_eq!(load["capacitySource"], "reported", "{at}: {explained:#}");
         assert!((load["capacity"].as_f64().unwrap() - 300.0).abs() < 45.0, "{at}: {load}");
     }
+}
+
+#[test]
+fn suspend_and_resume_reset_capacity_estimates_without_a_pause() {
+    let mut fleet = Fleet::unwatched(48, &["a"]);
+    let caller = fleet.call("a", PORT);
+    caller.calls.lock().saturation = Some(100.0);
+    fleet.pass(seconds(15));
+    caller.calls.lock().saturation = None;
+    fleet.pass(seconds(3));
+    let is_estimated = |fleet: &mut Fleet| {
+        fleet.get("a", EXPLAIN)["loads"].as_array().unwrap().iter().any(|load| load["capacitySource"] == "reported")
+    };
+    reset_path_health(&mut fleet, "a");
+    fleet.pass(seconds(1));
+    assert!(is_estimated(&mut fleet), "another mechanism was reset");
+    fleet.request("a", "POST", "/api/v1/overrides/suspensions/capacity-estimate", "{}");
+    fleet.request("a", "DELETE", "/api/v1/overrides/suspensions/capacity-estimate", "");
+    fleet.pass(seconds(1));
+    assert!(!is_estimated(&mut fleet));
 }
 
 #[test]
