@@ -18,6 +18,8 @@ use super::served::{NameScope, ServedService};
 
 /// A plan, and what is served of it.
 pub(super) struct Planned {
+    /// A hash of the plan that `paced` is moving toward.
+    pub(super) target: u64,
     pub(super) paced: Paced,
     /// When it must be planned again even if nothing changes.
     pub(super) wake: Option<Duration>,
