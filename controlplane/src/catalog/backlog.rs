@@ -30,6 +30,10 @@ impl Backlog {
         self.waiting.is_empty()
     }
 
+    pub(super) fn contains(&self, service: &ServiceId) -> bool {
+        self.waiting.contains_key(service)
+    }
+
     pub(super) fn push(&mut self, service: &ServiceId, priority: Priority, now: Duration) {
         let before = self.waiting.get(service).copied();
         if before.is_none_or(|(queued, _)| priority < queued) {

@@ -1,6 +1,8 @@
 //! The catalog's heart: questions, the plans that answer them, and what must be planned again when something changes.
 //! Pure and synchronous: snapshots and time are handed in, answers go out through latest-wins slots.
 
+mod reconcile;
+
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
@@ -19,6 +21,7 @@ use portolan_topology::view::{Liveness, ServiceView};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use self::reconcile::Rotation;
 use super::assemble::{Assembled, Waiting, assemble};
 use super::backlog::{Backlog, Priority};
 use super::distinct::Duplicate;
@@ -132,6 +135,9 @@ pub(super) struct Core {
     remembered: HashMap<PlanKey, Remembered>,
     backlog: Backlog,
     seen: Seen,
+    rotation: Rotation,
+    /// How many differences the reconciliation has repaired.
+    pub(super) repairs: u64,
     /// See [`Core::take_planned`].
     pub(super) planned: BTreeSet<ServiceId>,
     /// How many times a service has been planned.
@@ -159,6 +165,8 @@ impl Core {
                 .map(|(key, Remembered { paced, used })| (key, Remembered { paced: paced.after_restart(now), used }))
                 .collect(),
             backlog: Backlog::default(),
+            rotation: Rotation::default(),
+            repairs: 0,
             planned: BTreeSet::new(),
             replans: 0,
             observers: Vec::new(),
@@ -178,8 +186,10 @@ impl Core {
         self.take_local(&inputs.local, &Selection::all(), now);
         self.planner.inputs.remote = inputs.remote.clone();
         self.remote_changed(&Selection::all(), now);
+        let local = inputs.local.clone();
         self.take_settings(inputs, now);
         self.work(now);
+        self.assert_reconciled(&local, now);
     }
 
     /// Takes over the topology, policy, demand and gateways of `new`.
@@ -368,9 +378,14 @@ impl Core {
         if let Some(since) = self.backlog.remove(&query.service) {
             self.answer_again(query.service.clone(), since, now);
         }
-        self.replan([&query], now, now);
+        self.replan(&query.service, [&query], now, now);
         let served = self.answer(&query, now);
         self.plans.publish_wanted();
+        match self.slots.get(&query.service) {
+            // Another name of the port may share the plan.
+            Some(slots) => self.update_answers(slots.iter().filter(|(other, _)| other.client == query.client), now),
+            None => self.rotation.add(query.service.clone()),
+        }
         let (slot, receiver) = watch::channel(served);
         self.slots.entry(query.service.clone()).or_default().insert(query, slot);
         receiver
@@ -451,28 +466,46 @@ impl Core {
     /// Plans a service that has waited `since` then, and updates its answers. Returns how many localities its plans have.
     fn answer_again(&mut self, service: ServiceId, since: Duration, now: Duration) -> usize {
         let Some(slots) = self.slots.remove(&service) else { return 0 };
-        let localities = self.replan(slots.keys(), since, now);
-        for (query, slot) in &slots {
-            let served = self.answer(query, now);
-            slot.send_if_modified(|current| std::mem::replace(current, served) != *current);
-        }
+        let localities = self.replan(&service, slots.keys(), since, now);
+        self.update_answers(&slots, now);
         self.slots.insert(service, slots);
         localities
     }
 
-    /// Plans `queries` of one service again, with one solve for each port, scope and client cluster.
-    fn replan<'a>(&mut self, queries: impl IntoIterator<Item = &'a Query>, since: Duration, now: Duration) -> usize {
+    fn update_answers<'a>(
+        &self,
+        slots: impl IntoIterator<Item = (&'a Query, &'a watch::Sender<Served>)>,
+        now: Duration,
+    ) {
+        for (query, slot) in slots {
+            let served = self.answer(query, now);
+            slot.send_if_modified(|current| std::mem::replace(current, served) != *current);
+        }
+    }
+
+    /// The plans that answer `queries` of one service, in groups that share a solve: by port, scope and client cluster.
+    fn groups<'a>(&self, queries: impl IntoIterator<Item = &'a Query>, now: Duration) -> Vec<Vec<PlanKey>> {
         let mut groups: BTreeMap<_, BTreeSet<PlanKey>> = BTreeMap::new();
         for query in queries {
-            self.planned.insert(query.service.clone());
             if let Some(port) = self.port_of(query, now) {
-                let group = (&query.service, port, query.scope, &query.client.cluster);
-                groups.entry(group).or_default().insert(plan_key(query, port));
+                groups.entry((port, query.scope, &query.client.cluster)).or_default().insert(plan_key(query, port));
             }
         }
+        groups.into_values().map(Vec::from_iter).collect()
+    }
+
+    /// Plans `queries` of `service` again.
+    fn replan<'a>(
+        &mut self,
+        service: &ServiceId,
+        queries: impl IntoIterator<Item = &'a Query>,
+        since: Duration,
+        now: Duration,
+    ) -> usize {
+        self.planned.insert(service.clone());
         self.replans += 1;
         let (mut localities, mut replanned) = (1, Vec::new());
-        for keys in groups.into_values().map(Vec::from_iter) {
+        for keys in self.groups(queries, now) {
             for (planned, key) in self.plan(&keys, now, Waiting::LeftOut).into_iter().zip(keys) {
                 localities += planned.paced.plan.priorities.iter().map(Vec::len).sum::<usize>();
                 let before = self.plans.get(&key);
@@ -546,6 +579,7 @@ impl Core {
         now: Duration,
     ) -> Planned {
         let Prepared { assembled, policy, modes, feedback, duplicates, changes_in, .. } = prepared;
+        let target = reconcile::digest(wanted, &horizon);
         // No client has seen a plan that was withheld, so nothing ramps from it.
         let before = self.plans.get(key).filter(|planned| !planned.unanswered);
         let resumed = match before {
@@ -586,6 +620,7 @@ impl Core {
         Planned {
             regions: if everywhere { Selection::all() } else { horizon.into_iter().collect() },
             further_regions,
+            target,
             paced,
             wake,
             served: Arc::new(served),
@@ -605,6 +640,7 @@ impl Core {
             }
         }
         self.slots.retain(|_, slots| !slots.is_empty());
+        self.rotation.retain(|service| self.slots.contains_key(service));
         let mut used: HashSet<PlanKey> = HashSet::new();
         for query in self.slots.values().flat_map(HashMap::keys) {
             if let Meaning::Port(port) = self.resolve(query, now) {

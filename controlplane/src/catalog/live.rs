@@ -58,6 +58,8 @@ pub struct LiveCatalog {
     /// The state of the other clusters, which the core has only while it is [`Locked`], and what it has otherwise.
     remote: watch::Receiver<Arc<Remote>>,
     no_remote: Arc<Remote>,
+    /// The same state with its changes. Each step reads both together, so no plan uses a change that the core has not seen.
+    remote_changes: Mutex<tracked::Receiver<Remote, Part>>,
     clock: Clock,
     /// What our own source showed before a restart, until it has been read whole again.
     last: Mutex<Option<Last>>,
@@ -142,6 +144,7 @@ impl LiveCatalog {
             core,
             remote: streams.remote.clone(),
             no_remote: Arc::default(),
+            remote_changes: Mutex::new(streams.remote.clone().into()),
             clock,
             last: Mutex::new(last),
             asked: Notify::new(),
@@ -184,6 +187,12 @@ impl LiveCatalog {
     #[must_use]
     pub fn remembered_from(&self) -> Option<Timestamp> {
         self.last.lock().as_ref().map(|last| last.saved)
+    }
+
+    /// How often the periodic reconciliation has found a service out of date and repaired it. Anything but 0 is a bug.
+    #[must_use]
+    pub fn reconciliation_repairs(&self) -> u64 {
+        self.core.lock().repairs
     }
 
     /// The snapshots that answers are made from.
@@ -257,15 +266,20 @@ impl LiveCatalog {
 
     /// Runs a `step` that may plan, and tells the observers.
     fn step<R>(&self, step: impl FnOnce(&mut Core, Duration) -> R) -> R {
-        let mut core = self.lock();
-        // Read under the lock, so that the core is never told an earlier time than before.
-        let (now, replans) = (self.clock.now(), core.replans);
-        let result = step(&mut core, now);
-        if core.replans > replans {
-            let took = self.clock.now() - now;
-            core.observers.iter().for_each(|observer| observer.planned(took));
-        }
-        result
+        let mut core = self.core.lock();
+        self.remote_changes.lock().read(|remote, changed| {
+            // Read under the lock, so that the core is never told an earlier time than before.
+            let (now, replans) = (self.clock.now(), core.replans);
+            core.planner.inputs.remote = remote.clone();
+            core.remote_changed(&changed, now);
+            let result = step(&mut core, now);
+            core.planner.inputs.remote = self.no_remote.clone();
+            if core.replans > replans {
+                let took = self.clock.now() - now;
+                core.observers.iter().for_each(|observer| observer.planned(took));
+            }
+            result
+        })
     }
 
     /// Answers anew whenever something changes, until `shutdown`. Plans are on disk when it returns.
@@ -279,10 +293,11 @@ impl LiveCatalog {
         self: Arc<Self>,
         mut streams: Streams,
         mut local: tracked::Receiver<LocalServices, ServiceId>,
-        mut remote: tracked::Receiver<Remote, Part>,
+        remote: tracked::Receiver<Remote, Part>,
         net: Arc<dyn Net>,
         shutdown: CancellationToken,
     ) {
+        *self.remote_changes.lock() = remote;
         let (resolved, mut gateways) = watch::channel(Arc::default());
         let resolver = gateways::run(self.cluster.clone(), net, streams.topology.clone(), resolved);
         let _resolver = Tasks::current().spawn_finite("gateway resolver", resolver);
@@ -295,7 +310,7 @@ impl LiveCatalog {
             tokio::select! {
                 () = shutdown.cancelled() => break,
                 () = local.next() => {}
-                () = remote.next() => {}
+                () = changed(&mut streams.remote) => {}
                 () = changed(&mut streams.policy) => {}
                 () = changed(&mut streams.topology) => {}
                 () = changed(&mut streams.demand) => {}
@@ -312,12 +327,14 @@ impl LiveCatalog {
                 local: Arc::default(),
                 remote: Arc::default(),
             };
-            let remote_changes = remote.read(|_, changed| changed);
             self.step(|core, now| {
-                local.read(|shown, changed| self.take_local(core, shown, &changed, now));
-                core.remote_changed(&remote_changes, now);
                 core.take_settings(settings, now);
                 core.read_wall(self.clock.wall(), now);
+                local.read(|shown, changed| {
+                    self.take_local(core, shown, &changed, now);
+                    let is_copy = self.last.lock().is_none();
+                    core.reconcile(is_copy.then_some(&**shown), now);
+                });
                 core.tick(now);
             });
             self.unsaved.notify_one();
@@ -353,7 +370,8 @@ impl LiveCatalog {
     }
 
     fn next_tick(&self) -> Instant {
-        let at = self.core.lock().next_tick();
+        let core = self.core.lock();
+        let at = core.next_reconciliation().into_iter().fold(core.next_tick(), Duration::min);
         Instant::now() + at.saturating_sub(self.clock.now())
     }
 }

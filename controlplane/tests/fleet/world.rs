@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use portolan_controlplane::catalog::LiveCatalog;
 use portolan_controlplane::config::{Config, SourceFrom, TopologyFrom, XdsPort};
 use portolan_controlplane::gateway::objects::GatewayObjects;
 use portolan_controlplane::publishing::PublisherFrom;
@@ -82,6 +83,7 @@ struct Plane {
 /// What a running control plane shows.
 #[derive(Clone)]
 struct View {
+    catalog: Arc<LiveCatalog>,
     federation: Arc<Federation>,
     remote: watch::Receiver<Arc<Remote>>,
     policy: watch::Receiver<Arc<PolicySet>>,
@@ -123,8 +125,9 @@ impl Plane {
         let running = start(config, Arc::new(SimNet), disk, StdRng::seed_from_u64(seed)).await?;
         running.readiness().wait().await;
         let (remote, policy) = (running.federation().remote(), running.federation().policy());
-        let federation = running.federation().clone();
-        *self.view.lock() = Some(View { federation, remote, policy: policy.set(), standing: policy.standing() });
+        let (catalog, federation) = (running.catalog().clone(), running.federation().clone());
+        *self.view.lock() =
+            Some(View { catalog, federation, remote, policy: policy.set(), standing: policy.standing() });
         let mut writes = self.writes.lock().await;
         while let Some((command, answer)) = writes.recv().await {
             let _ = answer.send(policy.write(command).await);
@@ -430,7 +433,16 @@ impl Fleet {
         let limit = self.sim.elapsed() + Duration::from_secs(60);
         while !holds(self) {
             assert!(self.sim.elapsed() < limit, "never: {what}\n{}", self.describe());
-            self.sim.step().unwrap();
+            self.step();
+        }
+    }
+
+    /// Lets one tick pass. Fails if any control plane's reconciliation has found a missed update.
+    fn step(&mut self) {
+        self.sim.step().unwrap();
+        for (name, (plane, _)) in &self.planes {
+            let repairs = plane.view.lock().as_ref().map_or(0, |view| view.catalog.reconciliation_repairs());
+            assert_eq!(repairs, 0, "the catalog of {name} missed an update");
         }
     }
 
@@ -443,7 +455,7 @@ impl Fleet {
     pub fn pass(&mut self, time: Duration) {
         let end = self.sim.elapsed() + time;
         while self.sim.elapsed() < end {
-            self.sim.step().unwrap();
+            self.step();
         }
     }
 

@@ -69,6 +69,46 @@ async fn changes_reach_whoever_watches_and_plans_outlive_the_process() {
     assert_eq!(remembered.into_values().map(|it| it.paced.plan).collect::<Vec<_>>(), [plan]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_remote_change_that_is_undone_before_the_next_turn_leaves_no_trace() {
+    let mut world = World::new();
+    world.remote("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
+    let ((slots, inputs), lasting) = (streams(&world), world.inputs.remote.clone());
+    let disk = Arc::new(MemoryDisk::default());
+    let catalog = LiveCatalog::new(cluster("east-a"), &inputs, disk, || Timestamp::UNIX_EPOCH);
+    let _running = tokio::spawn(catalog.clone().run(inputs, Arc::new(TokioNet), CancellationToken::new()));
+    tokio::time::sleep(super::seconds(1)).await;
+
+    world.remote("west-a", "a.shop", &[("w1", &["10.2.0.2:80"])]);
+    slots.remote.send_replace(world.inputs.remote.clone());
+    let answer = catalog.watch(query("a.shop", "e1/east-a"));
+    slots.remote.send_replace(lasting);
+    tokio::time::sleep(super::seconds(1)).await;
+    assert_eq!(shown(&answer.borrow()), ["0 w1/west-a 100% 10.2.0.1:80"]);
+    assert_eq!(catalog.reconciliation_repairs(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_that_is_never_announced_is_served_within_a_minute_and_counted() {
+    let mut world = World::new();
+    world.local("a.shop", &[("e1", &["10.0.0.1:80"])]);
+    let ((slots, inputs), disk) = (streams(&world), Arc::new(MemoryDisk::default()));
+    let catalog = LiveCatalog::new(cluster("east-a"), &inputs, disk, || Timestamp::UNIX_EPOCH);
+    let _running = tokio::spawn(catalog.clone().run(inputs, Arc::new(TokioNet), CancellationToken::new()));
+    let answer = catalog.watch(query("a.shop", "e1/east-a"));
+    tokio::time::sleep(super::seconds(60)).await;
+    assert_eq!(catalog.reconciliation_repairs(), 0);
+
+    world.local("a.shop", &[("e1", &["10.0.0.2:80"])]);
+    slots.local.send_if_modified(|local| {
+        *local = world.inputs.local.clone();
+        false
+    });
+    tokio::time::sleep(super::seconds(60)).await;
+    assert_eq!(shown(&answer.borrow()), ["0 e1/east-a 100% 10.0.0.2:80"]);
+    assert_eq!(catalog.reconciliation_repairs(), 1);
+}
+
 #[test]
 fn a_record_that_cannot_be_understood_is_said_to_be_so() {
     for record in [&b"{"[..], b"{\"format\": 9, \"plans\": 7}", b"{\"format\": 1}", b"\xff"] {

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use portolan_federation::disk::{Disk, MemoryDisk};
+use portolan_topology::names::ZoneName;
 use portolan_topology::policy::{PolicySet, StoredPolicy, document};
+use portolan_topology::service::EndpointsByZone;
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 use tokio::sync::watch;
 
 use super::world::{
-    START, World, cluster, facts, list, local_service, port, present, query, service, shown, silent, zones,
+    START, World, cluster, endpoint, facts, list, local_service, port, present, query, service, shown, silent, zones,
 };
 use crate::catalog::core::{Core, timestamp};
 use crate::catalog::memory;
@@ -123,6 +125,46 @@ async fn only_what_changed_is_written_and_everything_is_read_back() {
     assert!((1..5000).contains(&bytes), "{bytes}");
     assert_eq!(memory::load_services(&*disk).unwrap().unwrap().services, world.inputs.local.services);
     assert_eq!(memory::load_plans(&*disk).unwrap(), world.core.to_remember(world.now).into_iter().collect());
+}
+
+/// Prints the CPU time of one pass over 1,000 services, each with ten pods in three clusters and clients in three localities.
+#[test]
+#[ignore = "a measurement; see docs/performance.md"]
+fn cost_of_reconciliation() {
+    let mut world = World::new();
+    let pods = |network: u8, names: &[&str]| {
+        let zone = |(index, zone): (usize, &&str)| {
+            let pods = (0..10 / names.len()).map(|pod| endpoint(&format!("10.{network}.{index}.{pod}:80")));
+            (Some(zone.parse::<ZoneName>().unwrap()), pods.collect::<Vec<_>>())
+        };
+        names.iter().enumerate().map(zone).collect::<EndpointsByZone>()
+    };
+    let (local, remote) = (Arc::make_mut(&mut world.inputs.local), Arc::make_mut(&mut world.inputs.remote));
+    for name in (0..1000).map(name) {
+        local.services.insert(service(&name), Arc::new(local_service(&name, pods(0, &["e1", "e2"]))));
+        for (other, pods) in [("east-b", pods(1, &["e1", "e2"])), ("west-a", pods(2, &["w1"]))] {
+            let told = Arc::make_mut(remote.clusters.get_mut(&cluster(other)).unwrap());
+            told.services.insert(service(&name), facts(&pods));
+            remote.lists.insert((cluster(other), port(&name)), Arc::new(list(pods)));
+        }
+    }
+    world.now -= Duration::from_secs(60);
+    world.restart();
+    world.wait(Duration::from_secs(60));
+    let queries = (0..1000).flat_map(|n| ["e1/east-a", "e2/east-a", "-/east-a"].map(|client| query(&name(n), client)));
+    let _answers: Vec<_> = queries.map(|query| world.watch(query)).collect();
+    let cpu = || {
+        let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
+        Duration::from_nanos(statistics.split(' ').next().unwrap().parse().unwrap())
+    };
+    let (before, pass) = (cpu(), Duration::from_secs(50));
+    while world.now < START + pass {
+        world.core.reconcile(Some(&world.inputs.local), world.now);
+        world.now = world.core.next_reconciliation().unwrap();
+    }
+    let used = cpu() - before;
+    println!("{used:?} per pass, {:.2}% of a core", 100.0 * used.div_duration_f64(pass));
+    assert_eq!(world.core.repairs, 0);
 }
 
 /// `east-a`, and regions `r01` to `r20` in order of distance. The named failover target is the last.

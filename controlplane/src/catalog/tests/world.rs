@@ -168,6 +168,8 @@ impl World {
     pub(in crate::catalog) fn wait(&mut self, time: Duration) {
         self.now += time;
         self.core.tick(self.now);
+        let local = self.core.inputs().local.clone();
+        self.core.assert_reconciled(&local, self.now);
     }
 
     pub(in crate::catalog) fn local(&mut self, name: &str, endpoints: &[(&str, &[&str])]) {
