@@ -216,10 +216,15 @@ impl RunPaths {
         self.0.join("kubeconfig")
     }
 
+    /// The folder of logs.
+    pub(crate) fn logs(&self) -> PathBuf {
+        self.0.join("log")
+    }
+
     /// A process's log.
     #[must_use]
     pub fn log(&self, name: &str) -> PathBuf {
-        self.0.join("log").join(format!("{name}.log"))
+        self.logs().join(format!("{name}.log"))
     }
 
     /// A client's bootstrap.

@@ -189,7 +189,20 @@ impl Run {
         let (connected, envoys) = self.start_clients().await?;
         terminal.say("all clients are connected; the scenario starts (time 0)");
         self.observe(connected, envoys, terminal).await?;
+        self.report_repairs().context("cannot read the logs")?;
         self.conclude(&version, terminal)
+    }
+
+    /// Fails the run if a control plane's reconciliation found a missed update. Logs also cover processes that were killed.
+    fn report_repairs(&mut self) -> std::io::Result<()> {
+        for log in std::fs::read_dir(self.paths.logs())? {
+            let text = std::fs::read(log?.path())?;
+            if let Some(line) = String::from_utf8_lossy(&text).lines().find(|it| it.contains("reconciliation repaired"))
+            {
+                self.observed.troubles.push(Trouble { what: "reconciliation".to_owned(), message: line.to_owned() });
+            }
+        }
+        Ok(())
     }
 
     async fn prepare(&self) -> anyhow::Result<()> {
