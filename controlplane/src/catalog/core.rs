@@ -1,8 +1,11 @@
 //! The catalog's heart: questions, the plans that answer them, and what must be planned again when something changes.
 //! Pure and synchronous: snapshots and time are handed in, answers go out through latest-wins slots.
 
+mod reconcile;
+
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,12 +15,13 @@ use portolan_topology::changes::{Selection, catch_up, differing};
 use portolan_topology::feedback::Modes;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::plan::{Paced, Plan, pace_with, target};
-use portolan_topology::policy::{EffectivePolicy, PolicyObject};
+use portolan_topology::policy::EffectivePolicy;
 use portolan_topology::service::{Endpoint, LocalServices};
 use portolan_topology::view::{Liveness, ServiceView};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use self::reconcile::Rotation;
 use super::assemble::{Assembled, Waiting, assemble};
 use super::backlog::{Backlog, Priority};
 use super::distinct::Duplicate;
@@ -27,9 +31,9 @@ use super::inputs::{Inputs, RemoteChange, Seen};
 use super::observer::{Observer, Replanned};
 use super::planner::{Basis, Planner, Prepared};
 use super::plans::{Planned, Plans};
-use super::policies;
 use super::resolve::{FIRST_ANSWER, Meaning, SETTLE, all_heard, resolve};
 use super::served::{NameScope, Query, Served, ServedService};
+use super::{policies, schedule};
 
 /// A batch of planning ends once its plans have this many localities together, which takes about 10 ms. Subscriptions and
 /// new inputs get their turn between batches.
@@ -121,8 +125,8 @@ pub(super) struct Core {
     pub(super) planner: Planner,
     started: Duration,
     settled: bool,
-    /// When the next Drain begins or ends by itself, by the wall clock.
-    policy_change: Option<Duration>,
+    /// The wall-clock period for which the plans have the right Drains; see [`schedule::period`].
+    period: Range<Duration>,
     /// When questions that nobody asks any more are looked for next.
     sweep: Duration,
     /// The questions, each with the slot of its answer.
@@ -131,6 +135,9 @@ pub(super) struct Core {
     remembered: HashMap<PlanKey, Remembered>,
     backlog: Backlog,
     seen: Seen,
+    rotation: Rotation,
+    /// How many differences the reconciliation has repaired.
+    pub(super) repairs: u64,
     /// See [`Core::take_planned`].
     pub(super) planned: BTreeSet<ServiceId>,
     /// How many times a service has been planned.
@@ -144,13 +151,13 @@ pub(super) struct Core {
 impl Core {
     /// A catalog over `inputs` that goes on from what was `remembered` before a restart. All times are since the Unix epoch, by one clock.
     pub(super) fn new(inputs: Inputs, remembered: HashMap<PlanKey, Remembered>, now: Duration) -> Self {
-        let mut core = Self {
+        Self {
+            period: schedule::period(inputs.policy.as_deref(), now),
             plans: Plans::new(inputs.cluster.clone()),
             seen: Seen::new(&inputs.remote),
             planner: Planner::new(inputs, now),
             started: now,
             settled: false,
-            policy_change: None,
             sweep: now + SWEEP,
             slots: BTreeMap::new(),
             remembered: remembered
@@ -158,14 +165,14 @@ impl Core {
                 .map(|(key, Remembered { paced, used })| (key, Remembered { paced: paced.after_restart(now), used }))
                 .collect(),
             backlog: Backlog::default(),
+            rotation: Rotation::default(),
+            repairs: 0,
             planned: BTreeSet::new(),
             replans: 0,
             observers: Vec::new(),
             unsaved_plans: BTreeSet::new(),
             unsaved_services: Selection::all(),
-        };
-        core.policy_change = core.next_policy_change(now);
-        core
+        }
     }
 
     /// What the plans are made from.
@@ -179,8 +186,10 @@ impl Core {
         self.take_local(&inputs.local, &Selection::all(), now);
         self.planner.inputs.remote = inputs.remote.clone();
         self.remote_changed(&Selection::all(), now);
+        let local = inputs.local.clone();
         self.take_settings(inputs, now);
         self.work(now);
+        self.assert_reconciled(&local, now);
     }
 
     /// Takes over the topology, policy, demand and gateways of `new`.
@@ -197,10 +206,11 @@ impl Core {
             }
         }
         if self.inputs().policy.as_ref().map(Arc::as_ptr) != policy.as_ref().map(Arc::as_ptr) {
+            self.follow_schedule(now);
+            self.period = schedule::period(policy.as_deref(), self.planner.wall_at(now));
             if let Some((before, policy)) = self.planner.replace_policy(policy.clone()).zip(policy) {
                 self.queue_all(policies::concerned(&before, &policy), now);
             }
-            self.policy_change = self.next_policy_change(now);
         }
         let inputs = &mut self.planner.inputs;
         (inputs.topology, inputs.demand, inputs.gateways) = (topology, demand, gateways);
@@ -312,7 +322,10 @@ impl Core {
 
     /// The wall clock reads `wall` now. It may be set while we run: it says which drains are in force, and nothing else.
     pub(super) fn read_wall(&mut self, wall: Duration, now: Duration) {
+        // Plans may have been made by the previous reading, after its period ended.
+        self.follow_schedule(now);
         self.planner.wall = (wall, now);
+        self.follow_schedule(now);
     }
 
     /// Does what the time asks for, and plans a batch.
@@ -331,12 +344,15 @@ impl Core {
             self.settled = true;
             self.queue_all(|_| true, now);
         }
-        if now >= self.sweep || self.policy_change.is_some_and(|at| at <= self.planner.wall_at(now)) {
-            let next = self.next_policy_change(now);
-            // Another one than before: its time has come, or the clock was set back.
-            if std::mem::replace(&mut self.policy_change, next) != next {
-                self.queue_all(|_| true, now);
-            }
+        self.follow_schedule(now);
+    }
+
+    /// Queues every service if a Drain has begun or ended, or if the wall clock was set back across such a time.
+    fn follow_schedule(&mut self, now: Duration) {
+        let wall = self.planner.wall_at(now);
+        if !self.period.contains(&wall) {
+            self.period = schedule::period(self.inputs().policy.as_deref(), wall);
+            self.queue_all(|_| true, now);
         }
     }
 
@@ -344,9 +360,9 @@ impl Core {
     pub(super) fn next_tick(&self) -> Duration {
         let settle = (!self.settled).then_some(self.started + SETTLE);
         let (wall, read) = self.planner.wall;
-        let policy_change = self.policy_change.map(|at| read + at.saturating_sub(wall));
+        let period_end = read.saturating_add(self.period.end.saturating_sub(wall));
         let backlog = (!self.backlog.is_empty()).then_some(Duration::ZERO);
-        let times = self.plans.next_wake().into_iter().chain(settle).chain(policy_change).chain(backlog);
+        let times = self.plans.next_wake().into_iter().chain(settle).chain([period_end]).chain(backlog);
         times.fold(self.sweep, Duration::min)
     }
 
@@ -362,9 +378,14 @@ impl Core {
         if let Some(since) = self.backlog.remove(&query.service) {
             self.answer_again(query.service.clone(), since, now);
         }
-        self.replan([&query], now, now);
+        self.replan(&query.service, [&query], now, now);
         let served = self.answer(&query, now);
         self.plans.publish_wanted();
+        match self.slots.get(&query.service) {
+            // Another name of the port may share the plan.
+            Some(slots) => self.update_answers(slots.iter().filter(|(other, _)| other.client == query.client), now),
+            None => self.rotation.add(query.service.clone()),
+        }
         let (slot, receiver) = watch::channel(served);
         self.slots.entry(query.service.clone()).or_default().insert(query, slot);
         receiver
@@ -445,28 +466,46 @@ impl Core {
     /// Plans a service that has waited `since` then, and updates its answers. Returns how many localities its plans have.
     fn answer_again(&mut self, service: ServiceId, since: Duration, now: Duration) -> usize {
         let Some(slots) = self.slots.remove(&service) else { return 0 };
-        let localities = self.replan(slots.keys(), since, now);
-        for (query, slot) in &slots {
-            let served = self.answer(query, now);
-            slot.send_if_modified(|current| std::mem::replace(current, served) != *current);
-        }
+        let localities = self.replan(&service, slots.keys(), since, now);
+        self.update_answers(&slots, now);
         self.slots.insert(service, slots);
         localities
     }
 
-    /// Plans `queries` of one service again, with one solve for each port, scope and client cluster.
-    fn replan<'a>(&mut self, queries: impl IntoIterator<Item = &'a Query>, since: Duration, now: Duration) -> usize {
+    fn update_answers<'a>(
+        &self,
+        slots: impl IntoIterator<Item = (&'a Query, &'a watch::Sender<Served>)>,
+        now: Duration,
+    ) {
+        for (query, slot) in slots {
+            let served = self.answer(query, now);
+            slot.send_if_modified(|current| std::mem::replace(current, served) != *current);
+        }
+    }
+
+    /// The plans that answer `queries` of one service, in groups that share a solve: by port, scope and client cluster.
+    fn groups<'a>(&self, queries: impl IntoIterator<Item = &'a Query>, now: Duration) -> Vec<Vec<PlanKey>> {
         let mut groups: BTreeMap<_, BTreeSet<PlanKey>> = BTreeMap::new();
         for query in queries {
-            self.planned.insert(query.service.clone());
             if let Some(port) = self.port_of(query, now) {
-                let group = (&query.service, port, query.scope, &query.client.cluster);
-                groups.entry(group).or_default().insert(plan_key(query, port));
+                groups.entry((port, query.scope, &query.client.cluster)).or_default().insert(plan_key(query, port));
             }
         }
+        groups.into_values().map(Vec::from_iter).collect()
+    }
+
+    /// Plans `queries` of `service` again.
+    fn replan<'a>(
+        &mut self,
+        service: &ServiceId,
+        queries: impl IntoIterator<Item = &'a Query>,
+        since: Duration,
+        now: Duration,
+    ) -> usize {
+        self.planned.insert(service.clone());
         self.replans += 1;
         let (mut localities, mut replanned) = (1, Vec::new());
-        for keys in groups.into_values().map(Vec::from_iter) {
+        for keys in self.groups(queries, now) {
             for (planned, key) in self.plan(&keys, now, Waiting::LeftOut).into_iter().zip(keys) {
                 localities += planned.paced.plan.priorities.iter().map(Vec::len).sum::<usize>();
                 let before = self.plans.get(&key);
@@ -540,6 +579,7 @@ impl Core {
         now: Duration,
     ) -> Planned {
         let Prepared { assembled, policy, modes, feedback, duplicates, changes_in, .. } = prepared;
+        let target = reconcile::digest(wanted, &horizon);
         // No client has seen a plan that was withheld, so nothing ramps from it.
         let before = self.plans.get(key).filter(|planned| !planned.unanswered);
         let resumed = match before {
@@ -580,6 +620,7 @@ impl Core {
         Planned {
             regions: if everywhere { Selection::all() } else { horizon.into_iter().collect() },
             further_regions,
+            target,
             paced,
             wake,
             served: Arc::new(served),
@@ -599,6 +640,7 @@ impl Core {
             }
         }
         self.slots.retain(|_, slots| !slots.is_empty());
+        self.rotation.retain(|service| self.slots.contains_key(service));
         let mut used: HashSet<PlanKey> = HashSet::new();
         for query in self.slots.values().flat_map(HashMap::keys) {
             if let Meaning::Port(port) = self.resolve(query, now) {
@@ -611,18 +653,6 @@ impl Core {
         }
         let expired = self.remembered.extract_if(|_, remembered| now >= remembered.used + REMEMBERED);
         self.unsaved_plans.extend(expired.map(|(key, _)| key));
-    }
-
-    /// When the next Drain begins or ends by itself, by the wall clock.
-    fn next_policy_change(&self, now: Duration) -> Option<Duration> {
-        let after = self.planner.wall_at(now);
-        let objects = self.inputs().policy.iter().flat_map(|policy| policy.objects.values());
-        let times = objects.filter_map(|stored| match &stored.object {
-            PolicyObject::Drain(drain) => Some([drain.spec.start_time, drain.spec.end_time]),
-            PolicyObject::TrafficPolicy(_) => None,
-        });
-        let times = times.flatten().flatten().filter_map(since_epoch);
-        times.filter(|at| *at > after).min()
     }
 }
 
