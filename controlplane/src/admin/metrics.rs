@@ -87,6 +87,11 @@ impl Admin {
         let Extended { base: status, extension } = self.summary();
         let mut metrics = of_status(&status, &extension);
         metrics.push(of_problems(&extension.problems));
+        metrics.push(Metric {
+            name: "portolan_reconciliation_repairs",
+            help: "Services that the periodic reconciliation found out of date and repaired; anything but 0 is a bug",
+            values: Values::Counter(vec![(Labels::new(), self.catalog.reconciliation_repairs())]),
+        });
         metrics.extend(of_fleet(&extension));
         metrics.extend(of_paths(&extension.paths));
         metrics.extend(of_xds(self.xds.counts(), self.xds.encodes()));
