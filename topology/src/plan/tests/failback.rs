@@ -41,10 +41,10 @@ fn the_first_to_return_from_an_outage_does_not_hold_down_the_rest() {
 #[test]
 fn traffic_follows_each_stage_of_a_return() {
     let mut run = europe_is_back(World::new());
-    set(&mut run, &[WEST], 10, 1.0);
-    run.check(&[(WEST, 0.7), (EUROPE, 0.3)]);
+    set(&mut run, &[WEST, WEST_B, EUROPE_B], 10, 1.0);
+    run.check(&[(WEST, 0.35), (EUROPE, 0.15)]);
     set(&mut run, &[ZONE], 4, 1.0);
-    run.check(&[(ZONE, 0.56), (WEST, 0.308), (EUROPE, 0.132)]);
+    run.check(&[(ZONE, 0.56), (WEST, 0.154), (EUROPE, 0.066)]);
     set(&mut run, &[ZONE], 10, 0.0);
     run.check(&[(ZONE, 1.0)]);
 }
