@@ -110,14 +110,14 @@ fn step(regions: &[Region], zone_names: &[&str], seed: u64) -> Outcome {
 }
 
 /// Whenever the clients report, no zone is saturated after 4 s, all are at the optimum after 10 s, and no share turns around
-/// by more than the dead band.
+/// by more than the dead band. Weights resolve 0.2 points, which adds up to 2 points on a small shared neighbor.
 #[track_caller]
 fn check_settles(regions: &[Region]) {
     let mut failed = Vec::new();
     for (zones, seed) in [&["1a"][..], &["1a", "1b"]].into_iter().flat_map(|zones| (0..12).map(move |it| (zones, it))) {
         let Outcome { peaks, reversed } = step(regions, zones, seed);
         let [soon, later, last] = [4, 10, 35].map(|from| peaks[from..].iter().copied().fold(0.0, f64::max));
-        if soon >= 1.0 || later > 0.81 || reversed > 0.02 {
+        if soon >= 1.0 || later > 0.82 || reversed > 0.02 {
             failed.push(format!(
                 "{zones:?}, seed {seed}: peaks {soon:.2}, {later:.2}, {last:.2}; {reversed:.3} reversed"
             ));
