@@ -40,7 +40,7 @@ pub(crate) enum Mismatch {
 }
 
 impl Fingerprint {
-    fn compare(&self, entries: &Entries) -> Option<Mismatch> {
+    fn compare(&self, entries: &Arc<Entries>) -> Option<Mismatch> {
         let theirs: Self = serde_json::from_slice(entries.get(TOPIC)?).ok()?;
         if theirs.group != self.group {
             return Some(Mismatch::OtherGroup);

@@ -76,7 +76,6 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) fn unpack(release: &str) -> Self {
-        println!("release {release}");
         let folder = tempfile::tempdir().unwrap();
         let archive = flate2::read::GzDecoder::new(io::Cursor::new(recorded(release, "data.tar.gz")));
         tar::Archive::new(archive).unpack(&folder).unwrap();

@@ -59,12 +59,12 @@ fn the_status_of_a_released_server_is_readable() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_keep_their_names_types_and_labels() {
+    // A label without a value stands for any value.
+    let any_value = Regex::new(r"=(,|\\\})").unwrap();
     for release in RELEASES {
         let fixture = Fixture::unpack(release);
         let (running, _client) = fixture.as_recorded().await;
         let metrics = call(&running, "GET", "/metrics", "").await.into_body();
-        // A label without a value stands for any value.
-        let any_value = Regex::new(r"=(,|\\\})").unwrap();
         for series in interface(release).metrics {
             let pattern = format!("(?m)^{}( |$)", any_value.replace_all(&regex::escape(&series), r#"="[^"]*"$1"#));
             assert!(Regex::new(&pattern).unwrap().is_match(&metrics), "{series} is gone:\n{metrics}");
