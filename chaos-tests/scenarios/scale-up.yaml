@@ -22,8 +22,8 @@ spec:
     - {name: observed, at: 5s, scaleUp: {service: observed.shop, from: 1, readyAfter: 30s}}
   duration: 45s
   expect:
-    - {name: zone, after: enforced, service: checkout.shop, inZoneSharePercent: {min: 97}}
-    - {name: region, after: enforced, service: checkout.shop, regionShares: {$home: 1}, tolerancePoints: 1}
-    - {name: observed-zone, after: observed, service: observed.shop, inZoneSharePercent: {min: 97}}
-    - {name: observed-region, after: observed, service: observed.shop, regionShares: {$home: 1}, tolerancePoints: 1}
+    - {name: zone, from: 5s, until: 45s, service: checkout.shop, inZoneSharePercent: {min: 97}}
+    - {name: region, from: 5s, until: 45s, service: checkout.shop, regionShares: {$home: 1}, tolerancePoints: 1}
+    - {name: observed-zone, from: 5s, until: 45s, service: observed.shop, inZoneSharePercent: {min: 97}}
+    - {name: observed-region, from: 5s, until: 45s, service: observed.shop, regionShares: {$home: 1}, tolerancePoints: 1}
     - {name: failed, failed: {max: 0}}

@@ -418,10 +418,10 @@ fn scale_up(
     let id = service(&raw.service, ids, report)?;
     let to = services.iter().find(|service| service.id == id)?.backends_per_zone;
     at_least_one(&raw.from, report);
-    if *raw.from >= to {
+    if *raw.from > to {
         report
             .error(raw.from.span, format!("cannot scale up from {} to {to} backends per zone", *raw.from))
-            .expected("less than the service's `backendsPerZone`");
+            .expected("at most the service's `backendsPerZone`");
     }
     if earlier.iter().any(|step| matches!(&step.action, Change::ScaleUp { service, .. } if *service == id)) {
         report.error(raw.service.span, format!("{id} is already scaled up")).expected("one `scaleUp` for each service");

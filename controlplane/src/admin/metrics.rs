@@ -255,7 +255,7 @@ fn of_status(status: &Status, extension: &Extension) -> Vec<Metric> {
         },
         Metric {
             name: "portolan_cluster_endpoints",
-            help: "Endpoints in each cluster, counting each service's first port",
+            help: "Endpoints in each cluster, without starting pods. Each zone of a service counts the port with the most ready endpoints",
             values: Values::Gauge(endpoints.collect()),
         },
         Metric {

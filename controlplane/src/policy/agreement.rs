@@ -194,6 +194,6 @@ mod tests {
         let spec = "{targetRefs: [{group: '', kind: Service, name: a}], timeout: 2s, retry: {}, locality: {}, \
                     outlierDetection: {}, capacity: {requestsPerSecond: 0.1}}";
         apply(&mut machine, put("TrafficPolicy", "a", spec));
-        assert_eq!(Hasher::default().hash(Arc::new(machine)).await, 0);
+        assert_eq!(Hasher::default().hash(Arc::new(machine)).await, 14_175_962_705_049_156_407);
     }
 }

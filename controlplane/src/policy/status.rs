@@ -79,8 +79,6 @@ struct ClusterStatus {
     revision: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     nacked: Option<u32>,
-    #[serde(skip)]
-    mismatch: Option<Mismatch>,
 }
 
 impl Known<'_> {
@@ -99,13 +97,13 @@ impl Known<'_> {
         let clusters = self.clusters();
         let mut conditions = vec![accepted(conflicts.get(key).map(Vec::as_slice).unwrap_or_default())];
         conditions.extend(self.unknown_names(&stored.object));
-        conditions.push(programmed(stored.revision, clusters.iter()));
+        conditions.push(programmed(stored.revision, clusters.iter(), self.mismatches));
         let mut drain_status = None;
         if let PolicyObject::Drain(drain) = &stored.object {
             let since = drains_since(drain, stored, &(self.history)(key));
             let progress = progress(self.inputs, self.exported, self.set, drain, since, self.now);
             let living = clusters.iter().filter(|cluster| !self.has_failed(&cluster.name));
-            conditions.push(drained(&drain.spec, &progress, &programmed(stored.revision, living)));
+            conditions.push(drained(&drain.spec, &progress, &programmed(stored.revision, living, self.mismatches)));
             drain_status = Some(DrainStatus {
                 phase: progress.phase,
                 percent: progress.percent,
@@ -135,9 +133,8 @@ impl Known<'_> {
         };
         let status = |name: &ClusterName| {
             let (revision, nacked) = said(name);
-            let mismatch = self.mismatches.get(name).copied();
-            let revision = revision.filter(|_| mismatch != Some(Mismatch::OtherGroup));
-            ClusterStatus { name: name.clone(), revision, nacked, mismatch }
+            let revision = revision.filter(|_| self.mismatches.get(name) != Some(&Mismatch::OtherGroup));
+            ClusterStatus { name: name.clone(), revision, nacked }
         };
         self.inputs.topology.clusters().map(|cluster| status(&cluster.name)).collect()
     }
@@ -177,9 +174,13 @@ pub(super) fn conflict(conflict: &Conflict) -> String {
     format!("{} is older and takes precedence for {target}", conflict.winner)
 }
 
-fn programmed<'a>(revision: u64, clusters: impl Iterator<Item = &'a ClusterStatus> + Clone) -> Condition {
+fn programmed<'a>(
+    revision: u64,
+    clusters: impl Iterator<Item = &'a ClusterStatus> + Clone,
+    mismatches: &BTreeMap<ClusterName, Mismatch>,
+) -> Condition {
     let condition = |status, reason, message| Condition { kind: "Programmed", status, reason, message };
-    let differs = |cluster: &ClusterStatus| match cluster.mismatch? {
+    let differs = |cluster: &ClusterStatus| match mismatches.get(&cluster.name)? {
         Mismatch::OtherGroup => Some(format!("{} has the policy of another Raft group", cluster.name)),
         Mismatch::Diverged(revision) => Some(format!("{} has different policy at r{revision}", cluster.name)),
     };

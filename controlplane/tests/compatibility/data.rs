@@ -15,10 +15,11 @@ use tokio_util::sync::CancellationToken;
 use crate::common::{AdsClient, get_json, spoil};
 use crate::fixture::{Fixture, RELEASES, call, until};
 
-/// Every object with its stored status. The conditions and per-cluster revisions depend on who reports them.
+/// Every object with its stored status. The rest of the status depends on who reports it.
 fn stored(mut policies: Value) -> Value {
     for object in policies["items"].as_array_mut().unwrap() {
-        object["status"].as_object_mut().unwrap().retain(|key, _| key != "conditions" && key != "clusters");
+        let reported = ["conditions", "clusters", "remainingRequestsPerSecond"];
+        object["status"].as_object_mut().unwrap().retain(|key, _| !reported.contains(&key.as_str()));
     }
     policies
 }
@@ -109,6 +110,11 @@ async fn plans_are_read_and_written_back() {
         let (written, mut expected) = (fixture.json("voter/records/plans"), recorded);
         expected["plans"][0]["paced"]["restarted"] = json!(true);
         expected["plans"][0]["paced"]["moved"] = written["plans"][0]["paced"]["moved"].clone();
+        // It also starts a drain's ramp again, from where it was.
+        if let Some(ramp) = expected.pointer_mut("/plans/0/paced/histories/0/draining/ramp") {
+            ramp["since"] = written["plans"][0]["paced"]["moved"].clone();
+            ramp["over"] = json!(Duration::ZERO);
+        }
         // 0.1.0 ignores these two fields.
         expected["plans"][0]["watched"] = json!(false);
         expected["saved"] = written["saved"].clone();

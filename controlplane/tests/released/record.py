@@ -91,7 +91,7 @@ REQUESTS += [("GET", path, "") for path in ["/livez", "/readyz", "/metrics"]]
 
 def commands(path: list[str]) -> Iterator[dict[str, Any]]:
     """A command and its subcommands, as `--help` lists them."""
-    text = subprocess.check_output([BINARY, *path, "--help"], env=ENV, text=True)
+    text = subprocess.check_output(["portolan", *path, "--help"], executable=BINARY, env=ENV, text=True)
     listed = re.search(r"^Commands:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL)
     flags = {}
     for block in re.split(r"\n(?= {2,6}--?[a-zA-Z])", text)[1:]:
