@@ -9,6 +9,5 @@ mod pacing;
 mod scenarios;
 mod solver_properties;
 mod speed;
-mod spill;
 mod target_properties;
 mod world;
