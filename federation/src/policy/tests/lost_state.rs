@@ -160,7 +160,7 @@ async fn lose_state(clusters: &[(&str, bool)], seed: u64) -> Ending {
 
 async fn endings(clusters: &[(&str, bool)]) -> Vec<Ending> {
     let mut counts = BTreeMap::new();
-    for seed in 0..100 {
+    for seed in 0..200 {
         *counts.entry(lose_state(clusters, seed).await).or_insert(0) += 1;
     }
     println!("{counts:?}");
