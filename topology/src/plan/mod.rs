@@ -11,7 +11,6 @@ mod capacity;
 mod compose;
 mod flow;
 mod history;
-mod hold_down;
 mod limits;
 mod loads;
 mod pace;

@@ -2,7 +2,6 @@
 
 mod capacity;
 mod cases;
-mod failback;
 mod limits;
 mod pace_properties;
 mod pacing;
