@@ -1,0 +1,47 @@
+//! The real estimator and planner in a closed loop with simulated callers and pods, in simulated time.
+//!
+//! `PORTOLAN_TEST_SEEDS=FIRST..END` chooses the seeds; docs/path-health.md has the command for the published figures.
+
+#![allow(clippy::unwrap_used, reason = "a panic in the simulation fails the test that runs it")]
+#![allow(clippy::print_stdout, reason = "the survey prints its figures")]
+#![allow(unreachable_pub, reason = "a test binary exports nothing")]
+
+mod noisy_faults;
+mod ordinary_day;
+mod random;
+mod run;
+mod world;
+
+/// The seeds to try.
+fn seeds() -> std::ops::Range<u64> {
+    let Ok(text) = std::env::var("PORTOLAN_TEST_SEEDS") else { return 0..2 };
+    let range = text.split_once("..").and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
+    range.unwrap_or_else(|| panic!("PORTOLAN_TEST_SEEDS is {text:?}; expected FIRST..END, such as 1000..2000"))
+}
+
+/// Runs `check` with each seed, and fails with the first error if any did.
+fn each_seed(check: impl Fn(u64) -> Result<(), String>) {
+    each_seed_and(&[], check);
+}
+
+/// The same, and with `unlucky` seeds, whose first samples are misleading.
+fn each_seed_and(unlucky: &[u64], check: impl Fn(u64) -> Result<(), String>) {
+    let all = || seeds().chain(unlucky.iter().copied());
+    let failures: Vec<_> = all().filter_map(|seed| Some((seed, check(seed).err()?))).collect();
+    if let Some((seed, error)) = failures.first() {
+        panic!("{} of {} seeds failed; seed {seed}: {error}", failures.len(), all().count());
+    }
+}
+
+/// Returns an error with the run's story unless `value` satisfies the comparison.
+#[macro_export]
+macro_rules! expect {
+    ($run:expr, $value:expr, $compare:tt $bound:expr) => {{
+        let value = $value;
+        let holds = value $compare $bound;
+        if !holds {
+            let (what, how) = (stringify!($value), stringify!($compare));
+            return Err(format!("{what} is {value:?}, expected {how} {:?}{}", $bound, $run.story()));
+        }
+    }};
+}
