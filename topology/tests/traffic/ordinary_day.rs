@@ -58,9 +58,14 @@ fn harmless(name: &str, seconds: f64, world: impl Fn(u64) -> World, disturb: imp
 #[test]
 fn a_shared_database_fails_for_a_second_every_30() {
     for rate in [25.0, 300.0] {
-        harmless(&format!("database {rate}"), 180.0, |seed| two_busy_zones(rate, seed), |world, into| {
-            world.everywhere.errors = f64::from(into.is_some_and(|into| into % 30.0 < 1.0));
-        });
+        harmless(
+            &format!("database {rate}"),
+            180.0,
+            |seed| two_busy_zones(rate, seed),
+            |world, into| {
+                world.everywhere.errors = f64::from(into.is_some_and(|into| into % 30.0 < 1.0));
+            },
+        );
     }
 }
 
@@ -72,7 +77,8 @@ fn a_job_looks_up_missing_keys_in_busy_zones() {
         let lasts = if rate < 100.0 { 4.0 } else { 1.0 };
         harmless(&format!("job {rate}"), 180.0, world, |world, into| {
             let job = &mut world.callers[3];
-            (job.errors, job.rate) = (0.7, if into.is_some_and(|into| into % 30.0 < lasts) { 100.0 / lasts } else { 0.0 });
+            (job.errors, job.rate) =
+                (0.7, if into.is_some_and(|into| into % 30.0 < lasts) { 100.0 / lasts } else { 0.0 });
         });
     }
 }
@@ -91,11 +97,16 @@ fn a_tenant_exceeds_its_quota() {
 #[test]
 fn a_caller_opens_many_streams_at_once() {
     for (count, seconds) in [(5, 100.0), (30, 5.0), (300, 100.0)] {
-        harmless(&format!("streams {count}"), 120.0, |seed| two_busy_zones(40.0, seed), |world, into| {
-            if into == Some(0.0) {
-                world.open_streams(0, 0, count, START + seconds);
-            }
-        });
+        harmless(
+            &format!("streams {count}"),
+            120.0,
+            |seed| two_busy_zones(40.0, seed),
+            |world, into| {
+                if into == Some(0.0) {
+                    world.open_streams(0, 0, count, START + seconds);
+                }
+            },
+        );
     }
 }
 
@@ -158,7 +169,8 @@ fn an_ordinary_day() {
                 3 => {
                     let (errors, delay) = (random.between(0.0, 0.9), random.magnitude(0.001, 0.5));
                     world.callers[job].methods = vec![Method { errors, delay, ..Method::READ }];
-                    (world.callers[job].rate, until) = (rate * random.between(0.1, 1.0), now + random.magnitude(1.0, 30.0));
+                    (world.callers[job].rate, until) =
+                        (rate * random.between(0.1, 1.0), now + random.magnitude(1.0, 30.0));
                 }
                 _ => {
                     let tenant = &mut world.callers[tenant];

@@ -318,7 +318,9 @@ impl World {
         caller.waited += 1;
         match sum > 0.0 {
             true => ready.iter().map(|share| share / sum).collect(),
-            false if caller.waited > FAILOVER_AFTER => (0..shares.len()).map(|to| f64::from(Some(to) == standby)).collect(),
+            false if caller.waited > FAILOVER_AFTER => {
+                (0..shares.len()).map(|to| f64::from(Some(to) == standby)).collect()
+            }
             false => shares,
         }
     }
@@ -332,7 +334,8 @@ impl World {
         if step < next {
             return None;
         }
-        let wait = if next == 0 { 1 + self.random.below(4) as u64 } else { REPORT_EVERY + self.random.binomial(1, 0.1) };
+        let wait =
+            if next == 0 { 1 + self.random.below(4) as u64 } else { REPORT_EVERY + self.random.binomial(1, 0.1) };
         self.callers[index].reports = (step, step + wait);
         (next > 0).then(|| Duration::from_secs_f64((step - last) as f64 * DT))
     }
@@ -352,7 +355,15 @@ impl World {
         self.zones.iter_mut().enumerate().map(queue).collect()
     }
 
-    fn call(&mut self, (index, method): (usize, usize), to: usize, share: f64, (wait, refused): (f64, f64), step: u64, calls: &mut Calls) {
+    fn call(
+        &mut self,
+        (index, method): (usize, usize),
+        to: usize,
+        share: f64,
+        (wait, refused): (f64, f64),
+        step: u64,
+        calls: &mut Calls,
+    ) {
         let region = self.zones[self.callers[index].zone].region;
         let (mut fault, zone, caller) = (self.fault(region, to), &self.zones[to], &self.callers[index]);
         let method = caller.methods[method];
