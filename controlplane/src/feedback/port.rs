@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use portolan_topology::estimate::{Context, Destination, Destinations, Estimator, Outcome, PathStatus, Probe, Source};
+use portolan_topology::estimate::{
+    Context, Destination, Destinations, Estimator, Outcome, PathStatus, Probe, Source, Zones,
+};
 use portolan_topology::feedback::{Estimate, Mode, Modes};
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::plan::Route;
@@ -208,8 +210,13 @@ impl Port {
         self.last_sample.map_or(0.0, |at| (-now.saturating_sub(at).div_duration_f64(RATE_OVER)).exp())
     }
 
-    pub(super) fn is_due(&self, now: Duration) -> bool {
-        !self.served.is_empty() && now >= self.next_step
+    pub(super) fn estimator(&self) -> &Estimator {
+        &self.state.estimator
+    }
+
+    /// A port without traffic follows a change of the zones at its next regular step.
+    pub(super) fn is_due(&self, zones_changed: bool, now: Duration) -> bool {
+        !self.served.is_empty() && (now >= self.next_step || (zones_changed && self.has_traffic(now)))
     }
 
     pub(super) fn has_traffic(&self, now: Duration) -> bool {
@@ -254,6 +261,7 @@ impl Port {
         key: &PortKey,
         topology: &Topology,
         other_ports: &BTreeMap<Locality, f64>,
+        zones: &Zones,
         now: Duration,
     ) -> Outcome {
         let mut outcome = Outcome::default();
@@ -282,7 +290,7 @@ impl Port {
         });
         let sources: Vec<Source<'_>> = sources.collect();
         let mut context = Context::new(topology, &first.policy, &sources, &self.destinations);
-        context.modes = self.modes;
+        (context.modes, context.zones) = (self.modes, Some(zones));
         outcome = self.state.estimator.step(&context, now);
         outcome.changed |= !outcome.transitions.is_empty()
             || match &self.state.findings {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use portolan_federation::exchange::Entries;
 use portolan_federation::fleet::POLICY_FEEDBACK_FIELDS;
-use portolan_topology::estimate::{PathState, PathStatus, STEP};
+use portolan_topology::estimate::{PathState, PathStatus, STEP, Zones};
 use portolan_topology::names::{Locality, ServiceId, ZoneName};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -26,6 +26,7 @@ use crate::catalog::served::{Catalog as _, NameScope, PortRef, Query, Served};
 use crate::lrs::demand::{Meter, Rates};
 use crate::lrs::feed::{Batch, Feed};
 use crate::lrs::store::INTERVAL;
+use crate::overrides::Mechanism;
 use crate::slots::changed;
 
 /// The stage's clock starts here, so that times before the start can be expressed.
@@ -53,6 +54,8 @@ pub(super) struct Stage {
     queries: BTreeMap<ServiceId, BTreeSet<Query>>,
     /// On the publisher, the other replicas' subscriptions. They make the catalog plan for those clients too.
     held: BTreeMap<ServiceId, Vec<watch::Receiver<Served>>>,
+    /// The evidence of all services about each zone, while this replica runs the estimators.
+    zones: Zones,
     probes: Probes,
     replicas: Replicas,
     gossip: Gossip,
@@ -90,6 +93,7 @@ impl Stage {
             states: Entries::new(),
             queries: BTreeMap::new(),
             held: BTreeMap::new(),
+            zones: Zones::default(),
             probes: Probes::new(inputs.net.clone(), inputs.cluster.clone(), inputs.topology.clone(), ORIGIN),
             replicas: Replicas::new(exchange.clone()),
             gossip: Gossip::new(exchange),
@@ -170,6 +174,8 @@ impl Stage {
         }
         if self.replicas.judges() {
             self.judge(now);
+        } else {
+            self.zones = Zones::default();
         }
         if now >= self.next_checkpoint {
             self.checkpoint(CHECKPOINT_PORTS, now);
@@ -246,6 +252,9 @@ impl Stage {
         for reset in self.inputs.overrides.take_resets() {
             let mechanism = reset.mechanism;
             tracing::info!(%mechanism, "discarding what a suspended mechanism has learned");
+            if mechanism == Mechanism::PathHealth && self.ports.keys().all(|key| reset.applies_to(&key.service)) {
+                self.zones = Zones::default();
+            }
             let ports = self.ports.iter_mut().filter(|(key, _)| reset.applies_to(&key.service));
             for (key, port) in ports.filter(|(_, port)| judges || port.judged_here) {
                 port.reset(key, mechanism, now);
@@ -277,11 +286,21 @@ impl Stage {
         }
     }
 
+    /// Evaluates what the services with traffic show about each zone. Returns whether a zone's state has changed.
+    fn pool_evidence(&mut self, now: Duration) -> bool {
+        let mut last = None;
+        let services = self.ports.iter().filter(|(_, port)| port.has_traffic(now)).map(|(key, _)| &key.service);
+        let services = services.filter(|service| last.replace(*service) != Some(*service));
+        let estimators = |service| self.ports.range(PortKey::all_of(service)).map(|(_, port)| port.estimator());
+        self.zones.step(services.map(estimators), now)
+    }
+
     /// Steps the estimators that are due, and starts the probes that they need.
     fn judge(&mut self, now: Duration) {
         let topology = self.inputs.topology.borrow().clone();
+        let zones_changed = self.pool_evidence(now);
         let due: Vec<PortKey> =
-            self.ports.iter().filter(|(_, port)| port.is_due(now)).map(|(key, _)| key.clone()).collect();
+            self.ports.iter().filter(|(_, port)| port.is_due(zones_changed, now)).map(|(key, _)| key.clone()).collect();
         for key in due {
             let mut other_ports: BTreeMap<Locality, f64> = BTreeMap::new();
             let siblings = self.ports.range(PortKey::all_of(&key.service)).filter(|(other, _)| **other != key);
@@ -290,7 +309,7 @@ impl Stage {
             }
             let Some(port) = self.ports.get_mut(&key) else { continue };
             port.update_remote_loads(&key, now, |key| self.inputs.catalog.remote_loads(key));
-            let outcome = port.step(&key, &topology, &other_ports, now);
+            let outcome = port.step(&key, &topology, &other_ports, &self.zones, now);
             outcome.transitions.into_iter().for_each(|status| log(&shown(&key, status)));
             self.probes.request(&key, port, outcome.probe);
             if outcome.changed {

@@ -9,6 +9,7 @@ use super::counts::{Counts, Signal};
 use super::model::{Evidence, PathState};
 use super::parameters::{P, REPORTED};
 use super::path::Path;
+use crate::feedback::Mode;
 use crate::names::Locality;
 
 /// The strength of a pooled suspicion or verdict. Either moves many services, so it needs more than one service's verdict.
@@ -122,7 +123,7 @@ impl Zones {
 
     /// Adds one port's evidence to `votes`.
     fn collect<'a>(&self, estimator: &'a Estimator, votes: &mut BTreeMap<&'a Locality, Vote>, now: Duration) {
-        for source in estimator.sources.values() {
+        for source in estimator.sources.values().filter(|_| estimator.modes.degraded != Mode::Off) {
             for (to, path) in source.paths.iter().filter(|(to, _)| to.zone.is_some()) {
                 let zone = self.zones.get(to);
                 let state = zone.map_or(PathState::Healthy, |zone| zone.state);
