@@ -143,7 +143,9 @@ impl Recovery<'_> {
             (_, Some(false)) if avoided.cap() > avoided.least => {
                 let passed_lower = avoided.step.is_some() && avoided.floor > avoided.least;
                 avoided.retreat(passed_lower.then(|| self.scope.relief(self.to, path.share, self.rate)).flatten(), now);
-                let cost = if avoided.floor > 0.0 { 0.0 } else { path.run.calls.issued + self.rate * path.share };
+                let cost =
+                    if is_slow(&avoided) { COSTLIEST_TEST } else { path.run.calls.issued + self.rate * path.share };
+                let cost = if avoided.floor > 0.0 { 0.0 } else { cost };
                 path.strikes = path.strikes.saturating_add(1);
                 avoided.due = now + path.backoff(hold_down).max(self.time_to_afford(cost));
             }
@@ -200,8 +202,8 @@ impl Recovery<'_> {
         // Probes may have become blocked in the meantime, so failed ones only delay a test.
         let delay = if self.is_refused(avoided) { 2 * P.patience } else { Duration::ZERO };
         // Slowness shows only in the calls that a report finds in progress, so even its first test must be saved for.
-        let is_slow = matches!(avoided.evidence, Evidence::Latency { .. }) && avoided.floor == 0.0;
-        let saved = avoided.since + self.time_to_afford(if is_slow { COSTLIEST_TEST / 2.0 } else { 0.0 });
+        let saved = avoided.since
+            + self.time_to_afford(if is_slow(avoided) && avoided.floor == 0.0 { COSTLIEST_TEST / 2.0 } else { 0.0 });
         self.scope.now >= (avoided.due + delay).max(saved)
             || destination.is_some_and(|it| avoided.generation.is_replaced_by(&it.endpoints))
     }
@@ -220,6 +222,10 @@ impl Recovery<'_> {
         let sample = -P.decision / Counts::at(signal, good, 1.0).favors(signal, good, bad);
         (3.0 * sample / (self.rate.max(0.1) * P.window.as_secs_f64())).clamp(FIRST_SHARE.0, FIRST_SHARE.1)
     }
+}
+
+fn is_slow(avoided: &Avoided) -> bool {
+    matches!(avoided.evidence, Evidence::Latency { .. })
 }
 
 fn release(path: &mut Path, now: Duration) -> bool {

@@ -42,6 +42,8 @@ pub(super) struct Split {
     thresholds: (f64, f64),
     /// The cost at which it gives up.
     allowance: f64,
+    /// The suspect side's calls in progress before it began.
+    in_progress: f64,
     started: Duration,
     advanced: Duration,
     /// When its caps last changed.
@@ -54,7 +56,7 @@ pub(super) struct Grown {
     pub(super) strength: f64,
     /// The calls of the affected callers on the suspect side.
     affected: Counts,
-    /// That side's calls in progress, and its share.
+    /// That side's most calls in progress, and its share.
     in_progress: f64,
     share: f64,
     /// The strength with which they varied like slow calls. It is bounded, because their rise at the onset adds to it.
@@ -106,6 +108,7 @@ impl Split {
             thresholds: (if spent < P.split_budget { P.hint } else { verdict }, verdict),
             // A quiet source needs longer to collect a sample.
             allowance: (2.0 * P.split_budget).max(P.suspicion / rate),
+            in_progress: 0.0,
             started: now,
             advanced: now,
             changed: now,
@@ -113,6 +116,7 @@ impl Split {
         paths.values_mut().for_each(|path| _ = path.covered.take_if(|it| it.state == PathState::Suspect));
         let suspects = split.other_suspects(paths);
         split.add(suspects, paths, now);
+        split.in_progress = split.load(paths).0;
         split
     }
 
@@ -197,7 +201,7 @@ impl Split {
         if is_gone(run) || (elapsed >= P.persistence && is_gone(latest)) {
             return Some(Finding::Ended);
         }
-        if self.grown.is_some() && self.shrinks(run) && self.spreads(paths) && !overloaded() {
+        if self.grown.is_some() && self.shrinkage(run) >= P.hint && self.spreads(paths) && !overloaded() {
             // The errors follow the calls.
             return Some(Finding::Fruitless);
         }
@@ -245,9 +249,9 @@ impl Split {
         self.affected_alone = if self.grown.is_some() { self.affected_alone.take() } else { alone };
     }
 
-    /// Whether the suspect side's `run` seems to fail less than it did with its whole share.
-    fn shrinks(&self, run: Counts) -> bool {
-        self.symptom.calls.against(run, Signal::Errors).strength >= P.hint
+    /// The strength with which the suspect side's `run` fails less than it did with its whole share.
+    fn shrinkage(&self, run: Counts) -> f64 {
+        self.symptom.calls.against(run, Signal::Errors).strength
     }
 
     /// Whether the other side has a fair part of the errors too.
@@ -305,8 +309,9 @@ impl Split {
                     return Some(Finding::Fruitless);
                 }
                 // One more report suffices only for a plain fault of one path.
-                let is_plain = self.affected_alone.is_none() && !self.shrinks(run) && self.capped.len() == 1;
-                let doubts = if self.spreads(paths) { 2 } else { u32::from(!is_plain) };
+                let is_plain = self.affected_alone.is_none() && self.shrinkage(run) < P.hint && self.capped.len() == 1;
+                let doubts =
+                    if self.spreads(paths) || self.shrinkage(run) >= P.decision { 2 } else { u32::from(!is_plain) };
                 elapsed >= P.persistence * doubts && compared.is_worse(needed(grown))
             }
             (Some(grown), Signal::Latency) => {
@@ -329,6 +334,7 @@ impl Split {
             let (strength, affected, (in_progress, share)) =
                 (compared.strength, self.affected(paths), self.load(paths));
             let varies = self.turns_over(suspect, paths, elapsed).clamp(0.0, P.hint);
+            let in_progress = in_progress.max(self.in_progress);
             self.grown = Some(Grown { strength, affected, in_progress, share, varies });
             self.change(paths, now);
             return None;

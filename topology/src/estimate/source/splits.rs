@@ -56,7 +56,10 @@ impl Paths {
         // Slowness is no reason to try a destination that failed another source.
         let is_slow = suspect.symptom.comparison.signal == Signal::Latency;
         let is_worth_trying = |other: &Locality| *other != to && !(is_slow && scope.avoided.contains(other));
-        if scope.context.modes.degraded == Mode::Enforce && self.alternatives(scope).iter().any(is_worth_trying) {
+        // Only a large split tells slowness from streams.
+        let is_allowed =
+            scope.context.modes.degraded == Mode::Enforce && (!is_slow || self.record.spent < P.split_budget);
+        if is_allowed && self.alternatives(scope).iter().any(is_worth_trying) {
             let Record { spent, count, relapses } = &mut self.record;
             *relapses = relapses.filter(|(at, _)| now < *at + 3 * P.persistence).map(|(at, count)| (at, count + 1));
             let verdict = P.verdict + count.ln_1p();
