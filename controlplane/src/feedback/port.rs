@@ -16,6 +16,7 @@ use portolan_topology::topology::Topology;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::outflow::Outflow;
 use crate::catalog::findings::PortFindings;
 use crate::catalog::served::{NameScope, PortRef, ServedService};
 use crate::catalog::{PlanKey, Subscription};
@@ -95,6 +96,7 @@ pub(super) struct Port {
     remote_loads_at: (Duration, bool),
     /// This cluster's requests per second to each destination, as of the last sample.
     rates: BTreeMap<Locality, f64>,
+    outflow: Outflow,
     last_sample: Option<Duration>,
     next_step: Duration,
     /// When it last had a subscriber.
@@ -115,6 +117,7 @@ impl Port {
             remote_loads: BTreeMap::new(),
             remote_loads_at: (Duration::ZERO, true),
             rates: BTreeMap::new(),
+            outflow: Outflow::default(),
             last_sample: None,
             next_step: now,
             used: now,
@@ -204,6 +207,14 @@ impl Port {
     pub(super) fn rates(&self, now: Duration) -> impl Iterator<Item = (&Locality, f64)> {
         let decay = self.decay(now);
         self.rates.iter().map(move |(destination, rate)| (destination, rate * decay))
+    }
+
+    /// Measures how many calls leave their region, and returns the note for `status` if that has lasted.
+    pub(super) fn outflow(&mut self, now: Duration) -> Option<String> {
+        let region = self.served.keys().next().map(|source| &source.region).filter(|_| self.has_traffic(now));
+        let leaving = self.rates.iter().filter(|(to, _)| region.is_some_and(|region| *region != to.region));
+        self.outflow.update(leaving.map(|(_, rate)| rate).sum::<f64>() / self.rates.values().sum::<f64>(), now);
+        self.outflow.note(self.served.values().map(|served| &served.plan), &self.paths, now)
     }
 
     fn decay(&self, now: Duration) -> f64 {

@@ -19,7 +19,7 @@ use super::port::{Port, PortKey, Probed, State};
 use super::probes::{Finished, Probes};
 use super::records::Records;
 use super::replicas::{Changes, Clients, Replicas, put};
-use super::{Feedback, Inputs};
+use super::{Feedback, Inputs, Outflows};
 use crate::catalog::Demand;
 use crate::catalog::findings::{Controls, Findings};
 use crate::catalog::served::{Catalog as _, NameScope, PortRef, Query, Served};
@@ -37,6 +37,9 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(30);
 const CHECKPOINT_PORTS: usize = 50;
 /// How often the figures of unhealthy paths are updated for `status`.
 const SHOW_EVERY: Duration = Duration::from_secs(1);
+
+/// How often the calls that leave their region are measured.
+const OUTFLOWS_EVERY: Duration = Duration::from_secs(2);
 
 type LocalDemand = BTreeMap<ServiceId, Vec<(Option<ZoneName>, f64)>>;
 
@@ -67,6 +70,8 @@ pub(super) struct Stage {
     next_show: Duration,
     demand: watch::Sender<Arc<Demand>>,
     paths: watch::Sender<Arc<Vec<PathShown>>>,
+    next_outflows: Duration,
+    outflows: watch::Sender<Outflows>,
 }
 
 /// What has changed in this step.
@@ -104,6 +109,8 @@ impl Stage {
             next_show: ORIGIN,
             demand: watch::Sender::default(),
             paths: watch::Sender::default(),
+            next_outflows: ORIGIN,
+            outflows: watch::Sender::default(),
             inputs,
         };
         for (key, state) in stage.records.load_ports() {
@@ -113,7 +120,12 @@ impl Stage {
         stage.publish_demand();
         stage.publish(ORIGIN);
         (stage.records.ports_changed, stage.records.demand) = (false, None);
-        let feedback = Feedback { feed, demand: stage.demand.subscribe(), paths: stage.paths.subscribe() };
+        let feedback = Feedback {
+            feed,
+            demand: stage.demand.subscribe(),
+            paths: stage.paths.subscribe(),
+            outflows: stage.outflows.subscribe(),
+        };
         (stage, feedback)
     }
 
@@ -179,6 +191,9 @@ impl Stage {
         }
         if now >= self.next_checkpoint {
             self.checkpoint(CHECKPOINT_PORTS, now);
+        }
+        if now >= self.next_outflows {
+            self.publish_outflows(now);
         }
         self.publish(now);
         self.records.save(&self.states, now);
@@ -379,6 +394,16 @@ impl Stage {
             self.replicas.share_paths(unhealthy.clone());
             let paths = unhealthy.flat_map(|(key, paths)| paths.iter().map(|status| shown(key, status.clone())));
             self.paths.send_replace(Arc::new(paths.collect()));
+        }
+    }
+
+    fn publish_outflows(&mut self, now: Duration) {
+        self.next_outflows = now + OUTFLOWS_EVERY;
+        let own = self.ports.iter_mut().filter_map(|(key, port)| Some((key.service.clone(), port.outflow(now)?)));
+        let outflows = self.replicas.outflows().unwrap_or_else(|| own.collect());
+        if *self.outflows.borrow() != outflows || (self.replicas.publishes() && !outflows.is_empty()) {
+            self.replicas.share_outflows(&outflows);
+            self.outflows.send_replace(outflows);
         }
     }
 
