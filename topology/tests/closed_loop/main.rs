@@ -10,6 +10,8 @@ mod capacity;
 mod false_alarms;
 mod faults;
 mod identities;
+mod noisy_faults;
+mod ordinary_day;
 mod random;
 mod run;
 mod survey;
