@@ -89,6 +89,7 @@ pub(crate) struct Behavior {
     /// Their gRPC status code.
     pub code: i32,
     /// Whether only writes fail.
+    #[serde(default)]
     pub writes_only: bool,
 }
 

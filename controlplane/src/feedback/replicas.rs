@@ -185,7 +185,7 @@ impl Replicas {
     }
 
     pub(super) fn share_outflows(&self, outflows: &Outflows) {
-        let entry = |(service, note): (&ServiceId, &String)| (service.to_string(), note.clone().into_bytes().into());
+        let entry = |(service, note): (&ServiceId, &String)| (service.to_string(), bytes::Bytes::from(note.clone()));
         self.exchange.share(OUTFLOWS, outflows.iter().filter(|_| self.publishes()).map(entry).collect());
     }
 

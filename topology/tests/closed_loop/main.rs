@@ -14,6 +14,7 @@ mod noisy_faults;
 mod ordinary_day;
 mod random;
 mod run;
+mod stored;
 mod survey;
 mod world;
 
