@@ -43,7 +43,10 @@ impl Callers {
         let kept = (-now.saturating_sub(caller.seen).div_duration_f64(P.persistence)).exp();
         caller.recent = caller.recent.scaled(kept) + counts;
         caller.run += counts.scaled(f64::from(in_run));
-        caller.turnover += f64::from(in_run) * (in_progress - caller.in_progress).powi(2) / 2.0 * seconds;
+        // A batch of streams that opens or ends at once is a far larger jump than chance makes.
+        let jump = (in_progress - caller.in_progress).powi(2) / 2.0;
+        let by_chance = P.verdict * (1.0 + in_progress.min(caller.in_progress) - caller.minimum.floor()).max(1.0);
+        caller.turnover += f64::from(in_run && jump <= 2.0 * by_chance) * jump * seconds;
         (caller.kind, caller.seen, caller.in_progress) = (sample.kind, now, in_progress);
         counts
     }
@@ -55,6 +58,11 @@ impl Callers {
     /// The calls in progress, as last reported.
     pub(super) fn in_progress(&self) -> f64 {
         self.0.values().map(|caller| caller.in_progress).sum()
+    }
+
+    /// Those of them that are above the callers' minimums.
+    pub(super) fn unheld(&self) -> f64 {
+        self.0.values().map(|caller| caller.in_progress - caller.minimum.floor()).sum()
     }
 
     /// Takes the calls that are now in progress for streams.
@@ -85,7 +93,11 @@ impl Callers {
     /// The callers that have a symptom, if others clearly do not. Envoy reports many failures as successes, so it shows nothing.
     pub(super) fn affected_alone(&self, signal: Signal) -> Option<BTreeSet<u64>> {
         let all: Counts = self.0.values().map(|caller| caller.recent).sum();
-        let is_spared = |caller: &Caller| caller.recent.level(signal) < all.level(signal) / 4.0;
+        // The others may have errors of their own, so they are compared with the caller that stands out most.
+        let strength = |calls: &Counts| calls.against(all, signal).strength;
+        let worst = self.0.values().map(|caller| caller.recent).max_by(|a, b| strength(a).total_cmp(&strength(b)));
+        let all = worst.filter(|worst| strength(worst) >= P.hint + (self.0.len() as f64).ln()).unwrap_or(all);
+        let is_spared = |caller: &Caller| caller.recent.level(signal) < all.level(signal) / 3.0;
         let spared = self.0.values().filter(|caller| is_spared(caller) && caller.kind != ClientKind::Envoy);
         let strength: f64 = spared.map(|caller| all.against(caller.recent, signal).strength).sum();
         let affected = self.0.iter().filter(|(_, caller)| !is_spared(caller)).map(|(id, _)| *id);

@@ -47,13 +47,28 @@ pub(super) struct Avoided {
     /// Since when `floor` has been a share that should end an overload, until calls show whether it does.
     #[serde(skip)]
     relieving: Option<Duration>,
+    /// The calls in progress that showed it to be slow, until they are seen to end.
+    #[serde(skip)]
+    pub(super) slow_calls: Option<f64>,
 }
 
 impl Avoided {
     /// A path that gets nothing. It has been unhealthy `since` a time when it had `share_before`.
     pub(super) fn new(evidence: Evidence, since: Duration, share_before: f64, generation: Generation) -> Self {
         let (bad, least, floor, due) = (Counts::default(), 0.0, 0.0, since);
-        Self { evidence, bad, since, share_before, least, floor, due, generation, step: None, relieving: None }
+        Self {
+            evidence,
+            bad,
+            since,
+            share_before,
+            least,
+            floor,
+            due,
+            generation,
+            step: None,
+            relieving: None,
+            slow_calls: None,
+        }
     }
 
     /// Falls back to a share that should end an overload if there is one, and otherwise to the least.
@@ -137,7 +152,14 @@ impl Recovery<'_> {
         let well = self.is_well(path, &avoided).filter(|_| path.has_reported(now));
         let measured = now.saturating_sub(path.run.since);
         let queued = path.run.calls.against(self.elsewhere, Signal::Latency).is_worse(0.0);
+        let streams = avoided.slow_calls.filter(|_| path.share == 0.0 && measured >= 2 * P.persistence);
         match (avoided.step, well) {
+            // The slow calls have outlasted the path's share, so they were streams.
+            _ if streams.is_some_and(|calls| calls > 0.0 && 2.0 * path.callers.unheld() >= calls) => {
+                path.callers.hold_open_calls();
+                return release(path, now);
+            }
+            _ if streams.is_some() => avoided.slow_calls = None,
             // An overloaded destination first works off its queue.
             (_, Some(false)) if queued && avoided.relieving.is_some_and(|since| now < since + 2 * P.persistence) => {}
             (_, Some(false)) if avoided.cap() > avoided.least => {

@@ -357,7 +357,7 @@ impl Split {
     fn turns_over(&self, suspect: Counts, paths: &PathMap, elapsed: Duration) -> f64 {
         let here: f64 = self.suspects(paths).map(|(_, path)| path.callers.turnover()).sum();
         let there: f64 = self.others(paths).map(|(_, path)| path.callers.turnover()).sum();
-        let variance = (here - there).max(0.0) / suspect.of(Signal::Latency).0.max(1.0);
+        let variance = (here - P.latency_ratio * there).max(0.0) / suspect.of(Signal::Latency).0.max(1.0);
         let varies = (elapsed.as_secs_f64() - 1.0) * (variance * (STEADIER - 1.0) - STEADIER.ln()) / 2.0;
         let Some(grown) = self.grown else { return varies };
         let first: f64 = self.suspects(paths).filter_map(|(_, path)| path.run.in_progress).sum();

@@ -92,7 +92,8 @@ impl Paths {
             // Trouble may end by itself. It was overload only if two signs agree.
             let pressure = scope.pressure(to, capped.share_before * rate);
             let differed = split.grown.is_some_and(|grown| grown.strength >= P.verdict);
-            let signs = relapses + u32::from(differed) + u32::from(pressure.unproven) + u32::from(pressure.predicted);
+            let signs = relapses + u32::from(differed) + u32::from(pressure.predicted);
+            let signs = signs + u32::from(pressure.unproven && (differed || pressure.predicted));
             match finding {
                 Finding::Worse(compared) if split.symptom.shows_in(capped.calls) > 0.0 || split.capped.len() == 1 => {
                     let relief = scope.relief(to, capped.share_before, rate).filter(|_| for_all && share > 0.0);
@@ -142,6 +143,8 @@ impl Paths {
         let evidence = Comparison { level, reference, ..compared }.evidence();
         let mut avoided = Avoided::new(evidence, capped.since, capped.share_before, scope.generation(to));
         avoided.bad = capped.calls;
+        let open = self.paths.get(to).map(|path| path.callers.unheld());
+        avoided.slow_calls = open.filter(|_| compared.signal == Signal::Latency && relief.is_none());
         if relief.is_none() && capped.calls.level(Signal::Errors) < 0.5 {
             // A path that was not in use would take over the calls of the others.
             avoided.least = self.least(to, scope) * if capped.share_before > 0.0 { capped.share_before } else { 1.0 };
