@@ -41,5 +41,6 @@ each() {
 }
 
 # A silent host keeps running, but every packet to or from it is lost.
-silence() { ip link set "$1" nomaster; }
+# The pause lets the calls of the previous step end, which would otherwise count as its failures.
+silence() { sleep 0.2 && ip link set "$1" nomaster; }
 reconnect() { ip link set "$1" master lan; }
