@@ -55,6 +55,7 @@ const MORE: &[Builtin] = builtin![
     "not-found-everywhere",
     "bad-release",
     "peers-partitioned",
+    "scale-up",
     "uneven-zones",
     "small-failover",
     "pods-deleted",
