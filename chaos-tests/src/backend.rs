@@ -4,6 +4,7 @@
 //! standard input changes its latency and makes it fail calls.
 
 pub(crate) mod load_report;
+mod method;
 mod queue;
 
 use std::io::Write;
@@ -22,6 +23,8 @@ use tonic::transport::server::TcpIncoming;
 use tonic::{Code, Request, Response, Status};
 use tower::util::MapResponseLayer;
 
+use self::method::Quota;
+pub(crate) use self::method::{METHOD, Method};
 use self::queue::Queue;
 use crate::caller::Caller;
 use crate::echo::echo_server::{Echo, EchoServer};
@@ -85,6 +88,9 @@ pub(crate) struct Behavior {
     pub errors: f64,
     /// Their gRPC status code.
     pub code: i32,
+    /// Whether only writes fail.
+    #[serde(default)]
+    pub writes_only: bool,
 }
 
 struct Backend {
@@ -92,6 +98,7 @@ struct Backend {
     behavior: Arc<Mutex<Behavior>>,
     random: Mutex<StdRng>,
     queue: Option<Mutex<Queue>>,
+    quota: Mutex<Quota>,
     orca: bool,
     workers: Option<Semaphore>,
     callee: Option<Caller>,
@@ -104,7 +111,11 @@ impl Echo for Backend {
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallReply>, Status> {
         let open = Arc::clone(&self.open);
         let probe: Option<f64> = request.metadata().get(PROBE).and_then(|draw| draw.to_str().ok()?.parse().ok());
-        let mut start = Instant::now();
+        let method = request.metadata().get(METHOD).and_then(|json| serde_json::from_slice(json.as_bytes()).ok());
+        let (method, mut start): (Method, _) = (method.unwrap_or_default(), Instant::now());
+        if method.quota.is_some_and(|quota| !self.quota.lock().admits(quota, start)) {
+            return Err(Status::resource_exhausted("the quota is used up"));
+        }
         if let (Some(queue), None) = (&self.queue, probe) {
             // Only the backend knows about the calls that fail at a stock client. If the runner is gone, so is stdin.
             drop(writeln!(std::io::stdout()));
@@ -118,10 +129,14 @@ impl Echo for Backend {
             tokio::time::sleep(behavior.latency.mul_f64(work)).await;
         } else {
             // Instead of work: the deadline is the caller's to keep.
-            tokio::time::sleep_until(start + behavior.latency).await;
+            tokio::time::sleep_until(start + method.latency.unwrap_or(behavior.latency)).await;
         }
-        if probe.unwrap_or_else(|| self.random.lock().random()) < behavior.errors {
+        let affected = !behavior.writes_only || method.writes || probe.is_some();
+        if affected && probe.unwrap_or_else(|| self.random.lock().random()) < behavior.errors {
             return Err(Status::new(Code::from(behavior.code), "injected error"));
+        }
+        if method.not_found > 0.0 && self.random.lock().random::<f64>() < method.not_found {
+            return Err(Status::not_found("no such key"));
         }
         let callee = match (&self.callee, probe) {
             (Some(caller), None) => caller.call(CALL_TIMEOUT).await?.backend,
@@ -171,6 +186,7 @@ pub(crate) async fn run_with(options: Options, limits: Limits) -> anyhow::Result
         behavior,
         random: Mutex::new(StdRng::seed_from_u64(crate::program::seed())),
         queue: limits.capacity.map(|capacity| Mutex::new(Queue::new(capacity, limits.queue))),
+        quota: Mutex::default(),
         orca: limits.orca,
         workers: limits.workers.map(Semaphore::new),
         callee,

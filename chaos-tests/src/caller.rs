@@ -13,6 +13,7 @@ use portolan_client::xds::bootstrap::{Bootstrap, Origin};
 use tokio::time::Instant;
 use tonic::{Request, Status};
 
+use crate::backend::{METHOD, Method};
 use crate::echo::echo_client::EchoClient;
 use crate::echo::{CallReply, CallRequest};
 
@@ -53,6 +54,13 @@ impl Caller {
     /// One call.
     pub(crate) async fn call(&self, timeout: Duration) -> Result<CallReply, Status> {
         self.send(Request::new(CallRequest {}), timeout).await
+    }
+
+    /// One call of a job.
+    pub(crate) async fn call_method(&self, method: Method, timeout: Duration) -> anyhow::Result<CallReply> {
+        let mut request = Request::new(CallRequest {});
+        request.metadata_mut().insert(METHOD, serde_json::to_string(&method)?.parse()?);
+        Ok(self.send(request, timeout).await?)
     }
 
     /// One call, and every attempt that it took.

@@ -100,6 +100,13 @@ steps: [{name: s, at: 1s, delay: {scope: all, from: $lost, what: [backends], cou
 ---
 steps: [{name: s, at: 1s, errors: {scope: all, service: cart.shop, count: 1, percent: 5, status: NOT_FOUND}}]
 ---
+steps: [{name: s, at: 1s, errors: {scope: all, percent: 5, writesOnly: true}}]
+---
+clients:
+  - service: cart.shop
+    rate: 200
+    job: {calls: 10, at: 1s, over: 1s, every: 5s, writes: true, notFoundPercent: 70, latency: 1s, quota: 5}
+---
 steps: [{name: s, at: 1s, slow: {scope: all, service: cart.shop, count: 1, latency: 1s}}]
 ---
 steps: [{name: s, at: 1s, pause: {scope: all, what: [backends], count: 1, unreadyAfter: 5s}}]

@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use serde_json::{Value, json};
 
 use super::layout::Layout;
-use super::load::{Client, Source};
+use super::load::{Client, Source, connect};
 use super::network::Network;
 use super::portolan::{Portolan, RunPaths, SUPERVISE};
 use super::process::{Launch, Process};
@@ -49,7 +49,8 @@ impl Callers<'_> {
 
     async fn one(&self, index: usize) -> anyhow::Result<Started> {
         let (site, host) = (&self.layout.site.clients[index], self.layout.clients[index]);
-        let client = |source| Client { site: site.clone(), source, start: host.start, scale: host.scale };
+        let job = host.job.map(|job| anyhow::Ok((job, connect(site, self.paths)?))).transpose()?;
+        let client = |source| Client { site: site.clone(), source, start: host.start, scale: host.scale, job };
         let Some([listen, admin]) = host.process else {
             return Ok(Started { client: client(Source::local(site, self.paths)?), process: None, envoy: None });
         };

@@ -114,7 +114,9 @@ impl<'a> Faults<'a> {
             for host in self.layout.affected(fault).iter().filter(|host| host.part == Part::Backends) {
                 let behavior = &mut behaviors[host.index];
                 match fault.effect {
-                    Effect::Errors { fraction, code } => (behavior.errors, behavior.code) = (fraction, code.into()),
+                    Effect::Errors { fraction, code, writes_only } => {
+                        (behavior.errors, behavior.code, behavior.writes_only) = (fraction, code.into(), writes_only);
+                    }
                     Effect::Slow(latency) => behavior.latency = latency,
                     Effect::Network { .. } | Effect::Pause => {}
                 }

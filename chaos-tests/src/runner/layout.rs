@@ -12,7 +12,7 @@ use super::addresses::Addresses;
 use super::network::{Links, Pairs, Rule, ipv4};
 use super::site::{ClientSite, Site};
 use crate::clients::Kind;
-use crate::scenario::{Effect, Experiment, Fault, Impairment, Part, Scenario};
+use crate::scenario::{Effect, Experiment, Fault, Impairment, Job, Part, Scenario};
 
 #[derive(Debug)]
 pub(crate) struct Layout {
@@ -27,6 +27,7 @@ pub(crate) struct ClientHost {
     pub start: Duration,
     /// Multiplies its rates.
     pub scale: f64,
+    pub job: Option<Job>,
     /// If it runs in its own process: its host's address, with the ports of an Envoy's listener and admin interface.
     pub process: Option<[SocketAddr; 2]>,
 }
@@ -65,7 +66,7 @@ impl Layout {
                 let host = addresses.host();
                 process = Some([addresses.port(host, None)?, addresses.port(host, None)?]);
             }
-            hosts.push(ClientHost { kind, start: callers.start, scale: callers.scale, process });
+            hosts.push(ClientHost { kind, start: callers.start, scale: callers.scale, job: callers.job, process });
         }
         // Some gRPC libraries cannot use mTLS to reach a control plane.
         for plane in site.control_planes.iter_mut().filter(|_| hosts.iter().any(|host| host.process.is_some())) {

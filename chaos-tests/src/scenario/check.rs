@@ -14,6 +14,7 @@ use super::document as doc;
 use super::expectations::Expectations;
 use super::experiment::{Callers, Capacity, Change, Demand, Event, Experiment, Pods};
 use super::fault::Faults;
+use super::job;
 use super::model::{Action, Clients, Scenario, Service, Target};
 use super::roles::{Roles, service};
 use crate::clients::Kind;
@@ -80,6 +81,11 @@ pub(super) fn check(file: doc::File, topology: &Topology, kinds: &[Kind], report
         expectations: Vec::new(),
     };
     sizes(&scenario, topology, spec.services.span, spec.clients.span, report);
+    for job in spec.clients.iter().filter_map(|raw| raw.job.as_ref()).filter(|_| scenario.needs_network()) {
+        report
+            .error(job.span, "a job cannot run in network namespaces")
+            .expected("no network faults, `rtt` or `replicas`");
+    }
     // Expectations speak of steps and services: with some of those missing, they would only raise false alarms.
     if !whole || scenario.clients.len() != spec.clients.len() {
         return None;
@@ -223,7 +229,8 @@ fn clients(
             at_least_one(per_zone, report);
         }
         rate(&raw.rate, 0.1, report);
-        let mut callers = Callers::default();
+        let mut callers =
+            Callers { job: raw.job.as_ref().and_then(|raw| job::check(raw, report)), ..Callers::default() };
         if let Some(list) = &raw.kinds {
             callers.kinds = kinds(list, report);
         }

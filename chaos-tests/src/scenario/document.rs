@@ -99,6 +99,21 @@ pub(super) struct Clients {
     pub(super) kinds: Option<Spanned<List<Kind>>>,
     pub(super) start_at: Option<Spanned<String>>,
     pub(super) within: Option<Spanned<ScopeText>>,
+    pub(super) job: Option<Spanned<Job>>,
+}
+
+#[derive(Debug, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Job {
+    pub(super) calls: Spanned<u16>,
+    pub(super) at: Option<Spanned<String>>,
+    pub(super) over: Option<Spanned<String>>,
+    pub(super) every: Option<Spanned<String>>,
+    #[serde(default)]
+    pub(super) writes: bool,
+    pub(super) not_found_percent: Option<Spanned<u32>>,
+    pub(super) latency: Option<Spanned<String>>,
+    pub(super) quota: Option<Spanned<u16>>,
 }
 
 #[derive(Debug, serde::Deserialize)]
@@ -191,6 +206,7 @@ network_fault!(Loss { percent: Spanned<u32> });
 network_fault!(Delay { by: Spanned<String> });
 
 #[derive(Debug, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Errors {
     pub(super) scope: Spanned<ScopeText>,
     pub(super) service: Option<Spanned<String>>,
@@ -198,6 +214,8 @@ pub(super) struct Errors {
     pub(super) percent: Spanned<u32>,
     #[serde(default)]
     pub(super) status: Status,
+    #[serde(default)]
+    pub(super) writes_only: bool,
 }
 
 /// The gRPC status codes, in numerical order.

@@ -10,6 +10,7 @@ use portolan_topology::policy::Scope;
 use portolan_topology::topology::Topology;
 
 use super::fault::Fault;
+use super::job::Job;
 use super::model::{Action, Between, Clients, Expectation, Scenario, Service, Step, Target, Wanted, spoken};
 use crate::clients::Kind;
 use crate::measure::Window;
@@ -62,11 +63,13 @@ pub(crate) struct Callers {
     pub start: Duration,
     /// Multiplies the rates in the file, so that other kinds than the file's make the same total demand.
     pub scale: f64,
+    /// Runs beside each client.
+    pub job: Option<Job>,
 }
 
 impl Default for Callers {
     fn default() -> Self {
-        Self { kinds: vec![Kind::Rust], start: Duration::ZERO, scale: 1.0 }
+        Self { kinds: vec![Kind::Rust], start: Duration::ZERO, scale: 1.0, job: None }
     }
 }
 

@@ -35,8 +35,8 @@ pub(crate) struct Fault {
 pub(crate) enum Effect {
     /// Impairs the packets from the hosts in `from`, and unless `one_way` also those to them.
     Network { from: Target, one_way: bool, impairment: Impairment },
-    /// A fraction of the calls fail with a gRPC status code.
-    Errors { fraction: f64, code: tonic::Code },
+    /// A fraction of the calls, or only of the writes, fail with a gRPC status code.
+    Errors { fraction: f64, code: tonic::Code, writes_only: bool },
     /// Replaces the backends' latency.
     Slow(Duration),
     /// SIGSTOP.
@@ -79,8 +79,9 @@ impl fmt::Display for Fault {
                 }
                 write!(f, " from {from} to {whom}{way}")
             }
-            Effect::Errors { fraction, code } => {
-                write!(f, "fail {:.0}% of calls to {whom} ({code:?})", fraction * 100.0)
+            Effect::Errors { fraction, code, writes_only } => {
+                let calls = if *writes_only { "writes" } else { "calls" };
+                write!(f, "fail {:.0}% of {calls} to {whom} ({code:?})", fraction * 100.0)
             }
             Effect::Slow(latency) => write!(f, "slow {whom} to {}", spoken(*latency)),
             Effect::Pause => write!(f, "pause {whom}"),
@@ -126,7 +127,8 @@ impl Faults<'_> {
         }
         if let Some(raw) = &step.errors {
             let code = tonic::Code::from(raw.status as i32);
-            let effect = Effect::Errors { fraction: percentage(&raw.percent, report), code };
+            let effect =
+                Effect::Errors { fraction: percentage(&raw.percent, report), code, writes_only: raw.writes_only };
             let fault = self.fault(Some(effect), &raw.scope, raw.count.as_ref(), report);
             faults.push(self.of_service(fault, raw.service.as_ref(), report));
         }

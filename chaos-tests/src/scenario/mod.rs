@@ -9,6 +9,7 @@ mod document;
 mod expectations;
 mod experiment;
 mod fault;
+mod job;
 mod model;
 mod roles;
 
@@ -25,6 +26,7 @@ pub(crate) use experiment::Callers;
 pub use experiment::Experiment;
 pub(crate) use experiment::{Change, Check, Demand, Event, Goal, Success};
 pub(crate) use fault::{Effect, Fault, Impairment};
+pub(crate) use job::Job;
 pub use model::{Action, Between, Clients, Expectation, Scenario, Service, Step, Target, Wanted};
 
 use crate::clients::Kind;

@@ -105,7 +105,8 @@ pub struct Extension {
     pub paths: Vec<PathShown>,
     /// The local overrides of this cluster, and those that other clusters gossip.
     pub overrides: Vec<LocalOverride>,
-    /// Port conflicts, unknown zones and Service fields that do not apply, by service. Only `status` has them.
+    /// Port conflicts, unknown zones, Service fields that do not apply and calls that keep leaving the region, by
+    /// service. Only `status` has them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub service_notes: BTreeMap<ServiceId, Vec<String>>,
     /// The unreachable clusters whose endpoint lists arrive through another cluster, and that cluster.

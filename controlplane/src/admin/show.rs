@@ -30,6 +30,9 @@ impl Admin {
     pub(super) fn status(&self) -> Extended<Status> {
         let Extended { mut base, mut extension } = self.summary();
         extension.service_notes = notes::all(&self.catalog.inputs(), &self.xds.services().details());
+        for (service, note) in self.feedback.outflows.borrow().iter() {
+            extension.service_notes.entry(service.clone()).or_default().push(note.clone());
+        }
         let (usages, gateways) = (self.catalog.usages(), self.gateways.borrow().clone());
         for cluster in &mut base.clusters {
             cluster.utilization_percent = utilization(&usages, &cluster.name);

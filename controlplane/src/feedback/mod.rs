@@ -4,6 +4,7 @@
 //! run the estimators themselves while they cannot reach it.
 
 mod gossip;
+mod outflow;
 pub(crate) mod paths;
 mod port;
 mod probes;
@@ -11,12 +12,13 @@ mod records;
 mod replicas;
 mod stage;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use portolan_federation::Federation;
 use portolan_federation::disk::Disk;
 use portolan_federation::net::Net;
-use portolan_topology::names::{ClusterName, NodeName};
+use portolan_topology::names::{ClusterName, NodeName, ServiceId};
 use portolan_topology::policy::ModeDefaults;
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
@@ -46,6 +48,9 @@ pub(crate) struct Inputs {
     pub(crate) disk: Arc<dyn Disk>,
 }
 
+/// A note on each service whose calls keep leaving the region.
+pub(crate) type Outflows = BTreeMap<ServiceId, String>;
+
 /// The outputs of the running stage, and its intake.
 #[derive(Clone)]
 pub(crate) struct Feedback {
@@ -54,6 +59,7 @@ pub(crate) struct Feedback {
     pub(crate) demand: watch::Receiver<Arc<Demand>>,
     /// The paths of this cluster's clients that are not healthy.
     pub(crate) paths: watch::Receiver<Arc<Vec<PathShown>>>,
+    pub(crate) outflows: watch::Receiver<Outflows>,
 }
 
 /// Restores the saved state into the catalog, then runs the stage until `shutdown`. The state is on disk when the task ends.

@@ -55,7 +55,8 @@ impl PathShown {
             _ => "connections fail and no call succeeds".to_owned(),
         };
         let past = if self.status.state == PathState::Recovering { "; earlier" } else { "" };
-        format!("{}{past}: {evidence}", self.state())
+        let pooled = if self.status.zone_wide { ", across the zone's services" } else { "" };
+        format!("{}{past}: {evidence}{pooled}", self.state())
     }
 }
 
@@ -111,6 +112,9 @@ pub(crate) mod tests {
         let mut path = degraded(80, "a", "b");
         let described = |path: &PathShown| path.to_string().replace("checkout.shop:80 a → b/use1-a is ", "");
         assert_eq!(described(&path), "degraded: 31% errors against 0.1% elsewhere, for 12 s; share 70% → 0.5%");
+        path.status.zone_wide = true;
+        assert_eq!(path.verdict(), "degraded: 31% errors against 0.1% elsewhere, across the zone's services");
+        path.status.zone_wide = false;
         (path.status.state, path.status.enforced, path.status.share) = (PathState::Suspect, false, 0.7);
         path.status.evidence = Evidence::Latency { seconds: 0.2, reference: 0.01 };
         assert_eq!(

@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use portolan_topology::estimate::{Context, Destination, Destinations, Estimator, Outcome, PathStatus, Probe, Source};
+use portolan_topology::estimate::{
+    Context, Destination, Destinations, Estimator, Outcome, PathStatus, Probe, Source, Zones,
+};
 use portolan_topology::feedback::{Estimate, Mode, Modes};
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::plan::Route;
@@ -14,6 +16,7 @@ use portolan_topology::topology::Topology;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::outflow::Outflow;
 use crate::catalog::findings::PortFindings;
 use crate::catalog::served::{NameScope, PortRef, ServedService};
 use crate::catalog::{PlanKey, Subscription};
@@ -93,6 +96,7 @@ pub(super) struct Port {
     remote_loads_at: (Duration, bool),
     /// This cluster's requests per second to each destination, as of the last sample.
     rates: BTreeMap<Locality, f64>,
+    outflow: Outflow,
     last_sample: Option<Duration>,
     next_step: Duration,
     /// When it last had a subscriber.
@@ -113,6 +117,7 @@ impl Port {
             remote_loads: BTreeMap::new(),
             remote_loads_at: (Duration::ZERO, true),
             rates: BTreeMap::new(),
+            outflow: Outflow::default(),
             last_sample: None,
             next_step: now,
             used: now,
@@ -204,12 +209,25 @@ impl Port {
         self.rates.iter().map(move |(destination, rate)| (destination, rate * decay))
     }
 
+    /// Measures how many calls leave their region, and returns the note for `status` if that has lasted.
+    pub(super) fn outflow(&mut self, now: Duration) -> Option<String> {
+        let region = self.served.keys().next().map(|source| &source.region).filter(|_| self.has_traffic(now));
+        let leaving = self.rates.iter().filter(|(to, _)| region.is_some_and(|region| *region != to.region));
+        self.outflow.update(leaving.map(|(_, rate)| rate).sum::<f64>() / self.rates.values().sum::<f64>(), now);
+        self.outflow.note(self.served.values().map(|served| &served.plan), &self.paths, now)
+    }
+
     fn decay(&self, now: Duration) -> f64 {
         self.last_sample.map_or(0.0, |at| (-now.saturating_sub(at).div_duration_f64(RATE_OVER)).exp())
     }
 
-    pub(super) fn is_due(&self, now: Duration) -> bool {
-        !self.served.is_empty() && now >= self.next_step
+    pub(super) fn estimator(&self) -> &Estimator {
+        &self.state.estimator
+    }
+
+    /// A port without traffic follows a change of the zones at its next regular step.
+    pub(super) fn is_due(&self, zones_changed: bool, now: Duration) -> bool {
+        !self.served.is_empty() && (now >= self.next_step || (zones_changed && self.has_traffic(now)))
     }
 
     pub(super) fn has_traffic(&self, now: Duration) -> bool {
@@ -254,6 +272,7 @@ impl Port {
         key: &PortKey,
         topology: &Topology,
         other_ports: &BTreeMap<Locality, f64>,
+        zones: &Zones,
         now: Duration,
     ) -> Outcome {
         let mut outcome = Outcome::default();
@@ -282,7 +301,7 @@ impl Port {
         });
         let sources: Vec<Source<'_>> = sources.collect();
         let mut context = Context::new(topology, &first.policy, &sources, &self.destinations);
-        context.modes = self.modes;
+        (context.modes, context.zones) = (self.modes, Some(zones));
         outcome = self.state.estimator.step(&context, now);
         outcome.changed |= !outcome.transitions.is_empty()
             || match &self.state.findings {

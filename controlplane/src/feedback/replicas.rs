@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
+use super::Outflows;
 use super::port::{PortKey, State};
 use crate::catalog::served::Query;
 use crate::lrs::feed::Batch;
@@ -22,6 +23,7 @@ const SAMPLES: &str = "feedback-samples";
 const CLIENTS: &str = "feedback-clients";
 const STATES: &str = "feedback-states";
 const PATHS: &str = "feedback-paths";
+const OUTFLOWS: &str = "feedback-outflows";
 
 /// A message is sent once it has this many samples. Each takes under 200 bytes.
 const SAMPLES_PER_MESSAGE: usize = 4000;
@@ -180,6 +182,22 @@ impl Replicas {
 
     pub(super) fn share_states(&self, states: Entries) {
         self.exchange.share(STATES, states);
+    }
+
+    pub(super) fn share_outflows(&self, outflows: &Outflows) {
+        let entry = |(service, note): (&ServiceId, &String)| (service.to_string(), bytes::Bytes::from(note.clone()));
+        self.exchange.share(OUTFLOWS, outflows.iter().filter(|_| self.publishes()).map(entry).collect());
+    }
+
+    /// On a follower, the publisher's notes.
+    pub(super) fn outflows(&self) -> Option<Outflows> {
+        let Role::Follower(publisher) = &self.role else { return None };
+        let entries = self.seen.get(publisher, OUTFLOWS).into_iter().flat_map(|entries| entries.iter());
+        Some(
+            entries
+                .filter_map(|(name, note)| Some((name.parse().ok()?, String::from_utf8(note.to_vec()).ok()?)))
+                .collect(),
+        )
     }
 
     /// The entry with the empty name is always there. It tells followers that this replica's states have arrived.

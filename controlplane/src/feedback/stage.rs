@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use portolan_federation::exchange::Entries;
 use portolan_federation::fleet::POLICY_FEEDBACK_FIELDS;
-use portolan_topology::estimate::{PathState, PathStatus, STEP};
+use portolan_topology::estimate::{PathState, PathStatus, STEP, Zones};
 use portolan_topology::names::{Locality, ServiceId, ZoneName};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -19,13 +19,14 @@ use super::port::{Port, PortKey, Probed, State};
 use super::probes::{Finished, Probes};
 use super::records::Records;
 use super::replicas::{Changes, Clients, Replicas, put};
-use super::{Feedback, Inputs};
+use super::{Feedback, Inputs, Outflows};
 use crate::catalog::Demand;
 use crate::catalog::findings::{Controls, Findings};
 use crate::catalog::served::{Catalog as _, NameScope, PortRef, Query, Served};
 use crate::lrs::demand::{Meter, Rates};
 use crate::lrs::feed::{Batch, Feed};
 use crate::lrs::store::INTERVAL;
+use crate::overrides::Mechanism;
 use crate::slots::changed;
 
 /// The stage's clock starts here, so that times before the start can be expressed.
@@ -36,6 +37,9 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(30);
 const CHECKPOINT_PORTS: usize = 50;
 /// How often the figures of unhealthy paths are updated for `status`.
 const SHOW_EVERY: Duration = Duration::from_secs(1);
+
+/// How often the calls that leave their region are measured.
+const OUTFLOWS_EVERY: Duration = Duration::from_secs(2);
 
 type LocalDemand = BTreeMap<ServiceId, Vec<(Option<ZoneName>, f64)>>;
 
@@ -53,6 +57,8 @@ pub(super) struct Stage {
     queries: BTreeMap<ServiceId, BTreeSet<Query>>,
     /// On the publisher, the other replicas' subscriptions. They make the catalog plan for those clients too.
     held: BTreeMap<ServiceId, Vec<watch::Receiver<Served>>>,
+    /// The evidence of all services about each zone, while this replica runs the estimators.
+    zones: Zones,
     probes: Probes,
     replicas: Replicas,
     gossip: Gossip,
@@ -64,6 +70,8 @@ pub(super) struct Stage {
     next_show: Duration,
     demand: watch::Sender<Arc<Demand>>,
     paths: watch::Sender<Arc<Vec<PathShown>>>,
+    next_outflows: Duration,
+    outflows: watch::Sender<Outflows>,
 }
 
 /// What has changed in this step.
@@ -90,6 +98,7 @@ impl Stage {
             states: Entries::new(),
             queries: BTreeMap::new(),
             held: BTreeMap::new(),
+            zones: Zones::default(),
             probes: Probes::new(inputs.net.clone(), inputs.cluster.clone(), inputs.topology.clone(), ORIGIN),
             replicas: Replicas::new(exchange.clone()),
             gossip: Gossip::new(exchange),
@@ -100,6 +109,8 @@ impl Stage {
             next_show: ORIGIN,
             demand: watch::Sender::default(),
             paths: watch::Sender::default(),
+            next_outflows: ORIGIN,
+            outflows: watch::Sender::default(),
             inputs,
         };
         for (key, state) in stage.records.load_ports() {
@@ -109,7 +120,12 @@ impl Stage {
         stage.publish_demand();
         stage.publish(ORIGIN);
         (stage.records.ports_changed, stage.records.demand) = (false, None);
-        let feedback = Feedback { feed, demand: stage.demand.subscribe(), paths: stage.paths.subscribe() };
+        let feedback = Feedback {
+            feed,
+            demand: stage.demand.subscribe(),
+            paths: stage.paths.subscribe(),
+            outflows: stage.outflows.subscribe(),
+        };
         (stage, feedback)
     }
 
@@ -170,9 +186,14 @@ impl Stage {
         }
         if self.replicas.judges() {
             self.judge(now);
+        } else {
+            self.zones = Zones::default();
         }
         if now >= self.next_checkpoint {
             self.checkpoint(CHECKPOINT_PORTS, now);
+        }
+        if now >= self.next_outflows {
+            self.publish_outflows(now);
         }
         self.publish(now);
         self.records.save(&self.states, now);
@@ -246,6 +267,9 @@ impl Stage {
         for reset in self.inputs.overrides.take_resets() {
             let mechanism = reset.mechanism;
             tracing::info!(%mechanism, "discarding what a suspended mechanism has learned");
+            if mechanism == Mechanism::PathHealth && self.ports.keys().all(|key| reset.applies_to(&key.service)) {
+                self.zones = Zones::default();
+            }
             let ports = self.ports.iter_mut().filter(|(key, _)| reset.applies_to(&key.service));
             for (key, port) in ports.filter(|(_, port)| judges || port.judged_here) {
                 port.reset(key, mechanism, now);
@@ -277,11 +301,21 @@ impl Stage {
         }
     }
 
+    /// Evaluates what the services with traffic show about each zone. Returns whether a zone's state has changed.
+    fn pool_evidence(&mut self, now: Duration) -> bool {
+        let mut last = None;
+        let services = self.ports.iter().filter(|(_, port)| port.has_traffic(now)).map(|(key, _)| &key.service);
+        let services = services.filter(|service| last.replace(*service) != Some(*service));
+        let estimators = |service| self.ports.range(PortKey::all_of(service)).map(|(_, port)| port.estimator());
+        self.zones.step(services.map(estimators), now)
+    }
+
     /// Steps the estimators that are due, and starts the probes that they need.
     fn judge(&mut self, now: Duration) {
         let topology = self.inputs.topology.borrow().clone();
+        let zones_changed = self.pool_evidence(now);
         let due: Vec<PortKey> =
-            self.ports.iter().filter(|(_, port)| port.is_due(now)).map(|(key, _)| key.clone()).collect();
+            self.ports.iter().filter(|(_, port)| port.is_due(zones_changed, now)).map(|(key, _)| key.clone()).collect();
         for key in due {
             let mut other_ports: BTreeMap<Locality, f64> = BTreeMap::new();
             let siblings = self.ports.range(PortKey::all_of(&key.service)).filter(|(other, _)| **other != key);
@@ -290,7 +324,7 @@ impl Stage {
             }
             let Some(port) = self.ports.get_mut(&key) else { continue };
             port.update_remote_loads(&key, now, |key| self.inputs.catalog.remote_loads(key));
-            let outcome = port.step(&key, &topology, &other_ports, now);
+            let outcome = port.step(&key, &topology, &other_ports, &self.zones, now);
             outcome.transitions.into_iter().for_each(|status| log(&shown(&key, status)));
             self.probes.request(&key, port, outcome.probe);
             if outcome.changed {
@@ -360,6 +394,16 @@ impl Stage {
             self.replicas.share_paths(unhealthy.clone());
             let paths = unhealthy.flat_map(|(key, paths)| paths.iter().map(|status| shown(key, status.clone())));
             self.paths.send_replace(Arc::new(paths.collect()));
+        }
+    }
+
+    fn publish_outflows(&mut self, now: Duration) {
+        self.next_outflows = now + OUTFLOWS_EVERY;
+        let own = self.ports.iter_mut().filter_map(|(key, port)| Some((key.service.clone(), port.outflow(now)?)));
+        let outflows = self.replicas.outflows().unwrap_or_else(|| own.collect());
+        if *self.outflows.borrow() != outflows || (self.replicas.publishes() && !outflows.is_empty()) {
+            self.replicas.share_outflows(&outflows);
+            self.outflows.send_replace(outflows);
         }
     }
 

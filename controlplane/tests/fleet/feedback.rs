@@ -98,6 +98,23 @@ fn failing_calls_move_the_plan_of_their_port_alone_and_status_says_why() {
 }
 
 #[test]
+fn status_names_a_service_whose_calls_keep_leaving_the_region() {
+    let mut fleet = Fleet::unwatched(46, &NODES);
+    let follower = others(publisher(&fleet))[0];
+    let caller = fleet.call(follower, PORT);
+    let notes = |fleet: &mut Fleet, at| fleet.get(at, "/api/v1/status")["serviceNotes"]["checkout.shop"].clone();
+    fleet.pass(seconds(15));
+    caller.fail("us", 1.0);
+    fleet.pass(seconds(55));
+    assert_eq!(notes(&mut fleet, follower), Value::Null);
+    fleet.pass(seconds(20));
+    for node in NODES {
+        let note = "100% of calls leave the region, because calls within the region fail or are slow";
+        assert_eq!(notes(&mut fleet, node), json!([note]), "{node}");
+    }
+}
+
+#[test]
 fn an_unreachable_path_stays_avoided_over_a_restart() {
     let (mut fleet, caller) = healthy(32);
     lose_pods(&fleet, &["a"], &caller);

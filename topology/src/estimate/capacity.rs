@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::STEP;
 use super::endpoints::Generation;
 use super::model::{Destination, Sample};
+use super::parameters::P;
 use crate::feedback::{CapacitySource, Estimate};
 
 /// Calls are counted in slots of one step. A report is spread over the slots of the last second, so older slots are complete.
@@ -18,14 +19,8 @@ const SLOTS: usize = 30 * SECOND;
 const SUSTAINED: usize = 2 * SECOND;
 /// A rate is carried without trouble if it holds for this many slots.
 const CARRIED: usize = 10 * SECOND;
-/// For how long a rate that was carried without trouble is not replaced by a lower one.
-const PROVEN: Duration = Duration::from_secs(600);
 /// Successes collapse in deep overload, so one overload lowers the estimate to no less than this fraction.
 const LARGEST_FALL: f64 = 0.7;
-/// Without overload, a learned capacity rises by this fraction per minute.
-const RISE: f64 = 0.01;
-/// The same if successes collapsed in the overload, which makes the figure too low.
-const RISE_AFTER_COLLAPSE: f64 = 0.1;
 const EXPIRY: Duration = Duration::from_secs(3600);
 /// Reported utilization is smoothed over this many seconds: it lags behind the load.
 const SMOOTHING: f64 = 5.0;
@@ -45,8 +40,9 @@ const DEAD_BAND: f64 = 0.05;
 pub(super) struct Capacity {
     pub(super) estimate: Option<Estimate>,
     learned: Option<Measured>,
-    /// Whether successes collapsed in the overload from which it was learned.
-    collapsed: bool,
+    /// Whether the learned figure is only a rate that was carried, and was not seen to be the limit.
+    #[serde(rename = "collapsed")]
+    provisional: bool,
     /// When utilization last gave a capacity.
     #[serde(skip)]
     reported_at: Duration,
@@ -62,6 +58,19 @@ pub(super) struct Capacity {
     /// Moving averages of successes per endpoint, of utilization, and of the calls that reported it.
     #[serde(skip)]
     smoothed: [f64; 3],
+}
+
+/// Whether overload can explain a destination's trouble.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Pressure {
+    /// Whether its load has lately been near the highest that it carried.
+    pub(super) near_peak: bool,
+    /// Whether that load was also more than it is known to carry.
+    pub(super) unproven: bool,
+    /// Whether a learned capacity says that it is too much.
+    pub(super) predicted: bool,
+    /// The fraction of that load that it served, if it seems to have been at its limit.
+    pub(super) fits: Option<f64>,
 }
 
 /// Calls per second and endpoint.
@@ -166,19 +175,13 @@ impl Capacity {
         if number / SECOND as u64 != previous / SECOND as u64 {
             self.prove(destination, now);
         }
-        if relieved && self.is_pressed() && self.peak(Slot::served) > 0.0 {
-            self.learn(destination, now);
-        }
-        // The figure has risen until the endpoints felt it.
-        let risen =
-            self.learned.as_ref().zip(self.estimate).is_some_and(|(was, is)| is.per_endpoint > 1.1 * was.per_endpoint);
-        if risen && troubled && self.estimate.is_some_and(|it| self.peak(Slot::load) >= LARGEST_FALL * it.per_endpoint)
-        {
+        if relieved && self.peak(Slot::served) > 0.0 {
             self.learn(destination, now);
         }
         let learned = self.learned.as_ref().map(|learned| {
-            let rise = if self.collapsed { RISE_AFTER_COLLAPSE } else { RISE };
-            let risen = learned.per_endpoint * (1.0 + rise * now.saturating_sub(learned.at).as_secs_f64() / 60.0);
+            let doubling = if self.provisional { P.provisional_doubling } else { P.confirmed_doubling };
+            let risen =
+                learned.per_endpoint * (1.0 + now.saturating_sub(learned.at).div_duration_f64(doubling).powi(2));
             Estimate::new(risen.max(self.proven.as_ref().map_or(0.0, |it| it.per_endpoint)), CapacitySource::Learned)
         });
         let reported = self.by_utilization(new, now);
@@ -195,31 +198,53 @@ impl Capacity {
             return;
         }
         let per_endpoint = self.complete().take(CARRIED).map(Slot::served).sum::<f64>() / CARRIED as f64;
-        if self.proven.as_ref().is_none_or(|it| per_endpoint >= it.per_endpoint || now > it.at + PROVEN) {
+        if self.proven.as_ref().is_none_or(|it| per_endpoint >= it.per_endpoint) {
             self.proven = Some(Measured { per_endpoint, at: now, generation: Generation::of(&destination.endpoints) });
         }
     }
 
-    /// The highest sustained value of `of`.
+    /// The highest sustained value of `of`. Just after endpoints come or go, reports still count the calls of the old ones.
     fn peak(&self, of: fn(&Slot) -> f64) -> f64 {
-        let rates: Vec<f64> = self.complete().map(of).collect();
-        rates.windows(SUSTAINED).map(|slots| slots.iter().sum::<f64>() / SUSTAINED as f64).fold(0.0, f64::max)
+        let slots: Vec<&Slot> = self.complete().collect();
+        let steady = slots.windows(SUSTAINED + 1).filter(|slots| slots[SUSTAINED].weight < 1.5 * slots[0].weight);
+        steady.map(|slots| slots[..SUSTAINED].iter().map(|slot| of(slot)).sum::<f64>()).fold(0.0, f64::max)
+            / SUSTAINED as f64
     }
 
-    /// Whether it has lately had more load than it is known to carry. A path that flaps also fails and
-    /// recovers in turn, but at a load that it has carried before.
-    pub(super) fn is_pressed(&self) -> bool {
-        let proven = self.proven.as_ref().map_or(0.0, |it| it.per_endpoint);
-        let margin = if self.learned.is_some() { 0.9 } else { 1.2 };
-        self.peak(Slot::load) >= margin * proven
+    /// How its recent load compares with what it, and `all` of the service's destinations, are known to carry. A path that
+    /// flaps also fails and recovers in turn, but at a load that it has carried before. `offered` is one source's calls per
+    /// second, which may be too recent to show in the slots.
+    pub(super) fn pressure<'a>(&self, offered: f64, all: impl Iterator<Item = &'a Self>) -> Pressure {
+        let Some(Slot { weight, remote, .. }) = self.slots.0.back() else { return Pressure::default() };
+        let proven = |capacity: &Self| capacity.proven.as_ref().map_or(0.0, |it| it.per_endpoint);
+        let (load, served) = (self.peak(Slot::load).max((offered + remote) / weight), self.peak(Slot::served));
+        // The peak of a steady load is about two standard deviations above its mean.
+        let chance = 2.0 * deviation(load, *weight);
+        let near_peak = load * P.unproven_load >= proven(self) && 2.0 * load >= all.map(proven).fold(0.0, f64::max);
+        let predicted = near_peak && self.learned.as_ref().is_some_and(|it| load * P.unproven_load >= it.per_endpoint);
+        let unproven = predicted || (near_peak && load - chance >= P.unproven_load * proven(self));
+        let fits = (predicted || (unproven && served < load - chance)).then_some((served / load).min(1.0));
+        Pressure { near_peak, unproven, predicted, fits }
     }
 
     fn learn(&mut self, destination: &Destination, now: Duration) {
-        let peak = self.peak(Slot::served);
-        self.collapsed = self.peak(|slot| f64::from(u8::from(slot.served() < 0.1 * slot.load()))) >= 0.5;
         let least = self.learned.as_ref().map_or(0.0, |learned| learned.per_endpoint * LARGEST_FALL);
+        let served = self.peak(Slot::served);
+        let saturated =
+            self.peak(|slot| if slot.load() >= P.unproven_load * slot.served() { slot.served() } else { 0.0 });
+        // Several sources may be relieved of the same overload, which confirms nothing.
+        let is_first = self.learned.as_ref().is_none_or(|it| self.provisional && now < it.at + P.window);
+        self.provisional = is_first && saturated < LARGEST_FALL * served;
         let generation = Generation::of(&destination.endpoints);
-        self.learned = Some(Measured { per_endpoint: peak.max(least), at: now, generation });
+        self.learned = Some(Measured {
+            per_endpoint: (served - deviation(served, destination.weight)).max(served / 2.0).max(least),
+            at: now,
+            generation,
+        });
+    }
+
+    pub(super) fn forget(&mut self) {
+        (self.estimate, self.learned) = (None, None);
     }
 
     /// Smooths the `new` complete slots in.
@@ -259,6 +284,11 @@ impl Capacity {
         self.reported_at = now;
         self.learned.iter_mut().for_each(|learned| learned.at = learned.at.min(now));
     }
+}
+
+/// The standard deviation of a sustained `rate` per endpoint, for endpoints of this total `weight`.
+fn deviation(rate: f64, weight: f64) -> f64 {
+    (rate / weight * SECOND as f64 / SUSTAINED as f64).sqrt()
 }
 
 fn slot_number(now: Duration) -> u64 {

@@ -5,59 +5,93 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::tally::{Comparison, Counts, LATENCY_RATIO, Signal, Tally, binomial};
+use super::counts::{Comparison, Counts, Signal, binomial, by_kind};
+use super::parameters::P;
 
-/// Seconds of calls that are kept apart from the baseline.
-const WINDOW: u64 = 30;
-/// The baseline forgets with this time constant, in seconds of traffic.
-const MEMORY: f64 = 600.0;
-/// The strength of a departure from the baseline. A path is tested millions of times a day.
-const SUSPICION: f64 = 22.0;
-/// The strength of a difference that is looked for because of a suspicion.
-pub(super) const CLEARLY: f64 = 7.0;
-/// A baseline with fewer calls is completed by the prior.
+/// A baseline with fewer calls is completed by the prior, which counts for this many.
 const ESTABLISHED: f64 = 200.0;
-/// How many calls the prior counts for.
-const PRIOR_CALLS: f64 = 500.0;
 /// The latency that is assumed of a service that has never been measured, in seconds.
 const PRIOR_LATENCY: f64 = 0.05;
-/// A departure must still show in the last so many seconds.
-const CURRENT: usize = 5;
-/// High latency must show in each of the last so many seconds: one report may catch a burst.
-pub(super) const PERSISTENT: usize = 3;
 /// The least rise of the calls in progress. A client that calls at a fixed period can have one in progress at every
 /// report, or at none.
 const IN_PROGRESS_GAP: f64 = 1.5;
-/// The largest part of two seconds' calls in progress that the later one has, once a fault has set in.
-const STEADY: f64 = 0.85;
-/// A higher mean time in progress, in seconds, means streams.
-const LONGEST_CALL: f64 = 20.0;
-/// In a locality with fewer endpoints, one bad endpoint cannot be told from a bad locality.
-const OUTLIER_MINIMUM: u32 = 5;
+/// After this many fruitless splits, a symptom that leaves most calls succeeding becomes the baseline.
+const EXCUSES: u32 = 3;
+pub(super) const PERSISTENT: usize = P.persistence.as_secs() as usize;
 
 /// A departure from the baseline.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct Suspicion {
-    /// The calls since it began.
-    pub(super) bad: Tally,
-    /// The calls before.
-    pub(super) good: Tally,
-    pub(super) comparison: Comparison,
-    /// How many seconds `bad` covers.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct Symptom {
+    /// The calls since it began, and how many seconds they cover.
+    pub(super) calls: Counts,
     pub(super) seconds: usize,
-    /// Whether `good` was measured on this path, and not assumed.
-    pub(super) established: bool,
-    /// Whether one bad endpoint would explain it. That is a job for the clients' outlier detection.
-    pub(super) one_endpoint: bool,
+    /// How they compare with the calls before.
+    pub(super) comparison: Comparison,
+}
+
+impl Symptom {
+    /// The strength with which `calls` have this symptom, rather than being as usual.
+    pub(super) fn shows_in(&self, calls: Counts) -> f64 {
+        let Comparison { signal, reference, .. } = self.comparison;
+        // The sample that raised the suspicion was probably a high one.
+        calls.favors(signal, reference, reference + 0.7 * self.comparison.excess())
+    }
+
+    /// Whether one bad endpoint among those `ready` would explain it. Fewer than five cannot be told from their locality.
+    pub(super) fn fits_one_endpoint(&self, ready: u32) -> bool {
+        let Comparison { signal, level, reference, .. } = self.comparison;
+        // Least-request balancing sends up to twice its share to an endpoint that fails fast.
+        let explained = reference + (2.0 / f64::from(ready)).min(0.2) * (1.0 - reference);
+        let exceeds = match signal {
+            Signal::Errors => {
+                level > explained && binomial(self.calls.failed, self.calls.finished, explained) >= P.hint
+            }
+            Signal::Latency => level >= 2.0 * P.latency_ratio * reference,
+        };
+        ready >= 5 && !exceeds
+    }
 }
 
 /// What a path's calls are usually like.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
-pub(super) struct Baseline {
-    tally: Tally,
+struct Baseline {
+    #[serde(with = "by_kind")]
+    tally: Counts,
     seconds: f64,
-    /// Whether it counts however small it is, because a trial found nothing better.
+    /// Whether it counts however small it is, because nothing better was found.
     adopted: bool,
+}
+
+impl Baseline {
+    fn of(tally: Counts, seconds: usize) -> Self {
+        Self { tally, seconds: seconds as f64, adopted: true }
+    }
+
+    fn learn(&mut self, calls: Counts) {
+        let kept = 1.0 - 1.0 / P.memory.as_secs_f64();
+        (self.tally, self.seconds) = (self.tally.scaled(kept) + calls, self.seconds * kept + 1.0);
+    }
+
+    /// With these `further` calls, and with `prior` if all that is too little.
+    fn completed(&self, further: Counts, prior: Counts) -> Counts {
+        let calls = self.tally + further;
+        if self.adopted || calls.issued >= ESTABLISHED { calls } else { calls + prior }
+    }
+}
+
+/// A symptom that moving calls did not cure. It stands in for the baseline while it lasts.
+#[derive(Debug, Clone, PartialEq)]
+struct Excuse {
+    symptom: Symptom,
+    baseline: Baseline,
+    until: Duration,
+}
+
+/// The reports of one second.
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct Second {
+    number: u64,
+    calls: Counts,
 }
 
 /// The calls of one path.
@@ -66,185 +100,147 @@ pub(super) struct History {
     baseline: Baseline,
     /// The seconds with reports, oldest first.
     #[serde(skip)]
-    window: VecDeque<(u64, Tally)>,
+    window: VecDeque<Second>,
+    #[serde(skip)]
+    excuse: Option<Box<Excuse>>,
+    /// How often the present symptom was excused.
+    #[serde(skip)]
+    excuses: u32,
 }
 
 /// What is expected of a path that has no baseline: the `service`'s other paths, plus the path's round trip.
-pub(super) fn prior(service: &Tally, round_trip: Duration) -> Tally {
-    let assumed = Counts { issued: 1.0, finished: 1.0, failed: 0.0, open: PRIOR_LATENCY };
-    service.zip(&Tally::uniform(assumed), |known, assumed| {
-        let like = if known.issued >= 1.0 && known.finished >= 1.0 { known } else { assumed };
-        Counts {
-            issued: PRIOR_CALLS,
-            finished: PRIOR_CALLS,
-            failed: PRIOR_CALLS * like.failed / like.finished,
-            open: PRIOR_CALLS * ((like.open / like.issued).max(PRIOR_LATENCY) + round_trip.as_secs_f64()),
-        }
-    })
+pub(super) fn prior(service: Counts, round_trip: Duration) -> Counts {
+    let open = service.duration().max(PRIOR_LATENCY) + round_trip.as_secs_f64();
+    Counts { open, ..Counts::at(Signal::Errors, service.level(Signal::Errors), 1.0) }.scaled(2.0 * ESTABLISHED)
 }
 
 impl History {
-    pub(super) fn add(&mut self, calls: &Tally, now: Duration) {
-        match self.window.back_mut() {
-            Some((second, sum)) if *second == now.as_secs() => *sum += calls,
-            _ => self.window.push_back((now.as_secs(), *calls)),
+    pub(super) fn add(&mut self, calls: Counts, now: Duration) {
+        let number = now.as_secs();
+        let earlier = self.window.pop_back_if(|it| it.number == number).map(|it| it.calls);
+        self.window.push_back(Second { number, calls: earlier.unwrap_or_default() + calls });
+        if earlier.is_none() && self.window.len() > 2 * PERSISTENT && self.baseline.seconds < self.window.len() as f64 {
+            self.follow_improvement();
         }
     }
 
-    /// Moves old seconds out of the window, and into the baseline if they were `usual_until` then.
-    pub(super) fn age(&mut self, usual_until: Duration, now: Duration) {
-        while let Some((second, calls)) = self.window.pop_front_if(|(second, _)| *second + WINDOW <= now.as_secs()) {
-            if second < usual_until.as_secs() {
-                self.learn(&calls);
+    /// Moves old seconds out of the window, and into the baseline if they are `usual`. Ends an excuse that no longer applies.
+    pub(super) fn age(&mut self, usual: bool, now: Duration) {
+        while let Some(old) = self.window.pop_front_if(|it| it.number + P.window.as_secs() <= now.as_secs()) {
+            if usual {
+                self.active().learn(old.calls);
                 self.follow_improvement();
             }
         }
+        self.excuse.take_if(|excuse| now >= excuse.until);
+        if let Some(symptom) = self.excuse.as_ref().map(|excuse| excuse.symptom).filter(|_| usual)
+            && self.forget_if_ended(&symptom)
+        {
+            (self.excuse, self.excuses) = (None, 0);
+        }
     }
 
-    fn learn(&mut self, calls: &Tally) {
-        let kept = 1.0 - 1.0 / MEMORY;
-        self.baseline.tally = self.baseline.tally.scaled(kept);
-        self.baseline.tally += calls;
-        self.baseline.seconds = self.baseline.seconds * kept + 1.0;
+    /// Drops the seconds that had `symptom`, if the later ones clearly do not. Returns whether it did.
+    pub(super) fn forget_if_ended(&mut self, symptom: &Symptom) -> bool {
+        let ended =
+            (PERSISTENT..=self.window.len()).find(|seconds| symptom.shows_in(self.last(*seconds)) <= -P.decision);
+        ended.map(|seconds| drop(self.window.drain(..=self.window.len() - seconds))).is_some()
+    }
+
+    fn active(&mut self) -> &mut Baseline {
+        self.excuse.as_mut().map_or(&mut self.baseline, |excuse| &mut excuse.baseline)
     }
 
     /// A baseline from a bad time would hide the next fault for minutes.
     fn follow_improvement(&mut self) {
         let recent = self.last(self.window.len());
-        let improved = |signal| self.baseline.tally.against(&recent, signal).is_worse(SUSPICION);
-        if improved(Signal::Errors) || improved(Signal::Latency) {
-            self.baseline = Baseline { tally: recent, seconds: self.window.len() as f64, adopted: true };
+        let improved = |signal| self.baseline.tally.against(recent, signal).is_worse(P.suspicion);
+        if self.excuse.is_none() && (improved(Signal::Errors) || improved(Signal::Latency)) {
+            self.baseline = Baseline::of(recent, self.window.len());
         }
     }
 
-    /// Makes the window the baseline.
-    pub(super) fn adopt(&mut self) {
-        let seconds = self.window.len();
-        if seconds > 0 {
-            self.baseline = Baseline { tally: self.last(seconds), seconds: seconds as f64, adopted: true };
-            self.window.clear();
-        }
+    /// Moves all but the last `seconds` into the baseline.
+    pub(super) fn learn_before(&mut self, seconds: usize) {
+        let older: Vec<_> = self.window.drain(..self.window.len().saturating_sub(seconds)).collect();
+        older.into_iter().for_each(|old| self.active().learn(old.calls));
     }
 
-    /// Empties the window, into the baseline as far as it was `usual_until` then.
-    pub(super) fn restart(&mut self, usual_until: Duration) {
-        let window = std::mem::take(&mut self.window);
-        window.iter().filter(|(second, _)| *second < usual_until.as_secs()).for_each(|(_, calls)| self.learn(calls));
+    pub(super) fn clear(&mut self) {
+        self.window.clear();
+    }
+
+    /// Accepts `symptom` until the given time. It becomes the baseline if it keeps returning, or if there is no other.
+    pub(super) fn excuse(&mut self, symptom: Symptom, until: Duration) {
+        let baseline = Baseline::of(symptom.calls, symptom.seconds);
+        let measured = self.baseline.adopted || self.baseline.tally.issued >= ESTABLISHED;
+        self.excuses += 1;
+        self.excuse = Some(Box::new(Excuse { symptom, baseline, until }));
+        if (!measured || self.excuses >= EXCUSES) && symptom.calls.level(Signal::Errors) < 0.5 {
+            (self.baseline, self.excuse, self.excuses) = (baseline, None, 0);
+        }
     }
 
     /// The calls of the last `seconds` that had reports.
-    pub(super) fn last(&self, seconds: usize) -> Tally {
-        self.window.iter().rev().take(seconds).map(|(_, calls)| calls).sum()
+    pub(super) fn last(&self, seconds: usize) -> Counts {
+        self.window.iter().rev().take(seconds).map(|it| it.calls).sum()
     }
 
     /// The calls that were reported since `since`, to the second.
-    pub(super) fn since(&self, since: Duration) -> Tally {
-        self.window.iter().rev().take_while(|(second, _)| *second >= since.as_secs()).map(|(_, calls)| calls).sum()
+    pub(super) fn since(&self, since: Duration) -> Counts {
+        self.window.iter().rev().take_while(|it| it.number >= since.as_secs()).map(|it| it.calls).sum()
     }
 
-    pub(super) fn baseline(&self) -> &Tally {
-        &self.baseline.tally
+    pub(super) fn baseline(&self) -> Counts {
+        self.baseline.tally
     }
 
-    /// Everything that was measured before the last `seconds`.
-    pub(super) fn before(&self, seconds: usize) -> Tally {
-        let earlier = self.window.iter().rev().skip(seconds).map(|(_, calls)| calls);
-        earlier.chain([&self.baseline.tally]).sum()
+    /// Everything that was measured before the last `seconds`, completed by `prior` if that is too little.
+    pub(super) fn before(&self, seconds: usize, prior: Counts) -> Counts {
+        self.baseline.completed(self.window.iter().rev().skip(seconds).map(|it| it.calls).sum(), prior)
     }
 
-    /// The baseline, completed by `prior` where it is too small.
-    pub(super) fn usual(&self, prior: &Tally) -> Tally {
-        self.baseline.tally.completed(prior, self.enough())
-    }
-
-    fn enough(&self) -> f64 {
-        if self.baseline.adopted { 1.0 } else { ESTABLISHED }
-    }
-
-    /// Finds the second since which calls differ most clearly from all before, if they are worse. `ready` is the number of
-    /// the destination's endpoints. An `ongoing` suspicion outlasts a single good second.
-    pub(super) fn suspicion(&self, prior: &Tally, ready: u32, ongoing: bool) -> Option<Suspicion> {
-        let current = self.last(CURRENT);
-        let Counts { failed, open, .. } = current.total();
-        if !ongoing && failed == 0.0 && open < IN_PROGRESS_GAP * PERSISTENT as f64 {
+    /// Finds the second since which calls differ most clearly from all before, if they are worse and still are. An `ongoing`
+    /// symptom outlasts a single good second.
+    pub(super) fn symptom(&self, prior: Counts, ongoing: bool) -> Option<Symptom> {
+        let current = self.last(PERSISTENT);
+        if !ongoing && current.failed == 0.0 && current.of(Signal::Latency).0 < IN_PROGRESS_GAP * PERSISTENT as f64 {
             return None;
         }
-        let splits =
-            || self.splits().map(|(seconds, bad, before)| (seconds, bad, before.completed(prior, self.enough())));
-        let strongest = |signal: Signal, holds: &dyn Fn(&Suspicion) -> bool| {
-            let all = splits().filter(|(_, bad, good)| bad.level(signal) > good.level(signal));
-            let all = all.map(|(seconds, bad, good)| Suspicion {
-                bad,
-                good,
-                comparison: bad.against(&good, signal),
-                seconds,
-                established: false,
-                one_endpoint: false,
-            });
-            let worse = all.filter(|found| found.comparison.is_worse(SUSPICION) && holds(found));
-            worse.max_by(|a, b| a.comparison.strength.total_cmp(&b.comparison.strength))
-        };
-        let goes_on = |found: &Suspicion| {
-            current.against(&found.good, Signal::Errors).excess() >= found.comparison.excess() / 4.0
-        };
-        let errors = strongest(Signal::Errors, &goes_on);
-        let found = errors.or_else(|| strongest(Signal::Latency, &|found| self.is_slow(found, ongoing)))?;
-        let established = self.before(found.seconds).total().issued >= self.enough();
-        let one_endpoint = ready >= OUTLIER_MINIMUM && fits_one_endpoint(&found, ready);
-        Some(Suspicion { established, one_endpoint, ..found })
-    }
-
-    /// For each length of a suffix of the window: that length, its calls, and all calls before it.
-    fn splits(&self) -> impl Iterator<Item = (usize, Tally, Tally)> {
-        let mut earlier = self.baseline.tally;
-        let before: Vec<Tally> = self
-            .window
-            .iter()
-            .map(|(_, calls)| {
-                let before = earlier;
-                earlier += calls;
-                before
-            })
-            .collect();
-        let mut suffix = Tally::default();
-        self.window.iter().rev().zip(before.into_iter().rev()).zip(1..).map(move |(((_, calls), before), seconds)| {
-            suffix += calls;
-            (seconds, suffix, before)
-        })
-    }
-
-    /// Long streams stay in progress when the rate falls, so the number in progress must have risen as well.
-    fn is_slow(&self, found: &Suspicion, ongoing: bool) -> bool {
-        let Counts { issued, finished, .. } = self.last(PERSISTENT).total();
-        let streams = finished < 0.7 * issued || found.comparison.level > LONGEST_CALL;
-        if found.seconds < PERSISTENT || streams {
-            return false;
-        }
-        let seconds_before = self.baseline.seconds + (self.window.len() - found.seconds) as f64;
-        let usually_open = self.before(found.seconds).total().open / seconds_before.max(1.0);
-        let mut slow = self.window.iter().rev().take(PERSISTENT).map(|(_, calls)| {
-            let Counts { issued, open, .. } = calls.total();
-            let expected = usually_open.max(issued * found.comparison.reference);
-            open >= LATENCY_RATIO * expected && open >= expected + IN_PROGRESS_GAP
+        let (baseline, mut earlier) = (self.excuse.as_ref().map_or(self.baseline, |it| it.baseline), Counts::default());
+        let before = self.window.iter().map(|it| {
+            let before = baseline.completed(earlier, prior);
+            earlier += it.calls;
+            before
         });
-        // A trial compares with the last seconds, so they must not be from before the slowness began.
-        let steady = || self.last(1).total().open <= STEADY * self.last(2).total().open;
-        if ongoing { slow.any(|slow| slow) } else { slow.all(|slow| slow) && steady() }
+        let before: Vec<Counts> = before.collect();
+        let strongest = |signal: Signal| {
+            let mut calls = Counts::default();
+            let suffixes = self.window.iter().zip(&before).rev().zip(1..).filter_map(|((second, before), seconds)| {
+                calls += second.calls;
+                let symptom = Symptom { calls, seconds, comparison: calls.against(*before, signal) };
+                let holds = || match signal {
+                    Signal::Errors => symptom.shows_in(current) > if ongoing { -P.decision } else { 0.0 },
+                    Signal::Latency => self.is_slow(&symptom, *before, ongoing),
+                };
+                (symptom.comparison.is_worse(P.suspicion) && holds()).then_some(symptom)
+            });
+            suffixes.max_by(|a, b| a.comparison.strength.total_cmp(&b.comparison.strength))
+        };
+        strongest(Signal::Errors).or_else(|| strongest(Signal::Latency))
     }
-}
 
-fn fits_one_endpoint(found: &Suspicion, ready: u32) -> bool {
-    /// The strength with which errors must exceed what one endpoint explains.
-    const EXCEEDS: f64 = 3.0;
-    /// One slow endpoint among several raises the mean by less than this factor, or it also causes timeouts.
-    const SLOWER: f64 = 4.0;
-    // Least-request balancing sends up to twice its share to an endpoint that fails fast.
-    let share = (2.0 / f64::from(ready)).min(0.2);
-    let errors = found.bad.against(&found.good, Signal::Errors);
-    let explained = errors.reference + share * (1.0 - errors.reference);
-    let exceeds = errors.level > explained && binomial(errors.level * errors.calls, errors.calls, explained) >= EXCEEDS;
-    match found.comparison.signal {
-        Signal::Errors => !exceeds,
-        Signal::Latency => errors.is_worse(EXCEEDS) || found.comparison.level < SLOWER * found.comparison.reference,
+    /// One report may catch a burst, so most of the last seconds must be slow. More calls are also in progress when more are
+    /// made, so their whole duration must have risen too.
+    fn is_slow(&self, symptom: &Symptom, before: Counts, ongoing: bool) -> bool {
+        // The number of streams drifts by several times its usual distance from its minimum.
+        let usual = symptom.comparison.reference;
+        let rise = before.duration().clamp(P.latency_ratio * usual, P.latency_ratio.powi(2) * usual);
+        let slow = self.window.iter().rev().take(PERSISTENT).filter(|it| {
+            let (open, issued) = it.calls.of(Signal::Latency);
+            open >= issued * usual + IN_PROGRESS_GAP.max(issued * rise)
+        });
+        let longer = symptom.calls.duration() - before.duration() >= symptom.comparison.excess() / 2.0;
+        symptom.seconds >= PERSISTENT && (ongoing || longer) && slow.count() >= if ongoing { 1 } else { PERSISTENT - 1 }
     }
 }

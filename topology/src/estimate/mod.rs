@@ -1,35 +1,39 @@
 //! The estimator: turns load reports and probes into path health and capacity estimates for one service port.
 //!
 //! A path is avoided at once when neither calls nor probes reach it (`reach`). Otherwise it must first depart from its
-//! baseline (`history`) and then lose a comparison with other paths (`trial`). It gets its share back in steps
-//! (`recovery`). A path that does well at one share and badly at a higher one reveals its destination's `capacity`.
+//! baseline (`history`) and then do worse than other paths in the same seconds (`split`). It gets its share back in
+//! steps (`recovery`). Trouble that ends at a lower share reveals the destination's `capacity`. [`Zones`] pools the
+//! evidence of many services.
 
 mod callers;
 mod capacity;
+mod counts;
 mod endpoints;
 mod history;
 mod identities;
 mod model;
 mod pairs;
+mod parameters;
 mod path;
 mod reach;
 mod recovery;
 mod source;
-mod tally;
-mod trial;
+mod split;
+mod zones;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use capacity::Capacity;
+use counts::{Counts, Signal};
 use identities::Identities;
 pub use model::{
     ClientKind, Destination, Destinations, Evidence, Outcome, PathState, PathStatus, Probe, Sample, Source, Trust,
 };
 use source::{Findings, Paths, Scope};
-use tally::{Signal, Tally};
+pub use zones::Zones;
 
 use crate::feedback::{Estimate, Limit, Mode, Modes};
 use crate::names::Locality;
@@ -56,6 +60,8 @@ pub struct Context<'a> {
     pub sources: &'a [Source<'a>],
     /// The localities in their plans.
     pub destinations: &'a Destinations,
+    /// The pooled evidence of all services, if the caller keeps it.
+    pub zones: Option<&'a Zones>,
 }
 
 impl<'a> Context<'a> {
@@ -67,7 +73,7 @@ impl<'a> Context<'a> {
         sources: &'a [Source<'a>],
         destinations: &'a Destinations,
     ) -> Self {
-        Self { topology, policy, modes: Modes::default(), sources, destinations }
+        Self { topology, policy, modes: Modes::default(), sources, destinations, zones: None }
     }
 }
 
@@ -82,7 +88,7 @@ pub struct Estimator {
     #[serde(with = "pairs")]
     capacities: BTreeMap<Locality, Capacity>,
     modes: Modes,
-    /// Whether it was resumed since the last step. Trials and tests are not stored, so their limits have changed.
+    /// Whether it was resumed since the last step. Splits and tests are not stored, so their limits have changed.
     #[serde(skip)]
     resumed: bool,
     #[serde(skip)]
@@ -105,12 +111,13 @@ impl Estimator {
         let before = (self.limits(), self.estimates());
         self.modes = context.modes;
         self.identities.age(now);
-        let service: Tally = self.all_paths().map(|(.., path)| path.history.baseline()).sum();
+        let service: Counts = self.all_paths().map(|(.., path)| path.history.baseline()).sum();
         let mut findings = Findings::default();
-        let is_pressed = &|to: &Locality| self.capacities.get(to).is_some_and(Capacity::is_pressed);
+        let avoided = self.all_paths().filter(|(.., path)| path.avoided.is_some());
+        let avoided = &avoided.map(|(_, to, _)| to.clone()).collect();
         for source in context.sources {
             let paths = self.sources.entry(source.plan.client.clone()).or_default();
-            paths.step(&Scope { context, source, service: &service, is_pressed, now }, &mut findings);
+            paths.step(&Scope { context, source, service, capacities: &self.capacities, avoided, now }, &mut findings);
         }
         if findings.undone {
             self.sources.values_mut().for_each(|source| source.calm(now));
@@ -133,15 +140,15 @@ impl Estimator {
     }
 
     fn estimate_capacity(&mut self, context: &Context<'_>, usual_errors: f64, findings: &Findings, now: Duration) {
-        if context.modes.capacity == Mode::Off {
-            return self.capacities.clear();
-        }
-        let paths = self.sources.values().flat_map(|source| &source.paths);
-        let troubled: BTreeSet<_> = paths.filter(|(_, path)| path.is_troubled()).map(|(to, _)| to).collect();
         self.capacities.retain(|to, capacity| {
             // Just after a restart, the endpoints of other clusters may not be known yet.
             let Some(destination) = context.destinations.get(to) else { return capacity.is_recent(now) };
-            capacity.step(destination, usual_errors, troubled.contains(to), findings.relieved.contains(to), now);
+            let troubled = self.sources.values().any(|source| source.is_troubled(to));
+            capacity.step(destination, usual_errors, troubled, findings.relieved.contains(to), now);
+            // Path health needs the loads even then.
+            if context.modes.capacity == Mode::Off {
+                capacity.forget();
+            }
             true
         });
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::names::Locality;
 use crate::plan::Plan;
 
-/// The kinds of client. Each counts errors in its own way, so figures are compared within a kind.
+/// The kinds of client. Each counts errors in its own way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -138,7 +138,7 @@ pub struct Outcome {
 pub enum PathState {
     /// There is no evidence against it.
     Healthy,
-    /// It is worse than usual. A trial is comparing it with other paths, unless the mode is `Observe`.
+    /// It is worse than usual. A split is comparing it with other paths, unless the mode is `Observe`.
     Suspect,
     /// It is reachable, but clearly worse than another path from the same source.
     Degraded,
@@ -192,4 +192,7 @@ pub struct PathStatus {
     pub share: f64,
     /// Whether traffic is shifted on this evidence, or the state is only reported.
     pub enforced: bool,
+    /// Whether the evidence is that of many services about the destination's zone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub zone_wide: bool,
 }

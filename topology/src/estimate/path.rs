@@ -4,21 +4,20 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::STEP;
 use super::callers::Callers;
-use super::history::{History, Suspicion};
+use super::counts::{Counts, Signal};
+use super::history::{History, PERSISTENT, Symptom};
 use super::model::{PathStatus, Sample};
-use super::reach::{REPORTED, Reach};
+use super::parameters::{P, REPORTED};
+use super::reach::Reach;
 use super::recovery::Avoided;
-use super::tally::{Counts, Signal, Tally};
+use super::zones::Covered;
 
-/// For how long calls are measured to replace a baseline.
-const LEARNING: Duration = Duration::from_secs(6);
-/// For how long after a suspicion calls are kept out of the baseline.
-const LAPSE: Duration = Duration::from_secs(30);
-/// Calls count as failed once none has finished for this many times the usual latency.
+/// Calls count as failed once none has succeeded for this many times the usual latency.
 const STALL: f64 = 10.0;
-/// The time constant of the call rate, in seconds.
-const RATE_SECONDS: f64 = 5.0;
+/// A path has failed when this many calls were due and none came. Chance explains that once in 100,000 times.
+const MISSED: f64 = 12.0;
 /// The hold-down doubles at most this often.
 const MOST_STRIKES: u32 = 2;
 /// Strikes are forgotten after this many hold-downs in good health.
@@ -31,17 +30,19 @@ pub(super) struct Path {
     pub(super) history: History,
     pub(super) avoided: Option<Avoided>,
     /// How often it was avoided again, or failed a test, without a long healthy time in between.
-    strikes: u32,
+    pub(super) strikes: u32,
     /// When it was last avoided.
     #[serde(skip)]
     released: Option<Duration>,
     #[serde(skip)]
     pub(super) suspect: Option<Suspect>,
+    /// Set while its destination is limited on the evidence of many services.
+    #[serde(skip)]
+    pub(super) covered: Option<Covered>,
     #[serde(skip)]
     pub(super) reach: Reach,
-    /// The calls since its limit last changed, or since a trial's stage began.
     #[serde(skip)]
-    pub(super) run: Tally,
+    pub(super) run: Run,
     /// Its share in the served plan.
     #[serde(skip)]
     pub(super) share: f64,
@@ -51,38 +52,41 @@ pub(super) struct Path {
     #[serde(skip)]
     pub(super) pending: Vec<Sample>,
     #[serde(skip)]
-    callers: Callers,
+    pub(super) callers: Callers,
     /// A moving average of its calls per second, and when that was updated.
     #[serde(skip)]
     issued: (f64, Duration),
-    /// When its suspect calls began, and when it was last suspect.
+    /// The calls that its share should have brought it since its last one, and since when.
     #[serde(skip)]
-    unusual: Option<(Duration, Duration)>,
-    /// Until then, reports describe the time before its share was reduced.
-    #[serde(skip)]
-    settling: Option<Duration>,
-    /// Until then, calls are measured for a new baseline.
-    #[serde(skip)]
-    learning: Option<Duration>,
+    missed: Option<(f64, Duration)>,
 }
 
 /// A path that is worse than its baseline.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Suspect {
-    pub(super) found: Suspicion,
+    pub(super) symptom: Symptom,
     pub(super) since: Duration,
     /// Its share at that time.
     pub(super) share: f64,
 }
 
+/// The reports that began after the shares last changed.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub(super) struct Run {
+    pub(super) since: Duration,
+    pub(super) calls: Counts,
+    /// The calls in progress at its first report.
+    pub(super) in_progress: Option<f64>,
+}
+
 impl Path {
     pub(super) fn is_troubled(&self) -> bool {
-        self.suspect.is_some() || self.avoided.is_some()
+        self.suspect.is_some() || self.avoided.is_some() || self.covered.is_some()
     }
 
-    /// Whether it holds nothing that a new path would not.
+    /// Whether it holds nothing worth keeping.
     pub(super) fn is_blank(&self) -> bool {
-        *self == Self::default()
+        self.history == History::default() && self.reach == Reach::default() && self.released.is_none()
     }
 
     /// Whether it is healthy, has no new reports, and is either unused or has had a success lately.
@@ -90,121 +94,102 @@ impl Path {
         self.pending.is_empty() && !self.is_troubled() && (self.share == 0.0 || self.reach.is_answered(now))
     }
 
-    /// Takes in the pending reports, and returns their calls. `usual_latency` is in seconds, if it was ever measured.
-    pub(super) fn absorb(&mut self, usual_latency: Option<f64>, now: Duration) -> Option<Tally> {
-        self.history.age(self.usual_until(now), now);
-        if self.learning.take_if(|until| now >= *until).is_some() {
-            self.history.adopt();
+    /// Reports as failed the calls that it does not get in spite of its share: gRPC does not count a call that waits for a
+    /// connection. `issued` is the source's new calls on all paths.
+    pub(super) fn miss_calls(&mut self, issued: f64, now: Duration) {
+        if self.share == 0.0 || self.pending.iter().any(|sample| sample.issued > 0) {
+            self.missed = None;
+            return;
         }
+        let (missed, since) = self.missed.get_or_insert((0.0, now));
+        let before = *missed;
+        *missed += self.share * issued;
+        let failed = (missed.floor() - before.floor()) as u64;
+        if failed > 0 && before >= MISSED && now >= *since + REPORTED {
+            let (caller, interval) = (u64::MAX, REPORTED - STEP);
+            self.pending.push(Sample { caller, interval, issued: failed, failed, ..Sample::default() });
+        }
+    }
+
+    /// Takes in the pending reports, and returns whether there were any. `usual_latency` is in seconds, if it was ever measured.
+    pub(super) fn absorb(&mut self, usual_latency: Option<f64>, in_split: bool, now: Duration) -> bool {
+        let unusual = in_split || self.is_troubled();
+        self.history.age(!unusual, now);
+        self.callers.expire(now);
         if self.pending.is_empty() {
-            return None;
+            return false;
         }
-        self.callers.discount(&mut self.pending, now);
-        let mut calls = Tally::default();
-        self.pending.drain(..).for_each(|sample| calls += &Tally::of(sample.kind, counts(&sample)));
-        let total = calls.total();
-        self.issued = (self.rate(now) + total.issued / RATE_SECONDS, now);
-        self.reach.observe(total, self.issued.0, now);
-        // Without a deadline, hung calls never fail.
-        let failing_for = self.reach.failing_for(now).filter(|time| *time >= REPORTED / 2);
-        if failing_for.is_some_and(|time| usual_latency.is_some_and(|usual| time.as_secs_f64() >= STALL * usual)) {
-            calls = calls.zip(&calls, |calls, _| Counts { finished: calls.issued, failed: calls.issued, ..calls });
-        }
-        if let Some(until) = self.settling {
-            let total = calls.total();
-            // Calls from before the reduction end as late as their deadline allows.
-            if now < until || total.finished > 2.0 * total.issued + 3.0 {
-                return Some(calls);
+        let (mut calls, mut in_run) = (Counts::default(), None::<Counts>);
+        for sample in self.pending.drain(..) {
+            // New shares take a moment to reach the clients.
+            let is_in_run = now.saturating_sub(sample.interval) >= self.run.since + STEP || self.run.since.is_zero();
+            let counts = self.callers.observe(&sample, unusual, is_in_run, now);
+            calls += counts;
+            if is_in_run {
+                *in_run.get_or_insert_default() += counts;
             }
-            self.settling = None;
         }
-        self.history.add(&calls, now);
-        self.run += &calls;
-        Some(calls)
+        self.issued = (self.rate(now) + calls.issued / P.persistence.as_secs_f64(), now);
+        self.reach.observe(calls, self.issued.0, now);
+        if let Some(calls) = in_run {
+            // Without a deadline, hung calls never fail.
+            let failing_for = self.reach.failing_for(now).filter(|time| *time >= REPORTED / 2);
+            let hangs = failing_for.zip(usual_latency).is_some_and(|(time, usual)| time.as_secs_f64() >= STALL * usual);
+            let calls = if hangs { Counts { finished: calls.issued, failed: calls.issued, ..calls } } else { calls };
+            self.history.add(calls, now);
+            self.run.calls += calls;
+            self.run.in_progress.get_or_insert(self.callers.in_progress());
+        }
+        true
     }
 
     /// Compares the recent calls with the baseline.
-    pub(super) fn examine(&mut self, prior: &Tally, ready: u32, now: Duration) {
-        let found = self.history.suspicion(prior, ready, self.suspect.is_some()).filter(|_| self.learning.is_none());
-        self.suspect = found.map(|found| match self.suspect.take() {
-            Some(earlier) => Suspect { found, ..earlier },
-            None => {
-                self.reach.reset_backoff();
-                Suspect { found, since: now, share: self.share }
-            }
-        });
-        if let Some(Suspect { found, .. }) = &self.suspect {
-            let onset = now.saturating_sub(Duration::from_secs(found.seconds as u64 + 1));
-            self.unusual = Some((onset.min(self.usual_until(now)), now));
+    pub(super) fn examine(&mut self, prior: Counts, now: Duration) {
+        self.suspect.take_if(|suspect| self.history.forget_if_ended(&suspect.symptom));
+        let symptom = self.history.symptom(prior, self.suspect.is_some());
+        if let Some(symptom) = symptom.filter(|_| !self.is_troubled()) {
+            self.history.learn_before(symptom.seconds + 1);
+            self.reach.reset_backoff();
         }
+        let (since, share) = self.suspect.map_or((now, self.share), |earlier| (earlier.since, earlier.share));
+        self.suspect = symptom.map(|symptom| Suspect { symptom, since, share });
     }
 
-    /// The time up to which its calls belong in the baseline. A suspicion may lapse while a trial reduces the load.
-    fn usual_until(&self, now: Duration) -> Duration {
-        let onset = self.unusual.filter(|(_, last)| now < *last + LAPSE).map_or(now, |(onset, _)| onset);
-        if self.avoided.is_some() { Duration::ZERO } else { onset }
+    /// Starts a new run, because shares have changed.
+    pub(super) fn restart(&mut self, now: Duration) {
+        self.run = Run { since: now, ..Run::default() };
+        self.callers.restart();
     }
 
-    /// Starts measuring anew after its share changed.
-    pub(super) fn restart(&mut self, reduced: bool, now: Duration) {
-        self.history.restart(self.usual_until(now).min(now.saturating_sub(REPORTED)));
-        (self.suspect, self.unusual) = (None, None);
-        self.run = Tally::default();
-        self.settling = reduced.then_some(now + REPORTED);
+    /// The same, and drops the recent calls, which have been dealt with.
+    pub(super) fn start_over(&mut self, now: Duration) {
+        self.restart(now);
+        self.history.clear();
+        self.suspect = None;
     }
 
-    /// Ignores reports until `until`.
-    pub(super) fn settle(&mut self, until: Duration, now: Duration) {
-        self.restart(true, now);
-        self.settling = Some(until);
-        self.learning = self.learning.map(|_| until + LEARNING);
+    /// Whether its run has a report from every caller.
+    pub(super) fn has_reported(&self, now: Duration) -> bool {
+        now >= self.run.since + 2 * REPORTED || (now >= self.run.since + REPORTED && self.callers.have_reported(now))
     }
 
-    /// Accepts the calls of the next seconds as usual.
-    pub(super) fn relearn(&mut self, now: Duration) {
-        self.restart(true, now);
-        self.learning = Some(now + LEARNING);
-    }
-
-    /// Whether it was avoided so recently that another fault is a flap.
-    pub(super) fn flaps(&self, hold_down: Duration, now: Duration) -> bool {
-        self.released.is_some_and(|at| now < at + hold_down * FORGIVEN)
-    }
-
-    /// Limits it.
-    pub(super) fn avoid(&mut self, avoided: Avoided, hold_down: Duration, now: Duration) {
+    /// Limits it until its first test.
+    pub(super) fn avoid(&mut self, mut avoided: Avoided, hold_down: Duration, now: Duration) {
         if self.avoided.is_none() {
-            self.strikes = if self.flaps(hold_down, now) { self.strikes + 1 } else { 0 };
-            self.restart(true, now);
+            let flaps = self.released.is_some_and(|at| now < at + hold_down * FORGIVEN);
+            self.strikes = if flaps { self.strikes + 1 } else { 0 };
         }
-        self.learning = None;
-        self.avoided = Some(avoided);
+        if !self.is_troubled() {
+            self.history.learn_before(PERSISTENT);
+        }
+        avoided.due = now + self.backoff(hold_down);
+        (self.avoided, self.covered) = (Some(avoided), None);
+        self.start_over(now);
     }
 
     pub(super) fn release(&mut self, now: Duration) {
-        self.restart(false, now);
-        self.avoided = None;
-        self.released = Some(now);
-    }
-
-    pub(super) fn strike(&mut self) {
-        self.strikes = self.strikes.saturating_add(1);
-    }
-
-    /// Schedules its next test.
-    pub(super) fn wait(&mut self, hold_down: Duration, now: Duration) {
-        let due = now + self.backoff(hold_down);
-        self.avoided.iter_mut().for_each(|avoided| avoided.due = due);
-    }
-
-    /// Calls per second, lately.
-    pub(super) fn rate(&self, now: Duration) -> f64 {
-        self.issued.0 * (-now.saturating_sub(self.issued.1).as_secs_f64() / RATE_SECONDS).exp()
-    }
-
-    /// Its calls up to a few seconds ago, which a hang has not distorted yet.
-    pub(super) fn before_failing(&self) -> Tally {
-        self.history.before(if self.avoided.is_some() { usize::MAX } else { 5 })
+        self.start_over(now);
+        (self.avoided, self.released) = (None, Some(now));
     }
 
     /// The time until its next test.
@@ -212,18 +197,19 @@ impl Path {
         hold_down.saturating_mul(1 << self.strikes.min(MOST_STRIKES))
     }
 
-    /// Whether far more calls are in progress than usual: the first sign that packets are dropped.
-    pub(super) fn is_backing_up(&self, prior: impl FnOnce() -> Tally) -> bool {
-        let Counts { issued, open, .. } = self.history.last(1).total();
-        open >= 3.0 && open >= 3.0 * issued * self.history.usual(&prior()).level(Signal::Latency)
+    /// Calls per second, lately.
+    pub(super) fn rate(&self, now: Duration) -> f64 {
+        self.issued.0 * (-now.saturating_sub(self.issued.1).div_duration_f64(P.persistence)).exp()
     }
-}
 
-fn counts(sample: &Sample) -> Counts {
-    Counts {
-        issued: sample.issued as f64,
-        finished: sample.succeeded as f64 + sample.failed as f64,
-        failed: sample.failed as f64,
-        open: sample.in_progress as f64 * sample.interval.as_secs_f64(),
+    /// Its calls before any trouble, completed by `prior` if they are too few.
+    pub(super) fn usual(&self, prior: Counts) -> Counts {
+        self.history.before(if self.is_troubled() { usize::MAX } else { PERSISTENT }, prior)
+    }
+
+    /// Whether far more calls are in progress than usual: the first sign that packets are dropped.
+    pub(super) fn is_backing_up(&self, prior: impl FnOnce() -> Counts) -> bool {
+        let (open, issued) = self.history.last(1).of(Signal::Latency);
+        open >= 3.0 && open >= 3.0 * issued * self.usual(prior()).level(Signal::Latency)
     }
 }

@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
+use super::counts::Counts;
 use super::model::Probe;
-use super::tally::Counts;
+use super::parameters::{P, REPORTED};
 
-/// After this long every client has reported once more.
-pub(super) const REPORTED: Duration = Duration::from_millis(1250);
 /// An older probe says nothing about the present.
 const FRESH: Duration = Duration::from_secs(5);
 /// While symptoms last and probes are answered, the time between them doubles from the first of these to the second.
 const PROBE_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
-/// So many calls without a success are more than chance, on a path with at most [`RARE`] errors.
+/// So many calls without a success are more than chance, on a path whose errors are rare.
 const UNANSWERED: f64 = 2.0;
-const RARE: f64 = 0.005;
 /// A path that carried this many calls a second is expected to have some in every report.
 const BUSY: f64 = 5.0;
 
@@ -63,8 +61,9 @@ impl Reach {
     /// `usual_errors` gives the path's usual error ratio.
     pub(super) fn is_unanswered(&self, usual_errors: impl FnOnce() -> f64, now: Duration) -> bool {
         let quiet_for = self.last_success.map(|at| now.saturating_sub(at));
-        let failing =
-            self.failing.is_some_and(|(_, calls)| calls * usual_errors().max(RARE).ln() <= UNANSWERED * RARE.ln());
+        let failing = self.failing.is_some_and(|(_, calls)| {
+            calls * usual_errors().max(P.rare_errors).ln() <= UNANSWERED * P.rare_errors.ln()
+        });
         let stopped = self.busy && quiet_for.is_some_and(|quiet| quiet > 2 * REPORTED && quiet < 2 * FRESH);
         // With many clients, those that report between two successes may happen to have none.
         (failing && quiet_for.is_none_or(|quiet| quiet >= REPORTED / 2)) || stopped

@@ -10,8 +10,11 @@ mod capacity;
 mod false_alarms;
 mod faults;
 mod identities;
+mod noisy_faults;
+mod ordinary_day;
 mod random;
 mod run;
+mod stored;
 mod survey;
 mod world;
 

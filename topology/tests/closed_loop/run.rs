@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use portolan_topology::estimate::{Context, Destination, Destinations, Estimator, PathStatus, Probe, STEP, Source};
+use portolan_topology::estimate::{
+    Context, Destination, Destinations, Estimator, PathStatus, Probe, STEP, Source, Zones,
+};
 use portolan_topology::feedback::{Feedback, Mode, Modes};
 use portolan_topology::plan::{Paced, Solution, pace_with};
 use portolan_topology::policy::EffectivePolicy;
@@ -30,6 +32,7 @@ pub struct Moment {
 #[derive(Default)]
 struct Plane {
     estimator: Estimator,
+    zones: Zones,
     destinations: Destinations,
     /// By zone: when the running probe started.
     probing: BTreeMap<usize, Duration>,
@@ -99,6 +102,18 @@ impl Run {
         self
     }
 
+    /// Runs several services, whose callers in the first region share a control plane.
+    pub fn together(runs: &mut [Self], seconds: f64) {
+        for _ in 0..(seconds / DT).round() as u64 {
+            let mut zones = std::mem::take(&mut runs[0].planes.get_mut(&0).unwrap().zones);
+            zones.step(runs.iter().map(|run| [&run.planes[&0].estimator]), runs[0].now());
+            for run in runs.iter_mut() {
+                run.planes.get_mut(&0).unwrap().zones = zones.clone();
+                run.step();
+            }
+        }
+    }
+
     /// Restarts every control plane from what it would have stored.
     pub fn restart(&mut self) {
         let now = self.now();
@@ -153,7 +168,7 @@ impl Run {
             });
             let sources: Vec<_> = sources.collect();
             let mut context = Context::new(&world.topology, &self.policy, &sources, &plane.destinations);
-            context.modes = self.modes;
+            (context.modes, context.zones) = (self.modes, Some(&plane.zones));
             let outcome = plane.estimator.step(&context, now);
             let periodic = now.as_millis().is_multiple_of(PROBE_EVERY.as_millis());
             for (index, zone) in world.zones.iter().enumerate() {

@@ -13,6 +13,8 @@ use crate::random::Random;
 pub const DT: f64 = STEP.as_secs_f64();
 /// Steps between two load reports of a caller.
 const REPORT_EVERY: u64 = (1.0 / DT) as u64;
+/// Steps after which gRPC gives up a priority to which it cannot connect.
+const FAILOVER_AFTER: u64 = (10.0 / DT) as u64;
 
 /// What a fault does to calls.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -36,6 +38,10 @@ pub struct Zone {
     /// Whether responses carry the utilization.
     pub orca: bool,
     pub fault: Fault,
+    /// Whether it fails every call of a method that writes.
+    pub read_only: bool,
+    /// Whether its processes accept connections and never answer.
+    pub frozen: bool,
     /// Calls per second that arrived in the last step.
     pub load: f64,
     /// Seconds of queued work.
@@ -46,6 +52,22 @@ impl Zone {
     pub fn utilization(&self) -> f64 {
         self.load / (self.capacity * f64::from(self.ready.max(1)))
     }
+}
+
+/// One kind of call that a caller makes.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Method {
+    /// Its fraction of the caller's calls.
+    pub part: f64,
+    /// The fraction of its calls that fail wherever they go.
+    pub errors: f64,
+    /// Seconds added to each call.
+    pub delay: f64,
+    pub writes: bool,
+}
+
+impl Method {
+    pub const READ: Self = Self { part: 1.0, errors: 0.0, delay: 0.0, writes: false };
 }
 
 pub struct Caller {
@@ -60,7 +82,18 @@ pub struct Caller {
     pub identity: (u64, Trust),
     /// Changes its reports about the first zone.
     pub edit: fn(&mut Sample),
+    pub methods: Vec<Method>,
+    /// The calls per second that each pod accepts from it.
+    pub quota: f64,
+    /// Its calls in the last step.
+    pub calls: Calls,
     flows: Vec<Flow>,
+    /// The shares that it received in the last step.
+    received: Vec<f64>,
+    /// The steps of its last and next report.
+    reports: (u64, u64),
+    /// The steps for which it has waited for a first connection.
+    waited: u64,
 }
 
 /// One caller's calls to one zone.
@@ -84,6 +117,17 @@ pub struct Calls {
     pub fast: u64,
 }
 
+impl Calls {
+    pub fn add(&mut self, other: &Self) {
+        self.by_zone.resize(other.by_zone.len(), 0);
+        self.by_zone.iter_mut().zip(&other.by_zone).for_each(|(sum, calls)| *sum += calls);
+        self.started += other.started;
+        self.succeeded += other.succeeded;
+        self.expected += other.expected;
+        self.fast += other.fast;
+    }
+}
+
 pub struct World {
     pub topology: Topology,
     pub zones: Vec<Zone>,
@@ -97,6 +141,8 @@ pub struct World {
     /// The seconds of work that a zone queues before it refuses calls.
     pub queue: f64,
     pub probes_blocked: bool,
+    /// Whether callers get new shares a step late, and their reports drift.
+    pub lagging: bool,
     pub random: Random,
     round_trips: Vec<Vec<f64>>,
 }
@@ -132,6 +178,8 @@ impl World {
                 capacity: f64::INFINITY,
                 orca: false,
                 fault: Fault::default(),
+                read_only: false,
+                frozen: false,
                 load: 0.0,
                 backlog: 0.0,
             }));
@@ -158,6 +206,7 @@ impl World {
             deadline: 1.0,
             queue: 0.5,
             probes_blocked: false,
+            lagging: false,
             random: Random(seed),
             round_trips: (0..pods.len()).map(|a| (0..pods.len()).map(|b| round_trip(a, b)).collect()).collect(),
         }
@@ -178,7 +227,13 @@ impl World {
             reported: false,
             identity: (0, Trust::Unchecked),
             edit: |_| {},
+            methods: vec![Method::READ],
+            quota: f64::INFINITY,
+            calls: Calls::default(),
             flows: flows.clone(),
+            received: vec![],
+            reports: (0, 0),
+            waited: 0,
         };
         self.callers.extend((0..count).map(|_| caller()));
         self
@@ -187,6 +242,14 @@ impl World {
     pub fn with_capacity(mut self, per_pod: f64) -> Self {
         self.zones.iter_mut().for_each(|zone| zone.capacity = per_pod);
         self
+    }
+
+    /// Opens `count` streams from a caller to a zone. They end well at the given second.
+    pub fn open_streams(&mut self, caller: usize, zone: usize, count: u64, until: f64) {
+        let flow = &mut self.callers[caller].flows[zone];
+        flow.sample.issued += count;
+        flow.sample.in_progress += count;
+        flow.ending.entry((until / DT) as u64).or_default().0 += count;
     }
 
     /// All faults on the way from a region to a zone.
@@ -207,9 +270,12 @@ impl World {
         let queues = self.advance_queues(shares);
         for index in 0..self.callers.len() {
             let from = self.callers[index].zone;
+            let shares = self.picks(index, &shares[from]);
+            let interval = self.report_due(index, step);
+            let mut own = Calls { by_zone: vec![0; count], ..Calls::default() };
             for to in 0..count {
-                if shares[from][to] > 0.0 {
-                    self.call(index, to, shares[from][to], queues[to], step, &mut calls[from]);
+                for method in (0..self.callers[index].methods.len()).filter(|_| shares[to] > 0.0) {
+                    self.call((index, method), to, shares[to], queues[to], step, &mut own);
                 }
                 let caller = &mut self.callers[index];
                 let flow = &mut caller.flows[to];
@@ -219,10 +285,10 @@ impl World {
                     flow.sample.in_progress -= succeeded + failed;
                 }
                 let Sample { issued, succeeded, failed, in_progress, .. } = flow.sample;
-                if (step + index as u64).is_multiple_of(REPORT_EVERY) && issued + succeeded + failed + in_progress > 0 {
+                if let Some(interval) = interval.filter(|_| issued + succeeded + failed + in_progress > 0) {
                     let mut sample = std::mem::take(&mut flow.sample);
                     flow.sample.in_progress = in_progress;
-                    (sample.caller, sample.interval) = (index as u64, Duration::from_secs(1));
+                    (sample.caller, sample.interval) = (index as u64, interval);
                     sample.utilization = self.zones[to].orca.then(|| self.zones[to].utilization().min(1.0));
                     (sample.identity, sample.trust) = caller.identity;
                     if to == 0 {
@@ -232,8 +298,46 @@ impl World {
                     report(from, to, sample);
                 }
             }
+            calls[from].add(&own);
+            self.callers[index].calls = own;
         }
         calls
+    }
+
+    /// The shares by which a caller picks. gRPC leaves out the zones to which it is still connecting.
+    fn picks(&mut self, index: usize, served: &[f64]) -> Vec<f64> {
+        let caller = &mut self.callers[index];
+        let earlier = std::mem::replace(&mut caller.received, served.to_vec());
+        let shares = if self.lagging && !earlier.is_empty() { earlier } else { served.to_vec() };
+        let connecting = |to: usize| self.zones[to].frozen && !caller.flows[to].connected;
+        if !(0..shares.len()).any(connecting) {
+            return shares;
+        }
+        let ready: Vec<f64> = (0..shares.len()).map(|to| if connecting(to) { 0.0 } else { shares[to] }).collect();
+        let (sum, standby) = (ready.iter().sum::<f64>(), (0..shares.len()).find(|to| !connecting(*to)));
+        caller.waited += 1;
+        match sum > 0.0 {
+            true => ready.iter().map(|share| share / sum).collect(),
+            false if caller.waited > FAILOVER_AFTER => {
+                (0..shares.len()).map(|to| f64::from(Some(to) == standby)).collect()
+            }
+            false => shares,
+        }
+    }
+
+    /// The time that a caller's report covers, if it sends one in this step.
+    fn report_due(&mut self, index: usize, step: u64) -> Option<Duration> {
+        if !self.lagging {
+            return (step + index as u64).is_multiple_of(REPORT_EVERY).then_some(Duration::from_secs(1));
+        }
+        let (last, next) = self.callers[index].reports;
+        if step < next {
+            return None;
+        }
+        let wait =
+            if next == 0 { 1 + self.random.below(4) as u64 } else { REPORT_EVERY + self.random.binomial(1, 0.1) };
+        self.callers[index].reports = (step, step + wait);
+        (next > 0).then(|| Duration::from_secs_f64((step - last) as f64 * DT))
     }
 
     /// Returns each zone's queueing delay and the fraction of calls that it refuses.
@@ -251,12 +355,25 @@ impl World {
         self.zones.iter_mut().enumerate().map(queue).collect()
     }
 
-    fn call(&mut self, index: usize, to: usize, share: f64, (wait, refused): (f64, f64), step: u64, calls: &mut Calls) {
+    fn call(
+        &mut self,
+        (index, method): (usize, usize),
+        to: usize,
+        share: f64,
+        (wait, refused): (f64, f64),
+        step: u64,
+        calls: &mut Calls,
+    ) {
         let region = self.zones[self.callers[index].zone].region;
-        let fault = self.fault(region, to);
+        let (mut fault, zone, caller) = (self.fault(region, to), &self.zones[to], &self.callers[index]);
+        let method = caller.methods[method];
+        fault.dropped |= zone.frozen;
+        fault.errors = if zone.read_only && method.writes { 1.0 } else { fault.errors };
+        let admitted = (caller.quota * f64::from(zone.ready.max(1)) / (caller.rate * share)).min(1.0);
+        let success = (1.0 - fault.errors) * (1.0 - caller.errors) * (1.0 - method.errors) * admitted;
         let round_trip = self.round_trips[region][self.zones[to].region];
         let (random, caller) = (&mut self.random, &mut self.callers[index]);
-        let started = random.poisson(caller.rate * share * DT);
+        let started = random.poisson(caller.rate * method.part * share * DT);
         calls.started += started;
         calls.by_zone[to] += started;
         let flow = &mut caller.flows[to];
@@ -279,11 +396,11 @@ impl World {
         }
         let rejected = random.binomial(started, refused);
         end(random, rejected, round_trip, false);
-        let latency = self.latency + fault.delay + round_trip + wait;
+        let latency = self.latency + method.delay + fault.delay + round_trip + wait;
         if latency >= self.deadline {
             return end(random, started - rejected, self.deadline, false);
         }
-        let failed = random.binomial(started - rejected, 1.0 - (1.0 - fault.errors) * (1.0 - caller.errors));
+        let failed = random.binomial(started - rejected, 1.0 - success);
         end(random, failed, latency, false);
         let succeeded = started - rejected - failed;
         let streams = random.binomial(succeeded, caller.streams.0);
@@ -293,7 +410,7 @@ impl World {
             end(random, 1, length, true);
         }
         calls.succeeded += succeeded;
-        calls.expected += started as f64 * (1.0 - refused) * (1.0 - fault.errors) * (1.0 - caller.errors);
+        calls.expected += started as f64 * (1.0 - refused) * success;
         calls.fast += if fault.delay == 0.0 { succeeded } else { 0 };
     }
 }

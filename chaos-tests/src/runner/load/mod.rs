@@ -4,6 +4,7 @@
 //! Clients run inside the runner's process or behind a pipe to their own, and survive when their region is killed. Each has its own channel to its
 //! cluster's control plane.
 
+mod job;
 mod log;
 mod pace;
 
@@ -24,7 +25,7 @@ use crate::clients::piped::{GRACE, Piped};
 use crate::echo::CallReply;
 use crate::measure::{BackendId, Call, ClientId};
 use crate::runner::{ClientSite, RunPaths, Site, place};
-use crate::scenario::Demand;
+use crate::scenario::{Demand, Job};
 
 pub use log::{Live, Log};
 
@@ -59,10 +60,14 @@ pub(crate) enum Source {
     Piped(Piped),
 }
 
+/// A new channel in the runner's process, from the client's locality to its service.
+pub(super) fn connect(client: &ClientSite, paths: &RunPaths) -> anyhow::Result<Caller> {
+    Caller::connect(&format!("xds:///{}", client.group.service), &paths.bootstrap(&place(&client.locality)))
+}
+
 impl Source {
     pub(super) fn local(client: &ClientSite, paths: &RunPaths) -> anyhow::Result<Self> {
-        let target = format!("xds:///{}", client.group.service);
-        Caller::connect(&target, &paths.bootstrap(&place(&client.locality))).map(Self::Local)
+        connect(client, paths).map(Self::Local)
     }
 
     /// One call, and its attempts if the client reports them.
@@ -85,6 +90,8 @@ pub(crate) struct Client {
     pub start: Duration,
     /// Multiplies its rates.
     pub scale: f64,
+    /// The job that runs beside it, with its own channel.
+    pub job: Option<(Job, Caller)>,
 }
 
 /// Clients that are connected and may begin.
@@ -114,6 +121,7 @@ impl Clients {
                 source: Source::local(site, paths)?,
                 start: Duration::ZERO,
                 scale: 1.0,
+                job: None,
             })
         };
         Self::ready(site, site.clients.iter().map(local).collect::<Result<_, _>>()?).await
@@ -134,7 +142,10 @@ impl Clients {
         let longest = self.callers.iter().map(|client| client.site.group.timeout).max().unwrap_or_default();
         let count = self.callers.len().max(1) as f64;
         let mut rates = Vec::new();
-        for (id, Client { site, source, start, scale }) in (0..).map(ClientId).zip(self.callers) {
+        for (id, Client { site, source, start, scale, job }) in (0..).map(ClientId).zip(self.callers) {
+            if let Some((job, caller)) = job {
+                clients.spawn(stop.clone().run_until_cancelled_owned(job::run(job, caller, site.group.timeout, zero)));
+            }
             let (rate, changes) = watch::channel(site.group.rate);
             // Evenly out of step: otherwise all would call in the same instant.
             let pace = Pace { begin: zero + start, phase: f64::from(id.0) / count, scale, rate: changes };

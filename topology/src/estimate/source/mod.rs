@@ -1,7 +1,6 @@
-//! The paths from one source locality, and the order in which each step judges them.
+//! The paths from one source locality, and the order in which each step evaluates them.
 
-mod retests;
-mod trials;
+mod splits;
 mod unreachable;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,49 +8,43 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use self::trials::Lost;
+use self::splits::Record;
+use super::capacity::{Capacity, Pressure};
+use super::counts::Counts;
 use super::endpoints::Generation;
 use super::history::prior;
 use super::model::{PathState, PathStatus, Source};
-use super::path::Path;
-use super::recovery::Avoided;
-use super::tally::{Signal, Tally};
-use super::trial::Trial;
+use super::parameters::{P, REPORTED};
+use super::recovery::{Avoided, Recovery};
+use super::split::{PathMap, Split};
 use super::{Context, pairs};
 use crate::feedback::{Limit, Mode, Modes};
 use crate::names::Locality;
-use crate::plan::{PlannedLocality, Route};
+use crate::plan::{PlannedLocality, Reason, Tier};
 
-/// The fraction of a source's calls that may test its sick paths. It leaves a margin below 0.5%.
-const TEST_BUDGET: f64 = 0.0035;
 /// The round trip that is assumed between regions that the topology does not link.
 const UNKNOWN_ROUND_TRIP: Duration = Duration::from_millis(150);
-/// The seconds over which rates and references are taken.
-const RECENT: Duration = Duration::from_secs(10);
-/// How often healthy paths are judged if no report arrives.
-const JUDGED_EVERY: Duration = Duration::from_secs(1);
+/// For how long after a restart plans may lack other clusters.
+const STARTING: Duration = Duration::from_secs(10);
 
 /// Everything known about the paths from one source locality.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Paths {
     /// Unused standbys are listed only while some path is in trouble.
     #[serde(with = "pairs")]
-    pub(super) paths: BTreeMap<Locality, Box<Path>>,
+    pub(super) paths: PathMap,
     /// When it last had a subscriber.
     #[serde(skip)]
     pub(super) seen: Duration,
     #[serde(skip)]
-    judged: Duration,
+    evaluated: Duration,
     #[serde(skip)]
-    trial: Option<Trial>,
+    pub(super) split: Option<Box<Split>>,
     #[serde(skip)]
-    lost: Option<Lost>,
-    /// The calls that tests may still use; negative after one that took more.
-    #[serde(skip)]
-    budget: f64,
+    record: Record,
     #[serde(skip)]
     silent: bool,
-    /// When it was read back. Plans may lack other clusters for a moment after that.
+    /// When it was read back.
     #[serde(skip)]
     resumed: Option<Duration>,
 }
@@ -61,9 +54,10 @@ pub(super) struct Scope<'a> {
     pub(super) context: &'a Context<'a>,
     pub(super) source: &'a Source<'a>,
     /// The baselines of all of the service's paths.
-    pub(super) service: &'a Tally,
-    /// Whether a destination has lately had more load than it is known to carry.
-    pub(super) is_pressed: &'a dyn Fn(&Locality) -> bool,
+    pub(super) service: Counts,
+    pub(super) capacities: &'a BTreeMap<Locality, Capacity>,
+    /// The destinations that some source of this cluster avoids.
+    pub(super) avoided: &'a BTreeSet<Locality>,
     pub(super) now: Duration,
 }
 
@@ -92,37 +86,41 @@ impl Scope<'_> {
         self.usable().find(|planned| planned.locality == *destination)
     }
 
-    fn ready(&self, destination: &Locality) -> f64 {
-        self.planned(destination).map_or(0.0, |planned| f64::from(planned.ready))
-    }
-
-    fn all_ready(&self) -> f64 {
-        self.usable().map(|planned| f64::from(planned.ready)).sum()
-    }
-
-    fn prior(&self, destination: &Locality) -> Tally {
+    pub(super) fn prior(&self, destination: &Locality) -> Counts {
         let from = &self.source.plan.client.region;
         let link = || self.context.topology.link(from, &destination.region).map_or(UNKNOWN_ROUND_TRIP, |link| link.rtt);
         prior(self.service, if *from == destination.region { Duration::ZERO } else { link() })
     }
 
-    fn hold_down(&self) -> Duration {
+    pub(super) fn hold_down(&self) -> Duration {
         self.context.policy.locality.failback.hold_down
     }
 
-    fn generation(&self, destination: &Locality) -> Generation {
+    pub(super) fn generation(&self, destination: &Locality) -> Generation {
         self.context.destinations.get(destination).map(|it| Generation::of(&it.endpoints)).unwrap_or_default()
+    }
+
+    fn pressure(&self, destination: &Locality, offered: f64) -> Pressure {
+        self.capacities.get(destination).map(|it| it.pressure(offered, self.capacities.values())).unwrap_or_default()
+    }
+
+    /// The share that would end the trouble that `destination` had with `share` of the source's `rate`, if overload can
+    /// explain it. A destination that serves almost nothing shows no capacity.
+    pub(super) fn relief(&self, destination: &Locality, share: f64, rate: f64) -> Option<f64> {
+        let fits = self.pressure(destination, share * rate).fits;
+        fits.filter(|fits| *fits >= 1.0 - P.total_failure).map(|fits| share * fits * P.relief)
     }
 }
 
 impl Paths {
     pub(super) fn step(&mut self, scope: &Scope<'_>, findings: &mut Findings) {
         self.seen = scope.now;
-        let quiet = !scope.source.silent && self.is_quiet(scope.now);
-        if quiet && scope.now < self.judged + JUDGED_EVERY && self.has_shares(scope) {
+        let quiet =
+            !scope.source.silent && self.is_quiet(scope.now) && scope.context.zones.is_none_or(|it| it.is_quiet());
+        if quiet && scope.now < self.evaluated + REPORTED && self.has_shares(scope) {
             return;
         }
-        self.judged = scope.now;
+        self.record.age(scope.now.saturating_sub(std::mem::replace(&mut self.evaluated, scope.now)));
         self.follow_plan(scope);
         self.absorb(scope);
         if self.has_trouble() {
@@ -134,23 +132,24 @@ impl Paths {
             self.check_reach(scope, findings);
         }
         self.recover(scope, findings);
-        self.advance_trial(scope, findings);
-        if self.trial.is_none() {
-            self.consider_trial(scope, findings);
+        self.advance_split(scope, findings);
+        if self.split.is_none() {
+            self.consider_split(scope, findings);
         }
+        self.follow_zones(scope);
     }
 
-    /// Whether there is nothing to judge up to `until`, unless something new arrives.
+    /// Whether there is nothing to evaluate up to `until`, unless something new arrives.
     pub(super) fn is_quiet(&self, until: Duration) -> bool {
-        !self.silent && self.trial.is_none() && self.paths.values().all(|path| path.is_quiet(until))
+        !self.silent && self.split.is_none() && self.paths.values().all(|path| path.is_quiet(until))
     }
 
     /// Ends what needs calls, while the source has no subscribers.
     pub(super) fn pause(&mut self) {
-        self.trial = None;
+        self.split = None;
         for path in self.paths.values_mut() {
             path.pending.clear();
-            path.suspect = None;
+            (path.suspect, path.covered) = (None, None);
         }
     }
 
@@ -158,8 +157,8 @@ impl Paths {
     pub(super) fn resume(&mut self, now: Duration) {
         (self.seen, self.resumed) = (now, Some(now));
         for avoided in self.paths.values_mut().filter_map(|path| path.avoided.as_mut()) {
-            avoided.since = avoided.since.min(now);
-            avoided.postpone(avoided.due.min(now + 6 * RECENT), now);
+            (avoided.since, avoided.due, avoided.step) =
+                (avoided.since.min(now), avoided.due.min(now + P.patience), None);
         }
     }
 
@@ -178,7 +177,32 @@ impl Paths {
 
     /// Whether a path is not healthy, or was not when its state was last logged.
     pub(super) fn has_trouble(&self) -> bool {
-        self.trial.is_some() || self.paths.values().any(|path| path.is_troubled() || path.logged.is_some())
+        self.split.is_some() || self.paths.values().any(|path| path.is_troubled() || path.logged.is_some())
+    }
+
+    /// Whether the path to `destination` is not healthy.
+    pub(super) fn is_troubled(&self, destination: &Locality) -> bool {
+        self.is_split(destination) || self.paths.get(destination).is_some_and(|path| path.is_troubled())
+    }
+
+    /// The source's calls per second.
+    fn rate(&self, now: Duration) -> f64 {
+        self.paths.values().map(|path| path.rate(now)).sum()
+    }
+
+    fn is_split(&self, destination: &Locality) -> bool {
+        self.split.as_ref().is_some_and(|split| split.capped.contains_key(destination))
+    }
+
+    /// The destinations to which the planner may move calls from a degraded path.
+    fn alternatives(&self, scope: &Scope<'_>) -> Vec<Locality> {
+        let allowed = scope.usable().filter(|planned| {
+            !planned.unhealthy
+                && !matches!(planned.tier, Tier::Distant | Tier::Weighted { .. })
+                && !matches!(planned.because, Reason::Drained { .. })
+                && self.paths.get(&planned.locality).is_none_or(|path| path.avoided.is_none())
+        });
+        allowed.map(|planned| planned.locality.clone()).collect()
     }
 
     /// Takes over the served shares, and drops the limits that readiness or a change of mode makes obsolete.
@@ -196,47 +220,60 @@ impl Paths {
                 path.release(scope.now);
             }
             path.suspect.take_if(|_| degraded == Mode::Off);
-            planned.is_some() || self.resumed.is_some_and(|at| scope.now < at + RECENT)
+            planned.is_some() || self.resumed.is_some_and(|at| scope.now < at + STARTING)
         });
-        self.trial
-            .take_if(|trial| degraded != Mode::Enforce || trial.capped.keys().any(|to| !self.paths.contains_key(to)));
+        self.split
+            .take_if(|split| degraded != Mode::Enforce || split.capped.keys().any(|to| !self.paths.contains_key(to)));
     }
 
     fn absorb(&mut self, scope: &Scope<'_>) {
-        let mut measured = None;
-        if self.paths.values().any(|path| path.reach.failing_for(scope.now).is_some()) {
-            let all: Vec<Tally> = self.paths.values().map(|path| path.before_failing()).collect();
-            measured = Some(all.iter().sum::<Tally>()).filter(|all| all.total().finished - all.total().failed >= 20.0);
-        }
-        let sick = self.paths.values().any(|path| path.avoided.is_some());
+        let now = scope.now;
+        let failing = self.paths.values().any(|path| path.reach.failing_for(now).is_some());
+        let usual: Counts = self.paths.values().filter(|_| failing).map(|path| path.usual(Counts::default())).sum();
+        let usual_latency = (usual.succeeded() >= P.suspicion).then(|| usual.duration());
+        let issued: f64 = self.paths.values().flat_map(|path| &path.pending).map(|sample| sample.issued as f64).sum();
         for (to, path) in &mut self.paths {
-            let Some(calls) = path.absorb(measured.map(|all| all.level(Signal::Latency)), scope.now) else {
-                if path.reach.is_idle(scope.now)
-                    && path.history.since(scope.now.saturating_sub(RECENT)) == Tally::default()
-                {
-                    path.suspect = None;
-                }
-                continue;
-            };
-            let issued = calls.total().issued;
-            let is_test = path.avoided.as_ref().is_some_and(Avoided::is_on_budget);
-            self.budget += issued * (TEST_BUDGET - f64::from(u8::from(is_test)));
-            if scope.context.modes.degraded != Mode::Off {
-                // Gateways hide how many endpoints fail.
-                let direct = scope.planned(to).filter(|planned| planned.route == Route::Direct);
-                path.examine(&scope.prior(to), direct.map_or(0, |planned| planned.ready), scope.now);
+            path.miss_calls(issued, now);
+            if path.absorb(usual_latency, self.split.is_some(), now) && scope.context.modes.degraded != Mode::Off {
+                path.examine(scope.prior(to), now);
+            } else if path.suspect.is_some() && path.history.since(now.saturating_sub(STARTING)) == Counts::default() {
+                path.suspect = None;
             }
         }
-        if !sick {
-            self.budget = 0.0;
+    }
+
+    fn recover(&mut self, scope: &Scope<'_>, findings: &mut Findings) {
+        let avoided = self.paths.iter().filter(|(_, path)| path.avoided.is_some());
+        let avoided: Vec<_> = avoided.map(|(to, path)| (to.clone(), path.run.since)).collect();
+        for (to, since) in &avoided {
+            let others = || self.paths.iter().filter(|(other, path)| *other != to && path.share > 0.0);
+            // Paths with limits count only if they carry most of the calls.
+            let free: f64 = others().filter(|(_, path)| path.avoided.is_none()).map(|(_, path)| path.share).sum();
+            let all: f64 = others().map(|(_, path)| path.share).sum();
+            let others = || others().filter(|(_, path)| path.avoided.is_none() || 2.0 * free < all);
+            let usually: Counts = others().map(|(_, path)| path.usual(Counts::default())).sum();
+            let recovery = Recovery {
+                to,
+                scope,
+                elsewhere: others().map(|(_, path)| path.history.since(*since)).sum(),
+                usually_elsewhere: if usually.finished > 0.0 { usually } else { scope.service },
+                rate: self.rate(scope.now),
+                avoided: avoided.len(),
+            };
+            if self.paths.get_mut(to).is_some_and(|path| recovery.advance(path)) {
+                findings.relieved.insert(to.clone());
+            }
         }
     }
 
     /// The limits of this source's paths.
     pub(super) fn limits(&self, modes: Modes) -> impl Iterator<Item = (&Locality, Limit)> {
-        self.paths.iter().filter_map(move |(to, path)| match &path.avoided {
-            Some(avoided) => is_enforced(avoided, modes).then(|| (to, avoided.limit())),
-            None => Some((to, Limit::Degraded { share: self.trial.as_ref()?.capped.get(to)?.cap })),
+        self.paths.iter().filter_map(move |(to, path)| {
+            let split = || self.split.as_ref().and_then(|split| Some(split.cap(split.capped.get(to)?)));
+            match &path.avoided {
+                Some(avoided) => is_enforced(avoided, modes).then(|| (to, avoided.limit())),
+                None => Some((to, Limit::Degraded { share: split().or_else(|| path.covered.as_ref()?.cap)? })),
+            }
         })
     }
 
@@ -249,16 +286,17 @@ impl Paths {
         now: Duration,
     ) -> Option<PathStatus> {
         let path = self.paths.get(destination)?;
-        let tried = self.trial.as_ref().and_then(|trial| Some((trial, trial.capped.get(destination)?)));
-        let (state, evidence, since, share_before, enforced) = match (&path.avoided, tried, &path.suspect) {
-            (Some(it), ..) => (it.state(), it.evidence, it.since, it.share_before, is_enforced(it, modes)),
-            (_, Some((trial, it)), _) => {
-                let evidence = it.bad.against(&trial.found.good, trial.signal()).evidence();
-                (PathState::Suspect, evidence, it.since, it.share_before, true)
-            }
-            (.., Some(it)) => (PathState::Suspect, it.found.comparison.evidence(), it.since, it.share, false),
-            _ => return None,
-        };
+        let split = self.split.as_ref().and_then(|split| Some((split, split.capped.get(destination)?)));
+        let (state, evidence, since, share_before, enforced) =
+            match (&path.avoided, split, &path.covered, &path.suspect) {
+                (Some(it), ..) => (it.state(), it.evidence, it.since, it.share_before, is_enforced(it, modes)),
+                (_, Some((split, it)), ..) => {
+                    (PathState::Suspect, split.symptom.comparison.evidence(), it.since, it.share_before, true)
+                }
+                (.., Some(it), _) => (it.state, it.evidence, it.since, it.share_before, it.cap.is_some()),
+                (.., Some(it)) => (PathState::Suspect, it.symptom.comparison.evidence(), it.since, it.share, false),
+                _ => return None,
+            };
         Some(PathStatus {
             source: source.clone(),
             destination: destination.clone(),
@@ -268,6 +306,7 @@ impl Paths {
             share_before,
             share: path.share,
             enforced,
+            zone_wide: path.covered.is_some(),
         })
     }
 }

@@ -1,10 +1,10 @@
 //! Finds a source's unreachable paths.
 
 use super::{Findings, Paths, Scope};
+use crate::estimate::counts::{Counts, Signal};
 use crate::estimate::model::{Evidence, PathState};
 use crate::estimate::path::Path;
 use crate::estimate::recovery::Avoided;
-use crate::estimate::tally::Signal;
 
 impl Paths {
     /// Marks the paths that neither calls nor probes reach, and asks for probes where there are symptoms.
@@ -23,16 +23,15 @@ impl Paths {
             }
             let used = path.share > 0.0;
             let unused = path.reach.is_idle(now) && (outage || (used && scope.source.silent));
-            let usual_errors = || path.before_failing().level(Signal::Errors).min(0.9);
+            let usual_errors = || path.usual(Counts::default()).level(Signal::Errors).min(0.9);
             let unanswered = unused || (used && path.reach.is_unanswered(usual_errors, now));
             if unanswered && !unreachable(path) && probe.is_some_and(|probe| path.reach.is_refuted_by(&probe, now)) {
                 let earlier = path.avoided.as_ref().map(|avoided| (avoided.since, avoided.share_before));
                 let suspected = path.suspect.as_ref().map(|suspect| (suspect.since, suspect.share));
-                let began = earlier.or(suspected).unwrap_or((now, path.share));
-                let avoided = Avoided::new(Evidence::NoConnection, began, scope.generation(to), now);
+                let (since, share) = earlier.or(suspected).unwrap_or((now, path.share));
+                let avoided = Avoided::new(Evidence::NoConnection, since, share, scope.generation(to));
                 path.avoid(avoided, scope.hold_down(), now);
-                path.wait(scope.hold_down(), now);
-                self.trial.take_if(|trial| trial.capped.contains_key(to));
+                self.split.take_if(|split| split.capped.contains_key(to));
                 found = true;
             }
             let symptoms = unanswered || path.suspect.is_some() || (used && path.is_backing_up(|| scope.prior(to)));

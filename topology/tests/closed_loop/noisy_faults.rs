@@ -1,0 +1,162 @@
+//! Faults of a zone that come with other noise. The zone must be left in time, and not returned to while it is faulty.
+
+use portolan_topology::feedback::Mode;
+
+use crate::run::Run;
+use crate::world::{DT, Fault, Method, World};
+use crate::{each_seed, expect};
+
+fn lagging(mut world: World) -> Run {
+    world.lagging = true;
+    Run::new(world)
+}
+
+/// Seconds from `from` until the first `zones` have at most a fifth of the first zone's calls.
+fn left_after(run: &Run, from: f64, zones: usize) -> f64 {
+    let left = run.during(from..run.time()).iter().position(|it| it.shares[..zones].iter().sum::<f64>() <= 0.2);
+    left.map_or(f64::INFINITY, |steps| steps as f64 * DT)
+}
+
+/// The largest share of the first `zones` from `from` on.
+fn most_since(run: &Run, from: f64, zones: usize) -> f64 {
+    run.during(from..run.time()).iter().map(|it| it.shares[..zones].iter().sum()).fold(0.0, f64::max)
+}
+
+/// The first zone is left within `limit` seconds, and gets no more than tests in the next two minutes.
+fn is_left(name: &str, run: &mut Run, limit: f64) -> Result<(), String> {
+    let from = run.time();
+    run.run(limit + 120.0);
+    println!("{name}: left after {} s", left_after(run, from, 1));
+    expect!(run, most_since(run, from + limit, 1), <= 0.2);
+    Ok(())
+}
+
+#[test]
+fn the_zone_fails_the_writes_of_the_busiest_caller() {
+    for rate in [25.0, 300.0] {
+        each_seed(|seed| {
+            let mut run = lagging(World::standard(0.8 * rate, seed).with_callers(0, 2, 0.1 * rate));
+            run.world.callers[0].methods = vec![Method { writes: true, ..Method::READ }];
+            run.run(40.0).world.zones[0].read_only = true;
+            is_left(&format!("writes {rate}"), &mut run, 15.0)
+        });
+    }
+}
+
+#[test]
+fn the_zone_slows_while_streams_are_open() {
+    for rate in [40.0, 300.0] {
+        each_seed(|seed| {
+            let mut run = lagging(World::standard(rate, seed));
+            run.world.open_streams(0, 0, 30, 3600.0);
+            run.run(40.0).world.zones[0].fault.delay = 0.39;
+            is_left(&format!("slow {rate}"), &mut run, 15.0)
+        });
+    }
+}
+
+#[test]
+fn the_zone_fails_soon_after_a_harmless_split() {
+    for (rate, shared_for) in [(25.0, 2.0), (25.0, 10.0), (300.0, 2.0), (300.0, 10.0)] {
+        each_seed(|seed| {
+            let mut run = lagging(World::standard(rate, seed));
+            run.run(40.0).world.everywhere.errors = 0.5;
+            run.run(shared_for).world.everywhere.errors = 0.0;
+            run.run(8.0).world.zones[0].fault.errors = 0.25;
+            is_left(&format!("second {rate} {shared_for}"), &mut run, 15.0)
+        });
+    }
+}
+
+#[test]
+fn the_zone_is_frozen_when_the_service_is_first_called() {
+    each_seed(|seed| {
+        let mut run = lagging(World::standard(25.0, seed));
+        run.world.zones[0].frozen = true;
+        is_left("frozen", &mut run, 15.0)
+    });
+}
+
+#[test]
+fn errors_creep_up_over_minutes() {
+    each_seed(|seed| {
+        let mut run = lagging(World::standard(100.0, seed));
+        run.run(60.0).run_with(240.0, |run| run.world.zones[0].fault.errors = 0.2 * (run.time() - 60.0) / 300.0);
+        is_left("creep", &mut run, 0.0)
+    });
+}
+
+#[test]
+fn stalls_of_the_rescuing_region_do_not_restore_a_failing_one() {
+    for (rate, regions) in [(25.0, 3), (300.0, 3), (300.0, 2)] {
+        each_seed(|seed| {
+            let world = World::new(&[&[3_u32, 3][..]; 3][..regions], &[70, 30][..regions - 1], seed);
+            let mut run = lagging(world.with_callers(0, 1, rate));
+            run.run(40.0).world.links.insert((0, 0), Fault { errors: 0.3, ..Fault::default() });
+            run.run(40.0);
+            for _ in 0..2 {
+                run.world.links.insert((0, 1), Fault { delay: 3.0, ..Fault::default() });
+                run.run(3.0).world.links.remove(&(0, 1));
+                run.run(12.0);
+            }
+            run.run(60.0);
+            println!("stalls {rate} {regions}: left after {} s", left_after(&run, 40.0, 2));
+            expect!(run, most_since(&run, 80.0, 2), <= 0.2);
+            Ok(())
+        });
+    }
+}
+
+/// Fifty services with 1.5 calls a second each.
+fn quiet_services(seed: u64) -> Vec<Run> {
+    (0..50).map(|service| lagging(World::standard(1.5, 50 * seed + service))).collect()
+}
+
+#[test]
+fn the_zone_fails_15_percent_for_many_quiet_services() {
+    each_seed(|seed| {
+        let mut runs = quiet_services(seed);
+        runs.push(lagging(World::standard(100.0, seed)));
+        runs.push(lagging(World::standard(1.5, seed)).with_mode(Mode::Observe));
+        Run::together(&mut runs, 40.0);
+        runs[..50].iter_mut().for_each(|run| run.world.zones[0].fault.errors = 0.15);
+        Run::together(&mut runs, 120.0);
+        let left = runs[..50].iter().filter(|run| most_since(run, 70.0, 1) <= 0.2).count();
+        println!("quiet: {left} of 50 left, the first after {} s", left_after(&runs[0], 40.0, 1));
+        for run in &runs[..50] {
+            expect!(run, most_since(run, 70.0, 1), <= 0.2);
+        }
+        // One service shows that the zone works for it, and the other only observes.
+        for run in &runs[50..] {
+            expect!(run, run.fraction(40.0..160.0, |calls| calls.by_zone[0]), >= 0.99);
+        }
+        runs.iter_mut().for_each(|run| run.world.zones[0].fault.errors = 0.0);
+        Run::together(&mut runs, 240.0);
+        for run in &runs {
+            expect!(run, run.log.last().unwrap().shares[0], == 1.0);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_shared_failure_of_many_quiet_services_is_no_fault_of_the_zone() {
+    for (lasts, errors) in [(1.0, 1.0), (30.0, 0.15)] {
+        each_seed(|seed| {
+            let mut runs = quiet_services(seed);
+            Run::together(&mut runs, 40.0);
+            for _ in 0..4 {
+                for (errors, seconds) in [(errors, lasts), (0.0, 30.0 - lasts)] {
+                    runs.iter_mut().for_each(|run| run.world.everywhere.errors = errors);
+                    Run::together(&mut runs, seconds);
+                }
+            }
+            let mean = |count: fn(&[u64]) -> u64| {
+                runs.iter().map(|run| run.fraction(40.0..160.0, |calls| count(&calls.by_zone))).sum::<f64>() / 50.0
+            };
+            expect!(runs[0], mean(|zones| zones[0]), >= 0.9);
+            expect!(runs[0], mean(|zones| zones[0] + zones[1]), >= 0.99);
+            Ok(())
+        });
+    }
+}
