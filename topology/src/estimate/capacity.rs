@@ -69,6 +69,8 @@ pub(super) struct Pressure {
     pub(super) unproven: bool,
     /// Whether a learned capacity says that it is too much.
     pub(super) predicted: bool,
+    /// Its load in the last second, as a fraction of that load.
+    pub(super) latest: f64,
     /// The fraction of that load that it served, if it seems to have been at its limit.
     pub(super) fits: Option<f64>,
 }
@@ -185,7 +187,7 @@ impl Capacity {
             Estimate::new(risen.max(self.proven.as_ref().map_or(0.0, |it| it.per_endpoint)), CapacitySource::Learned)
         });
         let reported = self.by_utilization(new, now);
-        self.publish(learned.or(reported));
+        self.publish(learned.into_iter().chain(reported).min_by(|a, b| a.per_endpoint.total_cmp(&b.per_endpoint)));
     }
 
     /// The complete slots, newest first.
@@ -224,7 +226,8 @@ impl Capacity {
         let predicted = near_peak && self.learned.as_ref().is_some_and(|it| load * P.unproven_load >= it.per_endpoint);
         let unproven = predicted || (near_peak && load - chance >= P.unproven_load * proven(self));
         let fits = (predicted || (unproven && served < load - chance)).then_some((served / load).min(1.0));
-        Pressure { near_peak, unproven, predicted, fits }
+        let latest = self.complete().take(SECOND).map(Slot::load).sum::<f64>() / SECOND as f64 / load;
+        Pressure { near_peak, unproven, predicted, latest, fits }
     }
 
     fn learn(&mut self, destination: &Destination, now: Duration) {

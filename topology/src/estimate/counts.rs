@@ -64,6 +64,11 @@ impl Counts {
         if calls > 0.0 { events / calls } else { 0.0 }
     }
 
+    /// Whether nearly all of several calls fail.
+    pub(super) fn fails_altogether(self) -> bool {
+        self.failed >= P.decision && self.level(Signal::Errors) >= P.total_failure
+    }
+
     /// The mean time in progress, streams included.
     pub(super) fn duration(self) -> f64 {
         Self { held: 0.0, ..self }.level(Signal::Latency)

@@ -30,6 +30,11 @@ pub(super) struct Symptom {
 }
 
 impl Symptom {
+    /// The path's calls per second.
+    pub(super) fn rate(&self) -> f64 {
+        self.calls.issued.max(1.0) / self.seconds as f64
+    }
+
     /// The strength with which `calls` have this symptom, rather than being as usual.
     pub(super) fn shows_in(&self, calls: Counts) -> f64 {
         let Comparison { signal, reference, .. } = self.comparison;
@@ -179,6 +184,11 @@ impl History {
         if (!measured || self.excuses >= EXCUSES) && symptom.calls.level(Signal::Errors) < 0.5 {
             (self.baseline, self.excuse, self.excuses) = (baseline, None, 0);
         }
+    }
+
+    /// Whether its present symptom has outlasted an earlier split.
+    pub(super) fn was_excused(&self) -> bool {
+        self.excuses > 0
     }
 
     /// The calls of the last `seconds` that had reports.

@@ -18,6 +18,8 @@ use super::zones::Covered;
 const STALL: f64 = 10.0;
 /// A path has failed when this many calls were due and none came. Chance explains that once in 100,000 times.
 const MISSED: f64 = 12.0;
+/// The caller to which such calls are attributed.
+pub(super) const MISSING: u64 = u64::MAX;
 /// The hold-down doubles at most this often.
 const MOST_STRIKES: u32 = 2;
 /// Strikes are forgotten after this many hold-downs in good health.
@@ -75,8 +77,6 @@ pub(super) struct Suspect {
 pub(super) struct Run {
     pub(super) since: Duration,
     pub(super) calls: Counts,
-    /// The calls in progress at its first report.
-    pub(super) in_progress: Option<f64>,
 }
 
 impl Path {
@@ -106,7 +106,7 @@ impl Path {
         *missed += self.share * issued;
         let failed = (missed.floor() - before.floor()) as u64;
         if failed > 0 && before >= MISSED && now >= *since + REPORTED {
-            let (caller, interval) = (u64::MAX, REPORTED - STEP);
+            let (caller, interval) = (MISSING, REPORTED - STEP);
             self.pending.push(Sample { caller, interval, issued: failed, failed, ..Sample::default() });
         }
     }
@@ -138,7 +138,6 @@ impl Path {
             let calls = if hangs { Counts { finished: calls.issued, failed: calls.issued, ..calls } } else { calls };
             self.history.add(calls, now);
             self.run.calls += calls;
-            self.run.in_progress.get_or_insert(self.callers.in_progress());
         }
         true
     }

@@ -152,7 +152,7 @@ impl Recovery<'_> {
         let well = self.is_well(path, &avoided).filter(|_| path.has_reported(now));
         let measured = now.saturating_sub(path.run.since);
         let queued = path.run.calls.against(self.elsewhere, Signal::Latency).is_worse(0.0);
-        let streams = avoided.slow_calls.filter(|_| path.share == 0.0 && measured >= 2 * P.persistence);
+        let streams = avoided.slow_calls.filter(|_| path.share == 0.0 && measured >= P.persistence);
         match (avoided.step, well) {
             // The slow calls have outlasted the path's share, so they were streams.
             _ if streams.is_some_and(|calls| calls > 0.0 && 2.0 * path.callers.unheld() >= calls) => {

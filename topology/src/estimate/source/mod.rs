@@ -211,7 +211,14 @@ impl Paths {
         self.add(scope.used());
         self.paths.retain(|to, path| {
             let planned = scope.planned(to);
-            path.share = planned.map_or(0.0, |planned| planned.share);
+            let before = std::mem::replace(&mut path.share, planned.map_or(0.0, |planned| planned.share));
+            // The planner is relieving it already, for instance by its configured capacity.
+            let cap = self.split.as_ref().and_then(|split| split.cap(to));
+            let relieved = || path.share + P.smallest_split < cap.unwrap_or(before) && scope.pressure(to, 0.0).unproven;
+            if path.suspect.is_some() && path.avoided.is_none() && relieved() {
+                path.start_over(scope.now);
+                self.split.take_if(|_| cap.is_some());
+            }
             let applies = |avoided: &Avoided| match avoided.is_unreachable() {
                 true => unreachable != Mode::Off,
                 false => degraded == Mode::Enforce,
@@ -269,7 +276,7 @@ impl Paths {
     /// The limits of this source's paths.
     pub(super) fn limits(&self, modes: Modes) -> impl Iterator<Item = (&Locality, Limit)> {
         self.paths.iter().filter_map(move |(to, path)| {
-            let split = || self.split.as_ref().and_then(|split| Some(split.cap(split.capped.get(to)?)));
+            let split = || self.split.as_ref().and_then(|split| split.cap(to));
             match &path.avoided {
                 Some(avoided) => is_enforced(avoided, modes).then(|| (to, avoided.limit())),
                 None => Some((to, Limit::Degraded { share: split().or_else(|| path.covered.as_ref()?.cap)? })),
@@ -290,8 +297,8 @@ impl Paths {
         let (state, evidence, since, share_before, enforced) =
             match (&path.avoided, split, &path.covered, &path.suspect) {
                 (Some(it), ..) => (it.state(), it.evidence, it.since, it.share_before, is_enforced(it, modes)),
-                (_, Some((split, it)), ..) => {
-                    (PathState::Suspect, split.symptom.comparison.evidence(), it.since, it.share_before, true)
+                (_, Some((it, since)), ..) => {
+                    (PathState::Suspect, it.symptom.comparison.evidence(), *since, it.share_before(destination), true)
                 }
                 (.., Some(it), _) => (it.state, it.evidence, it.since, it.share_before, it.cap.is_some()),
                 (.., Some(it)) => (PathState::Suspect, it.symptom.comparison.evidence(), it.since, it.share, false),

@@ -55,15 +55,18 @@ impl Paths {
         };
         // Slowness is no reason to try a destination that failed another source.
         let is_slow = suspect.symptom.comparison.signal == Signal::Latency;
-        let is_worth_trying = |other: &Locality| *other != to && !(is_slow && scope.avoided.contains(other));
+        let is_worth_trying = |other: &Locality| {
+            self.paths.get(other).is_none_or(|path| path.suspect.is_none()) && !(is_slow && scope.avoided.contains(other))
+        };
         // Only a large split tells slowness from streams.
         let is_allowed =
             scope.context.modes.degraded == Mode::Enforce && (!is_slow || self.record.spent < P.split_budget);
         if is_allowed && self.alternatives(scope).iter().any(is_worth_trying) {
             let Record { spent, count, relapses } = &mut self.record;
             *relapses = relapses.filter(|(at, _)| now < *at + 3 * P.persistence).map(|(at, count)| (at, count + 1));
-            let verdict = P.verdict + count.ln_1p();
+            let verdict = P.verdict + P.hint + count.ln_1p();
             self.split = Some(Box::new(Split::start(suspect.symptom, &mut self.paths, *spent, verdict, now)));
+            self.paths.values_mut().for_each(|path| _ = path.covered.take_if(|it| it.state == PathState::Suspect));
         } else if self.undo(&to, &suspect.symptom, suspect.since, scope) {
             findings.undone = true;
         } else if let Some(path) = self.paths.get_mut(&to)
@@ -77,49 +80,47 @@ impl Paths {
 
     pub(super) fn advance_split(&mut self, scope: &Scope<'_>, findings: &mut Findings) {
         let Some(mut split) = self.split.take() else { return };
-        let (now, alternatives) = (scope.now, self.alternatives(scope));
-        let used = split.capped.iter().filter(|(_, capped)| capped.share_before > 0.0);
-        let (rate, used) = (self.rate(now), used.map(|(to, _)| to.clone()).collect::<Vec<_>>());
-        let overloaded = || used.iter().any(|to| scope.pressure(to, 0.0).unproven);
+        let (now, alternatives, rate) = (scope.now, self.alternatives(scope), self.rate(scope.now));
+        let overloaded = split.capped.keys().any(|to| split.share_before(to) > 0.0 && scope.pressure(to, 0.0).unproven);
         let Some(finding) = split.advance(&mut self.paths, &alternatives, overloaded, now) else {
             self.split = Some(split);
             return;
         };
         let relapses = self.record.relapses.take().map_or(0, |(_, count)| count);
-        let for_all = split.affected_alone.is_none();
-        for (to, capped) in &split.capped {
-            let Some(share) = self.paths.get(to).map(|path| path.share) else { continue };
-            // Trouble may end by itself. It was overload only if two signs agree.
-            let pressure = scope.pressure(to, capped.share_before * rate);
-            let differed = split.grown.is_some_and(|grown| grown.strength >= P.verdict);
+        for (to, since) in &split.capped {
+            let (Some(path), before) = (self.paths.get(to), split.share_before(to)) else { continue };
+            let (share, for_all) = (path.share, !split.partial && path.share > 0.0);
+            // Trouble may end by itself. It was overload only if the demand is still there, and two more signs agree.
+            let pressure = scope.pressure(to, before * rate);
+            let persists = pressure.near_peak && pressure.latest * P.unproven_load * before >= share;
+            let differed = split.grown.is_some_and(|strength| strength >= P.verdict);
             let signs = relapses + u32::from(differed) + u32::from(pressure.predicted);
             let signs = signs + u32::from(pressure.unproven && (differed || pressure.predicted));
             match finding {
-                Finding::Worse(compared) if split.symptom.shows_in(capped.calls) > 0.0 || split.capped.len() == 1 => {
-                    let relief = scope.relief(to, capped.share_before, rate).filter(|_| for_all && share > 0.0);
+                Finding::Worse(compared) if split.symptom.shows_in(path.run.calls) >= 0.0 => {
+                    let relief = scope.relief(to, before, rate).filter(|_| for_all);
                     self.limit(to, &split, compared, relief.map(|relief| relief.min(share)), scope);
                 }
-                Finding::Ended if for_all && share > 0.0 && pressure.near_peak && signs >= 2 => {
+                Finding::Ended if for_all && persists && signs >= 2 => {
                     self.limit(to, &split, split.symptom.comparison, Some(share), scope);
                     findings.relieved.insert(to.clone());
                 }
-                Finding::Fruitless if self.undo(to, &split.symptom, capped.since, scope) => findings.undone = true,
+                Finding::Fruitless if self.undo(to, &split.symptom, *since, scope) => findings.undone = true,
                 _ => {}
             }
         }
         // The errors of a quota end with their load, and would return with it.
-        let quota = finding == Finding::Ended && !for_all && split.grown.is_some();
-        let excused = quota || matches!(finding, Finding::Fruitless | Finding::Streams);
+        let excused = finding == Finding::Fruitless || (finding == Finding::Ended && split.partial && split.grown.is_some());
         let until = now + P.patience.max(Duration::from_secs_f64(split.cost / P.smallest_split));
         for (to, path) in self.paths.iter_mut().filter(|(_, path)| path.avoided.is_none()) {
-            let capped = split.capped.get(to);
-            if excused && capped.is_some_and(|capped| capped.share_before > 0.0) {
+            let capped = split.capped.contains_key(to);
+            if excused && capped && split.share_before(to) > 0.0 {
                 path.history.excuse(split.symptom, until);
             }
-            if finding == Finding::Streams || (capped.is_none() && excused) {
+            if excused {
                 path.callers.hold_open_calls();
             }
-            if capped.is_some() || (path.suspect.is_some() && !matches!(finding, Finding::Worse(_))) {
+            if capped || (path.suspect.is_some() && !matches!(finding, Finding::Worse(_))) {
                 path.start_over(now);
             }
         }
@@ -131,23 +132,18 @@ impl Paths {
 
     /// Avoids a path of `split`, entirely or down to a share that gives `relief`.
     fn limit(&mut self, to: &Locality, split: &Split, compared: Comparison, relief: Option<f64>, scope: &Scope<'_>) {
-        let capped = &split.capped[to];
-        // A short split may catch no fast call in progress at all.
-        let unmeasured = compared.signal == Signal::Latency && compared.reference == 0.0;
-        let reference = if unmeasured { split.symptom.comparison.reference } else { compared.reference };
-        let level = if compared.signal == Signal::Latency {
-            compared.level.max(split.symptom.comparison.level)
-        } else {
-            compared.level
-        };
+        let (symptom, before) = (split.symptom, split.share_before(to));
+        // A short split says little about the levels, and may catch no fast call in progress at all.
+        let level = compared.level.max(symptom.comparison.level);
+        let reference = if compared.reference > 0.0 { compared.reference } else { symptom.comparison.reference };
         let evidence = Comparison { level, reference, ..compared }.evidence();
-        let mut avoided = Avoided::new(evidence, capped.since, capped.share_before, scope.generation(to));
-        avoided.bad = capped.calls;
+        let mut avoided = Avoided::new(evidence, split.capped[to], before, scope.generation(to));
+        avoided.bad = symptom.calls;
         let open = self.paths.get(to).map(|path| path.callers.unheld());
         avoided.slow_calls = open.filter(|_| compared.signal == Signal::Latency && relief.is_none());
-        if relief.is_none() && capped.calls.level(Signal::Errors) < 0.5 {
+        if relief.is_none() && symptom.calls.level(Signal::Errors) < 0.5 {
             // A path that was not in use would take over the calls of the others.
-            avoided.least = self.least(to, scope) * if capped.share_before > 0.0 { capped.share_before } else { 1.0 };
+            avoided.least = self.least(to, scope) * if before > 0.0 { before } else { 1.0 };
         }
         avoided.retreat(relief, scope.now);
         self.paths.get_mut(to).into_iter().for_each(|path| path.avoid(avoided.clone(), scope.hold_down(), scope.now));
@@ -215,7 +211,7 @@ impl Paths {
         for to in self.paths.keys().cloned().collect::<Vec<_>>() {
             let (least, path) = (self.least(&to, scope), &self.paths[&to]);
             let share =
-                overruled.as_ref().and_then(|split| split.capped.get(&to)).map_or(path.share, |it| it.share_before);
+                overruled.as_ref().map_or(path.share, |split| split.share_before(&to));
             let order = zones.and_then(|zones| zones.order(&to)).filter(|order| {
                 // Only a verdict applies to a path without calls, or to one that is only observed.
                 let takes_part = mode == Mode::Enforce && (path.rate(now) > 0.1 || path.covered.is_some());
