@@ -65,6 +65,7 @@ const MORE: &[Builtin] = builtin![
     "rescuer-stalls",
     "peers-partitioned",
     "scale-up",
+    "staggered-return",
     "uneven-zones",
     "small-failover",
     "pods-deleted",
@@ -85,8 +86,12 @@ macro_rules! topologies {
 }
 
 /// The topologies of [`MORE`]: the path in a scenario, the path in the repository, and the text.
-pub(crate) const TOPOLOGIES: &[(&str, &str, &str)] =
-    topologies!["topologies/two-zones.yaml", "topologies/three-zones.yaml", "topologies/four-regions.yaml"];
+pub(crate) const TOPOLOGIES: &[(&str, &str, &str)] = topologies![
+    "topologies/two-zones.yaml",
+    "topologies/three-zones.yaml",
+    "topologies/four-regions.yaml",
+    "topologies/six-clusters.yaml"
+];
 
 /// Every built-in scenario. [`Experiment::parse`](super::Experiment::parse) accepts them all.
 pub fn all() -> impl Iterator<Item = &'static Builtin> + Clone {

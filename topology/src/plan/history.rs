@@ -30,6 +30,18 @@ pub(super) struct History {
     in_force: Vec<ActiveDrain>,
     /// How they are taking it out, or have.
     draining: Option<Draining>,
+    /// The last time that nothing there was ready. Earlier versions wrote none, and ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    outage: Option<Outage>,
+}
+
+/// A time without ready endpoints.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+struct Outage {
+    /// Zero if the start was not seen.
+    from: Duration,
+    /// `None` while it lasts.
+    until: Option<Duration>,
 }
 
 /// Where a recovery stands.
@@ -93,6 +105,8 @@ pub(super) struct Sight<'a> {
     pub(super) served: f64,
     /// Whether anything there takes traffic.
     pub(super) ready: bool,
+    /// Whether it is not in the plan that is served.
+    pub(super) new: bool,
     /// Whether it lost endpoints that cost it share.
     pub(super) worse: bool,
     /// How many endpoints' usual load its ready ones could bear at most…
@@ -115,7 +129,7 @@ pub(super) struct Sight<'a> {
 
 impl History {
     pub(super) fn new(locality: Locality) -> Self {
-        Self { locality, recovery: None, flaps: 0, in_force: Vec::new(), draining: None }
+        Self { locality, recovery: None, flaps: 0, in_force: Vec::new(), draining: None, outage: None }
     }
 
     /// Whether there is anything left to remember.
@@ -141,7 +155,30 @@ impl History {
         } else {
             self.see_lost(now);
         }
+        self.see_outage(sight, now);
         self.see_drain(sight, now);
+    }
+
+    fn see_outage(&mut self, sight: &Sight<'_>, now: Duration) {
+        self.outage = match self.outage {
+            Some(Outage { from, until: None }) => Some(Outage { from, until: sight.ready.then_some(now) }),
+            _ if !sight.ready => Some(Outage { from: if sight.new { Duration::ZERO } else { now }, until: None }),
+            None => sight.recovering.map(|age| Outage { from: Duration::ZERO, until: Some(now.saturating_sub(age)) }),
+            ended => ended,
+        };
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        matches!(self.recovery, Some(Recovery::Held { .. }))
+    }
+
+    /// Whether it returned less than a hold-down ago, from an outage that `other` shared.
+    pub(super) fn just_returned_with(&self, other: &Self, failback: Failback, now: Duration) -> bool {
+        let (Some(Outage { from, until: Some(until) }), Some(other)) = (self.outage, other.outage) else {
+            return false;
+        };
+        let overlaps = other.from <= until && other.until.is_none_or(|until| from <= until);
+        overlaps && now < until.saturating_add(self.hold(failback))
     }
 
     fn see_lost(&mut self, now: Duration) {
@@ -256,6 +293,7 @@ impl History {
             Recovery::Ramping(ramp) => Recovery::Ramping(Ramp { since: now, from: 0.0, ..ramp }),
             Recovery::Done { .. } => Recovery::Done { since: now },
         });
+        self.outage = self.outage.map(|outage| Outage { from: Duration::ZERO, until: outage.until.map(|_| now) });
         if let Some(draining) = &mut self.draining {
             draining.ramp = Ramp { since: now, over: Duration::ZERO, from: draining.ramp.from };
         }

@@ -11,6 +11,7 @@ mod capacity;
 mod compose;
 mod flow;
 mod history;
+mod hold_down;
 mod limits;
 mod loads;
 mod pace;

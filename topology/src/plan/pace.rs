@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::blend::{Part, blend};
 use super::compose::compose;
 use super::history::{History, Sight};
+use super::hold_down::{Candidate, Release, release};
 use super::limits::limits_of;
 use super::sites::drain_at;
 use super::speed::{BETWEEN_MOVES, Change, DEAD_BAND, PART_OF_GAP, Return, SAME, is_return, relieves_overload};
@@ -41,6 +42,9 @@ pub struct Paced {
     /// Set while spilled load is waiting to return. Earlier versions ignore it too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     returning: Option<Return>,
+    /// Since when a locality has been saturated while another is held down. It does not outlast a restart.
+    #[serde(skip)]
+    saturated: Option<Duration>,
 }
 
 impl Paced {
@@ -50,7 +54,7 @@ impl Paced {
     pub fn after_restart(mut self, now: Duration) -> Self {
         self.histories.iter_mut().for_each(|history| history.after_restart(now));
         let returning = self.returning.map(|_| Return::new(now));
-        Self { moved: now, drifting: None, restarted: true, returning, ..self }
+        Self { moved: now, drifting: None, restarted: true, returning, saturated: None, ..self }
     }
 
     /// Whether a restart would continue from both in the same way. Standby localities and timers have no effect on that.
@@ -257,11 +261,13 @@ impl<'a> Pacer<'a> {
         let histories = self.histories();
         let wanted = || self.spots.iter().filter_map(|(locality, spot)| Some((*locality, spot, spot.after?)));
         let parts = wanted().map(|(locality, spot, after)| self.part(spot, after, histories.get(locality)));
-        let parts: Vec<Part> = parts.collect();
+        let mut parts: Vec<Part> = parts.collect();
+        let release = self.release(&histories);
+        release.keeps.iter().for_each(|(index, most)| parts[*index].keeps = parts[*index].keeps.min(*most));
         let desired = blend(&parts);
         let served: Vec<f64> = wanted().map(|(_, spot, _)| spot.share()).collect();
         let changes = wanted().zip(&desired).map(|((_, spot, (_, place)), desired)| (place, desired - spot.share()));
-        let decision = spoilt(self.decide(&histories, &changes.collect::<Vec<_>>()));
+        let decision = spoilt(self.decide(&histories, &changes.collect::<Vec<_>>(), !release.keeps.is_empty()));
         let gone = match decision.step {
             Step::Stay => None,
             Step::All => Some(1.0),
@@ -280,7 +286,7 @@ impl<'a> Pacer<'a> {
         let watched = self.spots.iter().filter(|(_, spot)| spot.share() > 0.0 || spot.target_share() > 0.0);
         let watched = watched.filter_map(|(locality, _)| histories.get(*locality));
         let ramps = watched.filter_map(|history| history.next(self.policy.locality.failback, self.now));
-        let next = ramps.chain(decision.next).min();
+        let next = ramps.chain(decision.next).chain(release.next).min();
         let moved = match (&decision.step, self.previous) {
             (Step::Stay, Some(previous)) => previous.moved,
             _ => self.now,
@@ -294,6 +300,7 @@ impl<'a> Pacer<'a> {
             restarted: false,
             limits: limits.collect(),
             returning: decision.returning,
+            saturated: release.saturated,
         };
         // A wake of nothing at all would spin.
         (paced, next.map(|next| next.max(Duration::from_millis(1))))
@@ -324,6 +331,15 @@ impl<'a> Pacer<'a> {
         histories
     }
 
+    /// What gives way, by index among the localities of the target.
+    fn release(&self, histories: &BTreeMap<Locality, History>) -> Release {
+        let candidates = self.spots.iter().filter_map(|(locality, spot)| {
+            Some(Candidate { target: spot.after?.1, served: spot.share(), history: histories.get(*locality) })
+        });
+        let saturated = self.previous.and_then(|previous| previous.saturated);
+        release(&candidates.collect::<Vec<_>>(), &self.target.client, self.view, self.policy, saturated, self.now)
+    }
+
     fn sight<'s>(&self, spot: &'s Spot<'_>) -> Sight<'s> {
         let served = self.counts_as_served(spot);
         let now = spot.after.map_or(0.0, |(_, place)| health(place));
@@ -339,6 +355,7 @@ impl<'a> Pacer<'a> {
         Sight {
             served,
             ready: !spot.lost_all(),
+            new: spot.before.is_none(),
             worse: has_more_to_lose
                 && !spot.is_capped()
                 && spot.lost_some()
@@ -375,12 +392,16 @@ impl<'a> Pacer<'a> {
         }
     }
 
-    fn decide(&self, histories: &BTreeMap<Locality, History>, changes: &[Change<'_>]) -> Decision {
+    /// `released`: a hold-down gives way.
+    fn decide(&self, histories: &BTreeMap<Locality, History>, changes: &[Change<'_>], released: bool) -> Decision {
         let go = |step| Decision { step, next: None, drifting: None, returning: None };
         let Some(previous) = self.previous.filter(|previous| !self.must_move(previous)) else { return go(Step::All) };
         let gap = changes.iter().map(|(_, change)| change.abs()).fold(0.0, f64::max);
         if gap < SAME {
             return go(Step::Stay);
+        }
+        if released && gap >= DEAD_BAND {
+            return go(Step::All);
         }
         if relieves_overload(changes, &self.target.client, self.view, self.policy) {
             return go(Step::All);

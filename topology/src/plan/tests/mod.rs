@@ -2,6 +2,7 @@
 
 mod capacity;
 mod cases;
+mod failback;
 mod limits;
 mod pace_properties;
 mod pacing;
