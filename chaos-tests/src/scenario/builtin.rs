@@ -75,6 +75,7 @@ const MORE: &[Builtin] = builtin![
     "shared-neighbor",
     "restart-while-spilling",
     "demand-step",
+    "three-regions-spill",
     "all-regions-busy",
     "what-if"
 ];
@@ -90,6 +91,7 @@ pub(crate) const TOPOLOGIES: &[(&str, &str, &str)] = topologies![
     "topologies/two-zones.yaml",
     "topologies/three-zones.yaml",
     "topologies/four-regions.yaml",
+    "topologies/five-regions.yaml",
     "topologies/six-clusters.yaml"
 ];
 

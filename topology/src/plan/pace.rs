@@ -11,7 +11,9 @@ use super::history::{History, Sight};
 use super::hold_down::{Candidate, Release, release};
 use super::limits::limits_of;
 use super::sites::drain_at;
-use super::speed::{BETWEEN_MOVES, Change, DEAD_BAND, PART_OF_GAP, Return, SAME, is_return, relieves_overload};
+use super::speed::{
+    BETWEEN_MOVES, Change, DEAD_BAND, PART_OF_GAP, Return, SAME, Surge, is_return, relieves_full, relieves_overload,
+};
 use super::target::{exact_weight, weight};
 use super::{Carries, Plan, PlannedLocality, Reason, Route, Tier, spoilt};
 use crate::feedback::{Feedback, Limit};
@@ -45,6 +47,8 @@ pub struct Paced {
     /// Since when a locality has been saturated while another is held down. It does not outlast a restart.
     #[serde(skip)]
     saturated: Option<Duration>,
+    #[serde(skip)]
+    surge: Surge,
 }
 
 impl Paced {
@@ -54,7 +58,15 @@ impl Paced {
     pub fn after_restart(mut self, now: Duration) -> Self {
         self.histories.iter_mut().for_each(|history| history.after_restart(now));
         let returning = self.returning.map(|_| Return::new(now));
-        Self { moved: now, drifting: None, restarted: true, returning, saturated: None, ..self }
+        Self {
+            moved: now,
+            drifting: None,
+            restarted: true,
+            returning,
+            saturated: None,
+            surge: self.surge.ended(),
+            ..self
+        }
     }
 
     /// Whether a restart would continue from both in the same way. Standby localities and timers have no effect on that.
@@ -200,6 +212,7 @@ struct Pacer<'a> {
     now: Duration,
     /// Whether the target moves load off a degraded path.
     displaces: bool,
+    surge: Surge,
     /// Every locality of either plan.
     spots: BTreeMap<&'a Locality, Spot<'a>>,
 }
@@ -254,7 +267,9 @@ impl<'a> Pacer<'a> {
         let spots: BTreeMap<_, _> =
             plans.into_iter().map(|(locality, plans)| (locality, spot(locality, plans))).collect();
         let displaces = spots.values().any(|spot| spot.is_capped() && spot.limit != Some(Limit::Unreachable));
-        Self { previous, target, view, policy, now, displaces, spots }
+        let surge = previous.map(|previous| previous.surge).unwrap_or_default().see(&target.client, view, now);
+        let surge = if previous.is_some() && spots.values().any(Spot::in_requests) { surge } else { surge.ended() };
+        Self { previous, target, view, policy, now, displaces, surge, spots }
     }
 
     fn step(&self) -> (Paced, Option<Duration>) {
@@ -286,7 +301,7 @@ impl<'a> Pacer<'a> {
         let watched = self.spots.iter().filter(|(_, spot)| spot.share() > 0.0 || spot.target_share() > 0.0);
         let watched = watched.filter_map(|(locality, _)| histories.get(*locality));
         let ramps = watched.filter_map(|history| history.next(self.policy.locality.failback, self.now));
-        let next = ramps.chain(decision.next).chain(release.next).min();
+        let next = ramps.chain(decision.next).chain(release.next).chain(self.surge.left(self.now)).min();
         let moved = match (&decision.step, self.previous) {
             (Step::Stay, Some(previous)) => previous.moved,
             _ => self.now,
@@ -301,6 +316,7 @@ impl<'a> Pacer<'a> {
             limits: limits.collect(),
             returning: decision.returning,
             saturated: release.saturated,
+            surge: self.surge,
         };
         // A wake of nothing at all would spin.
         (paced, next.map(|next| next.max(Duration::from_millis(1))))
@@ -403,22 +419,26 @@ impl<'a> Pacer<'a> {
         if released && gap >= DEAD_BAND {
             return go(Step::All);
         }
+        let ramping = self.is_ramping(histories);
+        let leaving = self.spots.values().any(|spot| spot.share() > 0.0 && (spot.lost_some() || spot.is_draining()));
+        if self.surge.left(self.now).is_some() && !ramping && !leaving {
+            return Decision { drifting: previous.drifting, returning: previous.returning, ..go(Step::Stay) };
+        }
         if relieves_overload(changes, &self.target.client, self.view, self.policy) {
             return go(Step::All);
         }
-        let ramping = self.is_ramping(histories);
         if gap < DEAD_BAND && !ramping {
             let since = previous.drifting.unwrap_or(self.now);
-            return match left(since.saturating_add(self.policy.locality.failback.hold_down), self.now) {
+            let wait = if relieves_full(changes) { BETWEEN_MOVES } else { self.policy.locality.failback.hold_down };
+            return match left(since.saturating_add(wait), self.now) {
                 None => go(Step::All),
                 next => Decision { next, drifting: Some(since), ..go(Step::Stay) },
             };
         }
-        // A ramp has its own speed, and its end would wait for ever behind parts of the gap.
-        let leaving = self.spots.values().any(|spot| spot.share() > 0.0 && (spot.lost_some() || spot.is_draining()));
         let returns = is_return(changes);
         // Load also returns slowly when the demand or the estimate that made it spill is no longer known.
         let measured = self.spots.values().any(Spot::in_requests) || (returns && previous.may_spill());
+        // A ramp has its own speed, and its end would wait for ever behind parts of the gap.
         if ramping || leaving || !measured {
             return go(Step::All);
         }

@@ -1,4 +1,5 @@
-//! How fast shares follow demand: out of overload at once, away from a full locality in steps, and back only slowly.
+//! How fast shares follow demand: out of overload as soon as the demand is known, away from a full locality in steps, and back
+//! only slowly.
 
 use std::time::Duration;
 
@@ -27,6 +28,9 @@ pub(super) const BETWEEN_MOVES: Duration = Duration::from_millis(1500);
 /// restarted control plane needs to learn the demand again.
 const RETURN_AFTER: Duration = Duration::from_secs(10);
 
+/// After a step in demand, every client has reported its new rate within this time.
+const REPORTED_WITHIN: Duration = Duration::from_secs(2);
+
 /// A locality of the target, and the change of its share that is due.
 pub(super) type Change<'a> = (&'a PlannedLocality, f64);
 
@@ -50,9 +54,50 @@ pub(super) fn relieves_overload(
         // The second term is for a locality that the target itself leaves above the target utilization.
         let utilization =
             (target - change * demand * target / room).max((locality.share - change) * own * target / room);
-        let full = matches!(locality.because, Reason::Full { demand: Some(_), .. } | Reason::Overload);
-        full && utilization > (target + TOLERANCE).max(1.0) && -change * demand * target / room > TOLERANCE
+        is_full(locality) && utilization > (target + TOLERANCE).max(1.0) && -change * demand * target / room > TOLERANCE
     })
+}
+
+/// Whether the changes take load off a full locality. Even small ones matter there, because those of all sources add up.
+pub(super) fn relieves_full(changes: &[Change<'_>]) -> bool {
+    changes.iter().any(|(locality, change)| *change < -SAME && is_full(locality))
+}
+
+fn is_full(locality: &PlannedLocality) -> bool {
+    matches!(locality.because, Reason::Full { demand: Some(_), .. } | Reason::Overload)
+}
+
+/// Watches a source's demand for a rise. The demand of other sources tends to rise with it, but is reported at other moments.
+/// Load that moved before then would go to localities that only seem to have room, and would have to move again.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+pub(super) struct Surge {
+    demand: f64,
+    /// Until when reports of the latest rise are still arriving.
+    until: Option<Duration>,
+}
+
+impl Surge {
+    /// Takes in the demand at `now`.
+    pub(super) fn see(self, client: &Locality, view: &ServiceView, now: Duration) -> Self {
+        let demand = view.demand.get(client).copied().filter(|demand| *demand > 0.0).unwrap_or_default();
+        let has_rivals = || view.demand.iter().any(|(source, demand)| source != client && *demand > 0.0);
+        let until = match self.until {
+            // Further rises do not extend the wait.
+            Some(until) => (now < until).then_some(until),
+            None => (demand > self.demand && has_rivals()).then(|| now.saturating_add(REPORTED_WITHIN)),
+        };
+        Self { demand, until }
+    }
+
+    /// The same demand, with nothing to wait for.
+    pub(super) fn ended(self) -> Self {
+        Self { until: None, ..self }
+    }
+
+    /// How much longer shares wait for the reports.
+    pub(super) fn left(self, now: Duration) -> Option<Duration> {
+        self.until.map(|until| until.saturating_sub(now))
+    }
 }
 
 /// Whether the changes take back load that was spilled, with no need to hurry.

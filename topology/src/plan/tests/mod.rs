@@ -9,5 +9,6 @@ mod pacing;
 mod scenarios;
 mod solver_properties;
 mod speed;
+mod spill;
 mod target_properties;
 mod world;

@@ -24,19 +24,7 @@ pub(super) const EUROPE_B: &str = "eu-west-1b/eu-west-a";
 /// `us-east-1a` and `us-east-1b` with the clusters `us-east-a` and `us-east-b`, both in both zones; the other regions
 /// alike. All on one network. `us-east` fails over to `us-west` and `eu-west`, 70 to 30.
 pub(super) fn topology() -> Topology {
-    let regions = REGIONS.map(|name| {
-        let region: RegionName = name.parse().unwrap();
-        let zones: Vec<_> = ["1a", "1b"].iter().map(|zone| format!("{name}-{zone}").parse().unwrap()).collect();
-        let clusters = ["a", "b"].map(|letter| Cluster {
-            name: format!("{name}-{letter}").parse().unwrap(),
-            region: region.clone(),
-            zones: zones.clone(),
-            network: "default".parse().unwrap(),
-            gateways: Vec::new(),
-            control_plane: ControlPlane { host: "127.0.0.1".to_owned(), port: 7443, voter: true, config: false },
-        });
-        Region { name: region, zones, clusters: clusters.to_vec() }
-    });
+    let regions = REGIONS.map(region);
     let failover = failover(&[("us-west", 70), ("eu-west", 30)]);
     let link = |a: &str, b: &str, rtt| Link {
         between: [a.parse().unwrap(), b.parse().unwrap()],
@@ -51,6 +39,21 @@ pub(super) fn topology() -> Topology {
         failover: BTreeMap::from([("us-east".parse().unwrap(), failover)]),
         hash: 0,
     }
+}
+
+/// A region with the zones `1a` and `1b`, and the clusters `a` and `b` in both.
+pub(super) fn region(name: &str) -> Region {
+    let region: RegionName = name.parse().unwrap();
+    let zones: Vec<_> = ["1a", "1b"].iter().map(|zone| format!("{name}-{zone}").parse().unwrap()).collect();
+    let clusters = ["a", "b"].map(|letter| Cluster {
+        name: format!("{name}-{letter}").parse().unwrap(),
+        region: region.clone(),
+        zones: zones.clone(),
+        network: "default".parse().unwrap(),
+        gateways: Vec::new(),
+        control_plane: ControlPlane { host: "127.0.0.1".to_owned(), port: 7443, voter: true, config: false },
+    });
+    Region { name: region, zones, clusters: clusters.to_vec() }
 }
 
 pub(super) fn failover(weights: &[(&str, u32)]) -> Vec<WeightedRegion> {
