@@ -1,14 +1,17 @@
 //! What each caller reports on one path: which of its open calls are streams, and whether it has the path's symptom.
 
 use std::collections::BTreeMap;
+use std::f64::consts::LN_2;
 use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
 
 use super::counts::{Counts, Signal};
 use super::model::{ClientKind, Sample};
 use super::parameters::{P, REPORTED};
 
 /// The callers that have reported lately.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Callers {
     by_id: BTreeMap<u64, Caller>,
     /// The variance of their calls in progress around a trend, and those calls, summed over reports. The two are about
@@ -16,7 +19,7 @@ pub(super) struct Callers {
     pub(super) turnover: (f64, f64),
 }
 
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 struct Caller {
     kind: ClientKind,
     seen: Duration,
@@ -27,8 +30,9 @@ struct Caller {
     last: Counts,
     usual: Counts,
     troubled: Counts,
-    /// Its calls at the present shares.
+    /// Its calls at the present shares, and at those before.
     run: Counts,
+    earlier_run: Counts,
 }
 
 impl Callers {
@@ -74,7 +78,7 @@ impl Callers {
     }
 
     pub(super) fn restart(&mut self) {
-        self.by_id.values_mut().for_each(|caller| caller.run = Counts::default());
+        self.by_id.values_mut().for_each(|caller| caller.earlier_run = std::mem::take(&mut caller.run));
     }
 
     /// Whether every active caller has reported on the present shares.
@@ -87,18 +91,32 @@ impl Callers {
         self.by_id.iter().map(|(id, caller)| (*id, caller.run))
     }
 
-    /// The strength with which about half of the callers, rather than all, have risen from the path's `reference` level.
-    /// Envoy reports many failures as successes, so it shows nothing.
-    pub(super) fn some_are_spared(&self, signal: Signal, reference: f64) -> f64 {
+    /// The last report of each caller. Unlike the calls of one second, they have the usual mix of callers.
+    pub(super) fn latest(&self, now: Duration) -> Counts {
+        self.by_id.values().filter(|caller| now < caller.seen + REPORTED).map(|caller| caller.last).sum()
+    }
+
+    /// The strength with which the callers that had errors at the earlier shares now have fewer.
+    pub(super) fn shrinkage(&self) -> f64 {
+        let failing = || self.by_id.values().filter(|caller| caller.earlier_run.failed >= P.decision);
+        let earlier: Counts = failing().map(|caller| caller.earlier_run).sum();
+        earlier.against(failing().map(|caller| caller.run).sum(), Signal::Errors).strength
+    }
+
+    /// Whether all callers have risen from the path's `reference` level, or only some, once their calls show that. Envoy
+    /// reports many failures as successes, so it shows nothing.
+    pub(super) fn are_all_affected(&self, signal: Signal, reference: f64) -> Option<bool> {
         let callers = || self.by_id.values().filter(|caller| caller.kind != ClientKind::Envoy);
         let level = |of: fn(&Caller) -> Counts| callers().map(of).sum::<Counts>().level(signal);
         // The first seconds of a symptom count as usual for a caller, but not for the path.
         let (offset, excess) = (level(|it| it.usual) - reference, level(|it| it.troubled + it.last) - reference);
+        // The strength with which each caller is affected only with a chance of one half.
         let evidence = callers().map(|caller| {
             let usual = (caller.usual.level(signal) - offset).max(0.0);
             let spared = -(caller.troubled + caller.last).favors(signal, usual, usual + excess);
-            spared.max(0.0) + (-spared.abs()).exp().ln_1p() - std::f64::consts::LN_2
+            spared.max(0.0) + (-spared.abs()).exp().ln_1p() - LN_2
         });
-        evidence.sum()
+        let (strength, most) = (evidence.sum::<f64>(), LN_2 * callers().count() as f64);
+        (strength >= P.hint || strength <= -P.hint.min(most / 2.0)).then_some(strength <= 0.0)
     }
 }

@@ -9,6 +9,7 @@ use super::STEP;
 use super::endpoints::Generation;
 use super::model::{Destination, Sample};
 use super::parameters::P;
+use super::stored::{Stored, is_default};
 use crate::feedback::{CapacitySource, Estimate};
 
 /// Calls are counted in slots of one step. A report is spread over the slots of the last second, so older slots are complete.
@@ -44,19 +45,19 @@ pub(super) struct Capacity {
     #[serde(rename = "collapsed")]
     provisional: bool,
     /// When utilization last gave a capacity.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     reported_at: Duration,
     /// The reports since the last step.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pending: Slot,
     /// Oldest first, with the number of the newest.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     slots: (VecDeque<Slot>, u64),
     /// The highest success rate per endpoint that was carried without trouble.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     proven: Option<Measured>,
     /// Moving averages of successes per endpoint, of utilization, and of the calls that reported it.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     smoothed: [f64; 3],
 }
 
@@ -84,7 +85,7 @@ struct Measured {
 }
 
 /// Calls per second.
-#[derive(Debug, Clone, Copy, PartialEq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 struct Slot {
     issued: f64,
     succeeded: f64,
@@ -122,6 +123,17 @@ impl Slot {
         let served = (self.succeeded / (1.0 - usual)).min(self.succeeded + self.failed);
         let ratio = if self.issued > 0.0 { (served / self.issued).min(1.0) } else { 1.0 };
         (served + self.remote * ratio) / self.weight
+    }
+}
+
+impl Stored for Capacity {
+    fn stored(&self) -> Self {
+        Self {
+            estimate: self.estimate,
+            learned: self.learned.clone(),
+            provisional: self.provisional,
+            ..Self::default()
+        }
     }
 }
 
@@ -206,10 +218,11 @@ impl Capacity {
     }
 
     /// The highest sustained value of `of`. Just after endpoints come or go, reports still count the calls of the old ones.
-    fn peak(&self, of: fn(&Slot) -> f64) -> f64 {
+    fn peak(&self, of: impl Fn(&Slot) -> f64) -> f64 {
         let slots: Vec<&Slot> = self.complete().collect();
-        let steady = slots.windows(SUSTAINED + 1).filter(|slots| slots[SUSTAINED].weight < 1.5 * slots[0].weight);
-        steady.map(|slots| slots[..SUSTAINED].iter().map(|slot| of(slot)).sum::<f64>()).fold(0.0, f64::max)
+        let steady =
+            slots.windows(SUSTAINED + SECOND).filter(|slots| slots[slots.len() - 1].weight < 1.5 * slots[0].weight);
+        steady.map(|slots| slots[..SUSTAINED].iter().copied().map(&of).sum::<f64>()).fold(0.0, f64::max)
             / SUSTAINED as f64
     }
 
@@ -237,7 +250,8 @@ impl Capacity {
             self.peak(|slot| if slot.load() >= P.unproven_load * slot.served() { slot.served() } else { 0.0 });
         // Several sources may be relieved of the same overload, which confirms nothing.
         let is_first = self.learned.as_ref().is_none_or(|it| self.provisional && now < it.at + P.window);
-        self.provisional = is_first && saturated < LARGEST_FALL * served;
+        let collapsed = self.peak(|slot| f64::from(slot.load() >= served && slot.served() < served / 2.0)) >= 1.0;
+        self.provisional = is_first && (collapsed || saturated < LARGEST_FALL * served);
         let generation = Generation::of(&destination.endpoints);
         self.learned = Some(Measured {
             per_endpoint: (served - deviation(served, destination.weight)).max(served / 2.0).max(least),

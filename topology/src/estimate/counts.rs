@@ -12,7 +12,7 @@ use super::parameters::P;
 const ODDS_RATIO: f64 = 1.5;
 
 /// The two ways in which a reachable path can be worse than another.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Signal {
     Errors,
     Latency,
@@ -146,7 +146,7 @@ impl Sum for Counts {
 }
 
 /// How some calls compare with a reference.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) struct Comparison {
     pub(super) signal: Signal,
     /// Their error ratio or latency, and the reference's.
@@ -188,21 +188,6 @@ pub(super) fn binomial(failed: f64, calls: f64, expected: f64) -> f64 {
 
 fn deviance(observed: f64, expected: f64) -> f64 {
     if observed > 0.0 && expected > 0.0 { observed * (observed / expected).ln() } else { 0.0 }
-}
-
-/// The stored form, which has one entry for each of three kinds of client. Only their sum matters.
-pub(super) mod by_kind {
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    use super::Counts;
-
-    pub(in crate::estimate) fn serialize<S: Serializer>(counts: &Counts, to: S) -> Result<S::Ok, S::Error> {
-        [*counts, Counts::default(), Counts::default()].serialize(to)
-    }
-
-    pub(in crate::estimate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Counts, D::Error> {
-        Ok(<[Counts; 3]>::deserialize(from)?.into_iter().sum())
-    }
 }
 
 #[cfg(test)]

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::counts::{Comparison, Counts, Signal, binomial, by_kind};
+use super::STEP;
+use super::counts::{Comparison, Counts, Signal, binomial};
 use super::parameters::P;
+use super::stored::{Stored, by_kind, is_default};
 
 /// A baseline with fewer calls is completed by the prior, which counts for this many.
 const ESTABLISHED: f64 = 200.0;
@@ -20,7 +22,7 @@ const EXCUSES: u32 = 3;
 pub(super) const PERSISTENT: usize = P.persistence.as_secs() as usize;
 
 /// A departure from the baseline.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) struct Symptom {
     /// The calls since it began, and how many seconds they cover.
     pub(super) calls: Counts,
@@ -85,17 +87,17 @@ impl Baseline {
 }
 
 /// A symptom that moving calls did not cure. It stands in for the baseline while it lasts.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Excuse {
     symptom: Symptom,
     baseline: Baseline,
     until: Duration,
 }
 
-/// The reports of one second.
-#[derive(Debug, Clone, Copy, PartialEq)]
+/// The reports of one second from `began`: one of each caller.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 struct Second {
-    number: u64,
+    began: Duration,
     calls: Counts,
 }
 
@@ -104,12 +106,12 @@ struct Second {
 pub(super) struct History {
     baseline: Baseline,
     /// The seconds with reports, oldest first.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     window: VecDeque<Second>,
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     excuse: Option<Box<Excuse>>,
     /// How often the present symptom was excused.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     excuses: u32,
 }
 
@@ -119,19 +121,27 @@ pub(super) fn prior(service: Counts, round_trip: Duration) -> Counts {
     Counts { open, ..Counts::at(Signal::Errors, service.level(Signal::Errors), 1.0) }.scaled(2.0 * ESTABLISHED)
 }
 
+impl Stored for History {
+    fn stored(&self) -> Self {
+        Self { baseline: self.baseline, ..Self::default() }
+    }
+}
+
 impl History {
     pub(super) fn add(&mut self, calls: Counts, now: Duration) {
-        let number = now.as_secs();
-        let earlier = self.window.pop_back_if(|it| it.number == number).map(|it| it.calls);
-        self.window.push_back(Second { number, calls: earlier.unwrap_or_default() + calls });
-        if earlier.is_none() && self.window.len() > 2 * PERSISTENT && self.baseline.seconds < self.window.len() as f64 {
+        if let Some(second) = self.window.back_mut().filter(|it| now + STEP / 2 < it.began + Duration::from_secs(1)) {
+            second.calls += calls;
+            return;
+        }
+        self.window.push_back(Second { began: now, calls });
+        if self.window.len() > 2 * PERSISTENT && self.baseline.seconds < self.window.len() as f64 {
             self.follow_improvement();
         }
     }
 
     /// Moves old seconds out of the window, and into the baseline if they are `usual`. Ends an excuse that no longer applies.
     pub(super) fn age(&mut self, usual: bool, now: Duration) {
-        while let Some(old) = self.window.pop_front_if(|it| it.number + P.window.as_secs() <= now.as_secs()) {
+        while let Some(old) = self.window.pop_front_if(|it| it.began + P.window <= now) {
             if usual {
                 self.active().learn(old.calls);
                 self.follow_improvement();
@@ -198,7 +208,7 @@ impl History {
 
     /// The calls that were reported since `since`, to the second.
     pub(super) fn since(&self, since: Duration) -> Counts {
-        self.window.iter().rev().take_while(|it| it.number >= since.as_secs()).map(|it| it.calls).sum()
+        self.window.iter().rev().take_while(|it| it.began >= since).map(|it| it.calls).sum()
     }
 
     pub(super) fn baseline(&self) -> Counts {
@@ -237,7 +247,12 @@ impl History {
             });
             suffixes.max_by(|a, b| a.comparison.strength.total_cmp(&b.comparison.strength))
         };
-        strongest(Signal::Errors).or_else(|| strongest(Signal::Latency))
+        let is_new = |it: &Symptom| {
+            self.excuse
+                .as_ref()
+                .is_none_or(|old| it.calls.against(old.symptom.calls, it.comparison.signal).is_worse(P.decision))
+        };
+        strongest(Signal::Errors).filter(is_new).or_else(|| strongest(Signal::Latency).filter(is_new))
     }
 
     /// One report may catch a burst, so most of the last seconds must be slow. More calls are also in progress when more are

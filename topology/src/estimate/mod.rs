@@ -12,13 +12,14 @@ mod endpoints;
 mod history;
 mod identities;
 mod model;
-mod pairs;
 mod parameters;
 mod path;
 mod reach;
 mod recovery;
+pub mod replay;
 mod source;
 mod split;
+mod stored;
 mod zones;
 
 use std::collections::BTreeMap;
@@ -33,6 +34,7 @@ pub use model::{
     ClientKind, Destination, Destinations, Evidence, Outcome, PathState, PathStatus, Probe, Sample, Source, Trust,
 };
 use source::{Findings, Paths, Scope};
+use stored::pairs;
 pub use zones::Zones;
 
 use crate::feedback::{Estimate, Limit, Mode, Modes};
@@ -82,10 +84,10 @@ impl<'a> Context<'a> {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Estimator {
-    #[serde(with = "pairs")]
+    #[serde(serialize_with = "stored::values", deserialize_with = "pairs::deserialize")]
     sources: BTreeMap<Locality, Paths>,
     /// Of the destinations that have had calls.
-    #[serde(with = "pairs")]
+    #[serde(serialize_with = "stored::values", deserialize_with = "pairs::deserialize")]
     capacities: BTreeMap<Locality, Capacity>,
     modes: Modes,
     /// Whether it was resumed since the last step. Splits and tests are not stored, so their limits have changed.
@@ -98,11 +100,15 @@ pub struct Estimator {
 impl Estimator {
     /// Adds a load report. It takes effect at the next step. Reports count only for destinations in their source's plan.
     pub fn record(&mut self, source: &Locality, destination: &Locality, sample: Sample) {
-        let Some(Paths { paths, .. }) = self.sources.get_mut(source) else { return };
         let sample = self.identities.bound(source, destination, sample);
         if !self.identities.is_contradicted(source, destination, sample.identity) {
-            paths.entry(destination.clone()).or_default().pending.push(sample);
+            self.accept(source, destination, sample);
         }
+    }
+
+    fn accept(&mut self, source: &Locality, destination: &Locality, sample: Sample) {
+        let Some(Paths { paths, .. }) = self.sources.get_mut(source) else { return };
+        paths.entry(destination.clone()).or_default().pending.push(sample);
         self.capacities.entry(destination.clone()).or_default().record(&sample);
     }
 

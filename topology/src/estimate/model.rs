@@ -83,7 +83,7 @@ impl<'a> Source<'a> {
 }
 
 /// A destination locality, as the estimator needs to know it.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Destination {
     /// A hash of each ready endpoint's address. A rollout shows as a change of most of them.
@@ -100,7 +100,7 @@ pub struct Destination {
 pub type Destinations = BTreeMap<Locality, Destination>;
 
 /// The result of connecting to a few endpoints of a locality.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Probe {
     /// When it started.

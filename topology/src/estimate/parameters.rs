@@ -74,7 +74,7 @@ pub(super) const P: Parameters = Parameters {
     total_failure: 0.9,
     smallest_split: 0.02,
     largest_split: 0.25,
-    split_sample: 10.0,
+    split_sample: 20.0,
     split_budget: 6.0,
     patience: Duration::from_secs(60),
     test_budget: 0.004,

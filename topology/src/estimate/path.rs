@@ -12,6 +12,7 @@ use super::model::{PathStatus, Sample};
 use super::parameters::{P, REPORTED};
 use super::reach::Reach;
 use super::recovery::Avoided;
+use super::stored::{Stored, is_default};
 use super::zones::Covered;
 
 /// Calls count as failed once none has succeeded for this many times the usual latency.
@@ -34,37 +35,37 @@ pub(super) struct Path {
     /// How often it was avoided again, or failed a test, without a long healthy time in between.
     pub(super) strikes: u32,
     /// When it was last avoided.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     released: Option<Duration>,
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) suspect: Option<Suspect>,
     /// Set while its destination is limited on the evidence of many services.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) covered: Option<Covered>,
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) reach: Reach,
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) run: Run,
     /// Its share in the served plan.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) share: f64,
     /// The status that was last logged, and when.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) logged: Option<(PathStatus, Duration)>,
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) pending: Vec<Sample>,
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) callers: Callers,
     /// A moving average of its calls per second, and when that was updated.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     issued: (f64, Duration),
     /// The calls that its share should have brought it since its last one, and since when.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     missed: Option<(f64, Duration)>,
 }
 
 /// A path that is worse than its baseline.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) struct Suspect {
     pub(super) symptom: Symptom,
     pub(super) since: Duration,
@@ -73,10 +74,17 @@ pub(super) struct Suspect {
 }
 
 /// The reports that began after the shares last changed.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Run {
     pub(super) since: Duration,
     pub(super) calls: Counts,
+}
+
+impl Stored for Path {
+    fn stored(&self) -> Self {
+        let (history, avoided) = (self.history.stored(), self.avoided.as_ref().map(Stored::stored));
+        Self { history, avoided, strikes: self.strikes, ..Self::default() }
+    }
 }
 
 impl Path {
@@ -120,7 +128,13 @@ impl Path {
             return false;
         }
         let (mut calls, mut in_run) = (Counts::default(), None::<Counts>);
-        for sample in self.pending.drain(..) {
+        // Without a deadline, hung calls never fail.
+        let failing_for = self.reach.failing_for(now).filter(|_| self.pending.iter().all(|it| it.succeeded == 0));
+        let hangs = failing_for
+            .zip(usual_latency)
+            .is_some_and(|(time, usual)| time >= REPORTED / 2 && time.as_secs_f64() >= STALL * usual);
+        for mut sample in self.pending.drain(..) {
+            sample.failed = if hangs { sample.issued } else { sample.failed };
             // New shares take a moment to reach the clients.
             let is_in_run = now.saturating_sub(sample.interval) >= self.run.since + STEP || self.run.since.is_zero();
             let counts = self.callers.observe(&sample, unusual, is_in_run, now);
@@ -132,10 +146,6 @@ impl Path {
         self.issued = (self.rate(now) + calls.issued / P.persistence.as_secs_f64(), now);
         self.reach.observe(calls, self.issued.0, now);
         if let Some(calls) = in_run {
-            // Without a deadline, hung calls never fail.
-            let failing_for = self.reach.failing_for(now).filter(|time| *time >= REPORTED / 2);
-            let hangs = failing_for.zip(usual_latency).is_some_and(|(time, usual)| time.as_secs_f64() >= STALL * usual);
-            let calls = if hangs { Counts { finished: calls.issued, failed: calls.issued, ..calls } } else { calls };
             self.history.add(calls, now);
             self.run.calls += calls;
         }
@@ -145,7 +155,13 @@ impl Path {
     /// Compares the recent calls with the baseline.
     pub(super) fn examine(&mut self, prior: Counts, now: Duration) {
         self.suspect.take_if(|suspect| self.history.forget_if_ended(&suspect.symptom));
-        let symptom = self.history.symptom(prior, self.suspect.is_some());
+        // The newest second lacks the callers that have yet to report, and those may be the ones that succeed.
+        let is_mix = |Symptom { comparison, seconds, .. }: &Symptom| {
+            let rise = self.callers.latest(now).level(comparison.signal) - comparison.reference;
+            *seconds <= PERSISTENT && (!self.has_reported(now) || rise < comparison.excess() / 4.0)
+        };
+        let symptom =
+            self.history.symptom(prior, self.suspect.is_some()).filter(|it| self.suspect.is_some() || !is_mix(it));
         if let Some(symptom) = symptom.filter(|_| !self.is_troubled()) {
             self.history.learn_before(symptom.seconds + 1);
             self.reach.reset_backoff();

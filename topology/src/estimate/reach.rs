@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::counts::Counts;
 use super::model::Probe;
 use super::parameters::{P, REPORTED};
@@ -16,7 +18,7 @@ const UNANSWERED: f64 = 2.0;
 const BUSY: f64 = 5.0;
 
 /// What calls and probes say about reaching one destination.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Reach {
     last_success: Option<Duration>,
     /// Whether the path was busy at that time.

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::counts::{Counts, Signal, by_kind};
+use super::counts::{Counts, Signal};
 use super::endpoints::Generation;
 use super::model::{Evidence, PathState};
 use super::parameters::{P, REPORTED};
 use super::path::Path;
 use super::source::Scope;
-use crate::feedback::Limit;
+use super::stored::{Stored, by_kind, is_default};
+use crate::feedback::{Limit, Mode};
 use crate::names::Locality;
 
 /// A path that failed more than this is tested as if it had failed this much, so that a partial recovery does not pass.
@@ -42,14 +43,20 @@ pub(super) struct Avoided {
     pub(super) due: Duration,
     generation: Generation,
     /// The share at which it is being tested.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) step: Option<f64>,
     /// Since when `floor` has been a share that should end an overload, until calls show whether it does.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     relieving: Option<Duration>,
     /// The calls in progress that showed it to be slow, until they are seen to end.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) slow_calls: Option<f64>,
+}
+
+impl Stored for Avoided {
+    fn stored(&self) -> Self {
+        Self { step: None, relieving: None, slow_calls: None, ..self.clone() }
+    }
 }
 
 impl Avoided {
@@ -182,6 +189,10 @@ impl Recovery<'_> {
                 let relieved = avoided.relieving.take().is_some() && well;
                 path.restart(now);
                 path.avoided = Some(avoided);
+                // The planner takes over, with the capacity that is now learned.
+                if relieved && self.scope.context.modes.capacity == Mode::Enforce {
+                    path.release(now);
+                }
                 return relieved;
             }
             (Some(_), _) if measured < self.scope.context.policy.locality.failback.ramp / STEPS => return false,

@@ -7,29 +7,32 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::counts::{Comparison, Counts, Signal};
 use super::history::Symptom;
 use super::parameters::{P, REPORTED};
 use super::path::{MISSING, Path};
+use super::stored::pairs;
 use crate::names::Locality;
 
 pub(super) type PathMap = BTreeMap<Locality, Box<Path>>;
 
 /// A running split.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Split {
     /// What started it, at the worst that was seen.
     pub(super) symptom: Symptom,
     /// The suspect side, and since when each of its paths has been suspect.
+    #[serde(with = "pairs")]
     pub(super) capped: BTreeMap<Locality, Duration>,
-    /// Whether only some callers have the symptom.
-    pub(super) partial: bool,
+    /// Whether all callers have the symptom, if that is known.
+    pub(super) for_all: Option<bool>,
     /// The seconds' worth of the source's calls that it has moved, up to `advanced`.
     pub(super) cost: f64,
     /// Once it has grown: the strength of the difference while it was small.
     pub(super) grown: Option<f64>,
-    /// The suspect side's calls at that time.
-    earlier: Counts,
+    #[serde(with = "pairs")]
     shares_before: BTreeMap<Locality, f64>,
     /// The fraction of the suspect side's calls that it moves while it is small.
     small: f64,
@@ -66,10 +69,9 @@ impl Split {
         let mut split = Self {
             symptom,
             capped: BTreeMap::new(),
-            partial: false,
+            for_all: None,
             cost: 0.0,
             grown: None,
-            earlier: Counts::default(),
             shares_before: paths.iter().map(|(to, path)| (to.clone(), share(path))).collect(),
             small: first_size(symptom.rate(), symptom.comparison.excess(), spent),
             verdict,
@@ -84,6 +86,11 @@ impl Split {
 
     fn signal(&self) -> Signal {
         self.symptom.comparison.signal
+    }
+
+    /// Whether only some callers have the symptom.
+    pub(super) fn is_partial(&self) -> bool {
+        self.for_all == Some(false)
     }
 
     pub(super) fn share_before(&self, destination: &Locality) -> f64 {
@@ -140,20 +147,20 @@ impl Split {
         }
         let (here, there) = self.sides(paths);
         self.follow_symptom(here, paths);
-        let latest = self.suspects(paths).map(|path| path.history.since(self.changed.max(now.saturating_sub(REPORTED)))).sum();
+        let latest = self.suspects(paths).map(|path| path.callers.latest(now)).sum();
         if self.symptom.shows_in(here) <= -P.decision || self.symptom.shows_in(latest) <= -P.verdict {
             return Some(Finding::Ended);
         }
         let as_bad = self.as_bad(here, paths, false);
         let is_current = self.symptom.shows_in(latest) > 0.0;
         if as_bad.is_empty() {
-            return self.compare(here, there, overloaded, paths, now).filter(|it| is_current || *it == Finding::Fruitless);
+            return is_current.then(|| self.compare(here, there, overloaded, paths, now)).flatten();
         }
         // Errors of a few callers are their own, unless they fail altogether or go on doing so. Errors that spread with
         // the calls are caused by them.
         let fails = |path: &Path| path.callers.runs().any(|(_, run)| run.fails_altogether());
-        let is_own = self.partial && !self.suspects(paths).any(|path| fails(path) || path.history.was_excused());
-        let follows = !overloaded && self.grown.is_some_and(|differed| differed + self.shrinkage(here) >= P.decision);
+        let is_own = self.is_partial() && !self.suspects(paths).any(|path| fails(path) || path.history.was_excused());
+        let follows = !overloaded && self.grown.is_some_and(|differed| differed + self.shrinkage(paths) >= P.decision);
         if is_own || follows || alternatives.iter().all(|to| self.capped.contains_key(to) || as_bad.contains(to)) {
             return Some(Finding::Fruitless);
         }
@@ -182,13 +189,15 @@ impl Split {
             self.symptom.calls = Counts::at(signal, level, self.symptom.calls.issued);
             self.symptom.comparison.level = level;
         }
-        let spared: f64 = self.suspects(paths).map(|path| path.callers.some_are_spared(signal, reference)).sum();
-        self.partial = spared >= P.hint || (self.partial && self.grown.is_some());
+        let for_all = self.suspects(paths).filter_map(|path| path.callers.are_all_affected(signal, reference)).min();
+        if self.grown.is_none() || self.for_all.is_none() {
+            self.for_all = for_all;
+        }
     }
 
-    /// The strength with which the suspect side fails less `now` than before the split grew.
-    fn shrinkage(&self, now: Counts) -> f64 {
-        self.grown.map_or(0.0, |_| self.earlier.against(now, Signal::Errors).strength)
+    /// The strength with which the suspect side fails less than before the split grew.
+    fn shrinkage(&self, paths: &PathMap) -> f64 {
+        self.grown.map_or(0.0, |_| self.suspects(paths).map(|path| path.callers.shrinkage()).sum())
     }
 
     /// The paths on the other side that have the symptom too: by their own history, and after the `start` by their calls in
@@ -221,24 +230,28 @@ impl Split {
     ) -> Option<Finding> {
         let Comparison { signal, level, reference, .. } = self.symptom.comparison;
         let compared = here.at_best().against(there.at_worst(), signal);
-        let (elapsed, shrinkage) = (now.saturating_sub(self.changed), self.shrinkage(here));
+        let (elapsed, shrinkage) = (now.saturating_sub(self.changed), self.shrinkage(paths));
         // The sides are alike if a fault of the suspect side alone would have been obvious by now.
-        let expected = Counts::at(signal, level, here.issued).against(Counts::at(signal, reference, there.issued), signal);
+        let expected =
+            Counts::at(signal, level, here.issued).against(Counts::at(signal, reference, there.issued), signal);
         let alike = elapsed >= P.persistence && expected.strength >= P.suspicion && !compared.is_worse(0.0);
-        let spreads = there.favors(signal, reference, reference + (level - reference) / 4.0);
+        let spreads = there.favors(signal, reference, reference + (level - reference) / 8.0);
         // Errors that shrink with their callers' load, or follow it, are a quota.
-        let is_quota = (self.partial && shrinkage >= P.decision) || (!overloaded && shrinkage.min(spreads) >= P.hint);
+        let is_quota =
+            (self.is_partial() && shrinkage >= P.decision) || (!overloaded && shrinkage.min(spreads) >= P.hint);
         let (turns_over, is_steady) = self.turnover(paths);
         let are_streams = signal == Signal::Latency && self.grown.is_some() && elapsed >= P.persistence && is_steady;
         if alike || is_quota || are_streams || there.against(here, Signal::Errors).is_worse(P.verdict) {
             return Some(Finding::Fruitless);
         }
         // A plain fault hits all callers, is the same at any load, and leaves the other side as it was.
-        let is_plain = !self.partial && !overloaded && shrinkage < P.hint && spreads < 0.0;
+        let is_plain = !self.is_partial() && !overloaded && shrinkage < P.hint && spreads < 0.0;
         let is_clear = match (self.grown, signal) {
-            (None, Signal::Errors) if here.fails_altogether() && !self.partial => compared.is_worse(self.verdict),
-            (None, Signal::Errors) if is_plain && spreads < -P.hint && compared.is_worse(self.verdict) => {
-                return (elapsed >= P.persistence).then_some(Finding::Worse(compared));
+            (None, Signal::Errors) if here.fails_altogether() && !self.is_partial() => compared.is_worse(self.verdict),
+            (None, Signal::Errors) if is_plain && spreads < -P.hint && compared.is_worse(self.verdict) => true,
+            // The next report will decide sooner than a larger split could.
+            (None, Signal::Errors) if is_plain && elapsed < P.persistence && compared.is_worse(P.decision) => {
+                return None;
             }
             (None, _) => false,
             (Some(earlier), Signal::Latency) => {
@@ -247,11 +260,15 @@ impl Split {
             (Some(earlier), Signal::Errors) if is_plain => compared.is_worse(P.decision.max(self.verdict - earlier)),
             (Some(_), Signal::Errors) => {
                 let doubts = 1 + u32::from(!overloaded && spreads > 0.0);
-                elapsed >= doubts * P.persistence && compared.is_worse(self.verdict) && !(self.partial && shrinkage >= P.hint)
+                elapsed >= doubts * P.persistence
+                    && compared.is_worse(self.verdict)
+                    && !(self.is_partial() && shrinkage >= P.hint)
             }
         };
-        if !is_clear && self.grown.is_none() && compared.is_worse(P.hint / if elapsed < P.persistence { 1.0 } else { 2.0 }) {
-            self.earlier = here;
+        if !is_clear
+            && self.grown.is_none()
+            && compared.is_worse(P.hint / if elapsed < P.persistence { 1.0 } else { 2.0 })
+        {
             self.resize(Some(compared.strength), paths, now);
         }
         is_clear.then_some(Finding::Worse(compared))
@@ -263,7 +280,7 @@ impl Split {
         let sum = |sum: (f64, f64), path: &Path| (sum.0 + path.callers.turnover.0, sum.1 + path.callers.turnover.1);
         let (variance, open) = self.suspects(paths).fold((0.0, 0.0), sum);
         let elsewhere = self.others(paths).map(|(_, path)| path).fold((0.0, 0.0), sum).0;
-        (variance - elsewhere >= open / 4.0, variance - elsewhere < open / 40.0)
+        (variance - P.latency_ratio * elsewhere >= open / 4.0, variance - elsewhere < open / 40.0)
     }
 
     /// The calls on the suspect side and on the other. A caller that does not follow the split is left out: it may have
@@ -272,8 +289,13 @@ impl Split {
         let others = || self.others(paths).map(|(_, path)| path);
         let share: f64 = others().map(|path| path.share).sum();
         let mut absent: BTreeMap<u64, Counts> = BTreeMap::new();
-        self.suspects(paths).flat_map(|path| path.callers.runs()).for_each(|(id, run)| *absent.entry(id).or_default() += run);
-        others().flat_map(|path| path.callers.runs()).filter(|(_, run)| run.issued > 0.0).for_each(|(id, _)| _ = absent.remove(&id));
+        self.suspects(paths)
+            .flat_map(|path| path.callers.runs())
+            .for_each(|(id, run)| *absent.entry(id).or_default() += run);
+        others()
+            .flat_map(|path| path.callers.runs())
+            .filter(|(_, run)| run.issued > 0.0)
+            .for_each(|(id, _)| _ = absent.remove(&id));
         absent.remove(&MISSING);
         let absent: Counts = absent.into_values().filter(|run| run.issued * share >= P.verdict).sum();
         let here: Counts = self.suspects(paths).map(|path| path.run.calls).sum();

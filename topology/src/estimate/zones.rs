@@ -4,11 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::Estimator;
 use super::counts::{Counts, Signal};
 use super::model::{Evidence, PathState};
 use super::parameters::{P, REPORTED};
 use super::path::Path;
+use super::stored::pairs;
 use crate::feedback::Mode;
 use crate::names::Locality;
 
@@ -21,14 +24,15 @@ const FIRST_TEST: f64 = 0.05;
 
 /// What the services of one cluster's clients show about each zone. Pass it to their estimators in
 /// [`Context::zones`](super::Context::zones).
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Zones {
+    #[serde(with = "pairs")]
     zones: BTreeMap<Locality, Zone>,
     stepped: Option<u64>,
 }
 
 /// A zone that is in trouble, or was lately.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Zone {
     pub(super) state: PathState,
     pub(super) evidence: Evidence,
@@ -41,7 +45,7 @@ pub(super) struct Zone {
 }
 
 /// A path that follows the state of its zone.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Covered {
     pub(super) state: PathState,
     pub(super) evidence: Evidence,

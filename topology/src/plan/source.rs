@@ -8,7 +8,7 @@ use super::limits::limits_of;
 use super::readiness::{Allocation, by_readiness};
 use super::sites::{MOST, World};
 use super::tiers::{FAILOVER, Group, Ladder, Layout, Rank, Rung, only};
-use crate::feedback::{Feedback, Limit};
+use crate::feedback::{CapacitySource, Feedback, Limit};
 use crate::names::Locality;
 
 /// A source that sends nothing still needs a split: that of this many requests per second.
@@ -120,6 +120,18 @@ impl Source {
         }
     }
 
+    /// Whether some site of its region has only the figure that was learned at another. One overload, which may have been
+    /// misread, is then no reason to leave the region.
+    fn has_untried_room(&self, capacities: &Capacities) -> bool {
+        let weights = &capacities.supply(self.drains).weight;
+        let at_home = self.rungs().iter().take_while(|rung| rung.rank < FAILOVER).flat_map(Rung::sites);
+        let figures = at_home.filter(|site| weights[*site] > 0.0 && self.limit(*site).is_none());
+        let sources = figures.filter_map(|site| Some(capacities.figures[site]?.1));
+        sources.clone().any(|it| it == CapacitySource::Inferred)
+            && sources.clone().all(|it| it != CapacitySource::Reported)
+            && capacities.figures.iter().flatten().all(|(_, it)| *it != CapacitySource::Configured)
+    }
+
     pub(super) fn by_readiness(&self, world: &World<'_>, capacities: &Capacities) -> Allocation {
         by_readiness(world, self.rungs(), capacities.supply(self.drains))
     }
@@ -136,7 +148,12 @@ impl Source {
             Rule::Readiness => (self.by_readiness(world, capacities), Vec::new()),
             Rule::Estimates => {
                 let Allocation { shares, overload } = self.by_readiness(world, capacities);
-                (nothing(overload), spilling(self.rungs(), &shares, self.rate(), &supply.weight))
+                let mut streams = spilling(self.rungs(), &shares, self.rate(), &supply.weight);
+                if self.has_untried_room(capacities) {
+                    let at_home = streams.iter_mut().filter(|stream| stream.rungs[0].rank < FAILOVER);
+                    at_home.for_each(|stream| stream.restrict(FAILOVER - 1, |_| true));
+                }
+                (nothing(overload), streams)
             }
             Rule::Configuration => {
                 let ready = self.rungs().iter().skip_while(|rung| rung.sites().all(|site| supply.weight[site] == 0.0));

@@ -13,6 +13,7 @@ mod identities;
 mod noisy_faults;
 mod ordinary_day;
 mod random;
+mod replay;
 mod run;
 mod stored;
 mod survey;

@@ -50,6 +50,7 @@ fn harmless(name: &str, seconds: f64, world: impl Fn(u64) -> World, disturb: imp
         expect!(on, on.fraction(START + seconds + 30.0..on.time(), |calls| calls.by_zone[0] + calls.by_zone[1]), == 1.0);
         expect!(on, on.during(START + seconds + 30.0..on.time()).iter().all(|it| it.shares[0] == 1.0), == true);
         expect!(on, on.transitions.iter().any(|(_, it)| it.state == PathState::Degraded), == false);
+        expect!(on, on.feedback.estimates.len(), == 0);
         Ok(())
     };
     each_seed(check);
@@ -185,7 +186,7 @@ fn an_ordinary_day() {
         let left = |zones: usize| calls.by_zone[zones..].iter().sum::<u64>() as f64 / calls.started as f64;
         zone.push(left(1));
         region.push(left(2));
-        if run.transitions.iter().any(|(_, it)| it.state == PathState::Degraded) {
+        if run.transitions.iter().any(|(_, it)| it.state == PathState::Degraded) || !run.feedback.estimates.is_empty() {
             verdicts.push((seed, run.story()));
         }
     }

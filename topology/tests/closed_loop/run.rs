@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use portolan_topology::estimate::replay::Recorder;
 use portolan_topology::estimate::{
     Context, Destination, Destinations, Estimator, PathStatus, Probe, STEP, Source, Zones,
 };
@@ -33,6 +34,7 @@ pub struct Moment {
 struct Plane {
     estimator: Estimator,
     zones: Zones,
+    recorder: Option<Recorder>,
     destinations: Destinations,
     /// By zone: when the running probe started.
     probing: BTreeMap<usize, Duration>,
@@ -125,6 +127,16 @@ impl Run {
         self.wake = Some(now);
     }
 
+    /// The recorder of the first region's control plane.
+    pub fn recorder(&mut self) -> &mut Option<Recorder> {
+        &mut self.planes.get_mut(&0).unwrap().recorder
+    }
+
+    /// What the first region's control plane would store.
+    pub fn stored(&self) -> serde_json::Value {
+        serde_json::to_value(&self.planes[&0].estimator).unwrap()
+    }
+
     /// The unhealthy paths from the first region.
     pub fn paths(&self) -> Vec<PathStatus> {
         self.planes[&0].estimator.paths(self.now())
@@ -169,7 +181,10 @@ impl Run {
             let sources: Vec<_> = sources.collect();
             let mut context = Context::new(&world.topology, &self.policy, &sources, &plane.destinations);
             (context.modes, context.zones) = (self.modes, Some(&plane.zones));
-            let outcome = plane.estimator.step(&context, now);
+            let outcome = match &mut plane.recorder {
+                Some(recorder) => recorder.step(&mut plane.estimator, &context, now),
+                None => plane.estimator.step(&context, now),
+            };
             let periodic = now.as_millis().is_multiple_of(PROBE_EVERY.as_millis());
             for (index, zone) in world.zones.iter().enumerate() {
                 if periodic || outcome.probe.contains(&zone.locality) {

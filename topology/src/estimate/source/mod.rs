@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use self::splits::Record;
+use super::Context;
 use super::capacity::{Capacity, Pressure};
 use super::counts::Counts;
 use super::endpoints::Generation;
@@ -17,7 +18,7 @@ use super::model::{PathState, PathStatus, Source};
 use super::parameters::{P, REPORTED};
 use super::recovery::{Avoided, Recovery};
 use super::split::{PathMap, Split};
-use super::{Context, pairs};
+use super::stored::{Stored, is_default, pairs};
 use crate::feedback::{Limit, Mode, Modes};
 use crate::names::Locality;
 use crate::plan::{PlannedLocality, Reason, Tier};
@@ -34,18 +35,18 @@ pub(super) struct Paths {
     #[serde(with = "pairs")]
     pub(super) paths: PathMap,
     /// When it last had a subscriber.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) seen: Duration,
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     evaluated: Duration,
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) split: Option<Box<Split>>,
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     record: Record,
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     silent: bool,
     /// When it was read back.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     resumed: Option<Duration>,
 }
 
@@ -69,6 +70,15 @@ pub(super) struct Findings {
     pub(super) relieved: BTreeSet<Locality>,
     /// Whether a shift made calls worse and was undone.
     pub(super) undone: bool,
+}
+
+impl Stored for Paths {
+    fn stored(&self) -> Self {
+        Self {
+            paths: self.paths.iter().map(|(to, path)| (to.clone(), Box::new(path.stored()))).collect(),
+            ..Self::default()
+        }
+    }
 }
 
 impl Scope<'_> {

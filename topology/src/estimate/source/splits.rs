@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::{Findings, Paths, Scope};
 use crate::estimate::counts::{Comparison, Signal};
 use crate::estimate::history::{PERSISTENT, Symptom};
@@ -18,7 +20,7 @@ use crate::plan::Route;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// A source's splits that found no fault.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Record {
     /// The seconds' worth of calls that they moved, less what the budget has paid for.
     spent: f64,
@@ -56,14 +58,15 @@ impl Paths {
         // Slowness is no reason to try a destination that failed another source.
         let is_slow = suspect.symptom.comparison.signal == Signal::Latency;
         let is_worth_trying = |other: &Locality| {
-            self.paths.get(other).is_none_or(|path| path.suspect.is_none()) && !(is_slow && scope.avoided.contains(other))
+            self.paths.get(other).is_none_or(|path| path.suspect.is_none())
+                && !(is_slow && scope.avoided.contains(other))
         };
         // Only a large split tells slowness from streams.
         let is_allowed =
             scope.context.modes.degraded == Mode::Enforce && (!is_slow || self.record.spent < P.split_budget);
         if is_allowed && self.alternatives(scope).iter().any(is_worth_trying) {
             let Record { spent, count, relapses } = &mut self.record;
-            *relapses = relapses.filter(|(at, _)| now < *at + 3 * P.persistence).map(|(at, count)| (at, count + 1));
+            *relapses = relapses.filter(|(at, _)| now < *at + 2 * P.persistence).map(|(at, count)| (at, count + 1));
             let verdict = P.verdict + P.hint + count.ln_1p();
             self.split = Some(Box::new(Split::start(suspect.symptom, &mut self.paths, *spent, verdict, now)));
             self.paths.values_mut().for_each(|path| _ = path.covered.take_if(|it| it.state == PathState::Suspect));
@@ -89,7 +92,7 @@ impl Paths {
         let relapses = self.record.relapses.take().map_or(0, |(_, count)| count);
         for (to, since) in &split.capped {
             let (Some(path), before) = (self.paths.get(to), split.share_before(to)) else { continue };
-            let (share, for_all) = (path.share, !split.partial && path.share > 0.0);
+            let (share, for_all) = (path.share, split.for_all == Some(true) && path.share > 0.0);
             // Trouble may end by itself. It was overload only if the demand is still there, and two more signs agree.
             let pressure = scope.pressure(to, before * rate);
             let persists = pressure.near_peak && pressure.latest * P.unproven_load * before >= share;
@@ -98,11 +101,13 @@ impl Paths {
             let signs = signs + u32::from(pressure.unproven && (differed || pressure.predicted));
             match finding {
                 Finding::Worse(compared) if split.symptom.shows_in(path.run.calls) >= 0.0 => {
-                    let relief = scope.relief(to, before, rate).filter(|_| for_all);
+                    let relief = scope.relief(to, before, rate).filter(|_| !split.is_partial() && share > 0.0);
                     self.limit(to, &split, compared, relief.map(|relief| relief.min(share)), scope);
                 }
                 Finding::Ended if for_all && persists && signs >= 2 => {
-                    self.limit(to, &split, split.symptom.comparison, Some(share), scope);
+                    if scope.context.modes.capacity != Mode::Enforce {
+                        self.limit(to, &split, split.symptom.comparison, Some(share), scope);
+                    }
                     findings.relieved.insert(to.clone());
                 }
                 Finding::Fruitless if self.undo(to, &split.symptom, *since, scope) => findings.undone = true,
@@ -110,7 +115,8 @@ impl Paths {
             }
         }
         // The errors of a quota end with their load, and would return with it.
-        let excused = finding == Finding::Fruitless || (finding == Finding::Ended && split.partial && split.grown.is_some());
+        let excused =
+            finding == Finding::Fruitless || (finding == Finding::Ended && split.is_partial() && split.grown.is_some());
         let until = now + P.patience.max(Duration::from_secs_f64(split.cost / P.smallest_split));
         for (to, path) in self.paths.iter_mut().filter(|(_, path)| path.avoided.is_none()) {
             let capped = split.capped.contains_key(to);
@@ -210,8 +216,7 @@ impl Paths {
         let alternatives = self.alternatives(scope);
         for to in self.paths.keys().cloned().collect::<Vec<_>>() {
             let (least, path) = (self.least(&to, scope), &self.paths[&to]);
-            let share =
-                overruled.as_ref().map_or(path.share, |split| split.share_before(&to));
+            let share = overruled.as_ref().map_or(path.share, |split| split.share_before(&to));
             let order = zones.and_then(|zones| zones.order(&to)).filter(|order| {
                 // Only a verdict applies to a path without calls, or to one that is only observed.
                 let takes_part = mode == Mode::Enforce && (path.rate(now) > 0.1 || path.covered.is_some());
