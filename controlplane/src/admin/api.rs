@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use axum::extract::{Path, Query as Parameters, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
 use portolan_topology::diagnostic::{nearest, one_of};
@@ -26,6 +28,7 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
         .route("/api/v1/endpoints/{service}", get(endpoints))
         .route("/api/v1/loads/{service}", get(loads))
         .route("/api/v1/explain/{service}", get(explain))
+        .route("/api/v1/recordings/{service}", get(recording))
         .route("/api/v1/explain/cluster/{name}", get(explain_cluster))
         .with_state(admin)
 }
@@ -100,6 +103,18 @@ pub(super) async fn explain(
         waiting: explained.waiting,
     };
     Ok(Json(Extended { base, extension }))
+}
+
+async fn recording(State(admin): State<Arc<Admin>>, Path(service): Path<String>) -> Result<impl IntoResponse, Refusal> {
+    let query = admin.own_query(&service)?;
+    let port = admin.catalog.endpoints(&query).ok_or_else(|| admin.unknown_service(&service, &query))?.port;
+    let recorded = admin.feedback.recordings.lock().of(&query.service, port, query.scope);
+    recorded.map(|json| ([(CONTENT_TYPE, "application/json")], json)).ok_or_else(|| {
+        Refusal::not_found(format!(
+            "this replica has no recording of `{service}`. Recordings are made in the clients' cluster, by the replica that \
+             `portolan status` names as its publisher, while a path is not healthy"
+        ))
+    })
 }
 
 async fn explain_cluster(

@@ -1,5 +1,7 @@
 //! The commands that only read, and what each shows.
 
+use std::path::PathBuf;
+
 use anyhow::Context as _;
 use clap::Args;
 use portolan_topology::names::ClusterName;
@@ -8,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::admin_client::{At, Parameters};
 use super::format::{self, Format, Output};
-use super::{Failure, output, render};
+use super::{Failure, output, recovery, render};
 use crate::admin::model::{
     Clients, ClusterExplained, Endpoints, Explained, Extended, Loads, PlanBasis, ServiceTotals, Services, Status,
 };
@@ -102,6 +104,9 @@ pub(super) struct Explain {
     /// The client's cluster, if several clusters span the zone
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
+    /// Instead, save the input of the last minutes' path health decisions, for a bug report
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["from", "cluster"])]
+    record: Option<PathBuf>,
     #[command(flatten)]
     read: Read,
 }
@@ -137,6 +142,9 @@ impl Explain {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let service = match &self.what {
             Subject::Service(service) => service,
+            Subject::Cluster(_) if self.record.is_some() => {
+                return Err(Failure::Usage("--record needs a service, such as checkout.shop".into()));
+            }
             Subject::Cluster(name) => {
                 let path = format!("/api/v1/explain/cluster/{name}");
                 return self.read.show::<Extended<ClusterExplained>>(
@@ -146,6 +154,14 @@ impl Explain {
                 );
             }
         };
+        if let Some(file) = &self.record {
+            let recording = self.read.at.get(&format!("/api/v1/recordings/{service}"), Parameters::default())?;
+            let saved = recovery::save(file, recording.to_string().as_bytes());
+            saved.with_context(|| format!("{}: cannot write the file", file.display()))?;
+            let steps = recording["frames"].as_array().map_or(0, Vec::len);
+            output::print(&format!("saved {steps} steps of {service} to {}\n", file.display()));
+            return Ok(());
+        }
         if self.from.is_none() {
             return Err(Failure::Usage(
                 "the client's zone is required: add --from ZONE, such as --from us-east-1a".into(),

@@ -70,7 +70,7 @@ impl Backup {
 }
 
 /// Replaces `file` only once the new content is on disk, so that a failure keeps the previous backup.
-fn save(file: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn save(file: &Path, bytes: &[u8]) -> io::Result<()> {
     if file.symlink_metadata().is_ok_and(|found| !found.is_file()) {
         return fs::write(file, bytes);
     }

@@ -8,6 +8,7 @@ mod outflow;
 pub(crate) mod paths;
 mod port;
 mod probes;
+mod recordings;
 mod records;
 mod replicas;
 mod stage;
@@ -15,6 +16,7 @@ mod stage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use portolan_federation::Federation;
 use portolan_federation::disk::Disk;
 use portolan_federation::net::Net;
@@ -27,6 +29,7 @@ use tokio_util::task::AbortOnDropHandle;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::paths::PathShown;
+use self::recordings::Recordings;
 use self::stage::Stage;
 use crate::catalog::{Demand, LiveCatalog};
 use crate::lrs::feed::Feed;
@@ -60,6 +63,7 @@ pub(crate) struct Feedback {
     /// The paths of this cluster's clients that are not healthy.
     pub(crate) paths: watch::Receiver<Arc<Vec<PathShown>>>,
     pub(crate) outflows: watch::Receiver<Outflows>,
+    pub(crate) recordings: Arc<Mutex<Recordings>>,
 }
 
 /// Restores the saved state into the catalog, then runs the stage until `shutdown`. The state is on disk when the task ends.

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use portolan_topology::estimate::replay::Recorder;
 use portolan_topology::estimate::{
     Context, Destination, Destinations, Estimator, Outcome, PathStatus, Probe, Source, Zones,
 };
@@ -273,6 +274,7 @@ impl Port {
         topology: &Topology,
         other_ports: &BTreeMap<Locality, f64>,
         zones: &Zones,
+        recorder: Option<&mut Recorder>,
         now: Duration,
     ) -> Outcome {
         let mut outcome = Outcome::default();
@@ -302,7 +304,10 @@ impl Port {
         let sources: Vec<Source<'_>> = sources.collect();
         let mut context = Context::new(topology, &first.policy, &sources, &self.destinations);
         (context.modes, context.zones) = (self.modes, Some(zones));
-        outcome = self.state.estimator.step(&context, now);
+        outcome = match recorder {
+            Some(recorder) => recorder.step(&mut self.state.estimator, &context, now),
+            None => self.state.estimator.step(&context, now),
+        };
         outcome.changed |= !outcome.transitions.is_empty()
             || match &self.state.findings {
                 Some(findings) => findings.follows_estimates != (self.modes.capacity == Mode::Enforce),

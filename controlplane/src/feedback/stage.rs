@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use portolan_federation::exchange::Entries;
 use portolan_federation::fleet::POLICY_FEEDBACK_FIELDS;
 use portolan_topology::estimate::{PathState, PathStatus, STEP, Zones};
@@ -17,6 +18,7 @@ use super::gossip::Gossip;
 use super::paths::PathShown;
 use super::port::{Port, PortKey, Probed, State};
 use super::probes::{Finished, Probes};
+use super::recordings::Recordings;
 use super::records::Records;
 use super::replicas::{Changes, Clients, Replicas, put};
 use super::{Feedback, Inputs, Outflows};
@@ -59,6 +61,7 @@ pub(super) struct Stage {
     held: BTreeMap<ServiceId, Vec<watch::Receiver<Served>>>,
     /// The evidence of all services about each zone, while this replica runs the estimators.
     zones: Zones,
+    recordings: Arc<Mutex<Recordings>>,
     probes: Probes,
     replicas: Replicas,
     gossip: Gossip,
@@ -99,6 +102,7 @@ impl Stage {
             queries: BTreeMap::new(),
             held: BTreeMap::new(),
             zones: Zones::default(),
+            recordings: Arc::default(),
             probes: Probes::new(inputs.net.clone(), inputs.cluster.clone(), inputs.topology.clone(), ORIGIN),
             replicas: Replicas::new(exchange.clone()),
             gossip: Gossip::new(exchange),
@@ -125,6 +129,7 @@ impl Stage {
             demand: stage.demand.subscribe(),
             paths: stage.paths.subscribe(),
             outflows: stage.outflows.subscribe(),
+            recordings: stage.recordings.clone(),
         };
         (stage, feedback)
     }
@@ -215,6 +220,7 @@ impl Stage {
     /// The port of `key`, whose state is about to change.
     fn change(&mut self, key: PortKey, now: Duration) -> &mut Port {
         self.dirty.ports.insert(key.clone());
+        self.recordings.lock().interrupt(&key);
         self.ports.entry(key).or_insert_with(|| Port::new(now))
     }
 
@@ -273,6 +279,7 @@ impl Stage {
             let ports = self.ports.iter_mut().filter(|(key, _)| reset.applies_to(&key.service));
             for (key, port) in ports.filter(|(_, port)| judges || port.judged_here) {
                 port.reset(key, mechanism, now);
+                self.recordings.lock().interrupt(key);
                 self.dirty.ports.insert(key.clone());
             }
             self.next_show = now;
@@ -324,7 +331,10 @@ impl Stage {
             }
             let Some(port) = self.ports.get_mut(&key) else { continue };
             port.update_remote_loads(&key, now, |key| self.inputs.catalog.remote_loads(key));
-            let outcome = port.step(&key, &topology, &other_ports, &self.zones, now);
+            let mut recordings = self.recordings.lock();
+            let outcome = port.step(&key, &topology, &other_ports, &self.zones, recordings.recorder(&key, now), now);
+            recordings.follow(&key, !port.paths.is_empty(), &outcome, now);
+            drop(recordings);
             outcome.transitions.into_iter().for_each(|status| log(&shown(&key, status)));
             self.probes.request(&key, port, outcome.probe);
             if outcome.changed {
@@ -350,6 +360,7 @@ impl Stage {
 
     fn checkpoint(&mut self, most: usize, now: Duration) {
         self.next_checkpoint = now + CHECKPOINT_EVERY;
+        self.recordings.lock().expire(now);
         let judges = self.replicas.judges();
         // A follower keeps the publisher's states, for clients that may come to it.
         let expired = |port: &Port| port.has_expired(now) && (judges || port.state == State::default());

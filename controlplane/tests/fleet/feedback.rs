@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use portolan_topology::estimate::replay::replay;
+use portolan_topology::estimate::{PathState, PathStatus};
 use serde_json::{Value, json};
 
 use crate::caller::Caller;
@@ -95,6 +97,18 @@ fn failing_calls_move_the_plan_of_their_port_alone_and_status_says_why() {
     assert_eq!(broken.share("us"), 1.0, "it returns within five minutes");
     fleet.pass(seconds(10));
     assert_eq!(paths(&mut fleet, "a"), json!([]));
+}
+
+#[test]
+fn the_recording_of_a_troubled_port_replays_to_the_same_decisions() {
+    let (mut fleet, caller) = healthy(47);
+    caller.fail("us", 0.5);
+    leaves(&mut fleet, &caller);
+    let recording = fleet.get("a", "/api/v1/recordings/checkout.shop").to_string();
+    let decisions = replay(&recording).unwrap();
+    let states = |paths: &[PathStatus]| paths.iter().map(|it| (it.destination.clone(), it.state)).collect::<Vec<_>>();
+    decisions.iter().for_each(|it| assert_eq!(states(&it.replayed), states(&it.recorded)));
+    assert!(decisions.iter().flat_map(|it| &it.replayed).any(|it| it.state == PathState::Degraded), "{decisions:?}");
 }
 
 #[test]

@@ -23,9 +23,11 @@ pub(super) struct Callers {
 struct Caller {
     kind: ClientKind,
     seen: Duration,
-    /// Its calls in progress in the last two reports, newest first, and their recent minimum.
+    /// Its calls in progress in the last two reports, newest first.
     in_progress: [f64; 2],
+    /// Their minimum over the last two periods, and over the newer one with its start.
     minimum: f64,
+    period: (f64, Duration),
     /// Its last report, and the earlier ones by whether the path was in trouble after them.
     last: Counts,
     usual: Counts,
@@ -41,13 +43,17 @@ impl Callers {
         let caller = self.by_id.entry(sample.caller).or_default();
         let (open, seconds) = (sample.in_progress as f64, sample.interval.as_secs_f64());
         let weight = if troubled { 0.0 } else { sample.interval.div_duration_f64(P.patience).min(1.0) };
-        caller.minimum = open.min(caller.minimum + (open - caller.minimum) * weight);
+        if troubled || now >= caller.period.1 + 2 * P.persistence {
+            let earlier = if troubled { caller.minimum } else { caller.period.0 };
+            (caller.minimum, caller.period) = (earlier, (if troubled { earlier } else { open }, now));
+        }
+        (caller.minimum, caller.period.0) = (caller.minimum.min(open), caller.period.0.min(open));
         let counts = Counts {
             issued: sample.issued as f64,
             finished: sample.succeeded as f64 + sample.failed as f64,
             failed: sample.failed as f64,
             open: open * seconds,
-            held: caller.minimum.floor() * seconds,
+            held: caller.minimum * seconds,
         };
         let last = std::mem::replace(&mut caller.last, counts);
         caller.usual = caller.usual.scaled(1.0 - weight) + last.scaled(f64::from(!troubled));
@@ -56,9 +62,9 @@ impl Callers {
         caller.run += counts.scaled(f64::from(in_run));
         let [last, earlier] = std::mem::replace(&mut caller.in_progress, [open, 0.0]);
         // The second difference of independent counts has six times their variance. Streams that end together add little.
-        let bound = P.hint * (1.0 + open.min(last).min(earlier) - caller.minimum.floor()).max(1.0);
+        let bound = P.hint * (1.0 + open.min(last).min(earlier) - caller.minimum).max(1.0);
         self.turnover.0 += bound.min((open - 2.0 * last + earlier).powi(2) / 6.0);
-        self.turnover.1 += open - caller.minimum.floor();
+        self.turnover.1 += open - caller.minimum;
         (caller.kind, caller.seen, caller.in_progress[1]) = (sample.kind, now, last);
         counts
     }
@@ -69,12 +75,14 @@ impl Callers {
 
     /// The calls in progress above the callers' minimums.
     pub(super) fn unheld(&self) -> f64 {
-        self.by_id.values().map(|caller| caller.in_progress[0] - caller.minimum.floor()).sum()
+        self.by_id.values().map(|caller| caller.in_progress[0] - caller.minimum).sum()
     }
 
     /// Takes the calls that are now in progress for streams.
     pub(super) fn hold_open_calls(&mut self) {
-        self.by_id.values_mut().for_each(|caller| caller.minimum = caller.in_progress[0]);
+        self.by_id
+            .values_mut()
+            .for_each(|caller| (caller.minimum, caller.period.0) = (caller.in_progress[0], caller.in_progress[0]));
     }
 
     pub(super) fn restart(&mut self) {

@@ -153,6 +153,11 @@ impl Split {
         }
         let as_bad = self.as_bad(here, paths, false);
         let is_current = self.symptom.shows_in(latest) > 0.0;
+        // Streams pile up wherever they are opened, whereas slow calls reach a level.
+        let level = there.open / now.saturating_sub(self.changed + REPORTED).as_secs_f64().max(1.0);
+        if self.signal() == Signal::Latency && there.issued - there.finished > 1.0 + P.hint * level.sqrt() {
+            return (now >= self.changed + P.persistence).then_some(Finding::Fruitless);
+        }
         if as_bad.is_empty() {
             return is_current.then(|| self.compare(here, there, overloaded, paths, now)).flatten();
         }

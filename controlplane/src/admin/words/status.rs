@@ -1,12 +1,12 @@
 //! The problems that `portolan status` and the dashboard list.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use portolan_federation::model::NodeShown;
 use portolan_topology::view::Liveness;
 
 use super::{age, not_fresh};
-use crate::admin::model::{Extension, Problem, Severity, Status};
+use crate::admin::model::{Extension, PathShown, Problem, Severity, Status};
 use crate::admin::problems::CERTIFICATE_REJECTED;
 use crate::gateway::conditions::{Condition, Trouble};
 
@@ -35,8 +35,17 @@ fn problem(Problem { kind, severity, message, fix }: &Problem) -> String {
 }
 
 fn path_notes(Extension { paths, .. }: &Extension, wide: bool) -> Vec<String> {
+    let mut zones: BTreeMap<_, (&PathShown, BTreeSet<_>)> = BTreeMap::new();
+    for path in paths.iter().filter(|path| path.status.zone_wide) {
+        zones.entry(&path.status.destination).or_insert((path, BTreeSet::new())).1.insert(&path.service);
+    }
+    let zone = |(zone, (path, services)): (_, (&PathShown, BTreeSet<_>))| {
+        format!("zone {zone} is {}; services affected: {}", path.verdict(), services.len())
+    };
+    let paths: Vec<_> = paths.iter().filter(|path| wide || !path.status.zone_wide).collect();
     let listed = if wide { paths.len() } else { paths.len().min(MAX_PATHS) };
-    let mut notes: Vec<String> = paths[..listed].iter().map(ToString::to_string).collect();
+    let mut notes: Vec<String> = zones.into_iter().map(zone).collect();
+    notes.extend(paths[..listed].iter().map(ToString::to_string));
     if listed < paths.len() {
         notes.push(format!("{} more paths are not healthy. Next: portolan status -o wide", paths.len() - listed));
     }

@@ -362,6 +362,18 @@ fn status_lists_unhealthy_paths_up_to_a_limit() {
 }
 
 #[test]
+fn status_gives_a_zone_verdict_one_line() {
+    let mut paths: Vec<_> = (1..=30).map(|port| degraded(port, "a", "b")).collect();
+    for (number, path) in paths.iter_mut().enumerate().skip(1) {
+        (path.service, path.status.zone_wide) = (format!("s{}.shop", number % 25).parse().unwrap(), true);
+    }
+    let shown = Extended { base: a_status(), extension: Extension { paths, ..Extension::default() } };
+    let line = "zone b/use1-a is degraded: 31% errors against 0.1% elsewhere, across the zone's services; services affected: 25";
+    assert!(super::status(&shown, false).contains(line));
+    assert_eq!([false, true].map(|wide| super::status(&shown, wide).matches("a → b/use1-a is").count()), [1, 30]);
+}
+
+#[test]
 fn explain_tells_of_what_is_not_served() {
     let mut explained = explained();
     explained.watched = false;
