@@ -31,8 +31,9 @@ use crate::xds_common::principal::{Principal, instant_of};
 pub(super) const MAX_STREAMS: u32 = 10_000;
 /// What a client may send on one connection before it is read, in bytes.
 const CONNECTION_WINDOW: u32 = 1 << 20;
-/// The same for one stream, so that one that is not read leaves room for the others.
-const STREAM_WINDOW: u32 = 16 << 10;
+/// The same for one stream, so that one that is not read leaves room for the others. It must not be below HTTP/2's default:
+/// a client may have used that before it gets our settings, and h2 sends no update for a window that shrinks to nothing.
+const STREAM_WINDOW: u32 = 65_535;
 /// What may wait in small frames before h2 takes them for a flood and closes the connection. Each counts as what it lacks of
 /// 256 bytes, and every stream may have an acknowledgement and its next request under way.
 const SMALL_FRAMES: usize = MAX_STREAMS as usize * 2 * 256;

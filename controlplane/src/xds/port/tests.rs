@@ -79,6 +79,41 @@ async fn a_client_that_answers_no_ping_is_cut_off_whatever_else_it_says() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_client_that_sends_much_before_it_has_our_settings_can_go_on() {
+    const SETTINGS: u8 = 4;
+    const WINDOW_UPDATE: u8 = 8;
+    let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
+        [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+    };
+    // POST, http, and a literal path.
+    let path = b"/grpc.health.v1.Health/Watch";
+    let headers = [&[0x83, 0x86, 0x04, path.len() as u8][..], path].concat();
+    let message = [&[0, 0, 2, 0, 0][..], &[0; 1 << 17]].concat();
+    for sent in (1000..65_000).step_by(1000) {
+        let (_served, mut io) = serve();
+        let data: Vec<u8> = message[..sent].chunks(1000).flat_map(|piece| frame(0, 0, 1, piece)).collect();
+        let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+        io.write_all(&[preface, frame(SETTINGS, 0, 0, &[]), frame(1, 4, 1, &headers), data].concat()).await.unwrap();
+        settle().await;
+        io.write_all(&frame(SETTINGS, 1, 0, &[])).await.unwrap();
+        settle().await;
+        let mut received = Vec::with_capacity(1 << 16);
+        io.read_buf(&mut received).await.unwrap();
+
+        let number = |bytes: &[u8]| bytes.iter().fold(0, |sum, byte| 256 * sum + i64::from(*byte));
+        let (mut rest, mut window) = (&received[..], 65_535 - sent as i64);
+        while let Some((head, after)) = rest.split_first_chunk::<9>() {
+            let (payload, after) = after.split_at(number(&head[..3]) as usize);
+            let initial = payload.chunks(6).find(|setting| head[3] == SETTINGS && setting[..2] == [0, 4]);
+            window += initial.map_or(0, |setting| number(&setting[2..]) - 65_535);
+            window += if head[3] == WINDOW_UPDATE && number(&head[5..]) == 1 { number(payload) } else { 0 };
+            rest = after;
+        }
+        assert!(window > 0, "after {sent} bytes, the window is {window}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_client_that_answers_pings_may_be_quiet_for_ever() {
     let (served, client) = connect().await;
     let mut watch = call(&client, "Watch", EMPTY, true).0.await.unwrap().into_body();
