@@ -426,6 +426,11 @@ impl<T> State<T> {
         let relaid = self.lay_out(&assignment, now);
         let failback = assignment.failback;
         let mut tiers = self.tiers(&assignment);
+        if self.areas.iter().all(Area::is_dead) {
+            // As at the first start, no locality is more trustworthy than another. A hold-down would give all calls to the
+            // first that returns.
+            self.areas.iter_mut().for_each(|area| area.past.presence = Presence::New);
+        }
         for area in &mut self.areas {
             area.past.presence = area.past.presence.observe(area.is_usable(), area.is_dead(), now, failback);
             let carries = assignment.carries(area.priority, area.available(), area.total);

@@ -149,6 +149,22 @@ async fn a_returning_locality_ramps() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn after_an_outage_of_all_localities_the_first_to_return_does_not_hold_down_the_rest() {
+    let balancer = balancer(&[&[("a", 1, &[(1, 1, OK)])], &[("b", 1, &[(2, 1, OK)])]]);
+    all_ready(&balancer);
+    report(&balancer, 1, &down());
+    report(&balancer, 2, &down());
+    report(&balancer, 2, &Status::Ready);
+    tokio::time::advance(FAILBACK.hold_down / 2).await;
+    report(&balancer, 1, &Status::Ready);
+    for _ in 0..40 {
+        balancer.tick(Instant::now());
+        near(&shares_of(&balancer, &[1, 2], 100), &[1.0, 0.0]);
+        tokio::time::advance(FAILBACK.hold_down / 10).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_half_dead_priority_keeps_what_it_can_carry_and_says_so() {
     let two = &[("a", 1, &[(1, 1, OK), (2, 1, OK)][..])][..];
     let other = &[("b", 1, &[(3, 1, OK)][..])][..];
