@@ -128,10 +128,12 @@ impl Series {
     }
 
     fn publish(&mut self, now: Duration) -> bool {
-        let fraction = if now >= self.published_at + DRIFT_AFTER { DRIFT } else { CHANGE };
+        // The reports at a step may cover only a part of it, so the next ones correct it.
+        let settling = now <= self.stepped + SETTLE;
+        let fraction = if settling || now >= self.published_at + DRIFT_AFTER { DRIFT } else { CHANGE };
         // The noise is taken to be that of a Poisson count, unless the rates are clearly steadier.
         let reports = 1.0 + now.saturating_sub(self.stepped).min(2 * (SMOOTHING + SETTLE)).as_secs_f64();
-        let noise = if self.stepped == now { 0.0 } else { (self.average.min(4.0 * self.variance) / reports).sqrt() };
+        let noise = if settling { 0.0 } else { (self.average.min(4.0 * self.variance) / reports).sqrt() };
         let due =
             (self.average - self.published).abs() > (fraction * self.published).max(LEAST_CHANGE).max(BAND * noise);
         if due {
@@ -176,6 +178,11 @@ mod tests {
             let demand = follow(0.0, [vec![500.0; 30], vec![partial, 1600.0]].concat());
             assert_eq!(demand[29..], [500.0, partial, 1600.0]);
         }
+    }
+
+    #[test]
+    fn a_first_report_that_is_a_little_low_is_corrected_by_the_next() {
+        assert_eq!(follow(0.0, [182.0, 192.0, 192.0]), [182.0, 192.0, 192.0]);
     }
 
     #[test]
