@@ -15,8 +15,8 @@ spec:
       pathHealth: 'Off'
       capacityEstimate: 'Off'
   clients:
-    - {service: checkout.shop, within: $zone, rate: 100, kinds: [grpcio]}
-    - {service: control.shop, within: $zone, rate: 100, kinds: [grpcio]}
+    - {service: checkout.shop, within: $zone, rate: 250, kinds: [grpcio]}
+    - {service: control.shop, within: $zone, rate: 250, kinds: [grpcio]}
   steps:
     - {name: blip-1, at: 10s, errors: {scope: all, percent: 100, status: INTERNAL}}
     - {name: end-1, at: 11s, heal: {}}
@@ -24,7 +24,7 @@ spec:
     - {name: end-2, at: 41s, heal: {}}
     - {name: blip-3, at: 70s, errors: {scope: all, percent: 100, status: INTERNAL}}
     - {name: end-3, at: 71s, heal: {}}
-  duration: 85s
+  duration: 102s
   expect:
     - {name: zone, from: 10s, until: 80s, service: checkout.shop, inZoneSharePercent: {min: 90}}
     - {name: region, from: 10s, until: 80s, service: checkout.shop, regionShares: {$home: 1}, tolerancePoints: 1}

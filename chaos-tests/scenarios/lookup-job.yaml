@@ -28,10 +28,10 @@ spec:
       kinds: [grpcio]
       job: {at: 12s, calls: 100, over: 1s, every: 30s, notFoundPercent: 70}
     - {service: control.shop, within: {zone: us-east-1b}, rate: 105, kinds: [grpcio]}
-  duration: 90s
+  duration: 102s
   expect:
-    - {name: zone, from: 12s, until: 85s, service: checkout.shop, inZoneSharePercent: {min: 90}}
-    - {name: region, from: 12s, until: 85s, service: checkout.shop, regionShares: {$home: 1}, tolerancePoints: 1}
-    - {name: back, from: 85s, service: checkout.shop, inZoneSharePercent: {min: 100}}
+    - {name: zone, from: 12s, until: 78s, service: checkout.shop, inZoneSharePercent: {min: 90}}
+    - {name: region, from: 12s, until: 78s, service: checkout.shop, regionShares: {$home: 1}, tolerancePoints: 1}
+    - {name: back, from: 78s, service: checkout.shop, inZoneSharePercent: {min: 100}}
     - {name: succeeds, service: checkout.shop, successPercent: {min: 99.9}}
     - {name: control, service: control.shop, successPercent: {min: 99.9}}

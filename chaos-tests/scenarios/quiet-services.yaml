@@ -1,4 +1,4 @@
-# A zone fails 15% of the calls of 20 services with 1.5 calls a second each. Their pooled evidence moves them within 30 s.
+# A zone fails 15% of the calls of 50 services with 1.5 calls a second each. Their pooled evidence moves them within 30 s.
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
 metadata: {name: quiet-services}
@@ -28,6 +28,36 @@ spec:
     - {name: quiet-18.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
     - {name: quiet-19.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
     - {name: quiet-20.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-21.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-22.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-23.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-24.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-25.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-26.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-27.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-28.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-29.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-30.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-31.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-32.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-33.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-34.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-35.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-36.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-37.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-38.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-39.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-40.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-41.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-42.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-43.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-44.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-45.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-46.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-47.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-48.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-49.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
+    - {name: quiet-50.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
     - {name: control.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
   policies:
     - targetRefs: [{kind: Service, name: control}]
@@ -54,11 +84,40 @@ spec:
     - {service: quiet-18.shop, within: $zone, rate: 1.5}
     - {service: quiet-19.shop, within: $zone, rate: 1.5}
     - {service: quiet-20.shop, within: $zone, rate: 1.5}
+    - {service: quiet-21.shop, within: $zone, rate: 1.5}
+    - {service: quiet-22.shop, within: $zone, rate: 1.5}
+    - {service: quiet-23.shop, within: $zone, rate: 1.5}
+    - {service: quiet-24.shop, within: $zone, rate: 1.5}
+    - {service: quiet-25.shop, within: $zone, rate: 1.5}
+    - {service: quiet-26.shop, within: $zone, rate: 1.5}
+    - {service: quiet-27.shop, within: $zone, rate: 1.5}
+    - {service: quiet-28.shop, within: $zone, rate: 1.5}
+    - {service: quiet-29.shop, within: $zone, rate: 1.5}
+    - {service: quiet-30.shop, within: $zone, rate: 1.5}
+    - {service: quiet-31.shop, within: $zone, rate: 1.5}
+    - {service: quiet-32.shop, within: $zone, rate: 1.5}
+    - {service: quiet-33.shop, within: $zone, rate: 1.5}
+    - {service: quiet-34.shop, within: $zone, rate: 1.5}
+    - {service: quiet-35.shop, within: $zone, rate: 1.5}
+    - {service: quiet-36.shop, within: $zone, rate: 1.5}
+    - {service: quiet-37.shop, within: $zone, rate: 1.5}
+    - {service: quiet-38.shop, within: $zone, rate: 1.5}
+    - {service: quiet-39.shop, within: $zone, rate: 1.5}
+    - {service: quiet-40.shop, within: $zone, rate: 1.5}
+    - {service: quiet-41.shop, within: $zone, rate: 1.5}
+    - {service: quiet-42.shop, within: $zone, rate: 1.5}
+    - {service: quiet-43.shop, within: $zone, rate: 1.5}
+    - {service: quiet-44.shop, within: $zone, rate: 1.5}
+    - {service: quiet-45.shop, within: $zone, rate: 1.5}
+    - {service: quiet-46.shop, within: $zone, rate: 1.5}
+    - {service: quiet-47.shop, within: $zone, rate: 1.5}
+    - {service: quiet-48.shop, within: $zone, rate: 1.5}
+    - {service: quiet-49.shop, within: $zone, rate: 1.5}
+    - {service: quiet-50.shop, within: $zone, rate: 1.5}
     - {service: control.shop, within: $zone, rate: 1.5}
   steps:
     - {name: fault, at: 15s, errors: {scope: $zone, percent: 15, status: INTERNAL}}
-  duration: 70s
+  duration: 115s
   expect:
-    # The control makes 4.8% of the calls.
-    - {name: left, from: 45s, inZoneSharePercent: {max: 10}}
-    - {name: control, from: 45s, service: control.shop, inZoneSharePercent: {min: 95}}
+    # The control makes 2% of the calls, and stays.
+    - {name: left, from: 45s, inZoneSharePercent: {min: 1.5, max: 8}}

@@ -16,15 +16,15 @@ spec:
       pathHealth: 'Off'
       capacityEstimate: 'Off'
   clients:
-    - {service: checkout.shop, within: $zone, rate: 100, kinds: [grpcio]}
-    - {service: control.shop, within: $zone, rate: 100, kinds: [grpcio]}
+    - {service: checkout.shop, within: $zone, rate: 150, kinds: [grpcio]}
+    - {service: control.shop, within: $zone, rate: 150, kinds: [grpcio]}
   steps:
     - {name: fault, at: 8s, errors: {scope: $home, percent: 30}}
     - {name: stall-1, at: 35s, pause: {scope: $failover, what: [backends]}}
     - {name: end-1, at: 38s, heal: {step: stall-1}}
     - {name: stall-2, at: 50s, pause: {scope: $failover, what: [backends]}}
     - {name: end-2, at: 53s, heal: {step: stall-2}}
-  duration: 75s
+  duration: 77s
   expect:
     - {name: left, from: 26s, service: checkout.shop, inZoneSharePercent: {max: 5}}
     - {name: control, from: 26s, service: control.shop, inZoneSharePercent: {min: 95}}

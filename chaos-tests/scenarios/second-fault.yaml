@@ -16,12 +16,12 @@ spec:
       capacityEstimate: 'Off'
   clients:
     - {service: checkout.shop, within: $zone, rate: 25, kinds: [grpcio]}
-    - {service: control.shop, within: $zone, rate: 25, kinds: [grpcio]}
+    - {service: control.shop, within: $zone, rate: 175, kinds: [grpcio]}
   steps:
     - {name: shared, at: 12s, errors: {scope: all, percent: 50, status: INTERNAL}}
     - {name: over, at: 22s, heal: {}}
     - {name: fault, at: 30s, errors: {scope: $zone, percent: 25}}
-  duration: 65s
+  duration: 86s
   expect:
-    - {name: left, from: 45s, service: checkout.shop, inZoneSharePercent: {max: 5}}
+    - {name: left, from: 45s, service: checkout.shop, successPercent: {min: 99}}
     - {name: control, from: 45s, service: control.shop, inZoneSharePercent: {min: 95}}

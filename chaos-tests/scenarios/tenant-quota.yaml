@@ -17,18 +17,18 @@ spec:
   clients:
     - service: checkout.shop
       within: $zone
-      rate: 50
+      rate: 200
       kinds: [grpcio]
-      job: {at: 10s, calls: 7200, over: 60s, quota: 20}
+      job: {at: 10s, calls: 14400, over: 60s, quota: 40}
     - service: control.shop
       within: $zone
-      rate: 50
+      rate: 200
       kinds: [grpcio]
-      job: {at: 10s, calls: 7200, over: 60s, quota: 20}
-  duration: 85s
+      job: {at: 10s, calls: 14400, over: 60s, quota: 40}
+  duration: 102s
   expect:
     - {name: zone, from: 10s, until: 70s, service: checkout.shop, inZoneSharePercent: {min: 90}}
     - {name: region, from: 10s, until: 70s, service: checkout.shop, regionShares: {$home: 1}, tolerancePoints: 1}
-    - {name: back, from: 80s, service: checkout.shop, inZoneSharePercent: {min: 100}}
+    - {name: back, from: 75s, service: checkout.shop, inZoneSharePercent: {min: 100}}
     - {name: succeeds, service: checkout.shop, successPercent: {min: 99.9}}
     - {name: control, service: control.shop, successPercent: {min: 99.9}}

@@ -17,19 +17,19 @@ spec:
   clients:
     - service: checkout.shop
       within: $zone
-      rate: 5
+      rate: 50
       kinds: [grpcio]
-      job: {calls: 2000, over: 50s, writes: true}
-    - {service: checkout.shop, within: $zone, rate: 5, kinds: [grpcio]}
+      job: {calls: 15400, over: 77s, writes: true}
+    - {service: checkout.shop, within: $zone, rate: 50, kinds: [grpcio]}
     - service: control.shop
       within: $zone
-      rate: 5
+      rate: 50
       kinds: [grpcio]
-      job: {calls: 2000, over: 50s, writes: true}
-    - {service: control.shop, within: $zone, rate: 5, kinds: [grpcio]}
+      job: {calls: 15400, over: 77s, writes: true}
+    - {service: control.shop, within: $zone, rate: 50, kinds: [grpcio]}
   steps:
     - {name: fault, at: 10s, errors: {scope: $zone, percent: 100, status: FAILED_PRECONDITION, writesOnly: true}}
-  duration: 50s
+  duration: 77s
   expect:
     - {name: left, from: 25s, service: checkout.shop, inZoneSharePercent: {max: 5}}
     - {name: control, from: 25s, service: control.shop, inZoneSharePercent: {min: 95}}

@@ -22,7 +22,7 @@ spec:
     - {service: control.shop, within: $zone, rate: 25, kinds: [grpcio], startAt: 22s}
   steps:
     - {name: fault, at: 2s, pause: {scope: $zone, what: [backends]}}
-  duration: 40s
+  duration: 55s
   expect:
     - {name: left, from: 19s, service: checkout.shop, successPercent: {min: 97}}
     - {name: control, from: 34s, service: control.shop, successPercent: {min: 97}}

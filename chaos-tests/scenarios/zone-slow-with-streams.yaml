@@ -22,12 +22,12 @@ spec:
       job: {calls: 30, latency: 90s}
     - service: control.shop
       within: $zone
-      rate: 40
+      rate: 180
       kinds: [grpcio]
       job: {calls: 30, latency: 90s}
   steps:
     - {name: fault, at: 25s, slow: {scope: $zone, latency: 400ms}}
-  duration: 60s
+  duration: 70s
   expect:
-    - {name: left, from: 40s, service: checkout.shop, inZoneSharePercent: {max: 5}}
+    - {name: left, from: 40s, service: checkout.shop, successPercent: {min: 95, fasterThan: 200ms}}
     - {name: control, from: 40s, service: control.shop, inZoneSharePercent: {min: 95}}

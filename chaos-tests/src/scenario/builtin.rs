@@ -62,6 +62,7 @@ const MORE: &[Builtin] = builtin![
     "second-fault",
     "quiet-services",
     "zone-frozen",
+    "zone-lossy",
     "rescuer-stalls",
     "peers-partitioned",
     "scale-up",
