@@ -160,12 +160,9 @@ fn estimates_only_add_to_the_readiness_rule() {
 #[test]
 fn estimates_leave_the_region_only_for_failover_targets() {
     let mut world = World::new();
-    world.learned(ZONE, 100.0).demand(ZONE, 3200.0).check(&[
-        (ZONE, 0.25),
-        (NEXT, 0.25),
-        (WEST, 0.175),
-        (EUROPE, 0.075),
-    ]);
+    // And only once each of its zones has been overloaded.
+    world.learned(ZONE, 100.0).demand(ZONE, 3200.0).check(&[(ZONE, 0.5), (NEXT, 0.5)]);
+    world.learned(NEXT, 100.0).check(&[(ZONE, 0.25), (NEXT, 0.25), (WEST, 0.175), (EUROPE, 0.075)]);
     world.topology.failover.clear();
     world.check(&[(ZONE, 0.5), (NEXT, 0.5)]);
     // Nor does an estimate for the next zone pass on what exceeds a configured capacity.
@@ -175,7 +172,8 @@ fn estimates_leave_the_region_only_for_failover_targets() {
 #[test]
 fn a_cluster_that_ignores_estimates_is_planned_around() {
     let mut world = World::new();
-    world.learned(ZONE, 100.0).endpoints(THIRD, 1, 1).demand(THIRD, 800.0).demand(ZONE, 1600.0);
+    world.learned(ZONE, 100.0).learned(NEXT, 100.0).learned(THIRD, 100.0);
+    world.endpoints(THIRD, 1, 1).demand(THIRD, 800.0).demand(ZONE, 1600.0);
     // The other cluster's 720 in excess take most of the room in the next zone, unless it does not move them.
     world.check(&[(ZONE, 0.5), (NEXT, 0.05)]);
     world.feedback.fixed.insert(cluster("us-east-b"));
