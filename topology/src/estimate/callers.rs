@@ -35,6 +35,8 @@ struct Caller {
     /// Its calls at the present shares, and at those before.
     run: Counts,
     earlier_run: Counts,
+    /// The time that `run` covers.
+    seconds: f64,
 }
 
 impl Callers {
@@ -59,7 +61,9 @@ impl Callers {
         caller.usual = caller.usual.scaled(1.0 - weight) + last.scaled(f64::from(!troubled));
         let kept = (-sample.interval.div_duration_f64(2 * P.persistence)).exp();
         caller.troubled = caller.troubled.scaled(kept) + last.scaled(f64::from(troubled));
-        caller.run += counts.scaled(f64::from(in_run));
+        if in_run {
+            (caller.run, caller.seconds) = (caller.run + counts, caller.seconds + seconds);
+        }
         let [last, earlier] = std::mem::replace(&mut caller.in_progress, [open, 0.0]);
         // The second difference of independent counts has six times their variance. Streams that end together add little.
         let bound = P.hint * (1.0 + open.min(last).min(earlier) - caller.minimum).max(1.0);
@@ -78,6 +82,12 @@ impl Callers {
         self.by_id.values().map(|caller| caller.in_progress[0] - caller.minimum).sum()
     }
 
+    /// Their mean number at the present shares.
+    pub(super) fn mean_unheld(&self) -> f64 {
+        let mean = |caller: &Caller| caller.run.of(Signal::Latency).0 / caller.seconds;
+        self.by_id.values().filter(|caller| caller.seconds > 0.0).map(mean).sum()
+    }
+
     /// Takes the calls that are now in progress for streams.
     pub(super) fn hold_open_calls(&mut self) {
         self.by_id
@@ -86,7 +96,9 @@ impl Callers {
     }
 
     pub(super) fn restart(&mut self) {
-        self.by_id.values_mut().for_each(|caller| caller.earlier_run = std::mem::take(&mut caller.run));
+        self.by_id
+            .values_mut()
+            .for_each(|caller| (caller.earlier_run, caller.seconds) = (std::mem::take(&mut caller.run), 0.0));
     }
 
     /// Whether every active caller has reported on the present shares.

@@ -193,7 +193,7 @@ impl Capacity {
             self.learn(destination, now);
         }
         let learned = self.learned.as_ref().map(|learned| {
-            let doubling = if self.provisional { P.provisional_doubling } else { P.confirmed_doubling };
+            let doubling = if self.provisional { P.doubling.0 } else { P.doubling.1 };
             let risen =
                 learned.per_endpoint * (1.0 + now.saturating_sub(learned.at).div_duration_f64(doubling).powi(2));
             Estimate::new(risen.max(self.proven.as_ref().map_or(0.0, |it| it.per_endpoint)), CapacitySource::Learned)

@@ -247,10 +247,13 @@ impl History {
             });
             suffixes.max_by(|a, b| a.comparison.strength.total_cmp(&b.comparison.strength))
         };
+        // An excused symptom varies with the mix of callers, so only a lasting rise is another one.
         let is_new = |it: &Symptom| {
+            let is_worse =
+                |old: &Excuse| it.calls.against(old.symptom.calls, it.comparison.signal).is_worse(P.decision);
             self.excuse
-                .as_ref()
-                .is_none_or(|old| it.calls.against(old.symptom.calls, it.comparison.signal).is_worse(P.decision))
+                .as_deref()
+                .is_none_or(|old| is_worse(old) && (it.seconds >= PERSISTENT || it.calls.fails_altogether()))
         };
         strongest(Signal::Errors).filter(is_new).or_else(|| strongest(Signal::Latency).filter(is_new))
     }
@@ -258,12 +261,12 @@ impl History {
     /// One report may catch a burst, so most of the last seconds must be slow. More calls are also in progress when more are
     /// made, so their whole duration must have risen too.
     fn is_slow(&self, symptom: &Symptom, before: Counts, ongoing: bool) -> bool {
-        // The number of streams drifts by several times its usual distance from its minimum.
+        // The number of streams drifts by several times its usual distance from its minimum, or by its own noise.
         let usual = symptom.comparison.reference;
         let rise = before.duration().clamp(P.latency_ratio * usual, P.latency_ratio.powi(2) * usual);
         let slow = self.window.iter().rev().take(PERSISTENT).filter(|it| {
             let (open, issued) = it.calls.of(Signal::Latency);
-            open >= issued * usual + IN_PROGRESS_GAP.max(issued * rise)
+            open >= issued * usual + IN_PROGRESS_GAP.max(issued * rise).max(P.hint * it.calls.held.sqrt())
         });
         let longer = symptom.calls.duration() - before.duration() >= symptom.comparison.excess() / 2.0;
         symptom.seconds >= PERSISTENT && (ongoing || longer) && slow.count() >= if ongoing { 1 } else { PERSISTENT - 1 }

@@ -43,16 +43,17 @@ pub(super) struct Parameters {
     pub(super) patience: Duration,
     /// The fraction of a source's calls that may test its avoided paths. It leaves a margin below 0.5%.
     pub(super) test_budget: f64,
+    /// The least variance of slow calls in progress, relative to their number. It is near 1 for them, and near 0 for streams.
+    pub(super) turnover: f64,
     /// The factor by which each step of a recovery raises the share: six steps lead from 0.5% to everything.
     pub(super) growth: f64,
     /// The utilization to which an overloaded destination is relieved, so that its queue drains within a few seconds.
     pub(super) relief: f64,
     /// The factor by which load must exceed what a destination has carried before overload is plausible.
     pub(super) unproven_load: f64,
-    /// The time in which a learned capacity doubles if it was not seen to be the limit. It may be far too low.
-    pub(super) provisional_doubling: Duration,
-    /// The same if it was. Each correction costs a few seconds of queueing.
-    pub(super) confirmed_doubling: Duration,
+    /// The time in which a learned capacity doubles: if it was not seen to be the limit, and may be far too low, and if it
+    /// was. Each correction costs a few seconds of queueing.
+    pub(super) doubling: (Duration, Duration),
     /// The fewest services that supply a verdict on a zone, so that no single team's fault moves the others.
     pub(super) zone_services: f64,
     /// The rise in error ratio that the pooled tests look for. Quiet services cannot show a smaller one in time.
@@ -78,11 +79,11 @@ pub(super) const P: Parameters = Parameters {
     split_budget: 6.0,
     patience: Duration::from_secs(60),
     test_budget: 0.004,
+    turnover: 0.2,
     growth: 3.0,
     relief: 0.5,
     unproven_load: 1.2,
-    provisional_doubling: Duration::from_secs(120),
-    confirmed_doubling: Duration::from_secs(2400),
+    doubling: (Duration::from_secs(120), Duration::from_secs(2400)),
     zone_services: 5.0,
     zone_gap: 0.1,
 };

@@ -180,6 +180,7 @@ impl Path {
     pub(super) fn start_over(&mut self, now: Duration) {
         self.restart(now);
         self.history.clear();
+        self.callers.turnover = (0.0, 0.0);
         self.suspect = None;
     }
 

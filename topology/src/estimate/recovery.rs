@@ -101,6 +101,7 @@ impl Avoided {
 
     pub(super) fn state(&self) -> PathState {
         match self.step {
+            _ if self.slow_calls.is_some() => PathState::Suspect,
             Some(_) if self.is_unreachable() || self.floor > self.least => PathState::Recovering,
             None if self.is_unreachable() && self.floor == 0.0 => PathState::Unreachable,
             _ => PathState::Degraded,
@@ -142,14 +143,18 @@ impl Recovery<'_> {
     fn is_well(&self, path: &Path, avoided: &Avoided) -> Option<bool> {
         let (signal, good, bad) = self.hypotheses(path, avoided);
         let (run, strength) = (path.run.calls, path.run.calls.favors(signal, good, bad));
-        let is_worse = |signal, strength| run.at_best().against(self.elsewhere, signal).is_worse(strength);
+        let (variance, open) = path.callers.turnover;
+        let streams = variance < P.turnover * open;
+        let is_worse = |signal, strength| {
+            !(streams && signal == Signal::Latency) && run.at_best().against(self.elsewhere, signal).is_worse(strength)
+        };
         // A path that is tested for errors can also become slow, and the other way round.
         let relapsed = path.suspect.is_some_and(|it| is_worse(it.symptom.comparison.signal, P.verdict));
         let needed = if avoided.floor > avoided.least { P.verdict + P.hint } else { P.verdict - P.hint };
         if relapsed || (strength >= needed && is_worse(signal, P.hint)) {
             return Some(false);
         }
-        (strength <= -P.decision).then_some(true)
+        (strength <= -P.decision || (streams && signal == Signal::Latency && open >= P.suspicion)).then_some(true)
     }
 
     /// Acts on the path's calls. Returns whether a lower share has ended an overload.
@@ -159,10 +164,11 @@ impl Recovery<'_> {
         let well = self.is_well(path, &avoided).filter(|_| path.has_reported(now));
         let measured = now.saturating_sub(path.run.since);
         let queued = path.run.calls.against(self.elsewhere, Signal::Latency).is_worse(0.0);
-        let streams = avoided.slow_calls.filter(|_| path.share == 0.0 && measured >= P.persistence);
+        let drained = REPORTED.as_secs_f64() + 2.0 * avoided.bad.level(Signal::Latency);
+        let streams = avoided.slow_calls.filter(|_| measured.as_secs_f64() >= drained);
         match (avoided.step, well) {
             // The slow calls have outlasted the path's share, so they were streams.
-            _ if streams.is_some_and(|calls| calls > 0.0 && 2.0 * path.callers.unheld() >= calls) => {
+            _ if streams.is_some_and(|calls| path.share == 0.0 && path.callers.unheld() >= (calls / 3.0).max(2.0)) => {
                 path.callers.hold_open_calls();
                 return release(path, now);
             }

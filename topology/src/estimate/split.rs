@@ -36,6 +36,8 @@ pub(super) struct Split {
     shares_before: BTreeMap<Locality, f64>,
     /// The fraction of the suspect side's calls that it moves while it is small.
     small: f64,
+    /// The calls in progress at its start: on the suspect side, and in all once every caller has reported.
+    open_before: (f64, Option<f64>),
     /// The strength that it needs for a verdict.
     verdict: f64,
     started: Duration,
@@ -74,6 +76,7 @@ impl Split {
             grown: None,
             shares_before: paths.iter().map(|(to, path)| (to.clone(), share(path))).collect(),
             small: first_size(symptom.rate(), symptom.comparison.excess(), spent),
+            open_before: (0.0, None),
             verdict,
             started: now,
             advanced: now,
@@ -81,6 +84,7 @@ impl Split {
         };
         let suspects = split.as_bad(symptom.calls, paths, true);
         split.add(suspects, paths, now);
+        split.open_before.0 = unheld(split.suspects(paths));
         split
     }
 
@@ -145,6 +149,11 @@ impl Split {
         if !self.suspects(paths).all(|path| path.has_reported(now)) {
             return None;
         }
+        if self.open_before.1.is_none() {
+            // The report that raised the suspicion was probably a high one.
+            let suspect = self.open_before.0.midpoint(unheld(self.suspects(paths)));
+            self.open_before = (suspect, Some(unheld(paths.values().map(AsRef::as_ref))));
+        }
         let (here, there) = self.sides(paths);
         self.follow_symptom(here, paths);
         let latest = self.suspects(paths).map(|path| path.callers.latest(now)).sum();
@@ -153,9 +162,7 @@ impl Split {
         }
         let as_bad = self.as_bad(here, paths, false);
         let is_current = self.symptom.shows_in(latest) > 0.0;
-        // Streams pile up wherever they are opened, whereas slow calls reach a level.
-        let level = there.open / now.saturating_sub(self.changed + REPORTED).as_secs_f64().max(1.0);
-        if self.signal() == Signal::Latency && there.issued - there.finished > 1.0 + P.hint * level.sqrt() {
+        if self.signal() == Signal::Latency && self.piles_up(there, overloaded, paths, now) {
             return (now >= self.changed + P.persistence).then_some(Finding::Fruitless);
         }
         if as_bad.is_empty() {
@@ -169,7 +176,10 @@ impl Split {
         if is_own || follows || alternatives.iter().all(|to| self.capped.contains_key(to) || as_bad.contains(to)) {
             return Some(Finding::Fruitless);
         }
-        if is_current && now >= self.started + P.persistence {
+        // A few streams on the other side look like slow calls in every report.
+        let (variance, open) = turnover(self.others(paths).map(|(_, path)| path));
+        let is_shared = self.signal() == Signal::Errors || variance >= 2.0 * P.turnover * open;
+        if is_current && is_shared && now >= self.started + P.persistence {
             if !here.fails_altogether() && as_bad.iter().any(|to| self.share_before(to) == 0.0) {
                 // Each further tier is less likely to help, and costs more.
                 self.small = P.smallest_split.max(self.small / 2.0);
@@ -190,9 +200,8 @@ impl Split {
         }
         let (signal, reference) = (self.signal(), self.symptom.comparison.reference);
         if self.grown.is_none() && here.against(self.symptom.calls, signal).strength >= P.hint {
-            let level = here.level(signal);
-            self.symptom.calls = Counts::at(signal, level, self.symptom.calls.issued);
-            self.symptom.comparison.level = level;
+            self.symptom.calls = here.scaled(self.symptom.calls.issued / here.issued.max(1.0));
+            self.symptom.comparison.level = here.level(signal);
         }
         let for_all = self.suspects(paths).filter_map(|path| path.callers.are_all_affected(signal, reference)).min();
         if self.grown.is_none() || self.for_all.is_none() {
@@ -244,9 +253,9 @@ impl Split {
         // Errors that shrink with their callers' load, or follow it, are a quota.
         let is_quota =
             (self.is_partial() && shrinkage >= P.decision) || (!overloaded && shrinkage.min(spreads) >= P.hint);
-        let (turns_over, is_steady) = self.turnover(paths);
-        let are_streams = signal == Signal::Latency && self.grown.is_some() && elapsed >= P.persistence && is_steady;
-        if alike || is_quota || are_streams || there.against(here, Signal::Errors).is_worse(P.verdict) {
+        let are_slow =
+            self.grown.filter(|_| signal == Signal::Latency).and_then(|_| self.are_slow_calls(paths, elapsed));
+        if alike || is_quota || are_slow == Some(false) || there.against(here, Signal::Errors).is_worse(P.verdict) {
             return Some(Finding::Fruitless);
         }
         // A plain fault hits all callers, is the same at any load, and leaves the other side as it was.
@@ -260,7 +269,11 @@ impl Split {
             }
             (None, _) => false,
             (Some(earlier), Signal::Latency) => {
-                turns_over && elapsed >= P.persistence && compared.is_worse(P.hint.max(self.verdict - earlier))
+                // Streams have had longer to pile up on the suspect side, so a small ratio must last.
+                let doubts = 1 + u32::from(compared.level < P.latency_ratio.powi(2) * compared.reference);
+                are_slow.is_some()
+                    && elapsed >= doubts * P.persistence
+                    && compared.is_worse(P.hint.max(self.verdict - earlier))
             }
             (Some(earlier), Signal::Errors) if is_plain => compared.is_worse(P.decision.max(self.verdict - earlier)),
             (Some(_), Signal::Errors) => {
@@ -279,13 +292,29 @@ impl Split {
         is_clear.then_some(Finding::Worse(compared))
     }
 
-    /// Whether the suspect side's calls in progress vary like slow calls, and whether they are as steady as streams. Streams
-    /// stay where they were opened, so the other side always looks faster.
-    fn turnover(&self, paths: &PathMap) -> (bool, bool) {
-        let sum = |sum: (f64, f64), path: &Path| (sum.0 + path.callers.turnover.0, sum.1 + path.callers.turnover.1);
-        let (variance, open) = self.suspects(paths).fold((0.0, 0.0), sum);
-        let elsewhere = self.others(paths).map(|(_, path)| path).fold((0.0, 0.0), sum).0;
-        (variance - P.latency_ratio * elsewhere >= open / 4.0, variance - elsewhere < open / 40.0)
+    /// Whether calls in progress keep growing beyond chance. Streams do, wherever they are opened; slow calls reach a level.
+    fn piles_up(&self, there: Counts, overloaded: bool, paths: &PathMap, now: Duration) -> bool {
+        let level = there.open / now.saturating_sub(self.changed + REPORTED).as_secs_f64().max(1.0);
+        let (before, all) = (self.open_before.1.unwrap_or_default(), unheld(paths.values().map(AsRef::as_ref)));
+        let has_grown = |by: f64, level: f64| by > 1.0 + 3.0 * (2.0 * level).max(0.5).sqrt();
+        has_grown(there.issued - there.finished, level / 2.0)
+            || (!overloaded && has_grown(all - before, all.midpoint(before)))
+    }
+
+    /// Whether the suspect side's calls in progress are slow calls, once that shows. Streams stay where they were opened, so
+    /// the other side always looks faster. Slow calls fall in number with the share, and vary between reports.
+    fn are_slow_calls(&self, paths: &PathMap, elapsed: Duration) -> Option<bool> {
+        let (variance, open) = turnover(self.suspects(paths));
+        let (elsewhere, _) = turnover(self.others(paths).map(|(_, path)| path));
+        let has_fallen =
+            self.suspects(paths).map(|path| path.callers.mean_unheld()).sum::<f64>() <= self.open_before.0 * 2.0 / 3.0;
+        if (has_fallen && elapsed < 2 * P.persistence)
+            || variance - (1.0 + P.latency_ratio) * elsewhere >= P.turnover * open
+        {
+            return Some(true);
+        }
+        let is_steady = variance - elsewhere < P.turnover * open / 10.0;
+        (elapsed >= P.persistence * if is_steady { 1 } else { 3 }).then_some(false)
     }
 
     /// The calls on the suspect side and on the other. A caller that does not follow the split is left out: it may have
@@ -306,4 +335,12 @@ impl Split {
         let here: Counts = self.suspects(paths).map(|path| path.run.calls).sum();
         (here + absent.scaled(-1.0), others().map(|path| path.run.calls).sum())
     }
+}
+
+fn unheld<'a>(paths: impl Iterator<Item = &'a Path>) -> f64 {
+    paths.map(|path| path.callers.unheld()).sum()
+}
+
+fn turnover<'a>(paths: impl Iterator<Item = &'a Path>) -> (f64, f64) {
+    paths.fold((0.0, 0.0), |sum, path| (sum.0 + path.callers.turnover.0, sum.1 + path.callers.turnover.1))
 }

@@ -1,5 +1,6 @@
 //! Faults of a zone that come with other noise. The zone must be left in time, and not returned to while it is faulty.
 
+use portolan_topology::estimate::ClientKind;
 use portolan_topology::feedback::Mode;
 
 use crate::run::Run;
@@ -74,6 +75,17 @@ fn the_zone_is_frozen_when_the_service_is_first_called() {
         let mut run = lagging(World::standard(25.0, seed));
         run.world.zones[0].frozen = true;
         is_left("frozen", &mut run, 15.0)
+    });
+}
+
+/// It may be holding down a zone that has recovered.
+#[test]
+fn a_rust_client_that_stays_away_from_a_zone_is_no_evidence() {
+    each_seed(|seed| {
+        let mut run = lagging(World::standard(25.0, seed));
+        (run.world.zones[0].frozen, run.world.callers[0].kind) = (true, ClientKind::Portolan);
+        expect!(run, run.run(60.0).transitions.len(), == 0);
+        Ok(())
     });
 }
 

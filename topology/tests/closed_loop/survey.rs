@@ -88,13 +88,13 @@ fn false_shifts() {
         let shifts = run.transitions.iter().filter(|(_, it)| {
             it.enforced && it.share_before == 1.0 && matches!(it.state, PathState::Suspect | PathState::Unreachable)
         });
-        // A service with many errors and no baseline gets one trial, by design.
+        // A service with many errors and no baseline gets one split, by design.
         let expected = usize::from(run.world.everywhere.errors >= 0.02);
         let shifts: Vec<_> = shifts.collect();
         first_sight += shifts.len().min(expected);
         later.extend(shifts.iter().skip(expected).map(|(at, _)| format!("seed {seed} at {at}{}", run.story())));
     }
     let days = seeds().count() as f64 * hours / 24.0;
-    println!("{} false shifts in {days:.1} service-days, and {first_sight} trials at first sight", later.len());
+    println!("{} false shifts in {days:.1} service-days, and {first_sight} splits at first sight", later.len());
     assert!((later.len() as f64) < 0.01 * days, "{}", later[0]);
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use portolan_topology::estimate::{STEP, Sample, Trust};
+use portolan_topology::estimate::{ClientKind, STEP, Sample, Trust};
 use portolan_topology::names::Locality;
 use portolan_topology::topology::{Cluster, ControlPlane, Link, Region, Topology, WeightedRegion};
 
@@ -80,6 +80,7 @@ pub struct Caller {
     /// Whether it has ever reported a call.
     pub reported: bool,
     pub identity: (u64, Trust),
+    pub kind: ClientKind,
     /// Changes its reports about the first zone.
     pub edit: fn(&mut Sample),
     pub methods: Vec<Method>,
@@ -226,6 +227,7 @@ impl World {
             streams: (0.0, 0.0),
             reported: false,
             identity: (0, Trust::Unchecked),
+            kind: ClientKind::Grpc,
             edit: |_| {},
             methods: vec![Method::READ],
             quota: f64::INFINITY,
@@ -288,7 +290,7 @@ impl World {
                 if let Some(interval) = interval.filter(|_| issued + succeeded + failed + in_progress > 0) {
                     let mut sample = std::mem::take(&mut flow.sample);
                     flow.sample.in_progress = in_progress;
-                    (sample.caller, sample.interval) = (index as u64, interval);
+                    (sample.caller, sample.kind, sample.interval) = (index as u64, caller.kind, interval);
                     sample.utilization = self.zones[to].orca.then(|| self.zones[to].utilization().min(1.0));
                     (sample.identity, sample.trust) = caller.identity;
                     if to == 0 {

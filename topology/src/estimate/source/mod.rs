@@ -14,7 +14,7 @@ use super::capacity::{Capacity, Pressure};
 use super::counts::Counts;
 use super::endpoints::Generation;
 use super::history::prior;
-use super::model::{PathState, PathStatus, Source};
+use super::model::{ClientKind, PathState, PathStatus, Sample, Source};
 use super::parameters::{P, REPORTED};
 use super::recovery::{Avoided, Recovery};
 use super::split::{PathMap, Split};
@@ -248,7 +248,10 @@ impl Paths {
         let failing = self.paths.values().any(|path| path.reach.failing_for(now).is_some());
         let usual: Counts = self.paths.values().filter(|_| failing).map(|path| path.usual(Counts::default())).sum();
         let usual_latency = (usual.succeeded() >= P.suspicion).then(|| usual.duration());
-        let issued: f64 = self.paths.values().flat_map(|path| &path.pending).map(|sample| sample.issued as f64).sum();
+        // The Rust client has a hold-down of its own, and calls that are routed by key need not follow the shares.
+        let follows = |it: &&Sample| it.kind != ClientKind::Portolan && scope.context.modes.degraded == Mode::Enforce;
+        let reports = self.paths.values().flat_map(|path| &path.pending);
+        let issued: f64 = reports.filter(follows).map(|sample| sample.issued as f64).sum();
         for (to, path) in &mut self.paths {
             path.miss_calls(issued, now);
             if path.absorb(usual_latency, self.split.is_some(), now) && scope.context.modes.degraded != Mode::Off {
