@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::orca::OrcaReport;
 use crate::xds::model::LocalityName;
 
-/// A locality's servers may name so many metrics; further ones are not counted: names come from outside.
+/// The maximum number of metric names per locality. Servers choose the names, so further ones are ignored.
 const MOST_METRICS: usize = 64;
 
 /// The name of the per-locality load metric that counts retries and hedged attempts. LRS has no field for them, and a
@@ -40,7 +40,7 @@ pub struct LoadRecorder {
 struct Counters {
     localities: BTreeMap<LocalityName, Counted>,
     unsent: Arc<Unsent>,
-    /// When they were drained last, or made.
+    /// When the counters were last drained, or created.
     since: Instant,
 }
 
@@ -48,12 +48,12 @@ struct Counters {
 #[derive(Debug, Default)]
 struct Unsent {
     refused: AtomicU64,
-    /// By category. Locked for requests that are dropped, and for those alone.
+    /// Counts by category. Only dropped requests take this lock.
     dropped: Mutex<BTreeMap<Arc<str>, u64>>,
 }
 
-/// A locality's counters, and whether its balancer still holds them: what a balancer let go is reported once more,
-/// then forgotten.
+/// A locality's counters, and whether a balancer still holds them. Released counters are reported once more, then
+/// removed.
 #[derive(Debug)]
 struct Counted {
     live: Weak<LocalityLoad>,
@@ -66,10 +66,10 @@ struct Totals {
     repeated: AtomicU64,
     succeeded: AtomicU64,
     failed: AtomicU64,
-    /// Since the beginning, never drained: `started - ended` is what is open.
+    /// Cumulative and never drained: `started - ended` is the number of requests in flight.
     started: AtomicU64,
     ended: AtomicU64,
-    /// What servers said of their load, by metric. Locked for requests whose trailers hold a report, and for those alone.
+    /// Server-reported ORCA metrics, by name. Only requests with a report in their trailers take this lock.
     metrics: Mutex<BTreeMap<String, MetricSum>>,
 }
 
@@ -176,7 +176,7 @@ impl LocalityLoad {
             ("mem_utilization", report.mem_utilization),
             ("application_utilization", report.application_utilization),
         ];
-        // Zero is what an absent field reads as.
+        // An absent protobuf field decodes as zero.
         let plain = plain.into_iter().filter(|(_, value)| *value != 0.0).map(|(name, value)| (name.to_owned(), value));
         let named = report.named_metrics.iter().map(|(name, value)| (format!("named_metrics.{name}"), *value));
         let parts = report.utilization.iter().map(|(name, value)| (format!("utilization.{name}"), *value));
@@ -193,12 +193,12 @@ impl LocalityLoad {
     }
 }
 
-/// A request that is counted at its locality, if that is reported. What nobody finishes was cancelled.
+/// Counts a request in its locality's load report, if enabled. Dropping it unfinished counts as a cancellation.
 #[derive(Debug)]
 pub(crate) struct OpenRequest(Option<Arc<LocalityLoad>>);
 
 impl OpenRequest {
-    /// `attempt`: which of its call's it is, from 1.
+    /// `attempt` is the attempt number within the call, starting at 1.
     pub(crate) fn start(load: Option<Arc<LocalityLoad>>, attempt: u32) -> Self {
         if let Some(load) = &load {
             load.started();
@@ -209,7 +209,7 @@ impl OpenRequest {
         Self(load)
     }
 
-    /// It has ended, with what its server said of its load.
+    /// Records the request's outcome and the server's ORCA report, if any.
     pub(crate) fn finish(&mut self, success: bool, report: Option<&OrcaReport>) {
         if let Some(load) = self.0.take() {
             if let Some(report) = report {
@@ -255,7 +255,7 @@ impl LoadRecorder {
         })
     }
 
-    /// The clusters that are counted, or were and have not been drained since.
+    /// Returns the clusters that have counters, including released counters that have not been drained yet.
     pub(crate) fn clusters(&self) -> BTreeSet<Arc<str>> {
         let clusters = self.clusters.lock().unwrap_or_else(PoisonError::into_inner);
         clusters.keys().map(|reported| Arc::clone(&reported.cluster)).collect()
@@ -284,7 +284,7 @@ impl Counters {
         let now = Instant::now();
         let mut localities = Vec::new();
         self.localities.retain(|locality, counted| {
-            // Whether it is held is asked first: whoever let go before that has counted everything already.
+            // Check for holders before draining: a holder that released the counters earlier has finished counting.
             let held = counted.live.strong_count() > 0;
             let line = counted.totals.drain(locality.clone());
             if !line.is_empty() {
@@ -303,7 +303,7 @@ impl Counters {
 
 impl Totals {
     fn drain(&self, locality: LocalityName) -> LocalityReport {
-        // Ends before starts: a request that begins and ends between the two reads counts as open, never as less than none.
+        // Read `ended` first: a request that starts and ends between the reads counts as open, never as negative.
         let ended = self.ended.load(Relaxed);
         LocalityReport {
             locality,
@@ -376,7 +376,7 @@ mod tests {
         let (cluster, service, locality) = names();
         let load = recorder.locality(&cluster, &service, &locality);
         load.started();
-        // Nobody may ask for minutes: all of them are in the next report.
+        // Even if no drain happens for minutes, the next report covers the entire time.
         let asked = [(180, true, Some(180)), (2, true, Some(2)), (7, false, None), (2, true, Some(9))];
         for (passed, wanted, covered) in asked {
             tokio::time::advance(Duration::from_secs(passed)).await;

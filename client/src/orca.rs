@@ -9,9 +9,9 @@ use http::{HeaderMap, HeaderName};
 use prost::Message;
 use tonic::metadata::MetadataMap;
 
-/// The trailer, in binary: tonic and gRPC encode it in base64.
+/// The binary trailer that carries the report. tonic and gRPC encode it in base64.
 const TRAILER: HeaderName = HeaderName::from_static("endpoint-load-metrics-bin");
-/// More is no report: an honest one has a few hundred bytes.
+/// Larger trailers are ignored. A legitimate report has a few hundred bytes.
 const LARGEST: usize = 16 * 1024;
 
 /// A server's own report of its load.
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn the_tags_are_those_of_the_published_message() {
-        // cpu_utilization 0.5 and application_utilization 2.0, by hand.
+        // cpu_utilization 0.5 and application_utilization 2.0, encoded by hand.
         let mut bytes = vec![0x09];
         bytes.extend(0.5f64.to_le_bytes());
         bytes.push(0x49);

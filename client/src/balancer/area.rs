@@ -1,7 +1,7 @@
-//! A locality as the balancer keeps it: how many of its endpoints are usable, and the layout that picks draw from.
+//! Per-locality balancer state: counts of usable endpoints, and the layout that picks draw from.
 //!
-//! A change of one endpoint costs the same in a locality of ten and of ten thousand: its cell says that it takes nothing,
-//! and draws pass it over. Only when many of the layout are gone, or many are not yet in it, is it laid out anew.
+//! Changing one endpoint costs the same among ten or ten thousand: its cell is closed, and draws skip it. The layout is
+//! rebuilt only when many of its endpoints are unusable, or many usable endpoints are missing from it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,47 +14,47 @@ use super::shares::Stand;
 use super::snapshot::Locality;
 use crate::xds::model::{Failback, LocalityName};
 
-/// Up to so many healthy endpoints, a locality is laid out anew at each change: that is exact, and costs nothing.
+/// A locality with up to this many healthy endpoints rebuilds its layout on every change, which is exact and cheap.
 const SMALL: usize = 64;
-/// A larger one is when so many times as many newcomers wait as are in it, or when their time has come.
+/// A larger layout is rebuilt when waiting endpoints exceed `1 / NEWCOMERS` of its size, or their batch delay ends.
 const NEWCOMERS: usize = 8;
 
-/// What one endpoint is to its locality.
+/// An endpoint's status, as counted by its locality.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Standing {
-    /// It may take requests.
+    /// The endpoint can take requests.
     pub(super) usable: bool,
-    /// It takes none, and nothing is under way that could soon change that.
+    /// The endpoint is down, ejected or closed, and is not about to become usable.
     pub(super) dead: bool,
-    /// It is in the layout.
+    /// The endpoint is in the layout.
     pub(super) laid: bool,
 }
 
-/// What it has been through: this outlasts an assignment.
+/// A locality's history, which is kept across assignments.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Past {
     pub(super) presence: Presence,
-    /// Whether it was ejected as a whole, and does not have its whole share back yet.
+    /// Whether the entire locality was ejected and has not yet regained its full share.
     pub(super) ejected: bool,
-    /// What its endpoints typically took while it had its whole share, in seconds: a mean over ten looks or so.
+    /// Median endpoint latency at full share, in seconds: a moving average over about ten evaluations.
     usual: Option<f32>,
-    /// What they took since it is back, in seconds: a mean over four looks or so.
+    /// Median endpoint latency since recovery, in seconds: a moving average over about four evaluations.
     since_back: Option<f32>,
-    /// Its part of the highest priority by the assignment's weights, 0 to 1; and what that was while it had its whole share.
+    /// The locality's fraction of priority 0 by assigned weight, 0 to 1. `usual_part` is its last value at full share.
     pub(super) part: f64,
     usual_part: f64,
     pub(super) newcomers: Newcomers,
 }
 
-/// An answer that takes so many times as long as it usually did is slow.
+/// A recovering locality is slow if its latency exceeds this multiple of its usual latency.
 const SLOW: f32 = 2.0;
-/// No answer counts as slower than so many times: one cold connection would else keep the share at the ramp's foot, and
-/// nearly all of it would come in the ramp's last step. One that is back counts as that slow until its answers show what
-/// it is: processes that have just begun are slow more often than not, and one quick answer says little.
+/// Caps samples at this multiple of the usual latency. Otherwise one cold connection would hold the share at the ramp's
+/// floor, and nearly all of it would return in the last step. A recovered locality's estimate also starts here, because
+/// newly started processes are usually slow and one fast response proves little.
 const SLOWEST: f32 = 4.0;
 
 impl Past {
-    /// An interval of `passed` has gone by, in which its endpoints typically took so many seconds; `None`: nobody answered.
+    /// Records the median endpoint latency, in seconds, over an interval of `passed`. `None` means no responses.
     pub(super) fn saw(&mut self, typical: Option<f32>, now: Instant, passed: Duration, failback: Failback) {
         match (self.presence, self.usual) {
             (Presence::Whole, usual) => {
@@ -63,7 +63,7 @@ impl Past {
             (Presence::Returning { .. }, Some(usual)) => {
                 let since = self.since_back.unwrap_or(usual * SLOWEST);
                 self.since_back = follow(Some(since), typical.map(|typical| typical.min(usual * SLOWEST)), 4.0);
-                // Where nobody answered what is known counts.
+                // Without responses in this interval, use the current estimate.
                 if typical.unwrap_or(since) > usual * SLOW {
                     self.presence = self.presence.hold_up(now, passed, failback);
                 }
@@ -72,14 +72,14 @@ impl Past {
         }
     }
 
-    /// How much of its share it may take: what it has climbed, less while it is slower than it was.
+    /// Returns the fraction of its share that the locality may take: its ramp progress, less while slower than usual.
     ///
-    /// One that is twice as slow has half the room, and a request that goes there takes twice as long. So its share is
-    /// divided by the square of how many times slower it is, the less the further it has climbed: at the end of the ramp
-    /// it is what its weight says, however slow it is then. Where latencies are not measured it is what it has climbed.
+    /// A locality that is twice as slow has half the capacity, and each request to it takes twice as long. The share is
+    /// therefore divided by the square of the slowdown. This penalty fades along the ramp, so at the end the locality
+    /// gets its full weight however slow it is. Without latency measurements, only the ramp progress applies.
     ///
-    /// That is of the part that it had. A control plane may give that back as a ramp, too: then the slower of the two holds.
-    /// Their product would leave it too few requests to show that it is well, and end in a jump.
+    /// The fraction refers to the locality's former weight. If the control plane ramps the weight up too, the slower
+    /// ramp applies. Their product would leave too few requests to show that it is healthy, and end in a jump.
     pub(super) fn fraction(&self, now: Instant, failback: Failback) -> f64 {
         let climbed = self.presence.fraction(now, failback);
         let of_usual = match (self.presence, self.usual.zip(self.since_back)) {
@@ -94,7 +94,7 @@ impl Past {
     }
 }
 
-/// A mean that follows what is seen over so many looks.
+/// Updates a moving average over about `looks` evaluations.
 fn follow(mean: Option<f32>, seen: Option<f32>, looks: f32) -> Option<f32> {
     let Some(seen) = seen else { return mean };
     let mean = mean.unwrap_or(seen);
@@ -103,7 +103,7 @@ fn follow(mean: Option<f32>, seen: Option<f32>, looks: f32) -> Option<f32> {
 
 #[derive(Debug)]
 pub(super) struct Area<T> {
-    /// The cluster that it is of: two of an aggregate may have the same locality.
+    /// The locality's cluster. Two clusters of an aggregate may contain the same locality.
     pub(super) cluster: Arc<str>,
     pub(super) name: LocalityName,
     pub(super) priority: u32,
@@ -111,19 +111,19 @@ pub(super) struct Area<T> {
     pub(super) past: Past,
     /// What picks draw from; `None` while nothing is usable.
     pub(super) layout: Option<Locality<T>>,
-    /// How many endpoints it has, of whatever health.
+    /// The number of endpoints, healthy or not.
     pub(super) total: usize,
-    /// How many may take requests by the assignment's word.
+    /// The number of endpoints that the assignment marks healthy.
     healthy: usize,
     usable: usize,
     dead: usize,
-    /// How many are in the layout, and how many of these are usable.
+    /// The number of endpoints in the layout, and how many of those are usable.
     laid: usize,
     laid_usable: usize,
 }
 
 impl<T> Area<T> {
-    /// `weight` among its peers, and how many endpoints it has.
+    /// `weight` is the locality's weight within its priority, and `total` is its number of endpoints.
     pub(super) fn new(
         cluster: Arc<str>,
         name: LocalityName,
@@ -135,13 +135,13 @@ impl<T> Area<T> {
         Self { cluster, name, priority, weight, past, layout: None, total, healthy, usable, dead, laid, laid_usable }
     }
 
-    /// A healthy endpoint is one of its.
+    /// Adds a healthy endpoint to the counts.
     pub(super) fn join(&mut self, endpoint: Standing) {
         self.healthy += 1;
         self.enter(endpoint);
     }
 
-    /// One of its healthy endpoints has changed.
+    /// Updates the counts after a healthy endpoint's status changes.
     pub(super) fn change(&mut self, before: Standing, after: Standing) {
         self.usable -= usize::from(before.usable);
         self.dead -= usize::from(before.dead);
@@ -173,12 +173,12 @@ impl<T> Area<T> {
         self.dead == self.healthy
     }
 
-    /// Endpoints that take requests or soon may: one whose connection is being made is not lost.
+    /// Counts the endpoints that take requests or soon may. An endpoint that is connecting is still available.
     pub(super) fn available(&self) -> usize {
         self.healthy - self.dead
     }
 
-    /// `carries`: what it may carry by those.
+    /// `carries` is the fraction of the locality's traffic that its available endpoints can carry.
     pub(super) fn stand(&self, fraction: f64, carries: f64) -> Stand {
         Stand { weight: f64::from(self.weight) * carries, usable: self.is_usable(), fraction }
     }
@@ -188,7 +188,7 @@ impl<T> Area<T> {
         self.usable - self.laid_usable
     }
 
-    /// Whether picks need another layout now.
+    /// Whether the layout must be rebuilt now.
     pub(super) fn is_stale(&self) -> bool {
         let gone = self.laid - self.laid_usable;
         if self.healthy <= SMALL || self.usable == 0 {
@@ -215,7 +215,7 @@ mod tests {
         area
     }
 
-    /// Lays it out again, as the state does.
+    /// Rebuilds the layout, as `State` does.
     fn lay(area: &mut Area<()>, usable: usize) {
         (0..usable).for_each(|_| area.change(USABLE, LAID));
     }
@@ -242,7 +242,7 @@ mod tests {
         let mut past = Past { presence: Presence::Whole, ..Past::default() };
         past.saw(Some(0.1), start, Duration::from_secs(1), failback);
         past.presence = Presence::Returning { since: start, flaps: 0 };
-        // Seconds later its share is this much of what it has climbed to; whole when that is at its end.
+        // Advances by `seconds`. Returns the share relative to the ramp progress, and the progress itself.
         let mut after = |past: &mut Past, seconds, takes| {
             for _ in 0..seconds {
                 start += Duration::from_secs(1);
@@ -258,7 +258,7 @@ mod tests {
         let well = after(&mut past, 4, Some(0.1)).0;
         assert!((0.2..0.9).contains(&well), "a few quick answers are not enough: {well}");
         assert!(after(&mut past, 4, Some(0.1)).0 > 0.8);
-        // It ends, however slow it is.
+        // The ramp ends, however slow the locality is.
         assert_eq!(after(&mut past, 40, Some(10.0)), (1.0, 1.0));
     }
 
@@ -295,7 +295,7 @@ mod tests {
             let mut past = Past { presence: Presence::Whole, ..Past::default() };
             past.saw(Some(0.1), now, second, failback);
             past.presence = Presence::Returning { since: now, flaps: 0 };
-            // Who answers nothing any more is at the end of it, too.
+            // The ramp also ends if responses stop.
             let answers = answers.into_iter().chain(std::iter::repeat(None));
             let shares: Vec<f64> = answers
                 .map_while(|typical| {
@@ -311,7 +311,7 @@ mod tests {
         }
     }
 
-    /// What its endpoints typically took in one second: nothing, as long as usual, or up to a thousand times as long.
+    /// The median latency of one second: no responses, the usual latency, or up to a thousand times that.
     fn answer() -> impl proptest::strategy::Strategy<Value = Option<f32>> {
         prop_oneof![Just(None), Just(Some(0.1)), (0.0f32..3.0).prop_map(|power| Some(0.1 * 10.0f32.powf(power)))]
     }

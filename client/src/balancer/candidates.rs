@@ -1,29 +1,29 @@
-//! The endpoints that a strategy chooses from, and the choices that strategies share.
+//! The endpoints that a strategy chooses from, and selection algorithms shared by strategies.
 //!
-//! The layout of a locality is immutable. What may change between two layouts, an endpoint's [`Admission`], is in its cell:
-//! a draw that falls on an endpoint that may take no request, or less than its part, is made again.
+//! A locality's layout is immutable. An endpoint's [`Admission`] can change between layouts, so it lives in the
+//! endpoint's cell. If a draw lands on a closed endpoint, or a partly open one rejects it, the draw is repeated.
 
 use super::Rng;
 use super::cell::{Admission, Cell};
 use super::slots::Slots;
 use super::strategy::Choice;
 
-/// A draw is made again at most so often; then any endpoint that admits a request will do.
+/// The maximum number of redraws. After that, any endpoint that admits a request is used.
 const DRAWS: usize = 16;
-/// The default strategy takes the best of so many, if the first is busy or slow. More find its better peers more surely.
+/// Candidates that the default strategy compares if the first is busy or slow. More find a better peer more reliably.
 const CHOICES: usize = 16;
-/// An idle endpoint that is slower than its peers keeps this power of the ratio of what is drawn for it: a third of it when
-/// it takes 1.5 times as long as good ones, next to nothing when it takes 2.5 times as long.
+/// An idle but slow endpoint keeps `slowness^-AVOIDANCE` of the requests drawn for it: a third at 1.5 times the latency
+/// of its fast peers, and almost none at 2.5 times.
 const AVOIDANCE: i32 = 6;
-/// How often a second candidate is drawn again because it is the first.
+/// The maximum number of weighted redraws when the second candidate equals the first.
 const REDRAWS: usize = 4;
 
-/// What a pick draws with.
+/// The random number generator and per-thread state that a pick uses.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Draws<'a> {
     pub(super) rng: &'a Rng,
     pub(super) stripe: usize,
-    /// The cell of this thread's last pick plus one, which that cell does not know of; or 0.
+    /// The cell number, plus one, of this thread's last pick if that cell does not count it yet. Otherwise 0.
     pub(super) pending: u32,
 }
 
@@ -167,9 +167,9 @@ impl<'a, N> Candidates<'a, N> {
         if self.is_free(first) { Choice { at: first, over: None } } else { self.when_not_free(first) }
     }
 
-    /// An idle one that is a little slow keeps a part of its requests. Whoever is hardly asked answers slower for just that
-    /// reason (its caches are cold): avoided altogether, it would look slow for ever, and its peers would bear its load.
-    /// Among many each bears little of that, so that the part is the smaller the more there are beyond sixteen.
+    /// An idle, slightly slow endpoint keeps some of its requests. A rarely used endpoint is slower because its caches
+    /// are cold; if avoided entirely, it would look slow forever and its peers would carry its load. With many peers
+    /// that extra load is small, so the kept fraction shrinks as the locality grows beyond sixteen.
     #[inline(never)]
     fn when_not_free(&self, first: usize) -> Choice {
         let few = || (CHOICES as f64 / self.len() as f64).min(1.0);
@@ -181,17 +181,17 @@ impl<'a, N> Candidates<'a, N> {
         }
     }
 
-    /// Those looked at come in random order and are as likely whatever they weigh: weight has had its say in the first draw.
-    /// One that is free and no lighter than the first is taken at once: so what was drawn for a heavy one goes to another
-    /// heavy one before it goes to a light one, and each keeps its part.
+    /// Compares `first` with candidates sampled uniformly, in random order; the first draw already applied the weights.
+    /// A free candidate with at least the weight of `first` wins immediately. A request drawn for a high-weight
+    /// endpoint thus moves to another such endpoint before a low-weight one, which preserves the shares.
     fn best_against(&self, first: usize) -> Choice {
         let n = self.len();
         let mut few = Shuffled::default();
         let (mut best, mut last) = ((first, self.cost(first)), None);
         for looked in 0..n.min(CHOICES) {
             let at = if n <= CHOICES { few.next(looked, looked + self.below(n - looked)) } else { self.below(n) };
-            // Of one that has yet to answer nothing is known, which would make it the best of sixteen: it is tried as often
-            // as it is drawn first, and no more.
+            // A probing endpoint has no measurements and would look like the best of sixteen, so it gets requests only
+            // when it is drawn first.
             if at == first || !self.admits(at) || self.cell(at).admission().is_probing() {
                 continue;
             }
@@ -214,14 +214,14 @@ impl<'a, N> Candidates<'a, N> {
         self.in_flight(at) == 0 && self.cell(at).slowness() <= 1.0
     }
 
-    /// What one of them would bear with one request more, by what is known here: `(in flight + 1) / weight × slowness`, with
-    /// the weight in multiples of the mean one.
+    /// A candidate's local load estimate with one more request: `(in flight + 1) / weight × slowness`, with the weight
+    /// in multiples of the mean weight.
     #[inline]
     fn cost(&self, at: usize) -> f32 {
         (self.in_flight(at) + 1) as f32 * self.request(at) * self.cell(at).slowness()
     }
 
-    /// What one request weighs at one of them: more while it starts slowly.
+    /// The relative load of one request on a candidate. It is higher during slow start.
     #[inline]
     fn request(&self, at: usize) -> f32 {
         match self.cell(at).admission() {
@@ -230,7 +230,7 @@ impl<'a, N> Candidates<'a, N> {
         }
     }
 
-    /// A draw that fell on one that is not wholly open.
+    /// Continues a draw that landed on an endpoint that is not fully open.
     #[cold]
     #[inline(never)]
     fn draw_on(&self, mut at: usize) -> usize {
@@ -261,7 +261,7 @@ impl<'a, N> Candidates<'a, N> {
         first
     }
 
-    /// One that may take a request, if there is any, looked for from here on.
+    /// Returns the first candidate at or after `from` that admits a request, wrapping around, or `from` if none does.
     fn any(&self, from: usize) -> usize {
         let n = self.len();
         (0..n).map(|i| (from + i) % n).find(|at| self.admits(*at)).unwrap_or(from)
@@ -278,7 +278,7 @@ impl<'a, N> Candidates<'a, N> {
     }
 }
 
-/// A few numbers in random order, each once: as Fisher and Yates shuffle, as far as somebody asks.
+/// A lazy Fisher-Yates shuffle of a few indices.
 struct Shuffled([u8; CHOICES]);
 
 impl Default for Shuffled {
@@ -288,7 +288,7 @@ impl Default for Shuffled {
 }
 
 impl Shuffled {
-    /// The number at this place, which is that of a random place from here on.
+    /// Swaps the random position `from`, which is at or after `at`, into position `at` and returns its index.
     #[inline]
     fn next(&mut self, at: usize, from: usize) -> usize {
         self.0.swap(at, from);
@@ -323,7 +323,7 @@ mod tests {
             Candidates::new(&self.slots, &[], Draws { rng: &self.rng, stripe: 0, pending: 0 })
         }
 
-        /// The share of each in so many draws.
+        /// Returns each endpoint's share of `draws` draws.
         fn shares(&self, draws: u32, draw: impl Fn(&Candidates<'_, ()>) -> usize) -> Vec<f64> {
             let mut seen = vec![0u32; self.seats.len()];
             (0..draws).for_each(|_| seen[draw(&self.candidates())] += 1);
@@ -383,7 +383,7 @@ mod tests {
         let (probing, open) = (share(Admission::probing(0.2)), share(Admission::OPEN));
         assert!((0.003..0.007).contains(&probing), "a fifth of a fortieth: {probing}");
         assert!(open > 0.2, "the least busy of sixteen: {open}");
-        // Of a few, all are looked at.
+        // In a small locality, all endpoints are compared.
         let few = Locality::new(&[1; 4], 1);
         few.seats[0].cell().admit(Admission::probing(0.2));
         few.seats[1..].iter().for_each(|seat| seat.cell().add(3));
@@ -423,7 +423,7 @@ mod tests {
             for (seat, (_, factor)) in locality.seats.iter().zip(&endpoints) {
                 seat.cell().admit(Admission::fraction(*factor));
             }
-            // Draws that end vainly, after sixteen refusals, are too rare to be seen where most are open.
+            // If most of the weight is open, draws that give up after sixteen rejections are too rare to matter.
             let open: f64 = endpoints.iter().map(|(w, f)| f64::from(*w) * f).sum::<f64>()
                 / weights.iter().map(|w| f64::from(*w)).sum::<f64>();
             prop_assume!(open > 0.5);

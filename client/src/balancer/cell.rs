@@ -1,4 +1,4 @@
-//! What picks read of each endpoint, packed closely: every pick looks at two of them at random, among thousands perhaps.
+//! The per-endpoint data that picks read, packed densely because each pick reads random cells among perhaps thousands.
 
 use std::sync::atomic::{AtomicI32, AtomicU32, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -8,12 +8,12 @@ use arc_swap::ArcSwap;
 
 const CHUNK: usize = 256;
 const WHOLE: u32 = 1 << 16;
-/// Where an admission has its fraction.
+/// The bits of an admission that hold its fraction.
 const FRACTION: u32 = WHOLE | (WHOLE - 1);
 const ONE_AT_A_TIME: u32 = 1 << 31;
 const BESIDE: u32 = 1 << 30;
-/// Beside an endpoint's admission, in the same word: how its last requests failed. Each failure adds `FAILURE`, up to the
-/// most; a success takes all of it away, and time some.
+/// The bits of the admission word that hold a penalty for recent failures. Each failure adds `FAILURE`, up to
+/// `MOST_FAILING`. A success clears the penalty, and idle time reduces it.
 const FAILING: u32 = 0b1_1111 << FAILING_AT;
 const FAILING_AT: u32 = 24;
 const FAILURE: u32 = 8;
@@ -44,8 +44,8 @@ impl Admission {
         Self(Self::fraction(of_one).0 | ONE_AT_A_TIME)
     }
 
-    /// This fraction of what is drawn for it, until it has shown that it can answer, beside requests that are open there and
-    /// may have no end. Its weight counts whole, or they would outweigh its peers' and keep all others away.
+    /// Admits this fraction of the endpoint's draws as probes, alongside open requests that may never end. The weight
+    /// is not scaled, or those requests would make it look busier than its peers and keep all probes away.
     pub(super) fn beside(of_one: f64) -> Self {
         Self(Self::fraction(of_one).0 | BESIDE)
     }
@@ -56,23 +56,23 @@ impl Admission {
         if self.0 & BESIDE == 0 { f64::from(self.0 & FRACTION) / f64::from(WHOLE) } else { 1.0 }
     }
 
-    /// It has yet to show that it can answer.
+    /// Whether the endpoint is still being probed.
     #[inline]
     pub(super) fn is_probing(self) -> bool {
         self.0 & (ONE_AT_A_TIME | BESIDE) != 0
     }
 
-    /// Whether a request may go there while so many are in flight.
+    /// Whether the endpoint admits another request while it has `in_flight` requests.
     #[inline]
     pub(super) fn admits(self, in_flight: u32) -> bool {
         self.0 != 0 && (self.0 & ONE_AT_A_TIME == 0 || in_flight == 0)
     }
 }
 
-/// One endpoint's.
+/// One endpoint's requests in flight, admission and slowness.
 #[derive(Debug)]
 pub(super) struct Cell {
-    /// Published requests. Below 0 for a moment, when an end overtakes its beginning on the way here.
+    /// Published requests. Briefly negative if a request's end is counted before its start.
     in_flight: AtomicI32,
     admission: AtomicU32,
     /// `f32` bits.
@@ -95,14 +95,14 @@ impl Cell {
         Admission(self.admission.load(Relaxed) & !FAILING)
     }
 
-    /// Whether it may take all that is drawn for it: its whole share, and the last request did not fail.
+    /// Whether the endpoint accepts every draw: it has its full share and no failure penalty.
     #[inline]
     pub(super) fn is_open(&self) -> bool {
         self.admission.load(Relaxed) == WHOLE
     }
 
-    /// Whether a request that was drawn for it stays here, as chance (0 to 2³²-1) decides: of one that takes a part of its
-    /// share as often as that says, and after each failure in a row a quarter as often.
+    /// Whether the endpoint accepts a request drawn for it, given a random `chance` (0 to 2³²-1). The probability is
+    /// its admitted fraction, divided by four for each consecutive failure, up to three.
     #[inline]
     pub(super) fn accepts(&self, chance: u32, in_flight: u32) -> bool {
         let word = self.admission.load(Relaxed);
@@ -111,7 +111,7 @@ impl Cell {
         admission.admits(in_flight) && (chance >> 16) < part.max(1)
     }
 
-    /// How many times slower it is than its peers are by and large: 1 or more.
+    /// Returns the endpoint's latency relative to its fast peers. At least 1.
     #[inline]
     pub(super) fn slowness(&self) -> f32 {
         f32::from_bits(self.slowness.load(Relaxed))
@@ -125,19 +125,19 @@ impl Cell {
         self.change(|word| word & FAILING | admission.0);
     }
 
-    /// A request there has failed.
+    /// Adds the penalty for a failed request.
     pub(super) fn failed(&self) {
         self.change_failing(|failing| (failing + FAILURE).min(MOST_FAILING));
     }
 
-    /// One was answered well, or it is another process.
+    /// Clears the failure penalty, after a success or when the endpoint may be a new process.
     pub(super) fn recovered(&self) {
         if self.admission.load(Relaxed) & FAILING != 0 {
             self.change_failing(|_| 0);
         }
     }
 
-    /// A second has passed without a request: failures are forgiven one in eight seconds.
+    /// Reduces the penalty after a second without requests. One failure's penalty decays in eight seconds.
     pub(super) fn rested(&self) {
         if self.admission.load(Relaxed) & FAILING != 0 {
             self.change_failing(|failing| failing.saturating_sub(1));
@@ -149,7 +149,7 @@ impl Cell {
     }
 
     fn change(&self, change: impl Fn(u32) -> u32) {
-        // It always changes to something, so that it cannot fail.
+        // The closure always returns `Some`, so the update cannot fail.
         let _ = self.admission.fetch_update(Relaxed, Relaxed, |word| Some(change(word)));
     }
 }
@@ -168,29 +168,29 @@ impl Chunk {
     }
 }
 
-/// Cells by number, as far as they went when somebody asked.
+/// The chunks of cells that existed at one point in time, in order of cell number.
 pub(super) type Chunks = Vec<Arc<Chunk>>;
 
-/// The cell of a number.
+/// Returns the cell with this number.
 #[inline]
 pub(super) fn cell(chunks: &[Arc<Chunk>], number: u32) -> &Cell {
     &chunks[number as usize / CHUNK].0[number as usize % CHUNK]
 }
 
-/// All cells of a balancer. They are numbered, never move, and are used again.
+/// All cells of a balancer. They are numbered, never move, and are reused.
 #[derive(Debug)]
 pub(super) struct Cells {
     chunks: ArcSwap<Chunks>,
     free: Mutex<Free>,
-    /// Takes the numbers of seats that are given up. Sending takes no lock: the end of an endpoint's last request may free it.
+    /// Takes the cell numbers of dropped seats. Sending is lock-free, because the end of a request may drop a seat.
     given_up: Arc<Sender<u32>>,
 }
 
-/// The cells that no endpoint has.
+/// The cells that are not allocated to an endpoint.
 #[derive(Debug)]
 struct Free {
     numbers: Vec<u32>,
-    /// What was given up since somebody last looked.
+    /// The cell numbers released since the last allocation.
     given_up: Receiver<u32>,
 }
 
@@ -203,7 +203,7 @@ impl Default for Cells {
 }
 
 impl Cells {
-    /// A cell for an endpoint, closed.
+    /// Allocates a cell for an endpoint. The cell starts closed.
     pub(super) fn seat(&self) -> Seat {
         let mut free = self.free.lock().unwrap_or_else(PoisonError::into_inner);
         let Free { numbers, given_up } = &mut *free;
@@ -224,7 +224,7 @@ impl Cells {
         seat
     }
 
-    /// All there are now.
+    /// Returns the chunks that currently exist.
     pub(super) fn chunks(&self) -> Arc<Chunks> {
         self.chunks.load_full()
     }
@@ -235,8 +235,8 @@ impl Cells {
     }
 }
 
-/// An endpoint's hold on its cell. Whoever counts at a cell holds its endpoint, so that a cell is at 0 when it is given
-/// back, or on its way there: it is never set to 0.
+/// An endpoint's ownership of its cell. Every request counted in a cell keeps the endpoint alive, so the count of a
+/// released cell is 0, or about to be. It is therefore never reset.
 #[derive(Debug)]
 pub(super) struct Seat {
     chunk: Arc<Chunk>,
@@ -257,7 +257,7 @@ impl Seat {
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        // Without its balancer nobody needs the cell again.
+        // If the balancer is gone, the cell need not be reused.
         let _ = self.given_up.send(self.number);
     }
 }
@@ -300,7 +300,7 @@ mod tests {
         assert!(Admission::fraction(0.0).factor() > 0.0);
     }
 
-    /// How many of a thousand requests that are drawn for it stay.
+    /// Returns how many of a thousand draws the cell accepts.
     fn kept(cell: &Cell) -> usize {
         (0..1000u32).filter(|i| cell.accepts(i * (u32::MAX / 1000), 3)).count()
     }

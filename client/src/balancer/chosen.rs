@@ -1,4 +1,4 @@
-//! The strategy in use: the default, which picks call directly, or another behind a pointer.
+//! The active strategy: the default, which picks call directly, or another one through dynamic dispatch.
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -24,7 +24,7 @@ impl<S: Strategy> From<S> for Chosen {
 }
 
 impl Chosen {
-    /// Whether it is this very one, with all that it keeps.
+    /// Whether both are the same strategy instance, and so share their state.
     pub(super) fn is(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
             (None, None) => true,
@@ -33,12 +33,12 @@ impl Chosen {
         }
     }
 
-    /// What the strategy keeps for an endpoint; the default keeps nothing.
+    /// Creates the strategy's state for an endpoint. The default strategy has none.
     pub(super) fn seat(&self, address: SocketAddr) -> Option<Arc<dyn Seated>> {
         self.0.as_ref().map(|strategy| strategy.seat(address))
     }
 
-    /// The choice among a locality's endpoints, which it has seated all.
+    /// Builds the chooser for a locality. Each member's state must come from this strategy's `seat`.
     pub(super) fn chooser(&self, members: &[Member<Option<Arc<dyn Seated>>>]) -> Chooser {
         match &self.0 {
             None => Chooser::LeastRequest,
@@ -52,7 +52,7 @@ impl Chosen {
     }
 }
 
-/// The choice among one locality's endpoints.
+/// Chooses among the endpoints of one locality.
 #[derive(Debug, Clone)]
 pub(super) enum Chooser {
     LeastRequest,
@@ -82,7 +82,7 @@ pub(super) trait AnyChooser: fmt::Debug + Send + Sync {
     fn choose(&self, slots: &Slots, draws: Draws<'_>, request: &RequestInfo<'_>) -> Choice;
 }
 
-/// An endpoint's state with its strategy: what a request's guard tells.
+/// A strategy together with its state for one endpoint. A request's guard reports progress to it.
 pub(super) trait Seated: Any + Send + Sync {
     fn started(&self, request: &RequestInfo<'_>);
     fn answered(&self, after: Duration, cost: Cost);
@@ -118,7 +118,7 @@ impl<S: Strategy> AnyStrategy for Erased<S> {
         let strategy = Arc::clone(&self.0);
         let node = |member: &Member<Option<Arc<dyn Seated>>>| {
             let seat = member.node.as_deref().and_then(|seat| (seat as &dyn Any).downcast_ref::<Seat<S>>());
-            // One that another strategy seated cannot be here; a fresh node would be the same, without memory.
+            // State from another strategy cannot occur here. A fresh node is a safe fallback that only lacks history.
             seat.map_or_else(|| strategy.node(member.address), |seat| seat.node.clone())
         };
         let typed = |member: &Member<_>| Member { address: member.address, weight: member.weight, node: node(member) };
@@ -137,7 +137,7 @@ impl<S: Strategy> AnyChooser for Typed<S> {
     fn choose(&self, slots: &Slots, draws: Draws<'_>, request: &RequestInfo<'_>) -> Choice {
         let candidates = Candidates::new(slots, &self.nodes, draws);
         let Choice { at, over } = self.strategy.choose(&candidates, &self.table, request);
-        // What a strategy of somebody else's gets wrong costs its preference, not the request.
+        // If a custom strategy returns an invalid index, draw at random instead of failing the request.
         let at = if at < candidates.len() { at } else { candidates.draw() };
         Choice { at, over: over.filter(|over| *over < candidates.len()) }
     }

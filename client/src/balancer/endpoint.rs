@@ -1,4 +1,4 @@
-//! An endpoint as the balancer keeps it, and where it stands in the current assignment.
+//! The balancer's per-endpoint state, and an endpoint's locality and priority in the current assignment.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use crate::load::LocalityLoad;
 use crate::orca::OrcaReport;
 use crate::xds::model::LocalityName;
 
-/// The ORCA metric in which a server says how warm it is, from 0 to 1.
+/// The ORCA metric in which a server reports its warm-up progress, from 0 to 1.
 const WARMTH: &str = "warmth";
 
 /// An endpoint. `T` is the transport's per-endpoint state, such as its connections.
-// In this order, so that what every pick reads, down to the ledger, is one cache line. Nobody writes to it: the counts of the
-// endpoint's `Arc` are on another.
+// The field order puts everything that a pick reads, up to `ledger`, on one cache line. That line is never written: the
+// reference counts of the endpoint's `Arc` are on another.
 #[derive(Debug)]
 #[repr(C, align(64))]
 pub struct Endpoint<T> {
@@ -89,7 +89,7 @@ impl<T> Endpoint<T> {
         (self.succeeded.load(Relaxed), self.failed.load(Relaxed))
     }
 
-    /// Counts a request that ended after `latency`, to the first byte of its answer if there was one.
+    /// Records a finished request. `latency` is the time to the first response byte, if there was one.
     pub(super) fn count(&self, outcome: Outcome, latency: Option<Duration>, report: Option<&OrcaReport>) {
         match outcome {
             Outcome::Success => {
@@ -109,23 +109,23 @@ impl<T> Endpoint<T> {
             Outcome::Cancelled => {}
         }
         let warmth = report.and_then(|report| report.named_metrics.get(WARMTH)).copied();
-        // An answer that does not say it any more takes it back; what failed need not have come from the server.
+        // A success without the metric clears it. A failure does not, because it may not have come from the server.
         if warmth.is_some() || outcome == Outcome::Success {
             self.vitals.says_warmth(warmth);
         }
     }
 
-    /// A request to it that was cancelled had no answer after so long: a bound for its latency, and nothing else.
+    /// Records a request that was cancelled without a response. `after` is only used as a lower bound on latency.
     pub(crate) fn unanswered(&self, after: Duration) {
         self.change_latency(|it| it.at_least(after));
     }
 
-    /// Its latency in seconds by samples of late, `seen` being the mean of those of the last second.
+    /// Returns the recent mean latency in seconds. `seen` is the mean of the last second's samples.
     pub(super) fn latency(&self, seen: Option<f32>) -> Option<f32> {
         self.latency.fresh(seen)
     }
 
-    /// A second has passed, in which its requests went as `interval` says.
+    /// Ends a one-second interval, whose request outcomes are in `interval`.
     pub(super) fn settle(&self, interval: &Interval, peers: &Peers) {
         if interval.succeeded + interval.failed == 0 {
             self.seat.cell().rested();
@@ -133,14 +133,14 @@ impl<T> Endpoint<T> {
         self.change_latency(|it| it.settle(interval.latency, peers));
     }
 
-    /// What was seen of it does not count any more.
+    /// Resets the endpoint's failure and latency statistics.
     pub(super) fn forget(&self, typical: Option<f32>) {
         self.seat.cell().recovered();
         self.vitals.forget();
         self.change_latency(|it| it.forget(typical));
     }
 
-    /// Changes what is known, and tells picks.
+    /// Updates the latency estimate and publishes the resulting slowness to the cell, where picks read it.
     fn change_latency(&self, change: impl FnOnce(&Latency)) {
         change(&self.latency);
         self.seat.cell().slow(self.latency.slowness());

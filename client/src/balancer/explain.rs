@@ -1,4 +1,4 @@
-//! Where requests go now, and why: for people.
+//! Human-readable diagnostics: where requests currently go, and why.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub struct LocalityShare {
     pub because: &'static str,
 }
 
-/// Why a locality takes what it takes. `highest`: no priority above its own takes anything; `fraction`: how far it is back.
+/// Returns the reason for a locality's share. `highest`: no higher priority gets traffic; `fraction`: ramp progress.
 pub(super) fn because(usable: bool, share: f64, highest: bool, (presence, fraction): (Presence, f64)) -> &'static str {
     match presence {
         _ if !usable => "no usable endpoints",

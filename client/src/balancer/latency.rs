@@ -1,49 +1,49 @@
-//! How slow an endpoint is beside its peers, as this balancer has seen it: what the default strategy multiplies requests
-//! in flight by.
+//! An endpoint's slowness relative to its peers, as measured by this balancer. The default strategy multiplies the
+//! requests in flight by it.
 //!
-//! Underneath is an exponentially weighted mean of latencies over about [`MEMORY`] seconds. No clock is read where requests
-//! end: a sample's weight comes from how many there are in a second, which is counted from one [`Latency::settle`] to the
-//! next. A failure multiplies the mean, so that an endpoint that fails in a millisecond does not attract what it fails.
-//! Without samples it goes back to what is typical, so that whoever was slow once is tried again.
+//! The estimate is an exponentially weighted mean of latencies over about [`MEMORY`] seconds. No clock is read when a
+//! request ends: a sample's weight derives from the samples per second, counted between calls to [`Latency::settle`]. A
+//! failure multiplies the mean, so that an endpoint that fails in a millisecond does not attract requests. Without
+//! samples, the mean drifts to the peers' median, so that an endpoint that was once slow is tried again.
 //!
-//! Only what is slow beyond [`TOLERANCE`] counts. Among endpoints that are about as fast a strict order would send all light
-//! traffic to one of them; they share it instead. Until the first settling all count alike, or whoever answers first, over
-//! a connection that is still cold, would have all others' requests fall on those that have not answered yet.
+//! Only slowness beyond [`TOLERANCE`] counts, because a strict order among similar endpoints would send all light
+//! traffic to one of them. Until the first `settle`, all count as equally fast. Otherwise the first to respond, over a
+//! still cold connection, would look slow and push all requests onto the endpoints that have not responded yet.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// A sample's weight falls to 1/e in about so many seconds.
+/// A sample's weight falls to 1/e in about this many seconds.
 const MEMORY: f32 = 1.5;
 /// The largest weight of one sample.
 const LARGEST: f32 = 0.3;
-/// An estimate nobody adds to is this much of its way (in orders of magnitude) nearer to the typical one each second.
+/// Each second without samples moves the estimate this fraction of the way to the peers' median, on a log scale.
 const FORGOTTEN: f32 = 0.05;
-/// What a failure multiplies the estimate by, up to the most, in seconds.
+/// A failure multiplies the estimate by `FAILURE`, up to `MOST` seconds.
 const FAILURE: f32 = 4.0;
 const MOST: f32 = 60.0;
-/// Before it begins: a unit, of which failures make multiples.
+/// The placeholder before the estimate is initialized: a unit that failures multiply.
 const UNKNOWN: f32 = 1.0;
-/// One that was given up, or that failed late, counts as so many times the mean at most.
+/// A cancelled request or a late failure counts as at most this multiple of the mean.
 const QUIET: f32 = 10.0;
-/// A mean so many times that of the good ones among the peers is not slow.
+/// A mean of up to this multiple of the fast peers' latency does not count as slow.
 const TOLERANCE: f32 = 1.25;
 
-/// Seconds as `f32` bits above; then the samples since the last settling, whether it has begun, and the samples of the
-/// interval before.
+/// `parts` packs, from high to low bits: the mean in seconds (`f32` bits), the sample count since the last `settle`,
+/// whether the estimate is initialized, and the previous interval's sample count.
 #[derive(Debug)]
 pub(super) struct Latency {
     parts: AtomicU64,
-    /// What the good ones among the peers take, in seconds: `f32` bits; 0: not known.
+    /// The fast peers' latency in seconds, as `f32` bits; 0 if unknown.
     good: AtomicU32,
 }
 
-/// What is known of the peers' latency, in seconds.
+/// Latency statistics of the peers, in seconds.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Peers {
     /// The median.
     pub(super) typical: Option<f32>,
-    /// The lowest decile: not the median, or nobody would be slow when half of all are.
+    /// The lowest decile. With the median, no endpoint would count as slow when half of them are.
     pub(super) good: Option<f32>,
 }
 
@@ -91,7 +91,7 @@ impl Default for Latency {
 }
 
 impl Latency {
-    /// How many times slower it is than its peers are by and large: 1 or more.
+    /// Returns the endpoint's latency relative to its fast peers, after the tolerance. At least 1.
     pub(super) fn slowness(&self) -> f32 {
         let (parts, good) = (self.parts(), f32::from_bits(self.good.load(Relaxed)));
         match parts.begun {
@@ -101,13 +101,13 @@ impl Latency {
         }
     }
 
-    /// Its mean by samples of late, `seen` being those of the last second; `None`: there were none. In seconds.
+    /// Returns the mean in seconds, or `None` without recent samples. Until initialized, returns `seen` instead.
     pub(super) fn fresh(&self, seen: Option<f32>) -> Option<f32> {
         let parts = self.parts();
         if parts.begun { (parts.now > 0 || parts.before > 0).then_some(parts.seconds) } else { seen }
     }
 
-    /// A request was answered after so long.
+    /// Records the latency of a response.
     pub(super) fn answered(&self, after: Duration) {
         self.update(|parts| {
             let (now, sample) = (parts.now.saturating_add(1), after.as_secs_f32().clamp(1e-6, MOST));
@@ -117,8 +117,8 @@ impl Latency {
         });
     }
 
-    /// A request was not answered within so long. That tells only of one that is thought to be faster, and not how slow it is:
-    /// some streams have nothing to say for minutes.
+    /// Records a request that had no response within `after`. This lower bound counts only if it exceeds the estimate,
+    /// and is capped because some streams are silent for minutes.
     pub(super) fn at_least(&self, after: Duration) {
         let parts = self.parts();
         if parts.begun && after.as_secs_f32() > parts.seconds {
@@ -126,7 +126,7 @@ impl Latency {
         }
     }
 
-    /// A request failed after so long, if that is known.
+    /// Records a failure, with its latency if known.
     pub(super) fn failed(&self, after: Option<Duration>) {
         self.update(|parts| {
             let least =
@@ -136,13 +136,13 @@ impl Latency {
         });
     }
 
-    /// A second has passed. `seen`: the mean of its successes in it, in seconds, if there were any.
+    /// Ends a one-second interval. `seen` is the mean latency of its successes in seconds, if there were any.
     pub(super) fn settle(&self, seen: Option<f32>, peers: &Peers) {
         self.good.store(peers.good.unwrap_or(0.0).to_bits(), Relaxed);
         self.update(|parts| {
             let begins = seen.or(peers.typical).filter(|_| !parts.begun);
             let seconds = match (begins, peers.typical) {
-                // What failures have made of it until now stays a multiple.
+                // Keep the factor that earlier failures have accumulated.
                 (Some(first), _) => (first * parts.seconds / UNKNOWN).min(MOST),
                 (None, Some(typical)) if parts.now == 0 => parts.seconds * (typical / parts.seconds).powf(FORGOTTEN),
                 _ => parts.seconds,
@@ -152,7 +152,7 @@ impl Latency {
         });
     }
 
-    /// It may be another process: what is typical is as good as what was seen.
+    /// Resets the estimate to the peers' median, because the endpoint may now be a different process.
     pub(super) fn forget(&self, typical: Option<f32>) {
         let new = typical.map_or(Parts::NEW, |seconds| Parts { seconds, begun: true, ..Parts::NEW });
         self.parts.store(new.pack(), Relaxed);
@@ -162,7 +162,7 @@ impl Latency {
         Parts::of(self.parts.load(Relaxed))
     }
 
-    /// Two threads at once may lose a sample, and nothing else.
+    /// Concurrent updates may lose a sample, but cannot corrupt the state.
     fn update(&self, change: impl Fn(Parts) -> Parts) {
         self.parts.store(change(self.parts()).pack(), Relaxed);
     }
@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(latency.fresh(Some(0.1)), None, "no sample");
         latency.at_least(ms(1000));
         assert!(latency.fresh(None).unwrap() > 0.3);
-        // A stream that had nothing to say for minutes, given up or broken off.
+        // A stream that was silent for minutes, then was cancelled or failed.
         let (quiet, broken) = (begun(0.01), begun(0.01));
         quiet.at_least(ms(300_000));
         broken.failed(Some(ms(300_000)));
@@ -253,7 +253,7 @@ mod tests {
         let latency = begun(0.01);
         (0..1000).for_each(|_| latency.answered(ms(10)));
         latency.settle(None, &NOBODY);
-        // A tenth of a second of ten times slower answers.
+        // A tenth of a second of responses that are ten times slower.
         (0..100).for_each(|_| latency.answered(ms(100)));
         assert!(latency.parts().seconds < 0.02, "{:?}", latency.parts());
     }

@@ -144,7 +144,7 @@ impl<T> Balancer<T> {
     /// # Errors
     /// Fails if no endpoint is ready, too many requests are in flight, or the control plane's drop policy drops the
     /// request.
-    // Inlined whole, or the guard is copied through memory at each of its stages: that takes longer than the choice itself.
+    // Fully inlined. Otherwise the guard is copied through memory at each stage, which takes longer than the choice.
     #[inline(always)]
     pub fn pick(&self, request: &RequestInfo<'_>) -> Result<Pick<T>, PickError> {
         let snapshot = self.snapshot.load();
@@ -182,15 +182,15 @@ impl<T> Balancer<T> {
         self.patiently(|| self.pick(request)).await
     }
 
-    /// Waits as [`Balancer::ready`] until a request could be sent, and picks nothing.
+    /// Waits like [`Balancer::ready`] until a request could be sent, without picking an endpoint.
     ///
     /// # Errors
-    /// Waiting would not help.
+    /// Fails if waiting would not help.
     pub(crate) async fn serves(&self) -> Result<(), PickError> {
         self.patiently(|| self.problem().map_or(Ok(()), Err)).await
     }
 
-    /// Asks again after each change, while the answer is one that may pass.
+    /// Calls `ask` again after each change, for as long as it returns a transient error.
     async fn patiently<R>(&self, ask: impl Fn() -> Result<R, PickError>) -> Result<R, PickError> {
         match ask() {
             Err(error) if error.may_pass() => {}
@@ -219,10 +219,10 @@ impl<T> Balancer<T> {
         self.change(now, |state| state.admit(endpoint, admission));
     }
 
-    /// Takes a ready endpoint out until its transport reports on it, unless `connected` says that it is ready again: for a
-    /// caller that finds a connection dead before its keeper does.
+    /// Marks a ready endpoint as connecting until its transport next reports, unless `connected` shows that it has
+    /// reconnected. For callers that detect a dead connection before the reconnect task does.
     pub(crate) fn withdraw(&self, endpoint: &Arc<Endpoint<T>>, now: Instant, connected: impl FnOnce(&T) -> bool) {
-        // Asked under the lock, so that a report of a new connection comes either before and is seen, or after.
+        // Checked under the lock, so a new connection is either reported earlier and seen here, or reported afterwards.
         self.change(now, |state| {
             if state.is_ready(endpoint) && !connected(endpoint.transport()) {
                 state.report(endpoint, Status::Connecting);
@@ -291,7 +291,7 @@ impl<T> Balancer<T> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<T>> {
-        // The state is whole between its methods, none of which panics half-way.
+        // No `State` method panics midway, so the state is consistent even if the lock is poisoned.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -1,4 +1,4 @@
-//! The guard of one request.
+//! The guard that tracks one in-flight request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,15 +22,15 @@ pub struct Pick<T> {
     from: From<T>,
     drawn: Drawn,
     stripe: usize,
-    /// When the first byte of the answer came, after the request began.
+    /// The time from the start of the request to the first response byte.
     first: Option<Duration>,
-    /// What else must be told of the request.
+    /// The strategy state to notify of the request's progress, if any.
     told: Option<Told>,
 }
 
 #[derive(Debug)]
 enum From<T> {
-    /// The endpoint is found in the snapshot: no count that threads share is touched.
+    /// The endpoint is looked up in the snapshot, which avoids touching a shared reference count.
     Snapshot(Guard<Arc<Snapshot<T>>>),
     Held(Arc<Endpoint<T>>),
 }
@@ -43,7 +43,7 @@ struct Told {
 }
 
 impl<T> Pick<T> {
-    /// The ledger has counted it already.
+    /// The request must already be counted in the ledger.
     #[inline(always)]
     pub(super) fn new(
         snapshot: Guard<Arc<Snapshot<T>>>,
@@ -116,7 +116,7 @@ impl<T> Pick<T> {
 
     /// Reports the request's outcome, with its latency and the server's ORCA load report if available.
     pub fn finish(mut self, outcome: Outcome, latency: Option<Duration>, report: Option<&OrcaReport>) {
-        // A stream may be long because there is much to say: how fast the endpoint is shows in its first byte.
+        // A stream's duration depends on how much it sends, so the time to first byte measures the endpoint's speed.
         self.endpoint().count(outcome, self.first.or(latency), report);
         self.tell(outcome, latency, report);
     }

@@ -1,8 +1,8 @@
-//! How a locality that was dead takes its share back: not before it has been well for a while, then step by step. Pure:
-//! time is handed in.
+//! Failback of a recovered locality: a hold-down while it stays healthy, then a stepwise ramp to its full share. Pure:
+//! the caller passes the time.
 //!
-//! Without this, the moment a lost zone or region is back all its traffic falls on cold processes. A locality that has
-//! never been dead is not ramped: at the first start everything is cold, and somebody must serve.
+//! Without this, all traffic of a recovered zone or region would hit cold processes at once. A locality that has never
+//! been dead is not ramped: at startup everything is cold, and some locality must serve.
 
 use std::time::Duration;
 
@@ -10,32 +10,32 @@ use tokio::time::Instant;
 
 use crate::xds::model::Failback;
 
-/// The share climbs in so many steps.
+/// The number of steps in the ramp.
 pub(crate) const STEPS: u32 = 20;
-/// The share at the ramp's foot: enough to warm the first connections and caches.
+/// The fraction at the start of the ramp: enough to warm the first connections and caches.
 pub(super) const FLOOR: f64 = 0.02;
-/// A flap doubles the hold-down, at most so many times.
+/// Each flap doubles the hold-down, at most this many times.
 const MOST_DOUBLINGS: u32 = 3;
 
-/// What a locality has been through.
+/// A locality's failback state.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub(crate) enum Presence {
-    /// It has never been usable.
+    /// The locality has never been usable.
     #[default]
     New,
-    /// It takes its whole share.
+    /// The locality takes its full share.
     Whole,
-    /// It was usable and is not; it has died so many times while it came back.
+    /// The locality is no longer usable. `flaps` counts how often it failed again during failback.
     Dead { flaps: u32 },
-    /// It is well again since then.
+    /// The locality recovered at `since`, and is in hold-down or ramping up.
     Returning { since: Instant, flaps: u32 },
 }
 
 impl Presence {
-    /// What it is after a look at it.
+    /// Returns the next state, given the locality's current condition.
     ///
-    /// `usable`: an endpoint of it could take a request. `dead`: none can, and none is about to. Between the two (its
-    /// connections are being replaced, say) nothing changes.
+    /// `usable`: one of its endpoints can take a request. `dead`: none can, and none is about to. If neither holds, for
+    /// example while its connections are being replaced, the locality neither fails nor recovers.
     pub(crate) fn observe(self, usable: bool, dead: bool, now: Instant, failback: Failback) -> Self {
         match self {
             Self::New if usable => Self::Whole,
@@ -49,7 +49,7 @@ impl Presence {
         }
     }
 
-    /// How much of its share it may take: 0 while it is held down, then `max(2%, k/20)` in 20 steps over the ramp.
+    /// The fraction of its share that the locality may take: 0 in hold-down, then `max(2%, k/20)` at ramp step `k`.
     pub(crate) fn fraction(self, now: Instant, failback: Failback) -> f64 {
         let Self::Returning { since, flaps } = self else { return 1.0 };
         let Some(climbed) = now.checked_duration_since(since + hold_down(failback, flaps)) else { return 0.0 };
@@ -60,11 +60,11 @@ impl Presence {
         (step / f64::from(STEPS)).max(FLOOR)
     }
 
-    /// An interval of `passed` has gone by in which it was slow or failed: three quarters of it do not count, so that the
-    /// ramp is up to four times as long, and ends.
+    /// Slows the ramp after an interval of `passed` in which the locality was slow or failed. Three quarters of the
+    /// interval do not count, so the ramp takes up to four times as long but still ends.
     pub(crate) fn hold_up(self, now: Instant, passed: Duration, failback: Failback) -> Self {
         match self {
-            // Not while it is held down, nor for what it did before its foot.
+            // Only for intervals that lie entirely after the hold-down.
             Self::Returning { since, flaps } if now >= since + hold_down(failback, flaps) + passed => {
                 Self::Returning { since: since + passed * 3 / 4, flaps }
             }
@@ -72,12 +72,12 @@ impl Presence {
         }
     }
 
-    /// When [`Presence::fraction`] changes next; `None`: not by itself.
+    /// Returns when [`Presence::fraction`] next changes, or `None` if time alone does not change it.
     pub(crate) fn next_change(self, now: Instant, failback: Failback) -> Option<Instant> {
         let Self::Returning { since, flaps } = self else { return None };
         let foot = since + hold_down(failback, flaps);
         let Some(climbed) = now.checked_duration_since(foot) else { return Some(foot) };
-        // At least a tick of the timer later, or a ramp of nothing would spin.
+        // At least one timer tick, or a zero-length ramp would busy-loop.
         let step = (failback.ramp / STEPS).max(Duration::from_millis(1));
         let steps = climbed.as_nanos() / step.as_nanos() + 1;
         Some(foot + step * u32::try_from(steps).unwrap_or(u32::MAX))

@@ -1,7 +1,7 @@
-//! Random numbers for picks: fast, without locks, and from the seed that was handed in.
+//! Fast, lock-free, seeded random numbers for picks.
 //!
-//! The generator is wyrand (Wang Yi): a Weyl sequence whose state is hashed by one wide multiplication. Each thread steps
-//! a state of its own, so that threads share no cache line; a program of one thread repeats itself exactly. Not for secrets.
+//! The generator is wyrand (Wang Yi): a Weyl sequence hashed by one wide multiplication. Each thread advances its own
+//! state, so threads share no cache line. A single-threaded program is deterministic. Not for secrets.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,7 +10,7 @@ use super::stripe::{STRIPES, stripe};
 const STEP: u64 = 0xa076_1d64_78bd_642f;
 const MIX: u64 = 0xe703_7ed1_a0b4_28db;
 
-/// A state on cache lines of its own (two: processors fetch them in pairs).
+/// A generator state on its own cache lines (two, because processors fetch them in pairs).
 #[derive(Debug)]
 #[repr(align(128))]
 struct Stripe(AtomicU64);
@@ -24,12 +24,12 @@ pub struct Rng {
 impl Rng {
     /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
-        // Every stripe starts at a point of the sequence that is as good as random against the others'.
+        // Each stripe starts at a pseudorandom point of the sequence, independent of the others.
         let start = |i: usize| Stripe(AtomicU64::new(mix(seed.wrapping_add(i as u64))));
         Self { stripes: std::array::from_fn(start) }
     }
 
-    /// The number that follows this one: always the same, and as good as random against it.
+    /// Returns a deterministic, pseudorandom successor of `number`.
     pub(super) fn after(number: u64) -> u64 {
         mix(number.wrapping_add(STEP))
     }
@@ -40,7 +40,7 @@ impl Rng {
         self.next_of(stripe())
     }
 
-    /// The same, for a caller that knows its thread's stripe.
+    /// Like [`Rng::next`], for a caller that knows its thread's stripe.
     #[inline]
     pub(super) fn next_of(&self, stripe: usize) -> u64 {
         let state = &self.stripes[stripe].0;
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn a_seed_repeats_and_another_differs() {
-        // In a thread of its own, so that no other test steps this stripe.
+        // Each call has its own generator, so no other test advances this stripe.
         let draw = |seed| {
             let rng = Rng::new(seed);
             (0..8).map(|_| rng.next()).collect::<Vec<_>>()

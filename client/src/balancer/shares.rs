@@ -1,10 +1,10 @@
-//! Which share of the traffic each locality takes: from priorities, weights, how many endpoints are lost, and how far each has
-//! come back. Pure.
+//! Computes each locality's traffic share from priorities, weights, the number of lost endpoints and failback progress.
+//! Pure.
 
-/// A priority as the arithmetic sees it.
+/// A priority, as input to the share calculation.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Tier {
-    /// How much of all traffic it may carry by the endpoints that it has left: 0 to 1.
+    /// The fraction of all traffic that its remaining endpoints can carry, from 0 to 1.
     pub(crate) carries: f64,
     pub(crate) stands: Vec<Stand>,
 }
@@ -12,11 +12,11 @@ pub(crate) struct Tier {
 /// A locality.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Stand {
-    /// Its weight within its priority: less when it has lost endpoints that its own others cannot stand in for.
+    /// The weight within its priority, reduced if the remaining endpoints cannot make up for lost ones.
     pub(crate) weight: f64,
     /// Whether it has an endpoint that could take a request.
     pub(crate) usable: bool,
-    /// How much of its part it may take: 1 but while it comes back from the dead.
+    /// The fraction of its share that the locality may take: 1, except during failback.
     pub(crate) fraction: f64,
 }
 
@@ -36,18 +36,18 @@ impl Stand {
 
 /// The localities' shares, in the order given. They sum to 1, or are all 0 when nothing is usable.
 ///
-/// A priority takes what the ones above it leave, as far as it carries that: so a half-dead one spills (Envoy's rule). Within
-/// it, weights count among the usable alone, so that a dead locality's part falls to its peers. A locality that comes back
-/// takes `fraction` of its part; the rest goes where it would go without that locality: to the whole ones of its priority,
-/// else to the next priority. There, what comes back takes only as much more as it has come back further: a zone and the
-/// region around it that were lost together come back as one ramp, not as one on top of another.
+/// A priority takes what higher ones leave, up to its capacity, so a half-dead one spills over (Envoy's rule). Within
+/// it, only usable localities' weights count, so a dead locality's share goes to its peers. A recovering locality takes
+/// `fraction` of its share. The rest goes where it would without that locality: to its priority's full-share
+/// localities, or else to the next priority. Recovering localities there take only as much as their ramp is ahead, so a
+/// zone and its region that failed together recover in one ramp, not in two stacked ones.
 ///
-/// What nobody takes in the end goes to the whole ones in proportion to what they have: all are overloaded alike. Without
-/// any it goes to the first priority that has begun to take something, else to the first that is usable: better too early
-/// than not at all.
+/// Any remainder goes to the full-share localities in proportion to their shares, which overloads them equally. If
+/// there are none, it goes to the first priority that has started its ramp, or else to the first usable one: early
+/// failback is better than not serving.
 pub(crate) fn shares(tiers: &[Tier]) -> Vec<Vec<f64>> {
     let mut all: Vec<Vec<f64>> = tiers.iter().map(|tier| vec![0.0; tier.stands.len()]).collect();
-    // What is left to take, and what priorities without a whole locality have taken back.
+    // `left` is the unassigned traffic. `back` is what priorities with no full-share locality have regained.
     let (mut left, mut back) = (1.0f64, 0.0f64);
     for (Tier { carries, stands }, shares) in tiers.iter().zip(&mut all) {
         let total = weight(stands, |s| s.usable);
@@ -91,7 +91,7 @@ pub(crate) fn shares(tiers: &[Tier]) -> Vec<Vec<f64>> {
     all
 }
 
-/// Adds `amount` to the shares of those chosen, by weight.
+/// Adds `amount` to the shares of the localities that `chosen` selects, by weight.
 fn spread(amount: f64, stands: &[Stand], shares: &mut [f64], chosen: impl Fn(&Stand) -> bool) {
     let total = weight(stands, &chosen);
     for (stand, share) in stands.iter().zip(shares).filter(|(s, _)| chosen(s)) {
@@ -99,7 +99,7 @@ fn spread(amount: f64, stands: &[Stand], shares: &mut [f64], chosen: impl Fn(&St
     }
 }
 
-/// The sum of weights of those chosen.
+/// Sums the weights of the localities that `chosen` selects.
 fn weight(stands: &[Stand], chosen: impl Fn(&Stand) -> bool) -> f64 {
     stands.iter().filter(|s| chosen(s)).map(|s| s.weight).sum()
 }
@@ -122,7 +122,7 @@ mod tests {
         Stand { fraction, ..whole(weight) }
     }
 
-    /// The shares where no endpoint is lost, but with its whole locality.
+    /// Returns the shares when endpoints are only lost together with their entire locality.
     fn shares(priorities: &[Vec<Stand>]) -> Vec<Vec<f64>> {
         let tier = |stands: &Vec<Stand>| Tier { carries: 1.0, stands: stands.clone() };
         super::shares(&priorities.iter().map(tier).collect::<Vec<_>>())
@@ -173,7 +173,7 @@ mod tests {
         check(&[vec![back(1, 0.3)], vec![back(1, 0.1)]], &[&[1.0], &[0.0]]);
     }
 
-    /// The tables of Envoy's documentation ("Priority levels"): percent of endpoints that are well, and of traffic.
+    /// The tables in Envoy's documentation ("Priority levels"): percentages of healthy endpoints and of traffic.
     #[test]
     fn a_priority_spills_what_its_endpoints_cannot_carry() {
         for (well, expected) in [
@@ -249,7 +249,7 @@ mod tests {
 
         #[test]
         fn coming_back_further_never_means_less(priorities in stands(), more in 0.0f64..1.0) {
-            // Of the first locality, while another is whole: the last resort may give all to one that has just begun.
+            // Another locality must have its full share, or the fallback may give all traffic to a ramping one.
             let mut further = priorities.clone();
             let Some(first) = further[0].first_mut().filter(|s| s.usable) else { return Ok(()) };
             first.fraction = first.fraction.max(more);

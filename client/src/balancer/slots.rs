@@ -1,7 +1,7 @@
-//! The layout of a locality's endpoints: drawing one by weight takes the same time for 2 and for 10,000.
+//! The layout of a locality's endpoints, for weighted draws in constant time, whether among 2 or 10,000.
 //!
-//! It is immutable. With unequal weights it is an alias table (Walker, in Vose's form): a draw is one random number and at
-//! most one look aside.
+//! The layout is immutable. With unequal weights it is an alias table (Walker, in Vose's form): a draw takes one random
+//! number and follows at most one alias.
 
 use std::sync::Arc;
 
@@ -14,24 +14,24 @@ pub(super) struct Slots {
     weights: Arc<[u32]>,
     /// All weights are the same, so that no alias is needed.
     even: bool,
-    /// The cells, as far as they went when it was laid out: without a detour, since every pick goes this way.
+    /// The cell chunks that existed when the layout was built. Held directly, to save every pick an indirection.
     chunks: Arc<[Arc<Chunk>]>,
 }
 
-/// What every draw reads.
+/// The per-endpoint data that a draw reads.
 #[derive(Debug)]
 struct Slot {
     request: f32,
-    /// A draw that falls here stays here if its low half is at most this.
+    /// A draw that lands here keeps this slot if the low half of its random number is at most this value.
     keep: u32,
-    /// Where it goes otherwise.
+    /// The slot to use otherwise.
     alias: u32,
     /// The number of the endpoint's cell.
     cell: u32,
 }
 
 impl Slots {
-    /// The layout of endpoints by (number of the cell, weight); weights are at least 1. `None` without endpoints.
+    /// Builds a layout from (cell number, weight) pairs. Weights are at least 1. Returns `None` without endpoints.
     pub(super) fn new(chunks: &Chunks, endpoints: impl Iterator<Item = (u32, u32)>) -> Option<Self> {
         let (cells, weights): (Vec<u32>, Vec<u32>) = endpoints.unzip();
         let first = *weights.first()?;
@@ -50,7 +50,7 @@ impl Slots {
         Some(Self { slots: slots.into(), weights: weights.into(), even, chunks: chunks.as_slice().into() })
     }
 
-    /// How many there are; never 0.
+    /// Returns the number of endpoints, which is never 0.
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.slots.len()
@@ -61,7 +61,7 @@ impl Slots {
         self.even
     }
 
-    /// The one at which a random number falls, by weight.
+    /// Maps a random number to an endpoint index, by weight.
     #[inline]
     pub(super) fn draw(&self, random: u64) -> usize {
         let at = (((random >> 32) * self.slots.len() as u64) >> 32) as usize;
@@ -77,7 +77,7 @@ impl Slots {
         self.weights[at]
     }
 
-    /// What one request weighs at an endpoint: the mean weight over its own.
+    /// The relative load of one request on an endpoint: the mean weight divided by the endpoint's weight.
     #[inline]
     pub(super) fn request(&self, at: usize) -> f32 {
         self.slots[at].request
@@ -94,14 +94,14 @@ impl Slots {
         self.numbered(self.number(at))
     }
 
-    /// The cell of a number that one of them has.
+    /// Returns the cell with this number, which must belong to an endpoint of the layout.
     #[inline]
     pub(super) fn numbered(&self, number: u32) -> &Cell {
         cell(&self.chunks, number)
     }
 }
 
-/// Fills in `keep` and `alias`: each slot gives what it has too little to one that has too much.
+/// Fills in `keep` and `alias`: each underfull slot gives its spare probability to an overfull one.
 fn alias(slots: &mut [Slot], weights: &[u32], mean: f64) {
     let mut fill: Vec<f64> = weights.iter().map(|weight| f64::from(*weight) / mean).collect();
     let (mut small, mut large): (Vec<usize>, Vec<usize>) = (0..slots.len()).partition(|at| fill[*at] < 1.0);

@@ -1,4 +1,4 @@
-//! What a pick reads: immutable, made whole by the balancer at each change and swapped.
+//! The immutable snapshot that picks read. On each change, the balancer builds a complete new one and swaps it in.
 
 use std::sync::Arc;
 
@@ -11,23 +11,23 @@ use super::{Endpoint, Member, PickError, RequestInfo, Rng};
 use crate::load::LocalityLoad;
 use crate::xds::model::Assignment;
 
-/// Picks that look for an endpoint that was not tried yet give up after so many draws.
+/// The maximum number of draws to find an endpoint that the request has not tried yet.
 const DRAWS: usize = 8;
-/// Where the last share ends.
+/// The end of the range that shares are mapped onto.
 const ALL: u64 = 1 << 32;
 
-/// Who takes which share, and how many requests may be open.
+/// The localities' shares and the limit on open requests.
 #[derive(Debug)]
 pub(super) struct Snapshot<T> {
-    /// The localities with a share, and where each one's part of 0..2³² ends. Behind the one that ends at 2³² stand those
-    /// without a share, by priority: for requests that failed at every endpoint of the others.
+    /// The localities with a share, each with the end of its range in 0..2³². After the one that ends at 2³² come those
+    /// without a share, by priority. They serve requests that failed at every endpoint of the others.
     pub(super) routes: Vec<Route<T>>,
     /// `max_requests`; no limit is `u32::MAX`.
     pub(super) limit: u32,
-    /// What to say when there are no routes, or too many requests.
+    /// The errors to return when there are no routes, and when too many requests are open.
     pub(super) empty: PickError,
     pub(super) overloaded: PickError,
-    /// The assignment, if it has requests dropped.
+    /// The assignment, if it has a drop policy.
     pub(super) dropping: Option<Arc<Assignment>>,
     pub(super) ledger: Arc<Ledger>,
     pub(super) chosen: Chosen,
@@ -40,19 +40,19 @@ pub(super) struct Route<T> {
     locality: Locality<T>,
 }
 
-/// The usable endpoints of a locality, laid out for picking. A clone shares its tables: so each snapshot has them at hand, and
-/// a pick makes no detour over the locality, neither when it draws nor when it is asked for its endpoint.
+/// The usable endpoints of a locality, laid out for picking. Clones share the tables, so each snapshot holds them
+/// directly. That saves a pick one indirection, both when it draws and when it looks up its endpoint.
 #[derive(Debug)]
 pub(super) struct Locality<T> {
     slots: Slots,
     chooser: Chooser,
     /// In the slots' order.
     endpoints: Arc<[Arc<Endpoint<T>>]>,
-    /// What the strategy keeps for each; empty if it keeps nothing.
+    /// The strategy's state for each endpoint; empty if it has none.
     seats: Arc<[Arc<dyn Seated>]>,
 }
 
-// A derived one would ask for a `T` that can be cloned.
+// Deriving `Clone` would require `T: Clone`.
 impl<T> Clone for Locality<T> {
     fn clone(&self) -> Self {
         Self {
@@ -64,7 +64,7 @@ impl<T> Clone for Locality<T> {
     }
 }
 
-/// An endpoint as a locality is laid out with it.
+/// An endpoint to include in a locality's layout.
 pub(super) struct Laid<T> {
     pub(super) endpoint: Arc<Endpoint<T>>,
     /// At least 1.
@@ -86,14 +86,14 @@ impl<T> Locality<T> {
     }
 }
 
-/// A usable locality, and its share, which may be none.
+/// A usable locality and its share, which may be zero.
 pub(super) struct Taker<T> {
     pub(super) share: f64,
     pub(super) priority: u32,
     pub(super) locality: Locality<T>,
 }
 
-/// Lays localities' shares out over 0..2³²; empty if none has any.
+/// Maps the localities' shares onto 0..2³². The result is empty if no locality has a share.
 pub(super) fn routes<T>(takers: impl Iterator<Item = Taker<T>>) -> Vec<Route<T>> {
     let (takers, standing_by): (Vec<_>, Vec<_>) = takers.partition(|taker| taker.share > 0.0);
     let mut sum = 0.0;
@@ -114,12 +114,12 @@ pub(super) fn routes<T>(takers: impl Iterator<Item = Taker<T>>) -> Vec<Route<T>>
     routes
 }
 
-/// Where in a snapshot a pick fell.
+/// The position of a picked endpoint in a snapshot.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Drawn {
     route: u32,
     at: u32,
-    /// The one it was preferred to; itself if there was none.
+    /// The index of the endpoint that lost the comparison; equal to `at` if there was none.
     over: u32,
     pub(super) cell: u32,
     pub(super) priority: u32,
@@ -138,7 +138,7 @@ impl<T> Snapshot<T> {
         self.overloaded.clone()
     }
 
-    /// Why the request that was drawn is not to be sent, if it is not: the cluster that it would go to has some dropped.
+    /// Applies the drop policy of the drawn endpoint's cluster. Returns the error if the request is dropped.
     #[cold]
     #[inline(never)]
     pub(super) fn dropped(&self, assignment: &Assignment, drawn: Drawn, rng: &Rng) -> Option<PickError> {
@@ -149,7 +149,7 @@ impl<T> Snapshot<T> {
         Some(PickError::Dropped { cluster, category: Arc::clone(category) })
     }
 
-    /// The request that was drawn is not sent: too many are open.
+    /// Records that the drawn request was rejected because too many are open, and returns the error.
     #[cold]
     #[inline(never)]
     pub(super) fn refused(&self, drawn: Drawn) -> PickError {
@@ -157,14 +157,14 @@ impl<T> Snapshot<T> {
         self.too_much()
     }
 
-    /// Counts for load reports, where those of the endpoint are counted.
+    /// Updates the load report counters of the drawn endpoint's locality, if it has any.
     fn report(&self, drawn: Drawn, count: impl FnOnce(&LocalityLoad)) {
         if let Some(load) = &self.endpoint(drawn).place().load {
             count(load);
         }
     }
 
-    /// Chooses; the request is not counted yet.
+    /// Chooses an endpoint, without counting the request yet.
     #[inline(always)]
     pub(super) fn choose(&self, draws: Draws<'_>, request: &RequestInfo<'_>) -> Option<Drawn> {
         let drawn = self.draw(draws, request)?;
@@ -186,7 +186,7 @@ impl<T> Snapshot<T> {
     #[inline(never)]
     fn route(&self, draws: Draws<'_>, request: &RequestInfo<'_>) -> usize {
         let at = self.chosen.affinity(request).unwrap_or_else(|| draws.rng.next_of(draws.stripe)) >> 32;
-        // The last one's part ends above every draw.
+        // The last range ends above every possible draw.
         self.routes.partition_point(|route| route.until <= at)
     }
 
@@ -197,14 +197,14 @@ impl<T> Snapshot<T> {
             route: route as u32,
             at: at as u32,
             over: over as u32,
-            // Read here and not in the slots: so the endpoint is fetched before the request is counted, which waits for all that
-            // was begun, and not after it.
+            // Read from the endpoint rather than the slots, so that the endpoint is fetched before the atomic update
+            // that counts the request, which waits for all earlier loads, instead of after it.
             cell: locality.endpoints[at].seat.number(),
             priority: *priority,
         }
     }
 
-    /// Prefers endpoints that failed the request not yet.
+    /// Redraws to prefer an endpoint where the request has not failed yet.
     #[cold]
     #[inline(never)]
     fn avoiding(&self, mut drawn: Drawn, draws: Draws<'_>, request: &RequestInfo<'_>) -> Option<Drawn> {
@@ -214,12 +214,12 @@ impl<T> Snapshot<T> {
             if !tried(self.endpoint(drawn)) {
                 return Some(drawn);
             }
-            // Its own key or prompt would lead there again. With the key that follows from its own, requests of one key stay
-            // together, and those of all keys spread.
+            // The same key or prompt would select the same endpoint again. Deriving the next key from the current one
+            // keeps requests with one key together, and spreads different keys.
             other.hash = other.hash.map(Rng::after);
             drawn = self.draw(draws, &other)?;
         }
-        // Chance did not find one: look for any, nearest first.
+        // The random draws found no untried endpoint, so scan for one in priority order.
         let fresh = (0..).zip(&self.routes).find_map(|(route, Route { locality, .. })| {
             let admits = |it: &Endpoint<T>| it.seat.cell().admission().admits(it.seat.cell().in_flight());
             let first = locality.chooser.choose(&locality.slots, draws, &other).at;
@@ -246,7 +246,7 @@ impl<T> Snapshot<T> {
         self.routes[drawn.route as usize].locality.slots.numbered(drawn.cell)
     }
 
-    /// What the strategy wants to be told of requests at the endpoint.
+    /// Returns the strategy's state for the drawn endpoint, which is notified of the request's progress.
     #[inline]
     pub(super) fn seated(&self, drawn: Drawn) -> Option<&Arc<dyn Seated>> {
         let locality = &self.routes[drawn.route as usize].locality;

@@ -1,5 +1,5 @@
-//! What the balancer knows, from which it makes each snapshot: the assignment, each endpoint's status, and what each
-//! locality has been through.
+//! The balancer's mutable state, from which each snapshot is built: the assignment, each endpoint's status, and each
+//! locality's history.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -22,11 +22,11 @@ use super::{Endpoint, PickError, Place, Rng, Status};
 use crate::load::LoadRecorder;
 use crate::xds::model::{Assignment, EndpointHealth, OutlierDetection, Warmup};
 
-/// Up to so many endpoints are all kept connected.
+/// If the assignment has at most this many endpoints, all priorities are kept connected.
 const CONNECT_ALL: usize = 200;
-/// Newcomers of a large locality wait at most so long for others to come with them.
+/// The longest that newly usable endpoints of a large locality wait, to be added to its layout in one batch.
 const BATCH: Duration = Duration::from_millis(50);
-/// Endpoints are looked at as often at least.
+/// The longest interval between health evaluations.
 const LONGEST_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -39,48 +39,48 @@ pub(super) struct State<T> {
     cells: Arc<Cells>,
     chosen: Chosen,
     load: LoadRecorder,
-    /// What to say without an assignment.
+    /// The error that picks return without an assignment.
     nothing: PickError,
-    /// What an endpoint said when it was last out of reach.
+    /// The most recent connection error of any endpoint.
     last_failure: Option<Arc<str>>,
     /// When a ramp takes its next step.
     due: Option<Instant>,
-    /// When newcomers that wait are laid out, however few.
+    /// The deadline for adding waiting endpoints to their layouts, however few they are.
     batch: Option<Instant>,
-    /// The shares of the areas that picks know.
+    /// The locality shares in the current snapshot.
     published: Vec<f64>,
-    /// How many tiers should be connected, and a number that changes whenever other endpoints should be.
+    /// The number of priorities to keep connected, and a version that changes whenever the wanted endpoints may.
     reach: usize,
     wanted: u64,
     outliers: OutlierDetection,
     warmup: Warmup,
-    /// When endpoints were looked at last.
+    /// The time of the last health evaluation.
     looked: Option<Instant>,
-    /// For how long they have not been compared with their peers, in whole looks.
+    /// The time since endpoints were last compared with their peers. It advances only at evaluations.
     uncompared: Duration,
-    /// Whether a connected endpoint may be ejected: so that thousands that are down are not searched at each report.
+    /// Whether a connected endpoint might be ejected. Avoids scanning thousands of down endpoints on every report.
     has_ejected: bool,
     outage: health::Outage,
-    /// Snapshots that were replaced while picks read them: so that none of these has to free ten thousand endpoints' tables.
+    /// Replaced snapshots that picks still read. Kept so that no pick has to free the tables of ten thousand endpoints.
     retired: Vec<Arc<Snapshot<T>>>,
 }
 
 #[derive(Debug)]
 struct Entry<T> {
     endpoint: Arc<Endpoint<T>>,
-    /// What the strategy keeps for it, if that keeps anything.
+    /// The strategy's per-endpoint state, if it has any.
     seated: Option<Arc<dyn Seated>>,
     status: Status,
-    /// It has been down since it was ready last, whatever it is now.
+    /// Whether the endpoint has been down since it was last ready, regardless of its current status.
     lost: bool,
-    /// What it may take when it is ready, by whoever owns the balancer.
+    /// The admission set through `Balancer::admit`. It applies while the endpoint is ready.
     admission: Admission,
     area: usize,
-    /// Whether the assignment lets it take requests.
+    /// Whether the assignment marks the endpoint healthy.
     healthy: bool,
-    /// Whether it is in its area's layout.
+    /// Whether the endpoint is in its locality's layout.
     laid: bool,
-    /// By what became of its requests.
+    /// Ejection and warm-up state, derived from request outcomes.
     health: health::Standing,
 }
 
@@ -94,13 +94,13 @@ impl<T> Entry<T> {
         }
     }
 
-    /// It has to show again that it answers. Streams may outlive an ejection, or a connection that is replaced.
+    /// Returns the endpoint to probing. Streams may still be open from before an ejection or a reconnect.
     fn begin_anew(&mut self) {
         self.health = self.health.reconnected(self.endpoint.in_flight() > 0);
         self.endpoint.forget(None);
     }
 
-    /// Tells picks.
+    /// Publishes the endpoint's effective admission to its cell, where picks read it.
     fn settle(&self, warmup: &Warmup) {
         let admission = match (&self.status, self.admission) {
             (Status::Ready, Admission::OPEN) if self.healthy => self.health.admission(warmup),
@@ -138,8 +138,8 @@ impl<T: Default> State<T> {
         }
     }
 
-    /// Shares requests in another way from the next assignment on. Endpoints stay as they are, but for what a strategy keeps
-    /// for them: that of the new one begins anew. Requests that are open end with the one that they began with.
+    /// Switches the strategy from the next assignment on. Endpoints keep their state, except that the new strategy's
+    /// per-endpoint state starts fresh. In-flight requests finish with the strategy that they started with.
     pub(super) fn choose(&mut self, chosen: Chosen) {
         if !self.chosen.is(&chosen) {
             self.chosen = chosen;
@@ -152,7 +152,7 @@ impl<T: Default> State<T> {
     pub(super) fn assign(&mut self, assignment: Arc<Assignment>) {
         (self.outliers, self.warmup) = (assignment.outlier_detection, assignment.warmup);
         let mut before = std::mem::take(&mut self.entries);
-        // When nobody serves yet, everything is as cold, and must begin at once.
+        // If no endpoint is serving yet, all are equally cold, so new ones skip warm-up.
         let serves = before.values().any(|entry| entry.standing().usable);
         let health = if serves { health::Standing::NEW } else { health::Standing::WHOLE };
         let past: HashMap<_, _> = self.areas.drain(..).map(|area| ((area.cluster, area.name), area.past)).collect();
@@ -169,7 +169,7 @@ impl<T: Default> State<T> {
                 let load = reported.map(|(cluster, service)| self.load.locality(cluster, service, name));
                 let place = Arc::new(Place { locality: name.clone(), priority, load });
                 for assigned in &locality.endpoints {
-                    // Twice in an assignment is a mistake that xDS validation refuses; others' first word counts.
+                    // xDS validation rejects duplicate addresses. In assignments from other sources, the first wins.
                     if self.entries.contains_key(&assigned.address) {
                         continue;
                     }
@@ -192,7 +192,7 @@ impl<T: Default> State<T> {
                 self.areas.push(area);
             }
         }
-        // Requests that picked it from an older snapshot are not stopped, but no new one goes there.
+        // Requests that picked a removed endpoint from an older snapshot continue, but it gets no new ones.
         before.values().for_each(|gone| gone.endpoint.seat.cell().admit(Admission::CLOSED));
         self.assignment = Some(assignment);
         self.forget_published();
@@ -229,7 +229,7 @@ impl<T> State<T> {
         self.forget_published();
     }
 
-    /// The next snapshot is made whatever it holds, and connections are looked at.
+    /// Forces a new snapshot even if the shares are unchanged, and makes the transport recheck the wanted endpoints.
     fn forget_published(&mut self) {
         self.published.clear();
         self.wanted += 1;
@@ -244,7 +244,7 @@ impl<T> State<T> {
             let back = status == Status::Ready && std::mem::take(&mut entry.lost);
             entry.status = status;
             if back {
-                // It was away for long enough to be another process, and cold.
+                // The endpoint was unreachable, so it may now be a new, cold process.
                 entry.begin_anew();
             }
         });
@@ -271,25 +271,25 @@ impl<T> State<T> {
         entry.is_some_and(|entry| Arc::ptr_eq(&entry.endpoint, endpoint) && entry.status == Status::Ready)
     }
 
-    /// When the snapshot may change by itself.
+    /// Returns when the snapshot may next change through the passage of time alone.
     pub(super) fn due(&self) -> Option<Instant> {
         let look = self.assignment.as_ref().and(self.looked).map(|looked| looked + self.interval());
         [self.due, self.batch, look].into_iter().flatten().min()
     }
 
-    /// Changes whenever [`State::wanted`] may.
+    /// Returns a version that changes whenever the result of [`State::wanted`] may change.
     pub(super) fn wanted_version(&self) -> u64 {
         self.wanted
     }
 
-    /// How often endpoints are looked at. Only comparisons with peers wait for a longer interval: failures in a row need not,
-    /// and latencies and warm-up reckon in seconds.
+    /// The interval between health evaluations. Only peer comparisons wait for a longer configured interval:
+    /// consecutive failures need not, and latency estimates and warm-up advance once a second.
     fn interval(&self) -> Duration {
         self.outliers.interval.min(LONGEST_INTERVAL)
     }
 
-    /// Looks at what became of requests since the last time, if that is an interval ago; true if an endpoint was ejected
-    /// or let in again.
+    /// Evaluates the request outcomes since the last evaluation, if an interval has passed. Returns true if an endpoint
+    /// was ejected or restored.
     pub(super) fn look(&mut self, now: Instant, rng: &Rng) -> bool {
         let passed = now - *self.looked.get_or_insert(now);
         let Some(assignment) = self.assignment.clone().filter(|_| passed >= self.interval()) else {
@@ -307,7 +307,7 @@ impl<T> State<T> {
             let addresses = locality.endpoints.iter().map(|assigned| assigned.address);
             let connected: Vec<SocketAddr> =
                 addresses.filter(|address| self.entries.get(address).is_some_and(connected)).collect();
-            // Counted anew each time: the last one that serves must not be ejected with those before it.
+            // Recounted for each locality, so that the last serving one is not ejected along with the earlier ones.
             let serving = self.areas.iter().filter(|area| area.is_usable()).count();
             let was_usable = self.areas[at].is_usable();
             let others = serving > usize::from(was_usable) && !self.outage.is_suspended();
@@ -324,7 +324,7 @@ impl<T> State<T> {
                 self.outage.locality_ejected(own);
             }
         }
-        // Settings that compare no endpoints are absolute, and compare no localities either.
+        // With success-rate comparison off, the thresholds are absolute: do not compare localities either.
         if self.outliers.success_rate.enforced_percent == 0 {
             self.outage = health::Outage::default();
         } else if self.outage.observe(calls, passed, self.areas.iter().any(|area| area.past.ejected)) {
@@ -334,7 +334,7 @@ impl<T> State<T> {
         changed
     }
 
-    /// Gives ejected localities their whole share back at once, because calls do no better elsewhere.
+    /// Restores the full share of ejected localities immediately, because calls do no better elsewhere.
     fn take_back(&mut self) {
         let entries = self.entries.values().filter(|entry| self.areas[entry.area].past.ejected);
         let endpoints: Vec<_> = entries.map(|entry| Arc::clone(&entry.endpoint)).collect();
@@ -346,9 +346,9 @@ impl<T> State<T> {
         }
     }
 
-    /// Looks at the connected endpoints of a locality, an area by its number. `compare`: whether it is time to compare them
-    /// with each other; `others`: whether another locality serves; `chance`: true in so many of a hundred cases.
-    /// Returns whether an endpoint was ejected or let in again, what they typically take, and their calls.
+    /// Evaluates the connected endpoints of the locality at index `at`. `compare`: whether a peer comparison is due;
+    /// `others`: whether another locality is serving; `chance`: returns true with the given percent probability.
+    /// Returns whether an endpoint was ejected or restored, the median latency, and the call counts.
     fn look_at(
         &mut self,
         at: usize,
@@ -381,7 +381,7 @@ impl<T> State<T> {
             entry.endpoint.settle(&member.interval, &peers);
             let before = entry.standing();
             entry.health = if out {
-                // Its row is over, or it would be ejected again before its probe has ended.
+                // Reset consecutive failures, or the endpoint would be ejected again before its probe finishes.
                 entry.endpoint.vitals.forget();
                 entry.health.eject(now, &self.outliers)
             } else {
@@ -389,7 +389,7 @@ impl<T> State<T> {
                 entry.health.after(&member.interval, peers, now, passed, (&self.outliers, &self.warmup))
             };
             if member.ejected && !entry.health.is_ejected() {
-                // Judged anew: by the failures it was ejected for it would never be tried.
+                // Reset the statistics. With the failures that got it ejected, the endpoint would never be picked.
                 entry.endpoint.forget(peers.typical);
             }
             changed |= entry.health.is_ejected() != member.ejected;
@@ -414,7 +414,7 @@ impl<T> State<T> {
         wanted
     }
 
-    /// What picks shall read from now on; `None`: what they read already.
+    /// Builds the next snapshot, or returns `None` if the current one is still valid.
     pub(super) fn snapshot(&mut self, now: Instant) -> Option<Snapshot<T>> {
         let Some(assignment) = self.assignment.clone() else {
             (self.due, self.batch) = (None, None);
@@ -456,7 +456,7 @@ impl<T> State<T> {
         Some(snapshot)
     }
 
-    /// Those who took the part of the ejected are gone: a poor answer is better than none.
+    /// Ends all ejections once no other endpoint is left to take the traffic: a poor response is better than none.
     fn end_ejections(&mut self) {
         let ejected = self.entries.values().filter(|entry| entry.health.is_ejected());
         let ejected: Vec<_> = ejected.map(|entry| Arc::clone(&entry.endpoint)).collect();
@@ -465,18 +465,18 @@ impl<T> State<T> {
         }
     }
 
-    /// Takes the snapshot that picks read until now.
+    /// Keeps a replaced snapshot until no pick reads it.
     pub(super) fn retire(&mut self, snapshot: Arc<Snapshot<T>>) {
         self.retired.push(snapshot);
         self.reclaim();
     }
 
-    /// Frees the snapshots that no pick reads any more. None begins to read one that was replaced.
+    /// Frees the retired snapshots that no pick reads any more. A replaced snapshot never gains new readers.
     pub(super) fn reclaim(&mut self) {
         self.retired.retain(|snapshot| Arc::strong_count(snapshot) > 1);
     }
 
-    /// What each priority may carry; their localities are still to be added.
+    /// Returns the fraction of traffic that each priority can carry. The caller adds the localities.
     fn tiers(&self, assignment: &Assignment) -> Vec<Tier> {
         let mut endpoints = vec![(0, 0); assignment.priorities.len()];
         for area in &self.areas {
@@ -490,7 +490,7 @@ impl<T> State<T> {
         (0..).zip(endpoints).map(tier).collect()
     }
 
-    /// How each endpoint stands.
+    /// Returns the state of each endpoint, sorted by address.
     pub(super) fn endpoints(&self) -> Vec<EndpointState<T>> {
         let state = |entry: &Entry<T>| EndpointState {
             endpoint: Arc::clone(&entry.endpoint),
@@ -503,7 +503,7 @@ impl<T> State<T> {
         states
     }
 
-    /// What each locality takes, and why.
+    /// Returns each locality's share and the reason for it.
     pub(super) fn explain(&self, now: Instant) -> Vec<LocalityShare> {
         let failback = self.assignment.as_ref().map(|assignment| assignment.failback).unwrap_or_default();
         let areas = || self.areas.iter().zip(&self.published);
@@ -524,7 +524,7 @@ impl<T> State<T> {
         areas().map(line).collect()
     }
 
-    /// Lays out anew the areas that need it; whether there were any.
+    /// Rebuilds the locality layouts that need it. Returns whether any was rebuilt.
     fn lay_out(&mut self, assignment: &Assignment, now: Instant) -> bool {
         let over = self.batch.is_some_and(|at| at <= now);
         let mut relaid = false;
@@ -553,7 +553,7 @@ impl<T> State<T> {
         relaid
     }
 
-    /// Connected are those that carry all together, and the one below, so that it can take over at once.
+    /// Sets the priorities to connect: those that together carry all traffic, plus the next for immediate failover.
     fn look_at_tiers(&mut self, tiers: &[Tier]) {
         let mut carried = 0.0;
         let enough = tiers.iter().position(|tier| {
@@ -566,7 +566,7 @@ impl<T> State<T> {
         }
     }
 
-    /// What picks read before anything is known.
+    /// Returns the snapshot to use without an assignment.
     pub(super) fn nothing(&self) -> Snapshot<T> {
         self.empty(self.nothing.clone(), self.nothing.clone(), u32::MAX)
     }
@@ -576,7 +576,7 @@ impl<T> State<T> {
         Snapshot { routes: Vec::new(), limit, empty, overloaded, dropping: None, ledger, chosen }
     }
 
-    /// What to say if nothing is usable.
+    /// Returns the error for picks when no endpoint is usable.
     fn why_nothing(&self, cluster: &Arc<str>) -> PickError {
         let cluster = Arc::clone(cluster);
         let healthy: usize = self.areas.iter().map(Area::healthy).sum();

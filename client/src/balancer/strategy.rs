@@ -1,4 +1,4 @@
-//! Which endpoint of the drawn locality takes the request: the trait that strategies implement, and the default.
+//! Endpoint selection within the drawn locality: the trait that strategies implement, and the default strategy.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -1,9 +1,9 @@
-//! What threads count apart, so that they do not wait for each other's cache lines: open requests, and each thread's last
-//! pick until somebody else has to know of it.
+//! Per-thread counters that avoid cache line contention: the number of open requests, and each thread's last pick until
+//! other threads need to see it.
 //!
-//! A pick that ends before its thread picks again is never seen by another thread, and costs none of them anything. One
-//! that lives on is published (added to its endpoint's [`Cell`](super::cell::Cell)) when it is held, or at its thread's
-//! next pick.
+//! A pick that ends before its thread picks again is never seen by other threads and costs them nothing. A longer-lived
+//! pick is published (added to its endpoint's [`Cell`](super::cell::Cell)) when it is held, or at its thread's next
+//! pick.
 
 use std::cell::Cell as ThreadCell;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -14,7 +14,7 @@ thread_local! {
     static STRIPE: ThreadCell<usize> = const { ThreadCell::new(usize::MAX) };
 }
 
-/// This thread's stripe: threads are numbered as they come.
+/// Returns this thread's stripe. Threads are numbered in order of first use.
 #[inline]
 pub(super) fn stripe() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
@@ -26,8 +26,8 @@ pub(super) fn stripe() -> usize {
     })
 }
 
-/// Open requests above, and below them the cell of the last pick plus one, or 0 if it is published or has ended. On cache
-/// lines of its own (two: processors fetch them in pairs).
+/// High half: the open requests. Low half: the last pick's cell number plus one, or 0 if that pick is published or has
+/// ended. On its own cache lines (two, because processors fetch them in pairs).
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Stripe(AtomicU64);
@@ -42,7 +42,7 @@ fn pending(word: u64) -> u32 {
     word as u32
 }
 
-/// As many requests are open as may be.
+/// The limit on open requests has been reached.
 #[derive(Debug, PartialEq)]
 pub(super) struct Full;
 
@@ -50,11 +50,11 @@ pub(super) struct Full;
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     stripes: [Stripe; STRIPES],
-    /// A stripe has its part of the limit or more. While none has, their sum is within it, and nobody looks at the others.
+    /// Set when a stripe reaches its share of the limit. While clear, the sum is within the limit and is not computed.
     crowded: Crowded,
 }
 
-/// Written seldom, so that all threads may read it.
+/// Rarely written, so all threads can read it without contention.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Crowded(AtomicBool);
@@ -83,8 +83,8 @@ impl Ledger {
         sum >= limit
     }
 
-    /// Counts one more open request, unless `limit` are open; threads that come at the same moment may exceed it by one
-    /// each. Returns the cell of the stripe's last pick if that is still to be published.
+    /// Counts one more open request, unless `limit` are open. Concurrent threads may exceed the limit by one each.
+    /// Returns the cell of the stripe's previous pick if that pick still has to be published.
     #[inline(always)]
     pub(super) fn enter(&self, stripe: usize, cell: u32, limit: u32) -> Result<Option<u32>, Full> {
         let word = &self.stripes[stripe].0;
@@ -101,9 +101,9 @@ impl Ledger {
         }
     }
 
-    /// Counts one less. Returns whether the pick's cell knows of it: then it must be told of the end as well.
+    /// Counts the end of a request. Returns whether the pick was published, so that its cell must be decremented too.
     ///
-    /// A stripe's pending pick is as good as any other of the same cell: whichever ends first takes it back.
+    /// A stripe's picks of the same cell are interchangeable: whichever ends first clears the pending entry.
     #[inline]
     pub(super) fn leave(&self, stripe: usize, cell: u32) -> bool {
         let word = &self.stripes[stripe].0;
@@ -118,7 +118,7 @@ impl Ledger {
         }
     }
 
-    /// Takes the stripe's last pick to publish it, if it is one of this cell.
+    /// Clears the stripe's pending pick if it is for `cell`. Returns true if so; the caller must then publish it.
     pub(super) fn take_pending(&self, stripe: usize, cell: u32) -> bool {
         let word = &self.stripes[stripe].0;
         word.fetch_update(Relaxed, Relaxed, |seen| (pending(seen) == cell + 1).then(|| seen - u64::from(cell + 1)))
@@ -131,7 +131,7 @@ impl Ledger {
         pending(self.stripes[stripe].0.load(Relaxed))
     }
 
-    /// How many pending picks there are of a cell, over all threads.
+    /// Returns the number of pending picks for a cell, over all threads.
     pub(super) fn pending_of(&self, cell: u32) -> u32 {
         (0..STRIPES).filter(|stripe| self.pending(*stripe) == cell + 1).count() as u32
     }
@@ -167,7 +167,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever begins, is held and ends where and in whatever order: cells and pending picks sum to what is open.
+        /// For any order of starts, holds and ends on any stripes, published and pending picks sum to the open ones.
         #[test]
         fn nothing_is_lost(steps in proptest::collection::vec((0usize..3, 0u32..3, 0usize..3, any::<prop::sample::Index>()), 1..200)) {
             let ledger = Ledger::default();

@@ -67,7 +67,7 @@ pub(super) fn down() -> Status {
     Status::Down("refused".into())
 }
 
-/// The share of each port in `n` picks that end at once.
+/// Returns each port's share of `n` picks that end immediately.
 pub(super) fn shares_of(balancer: &Balancer, ports: &[u16], n: u32) -> Vec<f64> {
     let mut seen = vec![0u32; ports.len()];
     for _ in 0..n {
@@ -179,7 +179,7 @@ async fn a_half_dead_priority_keeps_what_it_can_carry_and_says_so() {
         because,
         ["weighted share of the highest available priority", "weighted share of the spillover from higher priorities"]
     );
-    // A control plane that plans this itself turns it off.
+    // A control plane that plans spillover itself disables it with a very large overprovisioning factor.
     let planned = Assignment { overprovisioning: vec![100_000; 2], ..assignment(&[two, other]) };
     half.assign(Arc::new(planned), Instant::now());
     near(&shares_of(&half, &[2, 3], 1000), &[1.0, 0.0]);
@@ -410,7 +410,7 @@ proptest! {
             all_ready(&balancer);
             let held: Vec<_> = (0..u32::from(n) * 20).map(|_| balancer.pick(&ANY).unwrap()).collect();
             let most = held.iter().map(|p| p.endpoint().in_flight()).max().unwrap();
-            // One choice would reach 20 + √(2·20·ln n) ≈ 31 here; two stay within log log n, however many are held.
+            // One choice would reach 20 + √(2·20·ln n) ≈ 31 here; two stay within log log n of the mean at any load.
             assert!(most <= 24, "{most}");
         });
     }
@@ -444,7 +444,7 @@ async fn a_locality_whose_endpoints_are_all_ejected_is_dead() {
     assert_eq!(balancer.pick(&ANY).unwrap().priority(), 1);
 }
 
-/// Sends everything to the endpoint of the greatest port, and remembers what it was told.
+/// Sends all requests to the endpoint with the highest port, and records the callbacks that it receives.
 #[derive(Debug, Default)]
 struct Greatest {
     told: Arc<Mutex<Vec<String>>>,

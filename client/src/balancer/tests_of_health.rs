@@ -1,4 +1,4 @@
-//! What becomes of requests changes who is picked: the balancer as a whole.
+//! Tests of the whole balancer: how request outcomes affect which endpoints are picked.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::xds::model::{Assignment, EndpointHealth, Failback};
 
 const THREE: Shape<'_> = &[&[("a", 1, &[(1, 1, OK), (2, 1, OK), (3, 1, OK)])]];
 
-/// Ends `n` picks, each as `end` says of its port.
+/// Makes `n` picks and finishes each with the outcome and latency that `end` returns for its port.
 fn serve(balancer: &Balancer, n: u32, end: impl Fn(u16) -> (Outcome, Duration)) {
     for _ in 0..n {
         let pick = balancer.pick(&RequestInfo::default()).unwrap();
@@ -24,7 +24,7 @@ fn serve(balancer: &Balancer, n: u32, end: impl Fn(u16) -> (Outcome, Duration)) 
     }
 }
 
-/// Seconds go by with picks in each.
+/// Advances by `n` seconds, with 200 picks in each.
 async fn seconds(balancer: &Balancer, n: u32, end: impl Fn(u16) -> (Outcome, Duration)) {
     for _ in 0..n {
         serve(balancer, 200, &end);
@@ -33,7 +33,7 @@ async fn seconds(balancer: &Balancer, n: u32, end: impl Fn(u16) -> (Outcome, Dur
     }
 }
 
-/// Nothing happens for so many seconds.
+/// Advances by `seconds` without requests.
 async fn idle(balancer: &Balancer, seconds: u64) {
     for _ in 0..seconds {
         tokio::time::advance(Duration::from_secs(1)).await;
@@ -41,7 +41,7 @@ async fn idle(balancer: &Balancer, seconds: u64) {
     }
 }
 
-/// How many of `n` requests that are open together are at one endpoint.
+/// Returns how many of `n` concurrent requests go to the endpoint on `port`.
 fn held_at(balancer: &Balancer, port: u16, n: u32) -> usize {
     let held: Vec<_> = (0..n).map(|_| balancer.pick(&RequestInfo::default()).unwrap().hold()).collect();
     held.iter().filter(|pick| pick.endpoint().address() == address(port)).count()
@@ -64,7 +64,7 @@ async fn the_slower_one_gets_less() {
     let end = |port| (Outcome::Success, Duration::from_millis(if port == 2 { 50 } else { 10 }));
     seconds(&balancer, 5, end).await;
     assert!(shares_of(&balancer, &[2, 1, 3], 3000)[0] < 0.05);
-    // It is tried again, and found to be well.
+    // The slow endpoint is tried again and found to have recovered.
     seconds(&balancer, 300, well).await;
     let second = held_at(&balancer, 2, 300);
     assert!((60..140).contains(&second), "{second} of 300");
@@ -78,7 +78,7 @@ async fn one_that_fails_at_once_attracts_nothing_is_ejected_and_proves_itself() 
     let failed = || balancer.wanted().iter().map(|endpoint| endpoint.outcomes().1).sum::<u64>();
     serve(&balancer, 1000, fail);
     assert!(failed() <= 3, "{}", failed());
-    // Held requests leave it the least busy, until it has failed five times in a row.
+    // Held requests keep the failing endpoint the least busy, until it has failed five times in a row.
     let mut held = Vec::new();
     while failed() < 5 {
         let pick = balancer.pick(&RequestInfo::default()).unwrap().hold();
@@ -92,7 +92,7 @@ async fn one_that_fails_at_once_attracts_nothing_is_ejected_and_proves_itself() 
     tokio::time::advance(Duration::from_secs(1)).await;
     balancer.tick(Instant::now());
     assert_eq!(shares_of(&balancer, &[2, 1, 3], 300)[0], 0.0);
-    // Ten seconds later it gets one request at a time.
+    // After the ten-second ejection, the endpoint gets one request at a time.
     idle(&balancer, 30).await;
     assert_eq!(held_at(&balancer, 2, 300), 1);
     seconds(&balancer, 90, well).await;
@@ -145,17 +145,17 @@ async fn ejection_and_warm_up_are_as_the_assignment_says() {
     let mut assignment = assignment(THREE);
     assignment.outlier_detection.consecutive_errors = 2;
     assignment.outlier_detection.base_ejection_time = Duration::from_secs(100);
-    // Errors in a row do not wait for as long.
+    // Ejection for consecutive errors does not wait for this interval.
     assignment.outlier_detection.interval = Duration::from_secs(60);
     assignment.warmup.window = Duration::ZERO;
     balancer.assign(Arc::new(assignment), Instant::now());
     report(&balancer, 3, &Status::Ready);
-    // Its first success is enough.
+    // With no warm-up window, the first success gives the new endpoint its full share.
     seconds(&balancer, 2, well).await;
     let held: Vec<_> = (0..300).map(|_| balancer.pick(&RequestInfo::default()).unwrap().hold()).collect();
     let third = held.iter().filter(|pick| pick.endpoint().address() == address(3)).count();
     assert!((80..120).contains(&third), "{third}");
-    // Two failures in a row are too many, for longer than by default.
+    // Two consecutive failures eject an endpoint, for longer than the default time.
     let mut failed = 0;
     for pick in held.into_iter().filter(|pick| pick.endpoint().address() == address(2)).take(2) {
         pick.finish(Outcome::Failure, Some(Duration::from_millis(10)), None);
@@ -223,7 +223,7 @@ async fn one_that_was_out_of_reach_is_a_new_one_whatever_it_was_called_meanwhile
     let balancer = ready(THREE);
     seconds(&balancer, 2, well).await;
     report(&balancer, 3, &down());
-    // The control plane hears of it, too: nobody connects to it until it is well again.
+    // The control plane marks the endpoint unhealthy too, so the client does not connect until it is healthy again.
     let unwell = assignment(&[&[("a", 1, &[(1, 1, OK), (2, 1, OK), (3, 1, EndpointHealth::Unhealthy)])]]);
     balancer.assign(Arc::new(unwell), Instant::now());
     report(&balancer, 3, &Status::Idle);
@@ -233,7 +233,7 @@ async fn one_that_was_out_of_reach_is_a_new_one_whatever_it_was_called_meanwhile
     report(&balancer, 3, &Status::Ready);
     idle(&balancer, 20).await;
     assert_eq!(held_at(&balancer, 3, 100), 1);
-    // Only that time: a connection that is replaced later is nothing new.
+    // Probing happens only once: replacing a connection later does not restart it.
     serve(&balancer, 200, well);
     idle(&balancer, 100).await;
     report(&balancer, 3, &Status::Connecting);
@@ -258,7 +258,7 @@ async fn the_last_locality_is_not_ejected_whole_though_all_fail_in_the_same_seco
 
 #[tokio::test(start_paused = true)]
 async fn many_new_ones_are_tried_later_when_the_first_that_were_are_slow() {
-    /// How many of 20 new ones: the median of so many seeds, since one alone may be some off.
+    /// Returns how many of 20 new endpoints were tried: the median over `seeds` runs, since a single run is noisy.
     async fn tried_in(seeds: u64, seconds_of: u32, cold: Duration) -> usize {
         let mut tried = Vec::new();
         for seed in 0..seeds {
@@ -294,7 +294,7 @@ async fn a_locality_that_comes_back_slow_takes_little_of_its_share_until_it_is_w
     (3..5).for_each(|port| report(&balancer, port, &Status::Ready));
     let share = |balancer: &Balancer| balancer.explain(Instant::now())[1].share;
     let slow = |port| (Outcome::Success, Duration::from_millis(if port > 2 { 80 } else { 10 }));
-    // Held down for three seconds; a ramp of ten that nothing slows would be at its end.
+    // After the three-second hold-down, the ten-second ramp would be over if nothing slowed it.
     seconds(&balancer, 14, slow).await;
     let held = share(&balancer);
     assert!(held > 0.0 && held < 0.05, "{held}");
@@ -328,7 +328,7 @@ async fn a_server_that_says_how_warm_it_is_gets_as_much() {
     answer(&says(0.8));
     idle(&balancer, 7).await;
     assert!((got() - 0.8).abs() < 1e-3, "{}: nothing else was heard since", got());
-    // For six seconds its answers say nothing of it: it goes on from there as others do.
+    // For six seconds, responses report no warmth, so the normal ramp continues from the last reported value.
     seconds(&balancer, 6, well).await;
     assert!((got() - 0.9).abs() < 1e-3, "{}", got());
     for (warmth, factor) in [(0.5, 0.5), (0.2, 0.2), (0.0, 0.1), (7.0, 1.0)] {
@@ -339,7 +339,7 @@ async fn a_server_that_says_how_warm_it_is_gets_as_much() {
     }
 }
 
-/// One request to one of three endpoints ends so.
+/// Sends one request to the endpoint on `port`, one of three, and finishes it with `outcome`.
 fn end_at(balancer: &Balancer, port: u16, outcome: Outcome, report: Option<&OrcaReport>) {
     let others: Vec<_> = (1..=3).filter(|other| *other != port).map(address).collect();
     let pick = balancer.pick(&RequestInfo { avoid: &others, ..RequestInfo::default() }).unwrap();

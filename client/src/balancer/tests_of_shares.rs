@@ -1,4 +1,4 @@
-//! How requests that overlap are shared: by weight, however many there are.
+//! Tests that concurrent requests are shared by weight at any concurrency.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::tests::{OK, all_ready, assignment};
 use super::{Admission, Balancer, LeastRequest, Outcome, Pick, RequestInfo};
 
-/// The default strategy over endpoints of such weights; those with a fraction start slowly.
+/// Builds a default-strategy balancer over endpoints with these weights. Those with a fraction are in slow start.
 fn over(endpoints: &[(u32, Option<f64>)], seed: u64) -> Balancer {
     let balancer = Balancer::new(LeastRequest, seed);
     let members: Vec<_> = (1..).zip(endpoints).map(|(port, (weight, _))| (port, *weight, OK)).collect();
@@ -23,7 +23,7 @@ fn over(endpoints: &[(u32, Option<f64>)], seed: u64) -> Balancer {
     balancer
 }
 
-/// How many of `n` requests each endpoint gets while `open` are open at any time, which end in random order.
+/// Counts how many of `n` requests each endpoint gets, with `open` in flight at a time that end in random order.
 fn shared(balancer: &Balancer, endpoints: usize, open: usize, n: u32) -> Vec<f64> {
     let mut held: Vec<Pick<()>> = Vec::new();
     let mut seen = vec![0u32; endpoints];
@@ -38,7 +38,7 @@ fn shared(balancer: &Balancer, endpoints: usize, open: usize, n: u32) -> Vec<f64
     seen.into_iter().map(f64::from).collect()
 }
 
-/// What those of one kind get, over the part that their weights say.
+/// Returns the share of the endpoints that `which` selects, divided by their share of the weight.
 fn over_part(seen: &[f64], weights: &[f64], which: impl Fn(usize) -> bool) -> f64 {
     let of = |values: &[f64]| {
         let all: f64 = values.iter().sum();
@@ -63,7 +63,7 @@ async fn endpoints_that_are_slow_only_because_they_are_hardly_asked_get_their_pa
         balancer.tick(Instant::now());
         let pick = balancer.pick(&RequestInfo::default()).unwrap();
         let at = usize::from(pick.endpoint().address().port()) - 1;
-        // 4 to 10 ms, and up to 4 ms more after a pause of 300 ms. One has a bad time at first.
+        // 4 to 10 ms, plus up to 4 ms after a pause of 300 ms. One endpoint is slow at first.
         let cold = asked[at].elapsed().as_secs_f64().min(0.3) / 0.3 * 0.004;
         let bad = if at == 0 && request < 500 { 0.03 } else { 0.0 };
         let latency = 0.004 + f64::from(balancer.rng().below(600)) * 1e-5 + cold + bad;

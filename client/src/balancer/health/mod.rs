@@ -1,7 +1,7 @@
-//! What an endpoint may take by what became of its requests: nothing while it is ejected, one at a time until it has shown
-//! that it answers, part of its share while it warms up. Pure: time is handed in.
+//! Derives an endpoint's admission from its request outcomes: none while ejected, one request at a time until it
+//! responds, and part of its share during warm-up. Pure: the caller passes the time.
 //!
-//! It never looks at connections: who is not connected takes nothing anyway.
+//! Connectivity is ignored here, because a disconnected endpoint gets no requests anyway.
 
 mod newcomers;
 mod outage;
@@ -21,64 +21,64 @@ pub(super) use self::vitals::{Counts, Interval, Vitals};
 use super::Admission;
 use crate::xds::model::{OutlierDetection, Warmup};
 
-/// Where an endpoint stands.
+/// An endpoint's ejection and warm-up status.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Standing {
     now: State,
-    /// Ejections that still count.
+    /// The number of past ejections that still lengthen the next one.
     ejections: u32,
-    /// When the last of them is forgiven.
+    /// When `ejections` is next decremented.
     forgiven: Option<Instant>,
 }
 
-/// What is known of an endpoint's peers.
+/// Statistics of an endpoint's peers.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Around {
-    /// Their latency in seconds, if known.
+    /// The peers' median latency in seconds, if known.
     pub(super) typical: Option<f32>,
     pub(super) newcomers: Newcomers,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum State {
-    /// It takes its whole share.
+    /// The endpoint takes its full share.
     Whole,
-    /// One request at a time, until an answer begins well.
+    /// The endpoint is probed with one request at a time, until a response starts successfully.
     Proving {
-        /// For so long it has had none.
+        /// How long the endpoint has waited without a request.
         waited: Duration,
-        /// Some are open that may have no end: it gets a few beside them, since one at a time would be none.
+        /// Requests that may never end are open. A few probes run alongside them, since one at a time would allow none.
         beside: bool,
     },
-    /// It has been well for so long since then.
+    /// The endpoint is in slow start and has been healthy for this long.
     Warming(Duration),
-    /// It takes nothing until then.
+    /// The endpoint takes no requests until this time.
     Ejected(Instant),
 }
 
 impl State {
-    /// It has yet to show that it answers. `busy`: requests are open there already.
+    /// The initial probing state. `busy`: the endpoint already has requests in flight.
     const fn unproven(busy: bool) -> Self {
         Self::Proving { waited: Duration::ZERO, beside: busy }
     }
 
-    /// It has been well for so long.
+    /// The state of an endpoint that has been healthy for the duration `well`.
     fn warm_for(well: Duration, warmup: &Warmup) -> Self {
         if well >= warmup.window { Self::Whole } else { Self::Warming(well) }
     }
 }
 
 impl Standing {
-    /// An endpoint that may begin at once: everything was cold when the balancer began, and somebody must serve.
+    /// Full share without warm-up. When the balancer starts, all endpoints are cold and some must serve.
     pub(super) const WHOLE: Self = Self { now: State::Whole, ejections: 0, forgiven: None };
-    /// A new one among others that serve.
+    /// A new endpoint that joins others that are already serving.
     pub(super) const NEW: Self = Self { now: State::unproven(false), ..Self::WHOLE };
 
-    /// What it may take.
+    /// Returns the admission for this status.
     pub(super) fn admission(self, warmup: &Warmup) -> Admission {
         match self.now {
             State::Whole => Admission::OPEN,
-            // A little at least, though a ramp may begin with nothing: it does not grow with time.
+            // Never zero, even if the ramp starts at zero, because this fraction does not grow over time.
             State::Proving { beside: true, .. } => Admission::beside(warmup.least.max(FIRST)),
             State::Proving { waited, .. } => Admission::probing(probing(waited, warmup.window)),
             State::Warming(well) => Admission::fraction(warmup.fraction(well)),
@@ -90,30 +90,30 @@ impl Standing {
         matches!(self.now, State::Ejected(_))
     }
 
-    /// It had to show that it answers, and has only failed. Whether it is ejected for that is for [`judge`] to say.
+    /// Whether the endpoint is being probed and has only failed. [`judge`] decides whether to eject it.
     pub(super) fn failed_its_probe(self, interval: &Interval) -> bool {
         matches!(self.now, State::Proving { .. }) && interval.consecutive > 0 && !interval.has_answer()
     }
 
-    /// Ejected: for the base time at first, longer each time it comes to that again.
+    /// Ejects the endpoint: for the base time at first, and for longer on each repeat.
     pub(super) fn eject(self, now: Instant, limits: &OutlierDetection) -> Self {
         let time = ejection_time(limits, self.ejections);
         let until = now + time;
         Self { now: State::Ejected(until), ejections: self.ejections + 1, forgiven: Some(until + time) }
     }
 
-    /// It takes less than its share because it has only just begun.
+    /// Whether the endpoint takes less than its share because it is being probed or warming up.
     pub(super) fn is_new(self) -> bool {
         matches!(self.now, State::Proving { .. } | State::Warming(_))
     }
 
-    /// It was out of reach and is back: another process, perhaps, and cold. If it was ejected, this is its probe. `busy`:
-    /// requests of before are still open.
+    /// Restarts probing after the endpoint was unreachable, since it may be a new, cold process. This also ends an
+    /// ejection. `busy`: earlier requests are still in flight.
     pub(super) fn reconnected(self, busy: bool) -> Self {
         Self { now: State::unproven(busy), ..self }
     }
 
-    /// After an interval of `passed` in which it did as `interval` says, among such peers.
+    /// Returns the status after an interval of `passed`, given the endpoint's outcomes and its peers' statistics.
     pub(super) fn after(
         self,
         interval: &Interval,
@@ -131,20 +131,20 @@ impl Standing {
             self
         };
         let state = match self.now {
-            // What has been open all the while may be a stream, or hang.
+            // A request that stayed open throughout the ejection may be a stream, or may be hanging.
             State::Ejected(until) if now >= until => State::unproven(interval.busy),
             State::Proving { .. } if interval.has_answer() => State::Warming(Duration::ZERO),
-            // Once it has a request it is its turn.
+            // The wait counts only while the endpoint has no request to answer.
             State::Proving { waited, .. } if !interval.busy => {
                 State::Proving { waited: waited + newcomers.slowed(passed), beside: false }
             }
-            // A head alone is no answer, but what follows may be long in coming.
+            // Headers alone are not a response, but the body may take a long time to start.
             State::Proving { waited, .. } if interval.opened => State::Proving { waited, beside: true },
-            // The server knows best, also one that was there before this client.
+            // Server-reported warmth takes precedence, even for a server that started before this client.
             State::Whole | State::Warming(_) if let Some(warmth) = interval.warmth => {
                 State::warm_for(warmup.window.mul_f64(warmup.time_of(warmth)), warmup)
             }
-            // One that errs or is slower than its peers does not get on.
+            // Warm-up pauses while the endpoint fails or is much slower than its peers.
             State::Warming(well) if interval.failed == 0 && !warmup.is_slow(interval.latency, typical) => {
                 State::warm_for(well + passed, warmup)
             }
@@ -154,20 +154,20 @@ impl Standing {
     }
 }
 
-/// How long an ejection lasts after so many that still count: each doubles it, up to the longest.
+/// The duration of an ejection after `ejections` earlier ones. Each doubles it, up to the maximum.
 fn ejection_time(limits: &OutlierDetection, ejections: u32) -> Duration {
     let longest = limits.max_ejection_time.max(limits.base_ejection_time);
     limits.base_ejection_time.saturating_mul(1 << ejections.min(31)).min(longest)
 }
 
-/// The part of its share with which an endpoint begins that nobody has heard of yet.
+/// The initial fraction of its share for an endpoint that has not responded yet.
 const FIRST: f64 = 0.01;
 
-/// The part of its share that such an endpoint gets after it has waited for so long.
+/// Returns the fraction of its share that a probing endpoint gets after `waited`.
 ///
-/// All clients learn of a cold endpoint at the same moment, and one request of each may be far more than it can answer. So
-/// it begins with little, and with twice as much after each twentieth of the window: busy clients try it first. That takes
-/// longer where those of them that were tried were slow ([`Newcomers`]).
+/// All clients learn of a cold endpoint at once, and one request from each may be far more than it can handle. The
+/// fraction therefore starts small and doubles every twentieth of the window, so busy clients probe first. It grows
+/// more slowly if the new endpoints that were already probed were slow ([`Newcomers`]).
 fn probing(waited: Duration, window: Duration) -> f64 {
     if window.is_zero() {
         return 1.0;

@@ -1,24 +1,24 @@
-//! How slow the new endpoints of a locality have shown themselves: what one of them is like, the others probably are too.
+//! Tracks how slow a locality's new endpoints are, on the assumption that the untried ones resemble the tried ones.
 //!
-//! A deployment replaces many endpoints at once, and each may be cold. A client that has tried one or two of them and
-//! waited long for the answer need not learn the same of each: it tries the others later, when other clients' requests
-//! have warmed them. Pure.
+//! A deployment replaces many endpoints at once, and each may be cold. A client that got slow responses from one or two
+//! of them need not repeat that with each. It probes the rest later, after other clients' requests have warmed them.
+//! Pure.
 
 use std::time::Duration;
 
-/// The mean follows what is seen over so many answers.
+/// The moving average spans about this many samples.
 const ANSWERS: f32 = 4.0;
-/// The time that the untried wait is stretched at most so many times, so that each is tried in the end.
+/// Caps the factor by which probing is delayed, so that every endpoint is eventually tried.
 const MOST: f32 = 10.0;
-/// So many times as long as the peers is not slow: answers differ.
+/// Up to this multiple of the peers' latency does not count as slow, because latencies vary.
 const TOLERANCE: f32 = 2.0;
 
-/// What those that were tried took, in multiples of what is typical; `None`: nobody has answered yet.
+/// The mean latency of the new endpoints, as a multiple of the peers' median. `None` until one responds.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub(in crate::balancer) struct Newcomers(Option<f32>);
 
 impl Newcomers {
-    /// After a look at them: what each took in this interval in seconds, where it answered. Without any it forgets.
+    /// Adds each new endpoint's latency in this interval, in seconds, if it responded. Resets if no endpoint is new.
     pub(in crate::balancer) fn after(self, took: impl Iterator<Item = Option<f32>>, typical: Option<f32>) -> Self {
         let mut any = false;
         let tried = took.inspect(|_| any = true).flatten().zip(std::iter::repeat(typical));
@@ -29,7 +29,7 @@ impl Newcomers {
         if any { Self(mean) } else { Self::default() }
     }
 
-    /// What of the time that passed counts for those that wait to be tried.
+    /// Returns how much of `passed` counts toward the wait of endpoints that have not been probed yet.
     pub(super) fn slowed(self, passed: Duration) -> Duration {
         match self.0 {
             Some(times) if times > TOLERANCE => passed.div_f32(times.min(MOST)),

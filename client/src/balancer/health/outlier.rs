@@ -1,32 +1,32 @@
-//! Who is ejected: endpoints that fail in a row, fail more than their peers, or take far longer.
+//! Outlier detection: ejects endpoints that fail consecutively, fail more than their peers, or are far slower.
 //!
-//! The rules are Envoy's (consecutive errors, failure percentage, success rate), with one more for latency, and one
-//! difference: the most that may be ejected protects against ejecting what others would have to carry, so it does not
-//! hold for a locality of which every endpoint fails in a row while another serves.
+//! The rules are Envoy's (consecutive errors, failure percentage, success rate), plus one for latency. Unlike in Envoy,
+//! the maximum ejection percentage, which protects the remaining endpoints from overload, does not apply if every
+//! endpoint of a locality fails consecutively while another locality is serving.
 
 use super::{Counts, Interval};
 use crate::balancer::latency::Peers;
 use crate::xds::model::{OutlierDetection, PeerRule};
 
-/// Latencies are compared where at least so many endpoints had enough requests in the interval.
+/// Latencies are compared only if at least `PEERS` endpoints each had `ENOUGH` requests in the interval.
 const PEERS: usize = 5;
 const ENOUGH: u32 = 20;
-/// A mean latency so many times the peers' median is too long.
+/// A mean latency above this multiple of the peers' median makes an endpoint an outlier.
 const TIMES_SLOWER: f32 = 10.0;
 
-/// An endpoint of the locality that is judged.
+/// An endpoint of the locality under evaluation.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::balancer) struct Member {
     pub(in crate::balancer) interval: Interval,
-    /// By what it is compared with its peers: nothing, unless it is time for that.
+    /// The counts for peer comparison. Zero unless a comparison is due.
     pub(in crate::balancer) compared: Counts,
     pub(in crate::balancer) ejected: bool,
-    /// It is new or back, and has only failed since: that counts as a whole row of failures.
+    /// The endpoint is new or restored and has only failed since. This counts as reaching the consecutive error limit.
     pub(in crate::balancer) failed_its_probe: bool,
 }
 
-/// Which endpoints of a locality are to be ejected now. `others`: whether another locality could serve instead; `chance`:
-/// true in so many of a hundred cases.
+/// Returns which endpoints of a locality to eject now. `others`: whether another locality could serve instead;
+/// `chance`: returns true with the given percent probability.
 pub(in crate::balancer) fn judge(
     members: &[Member],
     others: bool,
@@ -42,11 +42,11 @@ pub(in crate::balancer) fn judge(
         return members.iter().map(|member| !member.ejected).collect();
     }
     let most = (members.len() * limits.max_ejection_percent as usize / 100).max(1);
-    // The last one is never ejected: with nobody to take its part, a poor answer is better than none.
+    // Never eject the last endpoint: with no other to take its traffic, a poor response is better than none.
     let most = most.min(members.len().saturating_sub(1));
     let mut ejected = members.iter().filter(|member| member.ejected).count();
     let usual = Usual::of(members, limits);
-    // The worst first, since there may not be room for all.
+    // Worst first, because the limit may not allow ejecting all outliers.
     let mut order: Vec<usize> = (0..members.len()).filter(|at| !members[*at].ejected).collect();
     order.sort_by_key(|at| std::cmp::Reverse(members[*at].interval.consecutive));
     for at in order {
@@ -61,11 +61,11 @@ pub(in crate::balancer) fn judge(
     out
 }
 
-/// What is usual among the endpoints that had enough requests; what too few had is not known.
+/// Baseline statistics of the endpoints with enough requests. A statistic is absent if too few endpoints qualify.
 struct Usual {
     /// A success rate below this is too low.
     least_success: Option<f64>,
-    /// Whether as many as the rule for failures wants had enough.
+    /// Whether enough endpoints had enough requests for the failure percentage rule to apply.
     failures_count: bool,
     median_latency: Option<f32>,
 }
@@ -78,7 +78,7 @@ fn success(counts: &Counts) -> f64 {
     f64::from(counts.succeeded) / f64::from(requests(counts).max(1))
 }
 
-/// Whether its latency counts.
+/// Whether the interval had enough requests to compare its latency.
 fn is_measured(interval: &Interval) -> bool {
     interval.succeeded + interval.failed >= ENOUGH
 }

@@ -1,35 +1,35 @@
-//! What is counted of an endpoint's requests between two looks at it. Any thread may count.
+//! Counters of an endpoint's request outcomes between two health evaluations. Any thread may update them.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// How requests went since the last look.
+/// The request outcomes since the last evaluation.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub(in crate::balancer) struct Interval {
     pub(in crate::balancer) succeeded: u32,
     pub(in crate::balancer) failed: u32,
-    /// The head of an answer came, and is no error.
+    /// Successful response headers arrived.
     pub(in crate::balancer) opened: bool,
-    /// An answer began well, with more than its head, whether or not it has ended.
+    /// A successful response body started, whether or not it has ended.
     pub(in crate::balancer) accepted: bool,
-    /// Failures in a row, up to now.
+    /// The current number of consecutive failures.
     pub(in crate::balancer) consecutive: u32,
     /// The mean latency of the successes, in seconds.
     pub(in crate::balancer) latency: Option<f32>,
-    /// How warm the server says it is, 0 to 1.
+    /// The warm-up progress that the server reports, from 0 to 1.
     pub(in crate::balancer) warmth: Option<f64>,
     /// Requests are in flight.
     pub(in crate::balancer) busy: bool,
 }
 
 impl Interval {
-    /// An answer counts from its beginning: a stream may have no end.
+    /// A response counts as soon as its body starts, because a stream may never end.
     pub(super) fn has_answer(&self) -> bool {
         self.accepted || self.succeeded > 0
     }
 }
 
-/// How many requests ended well and badly.
+/// The numbers of successful and failed requests.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub(in crate::balancer) struct Counts {
     pub(in crate::balancer) succeeded: u32,
@@ -53,20 +53,20 @@ impl std::ops::AddAssign for Counts {
     }
 }
 
-/// The counters.
+/// An endpoint's outcome counters.
 #[derive(Debug)]
 pub(in crate::balancer) struct Vitals {
     succeeded: AtomicU32,
     failed: AtomicU32,
     opened: AtomicBool,
     accepted: AtomicBool,
-    /// What looks have taken of both since the endpoint was compared with its peers: that may be many looks ago.
+    /// Successes and failures drained since the last peer comparison, which may be many evaluations ago.
     uncompared: (AtomicU32, AtomicU32),
     consecutive: AtomicU32,
-    /// Of the measured successes.
+    /// The number of successes with a measured latency, and the sum of those latencies.
     measured: AtomicU32,
     microseconds: AtomicU64,
-    /// In millionths, as it said last; `UNSAID`: it does not say.
+    /// The last reported warmth in millionths, or `UNSAID` if the server reports none.
     warmth: AtomicU32,
 }
 
@@ -89,12 +89,12 @@ impl Default for Vitals {
 }
 
 impl Vitals {
-    /// The head of an answer has come, and is no error.
+    /// Records successful response headers.
     pub(in crate::balancer) fn opened(&self) {
         raise(&self.opened);
     }
 
-    /// An answer has begun well, with more than its head. Its end may be far off: a stream's is.
+    /// Records the start of a successful response body. A stream may end much later.
     pub(in crate::balancer) fn accepted(&self) {
         raise(&self.accepted);
     }
@@ -115,7 +115,7 @@ impl Vitals {
         self.consecutive.fetch_add(1, Relaxed);
     }
 
-    /// The server has answered, and says that it is so warm, or does not say.
+    /// Records the warmth that a response reported, or that it reported none.
     pub(in crate::balancer) fn says_warmth(&self, warmth: Option<f64>) {
         let said = warmth.map_or(UNSAID, |warmth| (warmth.clamp(0.0, 1.0) * 1e6) as u32);
         if self.warmth.load(Relaxed) != said {
@@ -123,13 +123,13 @@ impl Vitals {
         }
     }
 
-    /// What was counted since the last time. What is counted meanwhile falls into this interval or the next.
+    /// Drains the counts since the last call. Concurrent updates fall into this interval or the next.
     pub(in crate::balancer) fn take(&self, busy: bool) -> Interval {
         let (succeeded, failed) = (self.succeeded.swap(0, Relaxed), self.failed.swap(0, Relaxed));
         self.uncompared.0.fetch_add(succeeded, Relaxed);
         self.uncompared.1.fetch_add(failed, Relaxed);
         let (measured, microseconds) = (self.measured.swap(0, Relaxed), self.microseconds.swap(0, Relaxed));
-        // It holds until the next answer: a client with little traffic hears it seldom.
+        // Warmth is kept until the next response, because a client with little traffic rarely receives it.
         let warmth = self.warmth.load(Relaxed);
         Interval {
             succeeded,
@@ -143,13 +143,13 @@ impl Vitals {
         }
     }
 
-    /// What all looks since the last time have taken, to compare the endpoint with its peers.
+    /// Drains the counts that evaluations have accumulated since the last peer comparison.
     pub(in crate::balancer) fn take_uncompared(&self) -> Counts {
         let (succeeded, failed) = &self.uncompared;
         Counts { succeeded: succeeded.swap(0, Relaxed), failed: failed.swap(0, Relaxed) }
     }
 
-    /// Another process, of which nothing is known.
+    /// Resets all counters, as for a new process.
     pub(in crate::balancer) fn forget(&self) {
         self.take(false);
         self.take_uncompared();
@@ -158,7 +158,7 @@ impl Vitals {
     }
 }
 
-/// Sets what is mostly set already: then nobody writes.
+/// Sets a flag that is usually set already, and skips the write in that case.
 fn raise(flag: &AtomicBool) {
     if !flag.load(Relaxed) {
         flag.store(true, Relaxed);

@@ -1,14 +1,14 @@
-//! The ramp of an endpoint that has just begun: Envoy's slow start.
+//! The warm-up ramp of a newly started endpoint: Envoy's slow start.
 
 use std::time::Duration;
 
 use crate::xds::model::Warmup;
 
-/// A latency so many times its peers' holds the ramp.
+/// A latency above this multiple of the peers' median pauses the ramp.
 const SLOW: f32 = 2.0;
 
 impl Warmup {
-    /// The part of its share after it has been well for so long: `max(least, (well / window)^(1 / aggression))`.
+    /// The fraction of its share after being healthy for `well`: `max(least, (well / window)^(1 / aggression))`.
     pub(super) fn fraction(&self, well: Duration) -> f64 {
         if self.window.is_zero() {
             return 1.0;
@@ -17,12 +17,12 @@ impl Warmup {
         passed.powf(1.0 / self.aggression).max(self.least)
     }
 
-    /// The part of the window after which the fraction is this: for a server that says how warm it is.
+    /// The part of the window at which the ramp reaches `fraction`. Used for servers that report their warmth.
     pub(super) fn time_of(&self, fraction: f64) -> f64 {
         fraction.clamp(0.0, 1.0).powf(self.aggression)
     }
 
-    /// Whether it is much slower than its peers.
+    /// Whether an endpoint is much slower than its peers.
     pub(super) fn is_slow(&self, latency: Option<f32>, typical: Option<f32>) -> bool {
         latency.zip(typical).is_some_and(|(latency, typical)| latency > typical * SLOW)
     }
@@ -55,7 +55,7 @@ mod tests {
             prop_assert_eq!(fractions[20], 1.0);
         }
 
-        /// Of ramps whose times a duration can hold: 0.01^4 of the window is 600 ns.
+        /// Limited to ramps whose times a `Duration` can represent: 0.01^4 of the window is 600 ns.
         #[test]
         fn time_and_fraction_are_each_others_inverse(aggression in 0.2f64..4.0, fraction in 0.01f64..1.0) {
             let warmup = Warmup { aggression, least: 0.0, ..Warmup::default() };

@@ -1,15 +1,15 @@
-//! Bounded load: an endpoint that hashing prefers is passed over while it has more than its part of what is in flight.
+//! Bounded load: the endpoint that hashing prefers is skipped while it exceeds its share of the requests in flight.
 //!
-//! Mirrokni, Thorup, Zadimoghaddam, "Consistent Hashing with Bounded Loads" (2016): with a bound of `c` times the mean, at
-//! most `1 / (c − 1)²` endpoints are passed on the way, on average.
+//! Mirrokni, Thorup, Zadimoghaddam, "Consistent Hashing with Bounded Loads" (2016): with a bound of `c` times the mean,
+//! at most `1 / (c − 1)²` endpoints are skipped on average.
 
 use super::super::Candidates;
 
-/// The mean is taken over at most so many endpoints, drawn at random.
+/// The mean is taken over at most this many endpoints, sampled at random.
 const SAMPLE: usize = 32;
 
-/// How many requests in flight an endpoint may have: `⌈bound × (mean + 1) × weight⌉`, weights in multiples of the mean.
-/// The one more is the request that is to be placed.
+/// The limit on an endpoint's requests in flight: `⌈bound × (mean + 1) × weight⌉`, with weights in multiples of the
+/// mean weight. The added 1 is the request being placed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Room {
     in_flight_per_weight: f64,
@@ -29,16 +29,16 @@ impl Room {
         Self { in_flight_per_weight: bound * (in_flight + taken as f64) / weight.max(f64::MIN_POSITIVE) }
     }
 
-    /// Whether an endpoint may take one more, which chance or its key decides while it may take but a part.
+    /// Whether an endpoint can take one more request. If it is only partly open, `chance` (random or a hash) decides.
     pub(super) fn is_at<N>(self, candidates: &Candidates<'_, N>, at: usize, chance: u64) -> bool {
         let most = (self.in_flight_per_weight * candidates.weight(at)).ceil();
         candidates.accepts(at, chance) && f64::from(candidates.in_flight(at)) < most
     }
 }
 
-/// The first with room for a key among those that `order` names, at most twice as many as there are endpoints.
+/// Returns the first endpoint in `order` with room for the key. Checks at most twice as many entries as endpoints.
 ///
-/// Which part of its keys an endpoint takes while it starts slowly is the keys' own: each moves there once.
+/// The key itself determines whether an endpoint in slow start accepts it, so each key moves there only once.
 pub(super) fn first_with_room<N>(
     candidates: &Candidates<'_, N>,
     bound: f64,
@@ -48,7 +48,7 @@ pub(super) fn first_with_room<N>(
     let chance = mix(key, 2);
     let mut order = order.take(candidates.len() * 2);
     let first = order.next()?;
-    // Most often it is idle, and nobody need be asked what the mean is.
+    // Usually the first endpoint is idle, so the mean need not be computed.
     if candidates.in_flight(first) == 0 && candidates.accepts(first, chance) {
         return Some(first);
     }
@@ -56,7 +56,7 @@ pub(super) fn first_with_room<N>(
     std::iter::once(first).chain(order).find(|at| room.is_at(candidates, *at, chance))
 }
 
-/// A well-mixed hash of two numbers (the finaliser of MurmurHash3): rings and tables are laid out by it.
+/// A well-mixed hash of two numbers (the finaliser of MurmurHash3), used to build rings and tables.
 pub(super) fn mix(one: u64, other: u64) -> u64 {
     let mut hash = one ^ other.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     for factor in [0xff51_afd7_ed55_8ccd_u64, 0xc4ce_b9fe_1a85_ec53] {

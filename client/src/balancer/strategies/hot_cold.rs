@@ -6,16 +6,16 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use super::super::{Candidates, Choice, End, Member, Outcome, RequestInfo, Strategy};
 
-/// The ORCA metric.
+/// The ORCA metric in which a server reports its requests in flight.
 const IN_FLIGHT: &str = "in_flight";
-/// 2^-0.25, the paper's.
+/// The quantile above which a server is hot: 2^-0.25, as in the paper.
 const HOT: f64 = 0.840_9;
-/// Candidates for each request.
+/// The number of candidates per request.
 const DRAWS: usize = 4;
-/// One in so many requests that are drawn for an idle server stays there, whatever it said last: only its answers can say
-/// that it is well again.
+/// One in this many requests drawn for an idle server goes there regardless of its last report, because only a new
+/// response can show that it has recovered.
 const ASK_AGAIN: u64 = 16;
-/// The weight of a latency in the mean.
+/// The weight of one latency sample in the moving average.
 const WEIGHT: f32 = 0.2;
 
 /// Applies Prequal's hot-cold rule to the load that servers report with each response, without probes.
@@ -59,7 +59,7 @@ impl Strategy for HotCold {
 
     fn choose(&self, candidates: &Candidates<'_, Self::Node>, table: &Threshold, _: &RequestInfo<'_>) -> Choice {
         let hot = table.of(candidates);
-        // Cold before hot; then by latency or by what is in flight, here and as it was said.
+        // Cold ranks before hot. Cold servers rank by latency, hot ones by local plus reported requests in flight.
         let rank = |at: usize| {
             let (said, own) = (candidates.node(at), candidates.in_flight(at));
             let in_flight = said.in_flight.load(Relaxed).saturating_add(own);
@@ -102,7 +102,7 @@ impl Threshold {
         if !self.picks.fetch_add(1, Relaxed).is_multiple_of(candidates.len() as u32) {
             return self.in_flight.load(Relaxed);
         }
-        // All, or a sample of fixed size: no allocation, and enough for a quantile.
+        // Use all endpoints or a fixed-size sample, which needs no allocation and suffices for a quantile.
         let mut sample = [0u32; 32];
         let n = candidates.len();
         let taken = n.min(sample.len());

@@ -6,7 +6,7 @@ use super::super::{Candidates, Choice, Member, RequestInfo, Strategy};
 use super::bounded::{first_with_room, hash_of, mix};
 use crate::xds::balancing::{Lookup, TableSize};
 
-/// Primes: a step through the table then visits every place. The first that is a hundred times the endpoints.
+/// Table sizes: primes, so that any step visits every slot. The first with at least 100 slots per endpoint is used.
 const SIZES: [usize; 4] = [1009, 10_007, 65_537, 655_373];
 
 /// Maglev hashing with bounded load: a lookup table gives each endpoint almost exactly its share of keys.
@@ -79,11 +79,11 @@ impl Strategy for Maglev {
     }
 }
 
-/// An endpoint's way through the table.
+/// An endpoint's position in its permutation of the table.
 struct Walk {
     place: usize,
     step: usize,
-    /// Of a turn: its weight over the heaviest.
+    /// The credit earned per round: the endpoint's weight divided by the largest weight.
     part: f64,
     credit: f64,
 }

@@ -30,7 +30,7 @@ impl PeakEwma {
         Self { decay: decay.max(Duration::from_millis(1)), unknown, start: Instant::now() }
     }
 
-    /// Milliseconds since the start; they last for 49 days and then go on from 0, which costs one estimate its age.
+    /// Milliseconds since the start. Wraps after 49 days, which can only give an estimate the wrong age once.
     fn now(&self) -> u32 {
         self.start.elapsed().as_millis() as u32
     }
@@ -74,7 +74,7 @@ impl Strategy for PeakEwma {
         let now = self.now();
         candidates.two_choices(|at| {
             let (seconds, then) = unpack(candidates.node(at).load(Relaxed));
-            // Divided by the weight this is the estimate times (in flight / weight + 1): idle endpoints differ in speed alone.
+            // Divided by weight, this is estimate × (in flight / weight + 1): idle endpoints differ only in speed.
             f64::from(self.after(seconds, 0.0, now.wrapping_sub(then)))
                 * (f64::from(candidates.in_flight(at)) + candidates.size(at))
         })
@@ -87,7 +87,7 @@ impl Strategy for PeakEwma {
         if end.outcome == Outcome::Failure {
             sample = sample.max(seconds);
         }
-        // Two threads at once may lose a sample, and nothing else.
+        // Concurrent updates may lose a sample, but cannot corrupt the state.
         node.store(pack(self.after(seconds, sample, now.wrapping_sub(at)), now), Relaxed);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use super::super::{Candidates, Choice, Member, RequestInfo, Strategy};
 use super::bounded::{Room, mix};
 
-/// Places of the table: a power of two. 512 KiB.
+/// The number of table slots, a power of two. The table takes 512 KiB.
 const PLACES: usize = 1 << 16;
 
 /// Prefix affinity for inference. A request goes to the endpoint that last received the longest prefix of its prompt,
@@ -24,7 +24,7 @@ const PLACES: usize = 1 << 16;
 #[derive(Debug)]
 pub struct PrefixAffinity {
     bound: f64,
-    /// Each holds the upper half of a hash, and below it the number of an endpoint, or what a locality was drawn by; 0: nothing.
+    /// Each slot holds a hash's upper half in its high bits, and an endpoint ID or locality draw below; 0 is empty.
     seen: Box<[AtomicU64]>,
     numbers: AtomicU32,
 }
@@ -41,7 +41,7 @@ impl PrefixAffinity {
         &self.seen[mix(hash, 0) as usize % PLACES]
     }
 
-    /// What was remembered last for this hash.
+    /// Returns the value last stored for this hash, unless it was evicted.
     fn last(&self, hash: u64) -> Option<u32> {
         let word = self.place(hash).load(Relaxed);
         (word != 0 && word >> 32 == hash >> 32).then_some(word as u32)
@@ -101,7 +101,7 @@ impl Strategy for PrefixAffinity {
                 self.place(before).store(0, Relaxed);
                 drawn
             }
-            // As good as random, and another each time that this prompt comes.
+            // Pseudorandom, and different each time this prompt arrives.
             None => (mix(this, self.place(this).load(Relaxed)) >> 32) as u32,
         };
         self.remember(this, drawn);

@@ -15,7 +15,7 @@ use super::super::{Cost, End, Member, RequestInfo, Strategy};
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RequestCost;
 
-/// Both phases; at least 1 until the end, so that requests of unknown cost count as requests.
+/// Returns the costs of both phases. A request without a cost counts as 1 until it ends.
 fn parts(cost: Cost) -> (u64, u64) {
     if cost == Cost::default() { (0, 1) } else { (u64::from(cost.first), u64::from(cost.rest)) }
 }

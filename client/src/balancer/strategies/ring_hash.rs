@@ -6,10 +6,10 @@ use super::super::{Candidates, Choice, Member, RequestInfo, Strategy};
 use super::bounded::{first_with_room, hash_of, mix};
 use crate::xds::balancing::Ring;
 
-/// Places of the heaviest endpoint: fewer where there are very many endpoints.
+/// The range of ring entries for the highest-weight endpoint. It gets fewer when there are very many endpoints.
 const MOST_PLACES: usize = 256;
 const FEWEST_PLACES: usize = 16;
-/// Places are few where there are very many endpoints, whatever is allowed.
+/// The ring size above which endpoints get fewer entries, even if the configuration allows more.
 const LARGEST_RING: usize = 1 << 20;
 
 /// Consistent hashing on a ring with bounded load. Equal keys go to the same endpoint, and an endpoint change moves few
@@ -49,10 +49,10 @@ impl Strategy for RingHash {
     fn node(&self, _: SocketAddr) {}
 
     fn table(&self, members: &[Member<()>]) -> Self::Table {
-        // Against the heaviest, not against the sum: so those that stay keep their places when another goes.
+        // Scale by the largest weight, not the sum, so that remaining endpoints keep their entries when one leaves.
         let heaviest = members.iter().map(|member| member.weight).max().unwrap_or(1);
         let places = (LARGEST_RING / members.len().max(1)).clamp(FEWEST_PLACES, MOST_PLACES) as f64;
-        // So many heaviest endpoints would weigh as much as all.
+        // The total weight, in multiples of the largest weight.
         let sum = members.iter().map(|member| f64::from(member.weight)).sum::<f64>() / f64::from(heaviest);
         let least = f64::from(self.least.min(LARGEST_RING as u32));
         let places = places.max(least / sum).min(f64::from(self.most) / sum);

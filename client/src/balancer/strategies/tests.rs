@@ -1,4 +1,4 @@
-//! Each strategy in a balancer, as a channel has it.
+//! Tests of each strategy inside a balancer, as a channel uses it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
@@ -53,7 +53,7 @@ fn check_hashing(strategy: impl Into<Chosen> + Copy, tolerance: f64) {
     let after = placed(&over(strategy, &weights[..5]), 4000);
     let moved = before.iter().filter(|(hash, at)| **at != 6 && after[hash] != **at).count();
     assert!(moved < 400, "{moved} keys moved whose endpoint stayed");
-    // A hundred requests of one key: no endpoint has more than a quarter more than the mean, by weight.
+    // With a hundred requests for one key, no endpoint exceeds the weighted mean by more than a quarter.
     let held: Vec<_> = (0..100).map(|_| all.pick(&key(5)).unwrap().hold()).collect();
     for (at, weight) in (1..).zip(weights) {
         let has = held.iter().filter(|pick| port(pick) == at).count() as f64;
@@ -153,7 +153,7 @@ async fn turns_follow_what_servers_report() {
         for _ in 0..n {
             let pick = balancer.pick(&RequestInfo::default()).unwrap();
             *seen.entry(port(&pick)).or_default() += 1;
-            // The first is as busy as the others with half of their requests.
+            // The first endpoint reports the same utilization as the others at half their request rate.
             let rps_fractional = if port(&pick) == 1 { 50.0 } else { 100.0 };
             let report = OrcaReport { application_utilization: 0.5, rps_fractional, ..OrcaReport::default() };
             pick.finish(Outcome::Success, None, Some(&report));
@@ -182,7 +182,7 @@ async fn weights_count_from_when_and_for_as_long_as_is_asked_for() {
         for _ in 0..300 {
             let pick = balancer.pick(&RequestInfo::default()).unwrap();
             *seen.entry(port(&pick)).or_default() += 1;
-            // As busy with half of the requests; errors count as much as it is used.
+            // The first endpoint's error ratio equals its utilization, which halves its weight.
             let eps = if port(&pick) == 1 { 50.0 } else { 0.0 };
             let said = OrcaReport { application_utilization: 0.5, rps_fractional: 100.0, eps, ..OrcaReport::default() };
             pick.finish(Outcome::Success, None, report.then_some(&said));
@@ -210,7 +210,7 @@ async fn hot_servers_are_left_alone() {
         let in_flight = if port(&pick) == 3 { 90.0 } else { 10.0 };
         let named_metrics = [("in_flight".to_owned(), in_flight)].into();
         let report = OrcaReport { named_metrics, ..OrcaReport::default() };
-        // Hot, though its answers are the fastest.
+        // This endpoint is hot, although its responses are the fastest.
         let latency = Duration::from_millis(if port(&pick) == 3 { 5 } else { 10 });
         pick.finish(Outcome::Success, Some(latency), Some(&report));
     }
@@ -254,7 +254,7 @@ async fn a_server_that_reports_an_absurd_rate_does_not_get_everything() {
 #[tokio::test(start_paused = true)]
 async fn no_strategy_allocates_for_a_pick_among_few_or_many() {
     for endpoints in [1, 2, 10, 10_000] {
-        // Rings and tables of thousands take seconds to lay out.
+        // Rings and tables for thousands of endpoints take seconds to build.
         let strategies = if endpoints > 10 { vec![("least request", LeastRequest.into())] } else { all() };
         for (name, strategy) in strategies {
             let balancer = over(strategy, &(0..endpoints).map(|at| 1 + at % 4).collect::<Vec<_>>());
@@ -285,7 +285,7 @@ async fn all_go_to_the_first_until_it_is_gone() {
     assert_eq!(Vec::from_iter(firsts), [[1], [2], [3]], "each client has one, and not all the same");
 }
 
-/// Every strategy that shares requests, and what a user may write.
+/// The strategies that spread requests over endpoints, plus a minimal user-defined one.
 fn all() -> Vec<(&'static str, Chosen)> {
     vec![
         ("least request", LeastRequest.into()),
@@ -300,7 +300,7 @@ fn all() -> Vec<(&'static str, Chosen)> {
     ]
 }
 
-/// A strategy that says no more than it must.
+/// A strategy that implements only the required methods.
 #[derive(Debug)]
 struct TwoChoices;
 
@@ -313,7 +313,7 @@ impl Strategy for TwoChoices {
     fn table(&self, _: &[Member<()>]) {}
 }
 
-/// How many of `n` requests go to the first endpoint while five are open at any time; `fails`: it fails each within 1 ms.
+/// Counts how many of `n` requests, five open at a time, go to the first endpoint. `fails`: it fails each in 1 ms.
 fn at_the_first(balancer: &Balancer, n: u64, fails: bool) -> u64 {
     let (mut open, mut seen) = (std::collections::VecDeque::<Pick<()>>::new(), 0);
     let said = || {
@@ -321,7 +321,7 @@ fn at_the_first(balancer: &Balancer, n: u64, fails: bool) -> u64 {
         OrcaReport { application_utilization: 0.5, rps_fractional: 100.0, named_metrics, ..OrcaReport::default() }
     };
     for i in 0..n {
-        // Keys and prompts that never come again.
+        // Keys and prompts never repeat.
         let hash = i.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let request = RequestInfo { hash: Some(hash), prefix: &[hash], ..costs(10, 10) };
         let pick = balancer.pick(&request).unwrap().hold();
@@ -355,13 +355,13 @@ async fn whatever_the_strategy_one_that_starts_slowly_gets_its_part_and_no_more(
 async fn whatever_the_strategy_one_that_fails_at_once_attracts_nothing() {
     for (name, strategy) in all() {
         let balancer = over(strategy, &[1; 10]);
-        // Nobody looks at it meanwhile, so that it is not ejected.
+        // The balancer is never ticked, so the endpoint is not ejected.
         let seen = at_the_first(&balancer, 2000, true);
         assert!(seen < 40, "{name}: {seen}, a tenth would be 200");
     }
 }
 
-/// Chooses an endpoint that there is not.
+/// Chooses an out-of-range index.
 #[derive(Debug)]
 struct Beyond;
 
@@ -392,7 +392,7 @@ async fn the_same_seed_gives_the_same_turns() {
         (0..20).map(|_| port(&balancer.pick(&RequestInfo::default()).unwrap())).collect::<Vec<_>>()
     };
     let first = turns();
-    // Others live meanwhile, so that nothing lies where it lay before.
+    // Keep other balancers alive, so that later allocations get different memory addresses.
     let others: Vec<_> = (0..50).map(|_| over(WeightedRoundRobin::default(), &[1; 7])).collect();
     assert!((0..5).all(|_| turns() == first));
     drop(others);
@@ -439,7 +439,7 @@ async fn conversations_stay_in_their_locality_and_localities_keep_their_shares()
     all_ready(&balancer);
     let ask = |prefix: &[u64]| port(&balancer.pick(&RequestInfo { prefix, ..RequestInfo::default() }).unwrap());
     let hash = |i: u64| i.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    // All of them go on from one prompt.
+    // All conversations start from one shared prompt.
     let system = hash(999_999);
     ask(&[system]);
     let mut conversations = vec![(vec![system], 0); 400];
@@ -462,7 +462,7 @@ async fn conversations_stay_in_their_locality_and_localities_keep_their_shares()
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
-    /// Whatever begins, answers and ends in whatever order, no cost is left over.
+    /// For any order of starts, first responses and ends, no cost remains at the end.
     #[test]
     fn costs_are_given_back(steps in proptest::collection::vec((0u8..3, 0u32..1000, 0u32..1000, any::<prop::sample::Index>()), 1..60)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
@@ -478,7 +478,7 @@ proptest! {
             }
         }
         drop(open);
-        // Both bear nothing: held requests alternate.
+        // Both endpoints have zero outstanding cost, so held requests alternate.
         let held: Vec<_> = (0..10).map(|_| balancer.pick(&costs(5, 5)).unwrap().hold()).collect();
         prop_assert_eq!(held.iter().filter(|pick| port(pick) == 1).count(), 5);
     }

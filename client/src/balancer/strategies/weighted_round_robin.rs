@@ -10,11 +10,11 @@ use tokio::time::Instant;
 use super::super::{Candidates, Choice, End, Member, RequestInfo, Strategy};
 use crate::xds::balancing::Weighting;
 
-/// A turn in which an endpoint is not taken is followed by the next one's, at most so often for each endpoint.
+/// A pick tries at most this many scheduler turns per endpoint before it falls back to least request.
 const TURNS: usize = 8;
-/// No weight counts for less than this part of the largest: one server that reports nonsense must not get everything.
+/// The minimum weight, as a fraction of the largest, so that a server with absurd reports cannot get all traffic.
 const LEAST: f32 = 0.1;
-/// Nobody had a turn yet.
+/// Marks a scheduler whose starting position has not been chosen yet.
 const NOBODY: u64 = u64::MAX;
 
 /// Weighted round robin by server-reported utilization, as in gRPC (gRFC A58).
@@ -50,7 +50,7 @@ impl From<Weighting> for WeightedRoundRobin {
 pub struct Reported {
     /// `f32` bits.
     weight: AtomicU32,
-    /// Milliseconds since the strategy's start, plus one; 0: never.
+    /// The times of the first and last report, in milliseconds since the strategy's start plus one; 0 means never.
     first: AtomicU64,
     last: AtomicU64,
 }
@@ -59,9 +59,9 @@ pub struct Reported {
 #[derive(Debug)]
 pub struct Turns {
     next: AtomicU64,
-    /// When weights were taken up, as [`Reported`] says when; 0: never.
+    /// When the weights were last refreshed, in the same time format as [`Reported`]; 0 means never.
     updated: AtomicU64,
-    /// Against the largest, in the candidates' order; `f32` bits.
+    /// Weights relative to the largest, in candidate order, as `f32` bits.
     weights: Box<[AtomicU32]>,
 }
 
@@ -94,7 +94,7 @@ impl WeightedRoundRobin {
     }
 }
 
-/// More than there ever were, if it is longer.
+/// Converts to milliseconds, saturating at `u64::MAX`.
 fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
@@ -116,12 +116,12 @@ impl Strategy for WeightedRoundRobin {
         let (n, now) = (candidates.len() as u64, self.now());
         let updated = turns.updated.load(Relaxed);
         let due = updated == 0 || now.saturating_sub(updated) >= milliseconds(self.weighting.update);
-        // One of those that find it due does it.
+        // Only one of the threads that find the refresh due performs it.
         if due && turns.updated.compare_exchange(updated, now, Relaxed, Relaxed).is_ok() {
             self.update(candidates, turns, now);
         }
         if turns.next.load(Relaxed) == NOBODY {
-            // Clients that start together shall not stay in step: each begins somewhere else. Who comes second finds it done.
+            // Start at a random position, so clients started together are not in lockstep. The first writer wins.
             let _ = turns.next.compare_exchange(NOBODY, candidates.random() >> 32, Relaxed, Relaxed);
         }
         for _ in 0..candidates.len() * TURNS {
@@ -131,8 +131,8 @@ impl Strategy for WeightedRoundRobin {
                 continue;
             }
             let weight = f32::from_bits(turns.weights[at].load(Relaxed));
-            // Taken in a round when the whole part of round × weight steps on; each is offset, so that the heavy do not
-            // all come in the same round.
+            // An endpoint is picked in the rounds where the integer part of round × weight increases. Each has an
+            // offset, so that high-weight endpoints are not all picked in the same round.
             let offset = f64::from(at as u32) * 0.5;
             let steps = |round: u64| (round as f64 * f64::from(weight.min(1.0)) + offset).floor();
             if weight >= 1.0 || steps(round + 1) > steps(round) {
