@@ -58,7 +58,7 @@ impl HostPort {
     }
 }
 
-/// A DNS name. One that ends in a number would be taken for an IPv4 address.
+/// Whether `host` is a DNS name. A numeric last label is rejected, because it would be read as an IPv4 address.
 fn is_name(host: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())

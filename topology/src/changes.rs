@@ -3,20 +3,20 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An entry that is not what it was.
+/// An entry that was added, changed or removed.
 #[derive(Debug)]
 pub struct Change<'a, K, V> {
     /// Its key.
     pub key: &'a K,
-    /// What it was; `None`: it is new.
+    /// The previous value; `None` if the entry was added.
     pub before: Option<&'a V>,
-    /// What it is; `None`: it is gone.
+    /// The current value; `None` if the entry was removed.
     pub now: Option<&'a V>,
 }
 
-/// The entries of `now` that are not the `same` as `before`, and those that are gone, by key.
+/// The entries that were added, removed, or changed according to `same`, in key order.
 ///
-/// Both maps are walked in step, which is one comparison of keys an entry, and no search.
+/// Both maps are iterated together, which takes one key comparison per entry and no lookups.
 pub fn changes<'a, K: Ord, V>(
     before: &'a BTreeMap<K, V>,
     now: &'a BTreeMap<K, V>,
@@ -37,7 +37,7 @@ pub fn changes<'a, K: Ord, V>(
     steps.filter(move |change| !change.before.zip(change.now).is_some_and(|(before, now)| same(before, now)))
 }
 
-/// Some keys, or all. The default has none.
+/// A set of keys, or all keys. The default is empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Selection<K>(Option<BTreeSet<K>>);
 
@@ -54,7 +54,7 @@ impl<K: Ord> Selection<K> {
         Self(None)
     }
 
-    /// The keys, unless it has all.
+    /// The selected keys; `None` if all are selected.
     #[must_use]
     pub fn keys(&self) -> Option<&BTreeSet<K>> {
         self.0.as_ref()

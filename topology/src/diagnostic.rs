@@ -9,17 +9,17 @@ use std::collections::HashSet;
 use std::fmt::{self, Write as _};
 use std::sync::Arc;
 
-/// How many mistakes of one document are shown; the rest are counted.
+/// How many errors of one document are shown; the rest are counted.
 const SHOWN: usize = 20;
-/// How many are kept: a hostile document has as many mistakes as it has room for.
+/// How many errors are stored. This bounds memory, because a hostile document can consist of nothing but errors.
 const KEPT: usize = 100;
 /// How many characters of a source line are shown.
 const SHOWN_WIDTH: usize = 110;
 
-/// A place in a document. Lines and columns count from 1, in characters.
+/// A position in a document. Lines and columns count from 1, in characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Span {
-    /// The line; 0 where the place is not known.
+    /// The line; 0 if the position is unknown.
     pub line: u32,
     /// The column.
     pub column: u32,
@@ -27,42 +27,42 @@ pub struct Span {
     pub length: u32,
 }
 
-/// How much a diagnostic matters.
+/// The severity of a diagnostic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// The document is refused.
+    /// The document is rejected.
     Error,
-    /// The document is taken; `--strict` refuses it.
+    /// The document is accepted, except with `--strict`.
     Warning,
 }
 
-/// One mistake, or one warning.
+/// One error or warning.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// Whether the document is refused for it.
+    /// Whether this is an error or a warning.
     pub severity: Severity,
-    /// The document's name as the person gave it.
+    /// The document's name as the user gave it.
     pub file: Arc<str>,
-    /// Where.
+    /// The position in the document.
     pub span: Span,
     /// What is wrong, as a clause without a full stop.
     pub message: String,
-    /// What would be right.
+    /// A description of the valid values.
     pub expected: Option<String>,
     /// The nearest known name.
     pub suggestion: Option<String>,
-    /// The source line with a caret under the place, on two lines; `None` where there is no such line.
+    /// Two lines: the source line, and a caret under the position. `None` if there is no such source line.
     pub excerpt: Option<String>,
 }
 
 impl Diagnostic {
-    /// Says what would be right.
+    /// Sets the description of the valid values.
     pub fn expected(&mut self, expected: impl Into<String>) -> &mut Self {
         self.expected = Some(expected.into());
         self
     }
 
-    /// Suggests the one of `known` that is nearest to `given`, if one is near.
+    /// Suggests the name in `known` that is most similar to `given`, if one is similar enough.
     pub fn nearest<'a>(&mut self, given: &str, known: impl IntoIterator<Item = &'a str>) -> &mut Self {
         self.suggestion = nearest(given, known).map(str::to_owned);
         self
@@ -102,34 +102,34 @@ impl fmt::Display for Diagnostic {
 
 impl std::error::Error for Diagnostic {}
 
-/// All mistakes of a document, in the order of their places: never empty, and no warnings among them.
+/// All errors of a document, ordered by position. It is never empty and contains no warnings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostics {
     first: Box<Diagnostic>,
     rest: Vec<Diagnostic>,
-    /// Mistakes beyond those that are kept.
+    /// The number of errors that were not stored.
     omitted: usize,
 }
 
 impl Diagnostics {
-    /// The mistakes in the order of their places: the first hundred of a document.
+    /// The errors in order of position, up to 100 per document.
     pub fn iter(&self) -> impl Iterator<Item = &Diagnostic> {
         std::iter::once(&*self.first).chain(&self.rest)
     }
 
-    /// The first one.
+    /// The first error.
     #[must_use]
     pub fn first(&self) -> &Diagnostic {
         &self.first
     }
 
-    /// How many; at least 1.
+    /// The number of errors; at least 1.
     #[must_use]
     pub fn count(&self) -> usize {
         1 + self.rest.len() + self.omitted
     }
 
-    /// Puts the mistakes of another document after these.
+    /// Appends the errors of another document.
     pub fn append(&mut self, others: Self) {
         self.rest.push(*others.first);
         self.rest.extend(others.rest);
@@ -152,7 +152,7 @@ impl fmt::Display for Diagnostics {
 
 impl std::error::Error for Diagnostics {}
 
-/// Something that is probably not meant: the document is taken all the same.
+/// A diagnostic for something that is probably unintended. The document is still accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Warning(pub Diagnostic);
 
@@ -162,7 +162,7 @@ impl fmt::Display for Warning {
     }
 }
 
-/// A document's name and text: what a diagnostic quotes.
+/// A document's name and text, which diagnostics quote.
 #[derive(Debug, Clone)]
 pub struct Source {
     file: Arc<str>,
@@ -170,7 +170,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// A document.
+    /// Creates a source from a document's name and text.
     #[must_use]
     pub fn new(file: &str, text: &str) -> Self {
         // Parsers do not count a byte order mark as a column.
@@ -187,14 +187,14 @@ impl Source {
         Diagnostic { severity, file: self.file.clone(), span, message, expected: None, suggestion: None, excerpt: None }
     }
 
-    /// A document with one mistake.
+    /// Rejects the document with a single error.
     pub fn refuse(&self, span: Span, message: impl Into<String>) -> Diagnostics {
         let mut mistakes = vec![self.diagnostic(Severity::Error, span, message.into())];
         self.quote(&mut mistakes);
         Diagnostics { first: Box::new(mistakes.remove(0)), rest: Vec::new(), omitted: 0 }
     }
 
-    /// Orders `diagnostics` by place and gives each its excerpt, in one pass over the text.
+    /// Sorts `diagnostics` by position and gives each its excerpt, in one pass over the text.
     fn quote(&self, diagnostics: &mut [Diagnostic]) {
         diagnostics.sort_by_key(|diagnostic| diagnostic.span);
         let mut lines = (1u32..).zip(self.text.lines());
@@ -231,7 +231,7 @@ fn pasted(line: &str) -> Option<&'static str> {
     }
 }
 
-/// The line with carets under the place, cut to a readable width.
+/// The line with carets under `span`, cut to a readable width.
 fn excerpt(span: Span, line: &str) -> String {
     let at = (span.column as usize).saturating_sub(1);
     let skipped = if line.chars().nth(SHOWN_WIDTH).is_none() { 0 } else { at.saturating_sub(SHOWN_WIDTH / 2) };
@@ -243,7 +243,7 @@ fn excerpt(span: Span, line: &str) -> String {
     format!("  {number} | {}\n  {margin} | {}{}", shown.trim_end(), " ".repeat(at), "^".repeat(carets))
 }
 
-/// The checks of one document: gathers its mistakes and warnings.
+/// Collects the errors and warnings of one document.
 #[derive(Debug, Clone)]
 pub struct Report {
     source: Source,
@@ -253,13 +253,13 @@ pub struct Report {
 }
 
 impl Report {
-    /// Nothing found yet.
+    /// An empty report.
     #[must_use]
     pub fn new(source: Source) -> Self {
         Self { source, mistakes: Vec::new(), warnings: Vec::new(), omitted: 0 }
     }
 
-    /// A mistake at `span`; complete it with [`Diagnostic::expected`] and [`Diagnostic::nearest`].
+    /// Adds an error at `span`; complete it with [`Diagnostic::expected`] and [`Diagnostic::nearest`].
     pub fn error(&mut self, span: Span, message: impl Into<String>) -> &mut Diagnostic {
         if self.mistakes.len() == KEPT {
             self.mistakes.pop();
@@ -268,7 +268,7 @@ impl Report {
         self.mistakes.push_mut(self.source.diagnostic(Severity::Error, span, message.into()))
     }
 
-    /// A warning at `span`.
+    /// Adds a warning at `span`.
     pub fn warning(&mut self, span: Span, message: impl Into<String>) -> &mut Diagnostic {
         if self.warnings.len() == KEPT {
             self.warnings.pop();
@@ -276,13 +276,13 @@ impl Report {
         self.warnings.push_mut(self.source.diagnostic(Severity::Warning, span, message.into()))
     }
 
-    /// Whether a mistake was found.
+    /// Whether an error was reported.
     #[must_use]
     pub fn has_errors(&self) -> bool {
         !self.mistakes.is_empty()
     }
 
-    /// The warnings if there was no mistake, else all mistakes, each kind in the order of its places.
+    /// Returns all errors, or the warnings if there are no errors. Both are ordered by position.
     pub fn finish(mut self) -> Result<Vec<Warning>, Diagnostics> {
         self.source.quote(&mut self.mistakes);
         self.source.quote(&mut self.warnings);
@@ -296,10 +296,10 @@ impl Report {
     }
 }
 
-/// The one of `known` that `given` was probably meant to be.
+/// The name in `known` that `given` is most likely a misspelling of.
 #[must_use]
 pub fn nearest<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    // Comparing is quadratic in the length: nobody mistypes a name of hundreds of characters.
+    // The comparison is quadratic in the length, and input this long is not a mistyped name.
     if given.len() > 100 {
         return None;
     }
@@ -328,7 +328,7 @@ fn printable(text: &str) -> String {
     text.chars()
         .map(|c| match c {
             '\t' => ' ',
-            // Besides control characters, those that change the direction of what follows.
+            // Also replaces the bidirectional formatting characters, which change the text direction.
             c if c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}') => '\u{fffd}',
             c => c,
         })

@@ -16,7 +16,7 @@ const UNITS: [(&str, u128); 6] = [
     ("us", 1_000),
     ("ns", 1),
 ];
-/// The longest duration that is taken: 100 years of 365 days.
+/// The longest accepted duration: 100 years of 365 days.
 const LONGEST: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// Why a text is not a duration.
@@ -99,7 +99,7 @@ impl<'de> Deserialize<'de> for DurationText {
             }
         }
 
-        // A number without a unit reaches the visitor, whose answer names the units.
+        // `deserialize_any` lets a number without a unit reach the visitor, whose error names the units.
         deserializer.deserialize_any(Text)
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::{ClusterName, Locality};
 
-/// What calls have shown about one service port.
+/// The measurements from real calls to one service port.
 #[derive(Debug, Clone, PartialEq, Default)]
 #[non_exhaustive]
 pub struct Feedback {
@@ -27,7 +27,7 @@ pub struct Feedback {
 #[serde(rename_all = "camelCase", tag = "state")]
 #[non_exhaustive]
 pub enum Limit {
-    /// None, unless nothing else is left.
+    /// No traffic, unless no other destination is left.
     Unreachable,
     /// At most `share`, as far as the rest can go to the source's region or its named failover targets without exceeding
     /// their configured capacity.
@@ -78,7 +78,7 @@ pub enum CapacitySource {
     Learned,
     /// The request rate divided by the utilization that the endpoints report (ORCA).
     Reported,
-    /// The service's other localities.
+    /// Inferred from the service's other localities.
     Inferred,
 }
 

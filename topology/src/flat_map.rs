@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Index;
 use std::slice;
 
-/// A map whose entries lie side by side, sorted by key, without room to spare; a `BTreeMap` has room for eleven from the first
-/// one on. Its keys stay as they are: a map that grows is a `BTreeMap`, and becomes one of these.
+/// A map stored as an exactly sized slice, sorted by key. A `BTreeMap` allocates room for eleven entries even for one.
+/// The set of keys is fixed: build a `BTreeMap` and convert it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FlatMap<K, V>(Box<[(K, V)]>);
 
@@ -16,17 +16,17 @@ impl<K, V> FlatMap<K, V> {
         self.0.is_empty()
     }
 
-    /// The entries, by key.
+    /// The entries in key order.
     pub fn iter(&self) -> Iter<'_, K, V> {
         self.into_iter()
     }
 
-    /// The values, by key.
+    /// The values in key order.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.0.iter().map(|(_, value)| value)
     }
 
-    /// The values, by key, to be changed.
+    /// Mutable references to the values, in key order.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         self.0.iter_mut().map(|(_, value)| value)
     }
@@ -47,7 +47,7 @@ impl<K: Ord, V> FlatMap<K, V> {
     }
 }
 
-/// Panics without an entry for the key, as every map does.
+/// Panics if the key is absent, like the standard maps.
 impl<K: Ord, V> Index<&K> for FlatMap<K, V> {
     type Output = V;
 
@@ -68,7 +68,7 @@ impl<K: Ord, V, const N: usize> From<[(K, V); N]> for FlatMap<K, V> {
     }
 }
 
-/// Of one key the last entry counts.
+/// If a key repeats, its last entry wins.
 impl<K: Ord, V> FromIterator<(K, V)> for FlatMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         BTreeMap::from_iter(entries).into()

@@ -15,25 +15,25 @@ use crate::service::EndpointCounts;
 use crate::topology::{Distance, Topology};
 use crate::view::{LocalityFacts, ServiceView};
 
-/// The ladder of the clients in one place.
+/// The failover order of the clients in one locality.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Ladder {
     /// Where the clients are.
     pub client: Locality,
-    /// The rungs, nearest first. A lower one is used when those above it have no room left.
+    /// The tiers, nearest first. A tier is used when the nearer ones have no spare capacity.
     pub rungs: Vec<Rung>,
     /// Clusters that its clients cannot reach.
     pub omitted: Vec<Omitted>,
 }
 
-/// Places that are used together.
+/// A tier: localities that are used together.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rung {
-    /// What splits the rung's traffic: one part, or one for each failover region.
+    /// The parts that split the tier's traffic: a single one, or one for each failover region.
     pub parts: Vec<Part>,
 }
 
-/// A part of a rung.
+/// A part of a tier.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Part {
     /// Its tier, with the percentage of a failover region.
@@ -42,17 +42,17 @@ pub struct Part {
     pub region: RegionName,
     /// How far the region is.
     pub distance: Distance,
-    /// Its places, and how each is reached; traffic splits over them by ready capacity.
+    /// Its localities and the route to each. Traffic splits over them by ready capacity.
     pub places: Vec<(Locality, Route)>,
 }
 
-/// All ladders of a topology, in the file's order.
+/// All failover orders of a topology, in the file's order.
 #[must_use]
 pub fn ladders(topology: &Topology) -> Vec<Ladder> {
     ladders_of(topology, |_| true)
 }
 
-/// The ladders of the `selected` clients, in the file's order.
+/// The failover orders of the `selected` clients, in the file's order.
 #[must_use]
 pub fn ladders_of(topology: &Topology, selected: impl Fn(&Locality) -> bool) -> Vec<Ladder> {
     let Ok(service) = ServiceId::new("any", "any") else { return Vec::new() };
@@ -132,7 +132,7 @@ impl Part {
         }
     }
 
-    /// `us-east-1b/use1-a us-east-1b/use1-b`; of another region each cluster once.
+    /// Formats the localities as `us-east-1b/use1-a us-east-1b/use1-b`. For another region, lists each cluster once.
     fn places(&self, client: &Locality) -> String {
         let via = |route: &Route| if *route == Route::Gateway { " (gateway)" } else { "" };
         if self.region == client.region {
@@ -154,7 +154,7 @@ impl Part {
     }
 }
 
-/// The ladder as a table: a head line, then a line for each part of each rung.
+/// Formats the failover order as a table: a header, then a line for each part of each tier.
 impl fmt::Display for Ladder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.client)?;
@@ -171,7 +171,7 @@ impl fmt::Display for Ladder {
     }
 }
 
-/// What `portolan topology check` prints of a topology without mistakes: one line on the whole, then every ladder.
+/// The output of `portolan topology check` for a valid topology: a summary line, then every failover order.
 #[must_use]
 pub fn chart(topology: &Topology) -> String {
     let mut text = headline(topology);

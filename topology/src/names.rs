@@ -64,7 +64,7 @@ fn check_label_value(kind: &'static str, text: &str) -> Result<(), NameError> {
     Err(NameError::Malformed { kind, text: text.to_owned(), why })
 }
 
-/// Checks a name of labels with dots between them, such as `shop.example`.
+/// Checks a name of dot-separated DNS labels, such as `shop.example`.
 pub(crate) fn check_subdomain(kind: &'static str, text: &str) -> Result<(), NameError> {
     if text.len() > 253 {
         return Err(NameError::Malformed { kind, text: text.to_owned(), why: "it is longer than 253 characters" });
@@ -161,7 +161,7 @@ label!(
     NetworkName, "network"
 );
 label!(
-    /// A control-plane process of a cluster, such as `portolan-0`.
+    /// A replica of a cluster's control plane, such as `portolan-0`.
     NodeName, "node"
 );
 
@@ -200,7 +200,7 @@ impl ZoneName {
 }
 
 impl NetworkName {
-    /// The network of clusters that name none.
+    /// The network of clusters that do not specify one.
     #[must_use]
     pub fn default_network() -> Self {
         Self(Arc::from("default"))
@@ -211,7 +211,7 @@ impl NetworkName {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ServiceId(
-    /// The namespace, a space and the name. A space sorts before all that a label may hold: the text sorts by namespace, then
+    /// The namespace, a space and the name. A space sorts before every label character, so IDs sort by namespace, then
     /// by name.
     Arc<str>,
 );
@@ -278,7 +278,7 @@ impl From<ServiceId> for String {
     }
 }
 
-/// One port of a service: what an endpoint list is made for. Written `checkout.shop:8080`.
+/// One port of a service, written `checkout.shop:8080`. Each has its own endpoint list.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct ServicePort {
     /// The service.
@@ -307,7 +307,7 @@ impl FromStr for ServicePort {
 pub struct Locality {
     /// The region.
     pub region: RegionName,
-    /// The zone; `None` for a cluster reached through its gateways, and for endpoints whose zone nobody knows.
+    /// The zone; `None` for a cluster reached through its gateways, and for endpoints whose zone is unknown.
     pub zone: Option<ZoneName>,
     /// The cluster.
     pub cluster: ClusterName,

@@ -22,7 +22,7 @@ pub enum Health {
     Ready,
     /// Listed by the source, but not ready.
     NotReady,
-    /// Terminating and still serving: finishes what it has, takes nothing new.
+    /// Terminating but still serving: finishes its requests and takes no new ones.
     Draining,
 }
 
@@ -32,16 +32,16 @@ pub enum Health {
 pub struct Endpoint {
     /// Where it listens: the pod's address and target port.
     pub address: SocketAddr,
-    /// Its share of its locality's traffic against its peers there. 1 unless the source says otherwise.
+    /// Its weight relative to the other endpoints of its locality; 1 unless the discovery source sets it.
     pub weight: NonZeroU32,
     /// Whether it may take traffic.
     pub health: Health,
-    /// Which part of the service's data it has, where the source says so: requests that name a shard go to its endpoints.
+    /// The shard that it serves, if the discovery source sets one. Requests that name a shard go to its endpoints.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<Shard>,
 }
 
-/// The name of a part of a service's data. Few endpoints have one, so that it is a pointer and no more.
+/// The name of a partition of a service's data. It is a thin pointer to save space, as few endpoints have one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Shard(Arc<Box<str>>);
@@ -74,18 +74,18 @@ pub struct Port {
     pub name: Option<String>,
 }
 
-/// One service as its own cluster's source shows it.
+/// One service as reported by its own cluster's discovery source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalService {
-    /// Which service.
+    /// The service's ID.
     pub id: ServiceId,
-    /// Its ports, in the Service's order; the first is what a name without a port means.
+    /// Its ports, in the Service's order. A name without a port resolves to the first.
     pub ports: Vec<Port>,
     /// Endpoints by port number. Every port of `ports` has an entry.
     pub endpoints: FlatMap<u16, EndpointsByZone>,
-    /// Requests a second that a ready endpoint of weight 1 carries, where the source says so.
+    /// Requests per second that a ready endpoint of weight 1 can serve, if the discovery source sets it.
     pub capacity: Option<NonZeroU32>,
-    /// How long a new endpoint's share grows for the clients of its own cluster, where the source says so.
+    /// The slow start window of new endpoints for clients in the same cluster, if the discovery source sets it.
     pub warmup: Option<Duration>,
 }
 
@@ -109,7 +109,7 @@ impl LocalService {
         zones
     }
 
-    /// Requests a second that `counts` of its endpoints carry, where the source says what one does.
+    /// Requests per second that the endpoints in `counts` can serve, if the capacity per endpoint is set.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "a sum of weights is far below 2⁵²")]
     pub fn capacity_of(&self, counts: EndpointCounts) -> Option<f64> {
@@ -117,15 +117,15 @@ impl LocalService {
     }
 }
 
-/// What a cluster says of a service that it exports to the others (KEP-1645): what they make a ServiceImport of.
+/// A service that a cluster exports (KEP-1645). The other clusters build a ServiceImport from it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Export {
-    /// When the export was made, in seconds since 1970 by its own API server: of exports that contradict each other the
-    /// oldest holds.
+    /// When the export was created, in Unix seconds by its own API server's clock. If exports conflict, the oldest
+    /// wins.
     pub since: i64,
-    /// Whether its endpoints are resolved one by one.
+    /// Whether the service is headless, so that its name resolves to the individual endpoints.
     pub headless: bool,
-    /// For how many seconds a client address sticks to an endpoint, if it does.
+    /// The client IP session affinity timeout in seconds, if affinity is enabled.
     pub affinity: Option<u32>,
     /// Its ports, in the Service's order.
     pub ports: Vec<ExportedPort>,
@@ -140,14 +140,14 @@ pub struct ExportedPort {
     pub name: Option<String>,
     /// `TCP`, `UDP` or `SCTP`.
     pub protocol: String,
-    /// What is spoken over it, if the Service says.
+    /// The application protocol, if the Service sets one.
     pub app_protocol: Option<String>,
 }
 
-/// Everything that a source knows, as one immutable snapshot.
+/// An immutable snapshot of all services of a discovery source.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LocalServices {
-    /// Whether the first complete listing has been read. Until then absence means nothing.
+    /// Whether the first complete listing has been read. Until then, a missing service may still exist.
     pub synced: bool,
     /// The services by id.
     pub services: BTreeMap<ServiceId, Arc<LocalService>>,
@@ -165,15 +165,15 @@ impl LocalServices {
     }
 }
 
-/// Endpoint counts of one place: what gossip carries of it.
+/// The endpoint counts of one locality, as sent in gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EndpointCounts {
-    /// All that the source lists, the unready and draining included.
+    /// All listed endpoints, including unready and draining ones.
     pub total: u32,
-    /// Those that take traffic.
+    /// The endpoints that take traffic.
     pub ready: u32,
-    /// Those that finish what they have.
+    /// The endpoints that are terminating but still serving.
     pub draining: u32,
     /// The sum of the ready endpoints' weights.
     pub ready_weight: u64,
@@ -197,10 +197,10 @@ impl EndpointCounts {
         })
     }
 
-    /// Those that are there to stay, ready or lost: what the ready ones are measured against. A place that is scaled
-    /// down has lost nothing.
+    /// The endpoints that are not terminating, ready or not. The ready fraction is measured against them, so that a
+    /// scale-down does not count as a failure.
     pub(crate) fn staying(&self) -> u32 {
-        // Facts and lists travel apart, and may disagree on who is on the way out: none of the ready ones is.
+        // Gossiped counts and endpoint lists arrive separately and may disagree. A ready endpoint is never terminating.
         self.total.saturating_sub(self.draining).max(self.ready.min(self.total))
     }
 }

@@ -16,21 +16,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::{ClusterName, Locality, NetworkName, RegionName, ZoneName};
 
-/// The peer port where a control plane's address names none.
+/// The peer port for a control plane address without a port.
 pub const DEFAULT_PEER_PORT: u16 = 7443;
 
 /// A whole topology, the same in every cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Topology {
-    /// `metadata.name`; also the trust domain of the clusters' certificates unless they say otherwise.
+    /// `metadata.name`; also the default trust domain of the clusters' certificates.
     pub name: String,
     /// The regions in the file's order.
     pub regions: Vec<Region>,
-    /// Links as written; ask [`Topology::link`] for the one between two regions.
+    /// The links as written. Use [`Topology::link`] to find the one between two regions.
     pub links: Vec<Link>,
     /// Where a region's traffic goes when it has no capacity left. Weights are relative, their sum is not 0.
     pub failover: BTreeMap<RegionName, Vec<WeightedRegion>>,
-    /// A hash of the content (comments, order of keys and white space do not count): what `status` compares.
+    /// A hash of the content, which `status` compares. Comments, key order and white space do not affect it.
     pub hash: u64,
 }
 
@@ -52,7 +52,7 @@ pub struct Cluster {
     pub name: ClusterName,
     /// The region it is in.
     pub region: RegionName,
-    /// The zones that it spans; all of the region's unless the file says otherwise.
+    /// The zones that it spans; by default, all zones of the region.
     pub zones: Vec<ZoneName>,
     /// Its network; clusters that name none share the network `default`.
     pub network: NetworkName,
@@ -62,16 +62,16 @@ pub struct Cluster {
     pub control_plane: ControlPlane,
 }
 
-/// How the other control planes find one.
+/// A cluster's control plane: its peer address and its roles.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ControlPlane {
     /// Host name or IP address of the peer port.
     pub host: String,
     /// The peer port.
     pub port: u16,
-    /// Whether it votes on policy; every other is a learner.
+    /// Whether it is a Raft voter for policy; otherwise it is a learner.
     pub voter: bool,
-    /// Whether the policy objects in its Kubernetes hold for the federation.
+    /// Whether the policy objects in its cluster's Kubernetes API apply to the federation.
     pub config: bool,
 }
 
@@ -80,11 +80,11 @@ pub struct ControlPlane {
 pub struct Link {
     /// The regions it joins; in this direction alone if `symmetric` is false.
     pub between: [RegionName; 2],
-    /// Whether it holds both ways.
+    /// Whether it applies in both directions.
     pub symmetric: bool,
     /// Round-trip time.
     pub rtt: Duration,
-    /// What a request over it costs, relative to others; 1 unless the file says otherwise.
+    /// The relative cost of a request over it; 1 by default.
     pub cost: f64,
 }
 
@@ -93,7 +93,7 @@ pub struct Link {
 pub struct WeightedRegion {
     /// The region.
     pub region: RegionName,
-    /// Its weight against the other targets of the same list.
+    /// Its weight relative to the other targets in the same list.
     pub weight: u32,
 }
 
@@ -116,7 +116,7 @@ pub enum Distance {
 }
 
 impl Distance {
-    /// What is compared. Equal costs compare equal whatever their sign of zero, because a cost is never negative.
+    /// The sort key. `abs` makes -0.0 equal to 0.0, and is safe because a cost is never negative.
     fn rank(&self) -> (u8, f64, Duration) {
         match self {
             Self::Here => (0, 0.0, Duration::ZERO),
@@ -159,7 +159,7 @@ impl Topology {
         others
     }
 
-    /// The first four hexadecimal digits of the hash: what `status` shows.
+    /// The first four hexadecimal digits of the hash, as `status` shows them.
     #[must_use]
     pub fn short_hash(&self) -> String {
         format!("{:04x}", self.hash >> 48)
@@ -207,7 +207,7 @@ impl Topology {
         self.regions.iter().find(|region| region.zones.contains(zone))
     }
 
-    /// The locality of `zone` in `cluster`; the zone falls away if the cluster does not span it. It may be given
+    /// The locality of `zone` in `cluster`; the zone is dropped if the cluster does not span it. It may be given
     /// in the form of [`ZoneName::to_dns_label`].
     #[must_use]
     pub fn locality(&self, cluster: &ClusterName, zone: Option<&ZoneName>) -> Option<Locality> {
@@ -228,7 +228,7 @@ impl Topology {
         })
     }
 
-    /// Whether policy objects in the Kubernetes of `cluster` hold for the federation.
+    /// Whether the policy objects in the Kubernetes API of `cluster` apply to the federation.
     #[must_use]
     pub fn is_config(&self, cluster: &ClusterName) -> bool {
         self.cluster(cluster).is_some_and(|cluster| cluster.control_plane.config)

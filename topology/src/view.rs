@@ -13,16 +13,16 @@ use crate::service::EndpointCounts;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Liveness {
-    /// Its heartbeat advances (our own cluster always is).
+    /// Its heartbeat is advancing. The local cluster is always fresh.
     #[default]
     Fresh,
-    /// Nothing for a few rounds: used as it is, probes begin.
+    /// No heartbeat for a few rounds. Its state is still used, and probing begins.
     Suspect,
-    /// Nothing for `staleAfter` and no evidence of death: used as it is, takes no more share than it had.
+    /// No heartbeat for `staleAfter`, but no evidence of failure. Its state is still used, but its share cannot grow.
     Stale,
-    /// Known dead first-hand: no share.
+    /// Its failure was observed directly. It gets no share.
     Failed,
-    /// It is probably we who are cut off: used as it is, nothing expires.
+    /// The local cluster is probably the one that is cut off. The remote state is still used, and does not expire.
     Isolated,
 }
 
@@ -31,17 +31,17 @@ pub enum Liveness {
 pub struct LocalityFacts {
     /// Endpoints there, by health.
     pub endpoints: EndpointCounts,
-    /// Requests per second that the ready endpoints can serve, where the source says so; the policy's figure for one
-    /// endpoint, times the ready weight, stands in for it.
+    /// Requests per second that the ready endpoints can serve, if the discovery source sets it. The fallback is the
+    /// policy's capacity per endpoint, multiplied by the ready weight.
     pub capacity: Option<f64>,
-    /// Of the ready endpoints' weight, what they do not bear yet because they are warming up.
+    /// The part of the ready endpoints' weight that is unavailable because they are warming up.
     pub cold_weight: f64,
-    /// For how long the place has been back after it was lost, while it still ramps.
+    /// The time since the locality came back from a failure, while it is still ramping up.
     pub recovering: Option<Duration>,
 }
 
 impl LocalityFacts {
-    /// Counts `endpoints` from now on. Of the capacity it keeps what their ready weight is of the weight before.
+    /// Replaces the endpoint counts. If the ready weight falls, the capacity is scaled down in proportion.
     pub fn recount(&mut self, endpoints: EndpointCounts) {
         let (before, left) = (self.endpoints.ready_weight, endpoints.ready_weight);
         if left < before {
@@ -51,16 +51,16 @@ impl LocalityFacts {
     }
 }
 
-/// One service, everywhere.
+/// One service in all clusters.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ServiceView {
-    /// Which service.
+    /// The service's ID.
     pub service: ServiceId,
-    /// What each locality has. A locality without a listed endpoint is left out.
+    /// The state of each locality. A locality without a listed endpoint is left out.
     pub localities: BTreeMap<Locality, LocalityFacts>,
-    /// First attempts per second by source locality; a source that is not in it has an unknown demand.
+    /// First attempts per second by source locality. The demand of an absent source is unknown.
     pub demand: BTreeMap<Locality, f64>,
-    /// The state of each cluster; one that is not in it is fresh.
+    /// The liveness of each cluster. An absent cluster is fresh.
     pub liveness: BTreeMap<ClusterName, Liveness>,
 }
 

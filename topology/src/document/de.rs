@@ -1,5 +1,5 @@
-//! Reads serde types from a [`Node`]: every error has a place, unknown fields are all found, and a bad list item does
-//! not hide what is wrong with the next one.
+//! Deserializes serde types from a [`Node`]. Every error has a position, all unknown fields are reported, and an
+//! invalid list item does not hide errors in later items.
 
 use std::cell::RefCell;
 use std::fmt::{self, Display};
@@ -15,7 +15,7 @@ use super::node::{Key, Node, Value};
 use super::spanned::SPANNED;
 use crate::diagnostic::{Report, Span, nearest, one_of};
 
-/// What is wrong, and where as soon as that is known.
+/// A deserialization error, with its position once that is known.
 #[derive(Debug)]
 pub(super) struct Mistake {
     span: Option<Span>,
@@ -23,7 +23,7 @@ pub(super) struct Mistake {
     message: String,
     expected: Option<String>,
     suggestion: Option<String>,
-    /// Already in the report: it only ends the reading.
+    /// Whether it is already in the report, and only propagates to abort deserialization.
     told: bool,
 }
 
@@ -33,7 +33,7 @@ impl Mistake {
         Self { span: None, field: None, message, expected: None, suggestion: None, told: false }
     }
 
-    /// The innermost place wins: it is set first.
+    /// Sets the position unless one is set, so the innermost position wins.
     fn at(mut self, span: Span) -> Self {
         self.span.get_or_insert(span);
         self
@@ -94,10 +94,10 @@ impl de::Error for Mistake {
     }
 }
 
-/// What is shared while one document is read.
+/// State that is shared while one document is deserialized.
 pub(super) struct Reading<'a> {
     pub(super) fields: Fields,
-    /// Whether unknown fields are mistakes in this part of it.
+    /// Whether unknown fields are errors in this part of the document.
     pub(super) strict: bool,
     pub(super) report: &'a RefCell<Report>,
 }
@@ -251,7 +251,7 @@ impl<'de> Deserializer<'de> for NodeReader<'_> {
 
     fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Mistake> {
         match &self.node.value {
-            // A tuple without one of its items would be a second, misleading mistake.
+            // Check the length first: a missing item would cause a second, misleading error.
             Value::List(items) if items.len() == length => {
                 visitor.visit_seq(Items { reader: self, items: items.iter() })
             }
@@ -331,7 +331,7 @@ struct Items<'a> {
 impl<'de> SeqAccess<'de> for Items<'_> {
     type Error = Mistake;
 
-    /// After a bad item the next one can still be asked for; [`super::List`] does, to find every mistake.
+    /// May be called again after an invalid item. [`super::List`] does so to find every error.
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Mistake> {
         let Some(item) = self.items.next() else { return Ok(None) };
         seed.deserialize(self.reader.of(item)).map(Some).map_err(|mistake| {
@@ -348,7 +348,7 @@ impl<'de> SeqAccess<'de> for Items<'_> {
 struct Entries<'a> {
     reader: NodeReader<'a>,
     entries: std::slice::Iter<'a, (Key, Node)>,
-    /// The fields of the struct that is read; others were dealt with before.
+    /// The fields of the struct being read. `deserialize_struct` has already handled unknown keys.
     known: Option<&'static [&'static str]>,
     value: Option<(&'a Key, &'a Node)>,
 }
@@ -360,7 +360,7 @@ impl<'de> MapAccess<'de> for Entries<'_> {
         let lenient = self.reader.reading.fields != Fields::Known;
         for (key, value) in self.entries.by_ref() {
             let skipped = self.known.is_some_and(|known| {
-                // Kubernetes prints an empty list as `null`: there it means that the field is absent.
+                // Kubernetes prints an empty list as `null`, so lenient modes treat `null` as absent.
                 !known.contains(&key.name()) || (lenient && value.value == Value::Null)
             });
             if !skipped {
@@ -377,7 +377,7 @@ impl<'de> MapAccess<'de> for Entries<'_> {
         let strict = outer.strict || matches!(outer.fields, Fields::KnownWithin(name) if name == key.name());
         let reading = Reading { strict, ..*outer };
         seed.deserialize(NodeReader { node: value, reading: &reading }).map_err(|mistake| match mistake.span {
-            // A mistake further inside has a field of its own.
+            // An error in a nested value already names its own field.
             Some(span) if span != value.span => mistake,
             _ => mistake.at(value.span).in_field(key),
         })

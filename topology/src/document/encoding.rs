@@ -1,4 +1,4 @@
-//! Decodes the bytes of a file that a person saved.
+//! Decodes the bytes of a user-edited file.
 
 use std::borrow::Cow;
 

@@ -53,9 +53,9 @@ use crate::diagnostic::{Diagnostics, Report, Source, Span};
 use self::de::{NodeReader, Reading};
 use self::node::{Node, Value};
 
-/// The longest text that is read: 32 MiB.
+/// The maximum input size: 32 MiB.
 pub const MAX_BYTES: usize = 32 << 20;
-/// The deepest nesting of mappings and lists that is read.
+/// The maximum nesting depth of mappings and lists.
 pub const MAX_DEPTH: usize = 200;
 /// The nesting that is parsed on the caller's stack, which may have only 2 MB.
 const SHALLOW: usize = 24;
@@ -65,12 +65,12 @@ const STACK_PER_LEVEL: usize = 128 << 10;
 /// What to do with fields that the type does not have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fields {
-    /// Each is a mistake: for our own objects.
+    /// Unknown fields are errors. For Portolan's own objects.
     Known,
-    /// They are ignored, and a field that is `null` counts as absent: for Kubernetes' objects, as `kubectl` prints them.
+    /// Unknown fields are ignored, and a `null` field counts as absent. For Kubernetes objects printed by `kubectl`.
     /// A field that differs from a known one only in case, spaces or punctuation gets a warning.
     Any,
-    /// As [`Fields::Any`], but within the field of this name each is a mistake: for Kubernetes' objects that people write.
+    /// Like [`Fields::Any`], but unknown fields inside the named field are errors. For hand-written Kubernetes objects.
     KnownWithin(&'static str),
 }
 
@@ -105,9 +105,9 @@ pub fn parse(file: &str, text: &str) -> Result<Vec<Document>, Diagnostics> {
 fn parse_nodes(text: &str, max_depth: usize) -> Result<Vec<Node>, serde_saphyr::Error> {
     let options = serde_saphyr::options! {
         with_snippet: false,
-        // `no` is a country to people who write YAML 1.2, and to Kubernetes' printer a text in quotes.
+        // `no` is a string in YAML 1.2, and Kubernetes quotes it on output.
         strict_booleans: true,
-        // An anchor may be used often, but what its copies add up to stays small.
+        // An anchor may be used often, but the total size of its expansions is limited.
         alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: 100_000 },
         budget: serde_saphyr::budget! {
             max_depth: max_depth,
@@ -151,24 +151,24 @@ pub fn parse_one(file: &str, text: &str) -> Result<Document, Diagnostics> {
 }
 
 impl Document {
-    /// Where it begins.
+    /// The position where the document begins.
     #[must_use]
     pub fn span(&self) -> Span {
         self.root.span
     }
 
-    /// Refuses it as a whole.
+    /// Rejects the whole document with `message`.
     pub fn refuse(&self, message: impl Into<String>) -> Diagnostics {
         self.source.refuse(self.root.span, message)
     }
 
-    /// A report for checks of this document.
+    /// An empty report for validating this document.
     #[must_use]
     pub fn report(&self) -> Report {
         Report::new(self.source.clone())
     }
 
-    /// The text at a path of fields, and its place: `document.text_at(&["metadata", "name"])`.
+    /// The string at a field path, with its position: `document.text_at(&["metadata", "name"])`.
     #[must_use]
     pub fn text_at(&self, path: &[&str]) -> Option<Spanned<&str>> {
         let node = path.iter().try_fold(&self.root, |node, key| node.get(key))?;
@@ -181,7 +181,7 @@ impl Document {
         self.text_at(&["kind"]).map(|kind| kind.value)
     }
 
-    /// Reads it, without further checks.
+    /// Deserializes the document without further validation.
     pub fn read<T: DeserializeOwned>(&self, fields: Fields) -> Result<T, Diagnostics> {
         let mut report = self.report();
         let value = self.read_into(fields, &mut report);
@@ -189,8 +189,8 @@ impl Document {
         value.ok_or_else(|| self.refuse("the document could not be read"))
     }
 
-    /// Reads it for further checks: mistakes go to `report`. There is a value only if the structure is right; even so
-    /// the report may hold mistakes (unknown fields), so that it must be finished before the value is used.
+    /// Deserializes the document and adds errors to `report`. Returns a value only if the structure is valid. The
+    /// report may hold errors (unknown fields) even then, so finish it before using the value.
     pub fn read_into<T: DeserializeOwned>(&self, fields: Fields, report: &mut Report) -> Option<T> {
         let shared = RefCell::new(std::mem::replace(report, self.report()));
         let reading = Reading { fields, strict: fields == Fields::Known, report: &shared };
@@ -199,7 +199,7 @@ impl Document {
         result.map_err(|mistake| mistake.tell(report)).ok()
     }
 
-    /// The items of a Kubernetes `List` (or `ServiceList` and the like), each a document; anything else is itself.
+    /// Splits a Kubernetes `List` (or `ServiceList` and the like) into its items. Any other document is returned as is.
     #[must_use]
     pub fn items(self) -> Vec<Self> {
         let is_list = self.kind().is_some_and(|kind| kind.ends_with("List"));

@@ -1,4 +1,4 @@
-//! A parsed document as a tree in which every value knows its place. Anchors and merge keys are already resolved.
+//! A parsed document as a tree of values with source positions. Anchors and merge keys are already resolved.
 
 use std::fmt;
 
@@ -7,14 +7,14 @@ use serde_saphyr::Location;
 
 use crate::diagnostic::Span;
 
-/// A value and its place.
+/// A value and its position.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Node {
     pub(super) value: Value,
     pub(super) span: Span,
 }
 
-/// A key and its place: a node that is always a text.
+/// A mapping key and its position. The node is always a string.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Key(pub(super) Node);
 
@@ -41,7 +41,7 @@ pub(super) enum Value {
 }
 
 impl Value {
-    /// What it is, for "expected …, found …".
+    /// Describes the value for an "expected …, found …" message.
     pub(super) fn found(&self) -> String {
         match self {
             Self::Null => "nothing".to_owned(),

@@ -1,4 +1,4 @@
-//! The serde types that only a [`super::Document`] can fill: a value with its place, and a list that is read to its end.
+//! Serde types for use with a [`super::Document`]: a value with its position, and a list that reports all errors.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -8,17 +8,17 @@ use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
 
 use crate::diagnostic::Span;
 
-/// The name by which the reader knows that a place is wanted.
+/// The struct name that makes the deserializer supply a position.
 pub(super) const SPANNED: &str = "$portolan::Spanned";
 
-/// A value and where it stands, so that a later check can point at it.
+/// A value and its source position, so that later validation can point at it.
 ///
 /// Only [`super::Document::read`] fills it, and not below `#[serde(flatten)]` or in an untagged enum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Spanned<T> {
     /// The value.
     pub value: T,
-    /// Its place.
+    /// Its position in the document.
     pub span: Span,
 }
 
@@ -53,7 +53,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Spanned<T> {
     }
 }
 
-/// A list of which every item is read, so that a bad item does not hide the mistakes of the next.
+/// A list that deserializes every item, so that an invalid item does not hide errors in later ones.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct List<T>(pub Vec<T>);
 
@@ -98,7 +98,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for List<T> {
                         Ok(Some(item)) => list.push(item),
                         Ok(None) => return Ok(List(list)),
                         Err(error) => {
-                            // The rest is read for its mistakes alone. Other formats may repeat an error for ever.
+                            // Read the rest only to report errors. Bounded: other formats may repeat an error forever.
                             for _ in 0..items.size_hint().unwrap_or(0) {
                                 let _ = items.next_element::<T>();
                             }

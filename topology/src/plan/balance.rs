@@ -15,7 +15,7 @@ pub(super) const TOLERANCE: f64 = 0.05;
 /// The tolerance fades out by this multiple of itself, so that shares do not jump at its edge.
 const FADED: f64 = 3.0;
 
-/// Room is larger by this fraction, so that load that fits exactly is not lost to rounding.
+/// A site's room is enlarged by this fraction, so that load that fits exactly is not lost to rounding.
 const MARGIN: f64 = 1e-8;
 
 /// The least utilization that each site can be held to. It is never below the target.
@@ -43,7 +43,7 @@ pub(super) fn balance(
     flow.fill_with(tolerant);
     reroute(&mut flow, &sites.map(|site| room(site, 0.0)).collect::<Vec<_>>());
     let Flow { mut sent, left, .. } = flow;
-    // The levels leave room for everything, unless the figures span more digits than a float has.
+    // The levels leave room for all load, unless the inputs exceed floating-point precision.
     for ((stream, sent), left) in streams.iter().zip(&mut sent).zip(left) {
         if left > stream.demand * MARGIN {
             spread(sent, stream.sites(), stream.weights, left);
@@ -54,7 +54,7 @@ pub(super) fn balance(
 
 /// How much utilization above its `level` a site keeps, if it is `offered` that much.
 fn tolerated(level: f64, offered: f64) -> f64 {
-    // Saturating a site that need not be saturated is never a small loss.
+    // The tolerance must not saturate a site that could stay unsaturated.
     let tolerance = TOLERANCE.min((level - 1.0).abs());
     let excess = offered - level;
     excess.min((FADED * tolerance - excess) / (FADED - 1.0)).max(0.0)

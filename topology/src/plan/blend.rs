@@ -1,25 +1,25 @@
-//! Bends a target's shares to what places may have now: what a recovering place must wait for stays with those who
-//! hold it, and what a draining place still keeps is taken from those who gain.
+//! Adjusts target shares to each locality's current ceiling and floor. Load that a recovering locality cannot take yet
+//! stays where it is served; load that a draining locality still keeps comes from those whose share grows.
 
-/// One place's part in the blend. All shares are fractions of the client's load.
+/// One locality's input to [`blend`]. All shares are fractions of the client's load.
 #[derive(Debug)]
 pub(super) struct Part {
-    /// Where it is going.
+    /// The target share.
     pub(super) to: f64,
-    /// What it is served now and could go on serving: less if it lost endpoints, nothing if it lost all.
+    /// The part of its current share that it can keep: less if it lost endpoints, 0 if it lost all.
     pub(super) keeps: f64,
-    /// The most that it may have now, if it is on its way up.
+    /// The upper bound on its share now, if the share is rising.
     pub(super) ceiling: Option<f64>,
-    /// The least that it has now, if it is on its way down.
+    /// The lower bound on its share now, if the share is falling.
     pub(super) floor: Option<f64>,
-    /// Its turn (lower is earlier) and its weight against those of the same turn, when nobody holds what another must
-    /// wait for; `None`: it has no room.
+    /// Its order (lower first) and its weight within that order, for taking deferred load that cannot stay where it is
+    /// served. `None` if it has no spare capacity.
     pub(super) steps_in: Option<(usize, f64)>,
-    /// Whether places that hold nothing yet step in for what this one must wait for.
+    /// Whether localities without a current share may take the load that this one's ceiling defers.
     pub(super) others: bool,
 }
 
-/// The shares now. They sum to what the targets sum to: a ceiling gives way where nobody else can take its excess.
+/// The shares to serve now. They have the same sum as the targets: a ceiling is exceeded if its excess fits nowhere.
 pub(super) fn blend(parts: &[Part]) -> Vec<f64> {
     let mut shares: Vec<f64> =
         parts.iter().map(|part| part.ceiling.map_or(part.to, |most| part.to.min(most))).collect();
@@ -33,7 +33,7 @@ pub(super) fn blend(parts: &[Part]) -> Vec<f64> {
         let held = pour(&mut shares, &room, all);
         let left = (all - held) / all;
         let stepped_in = step_in(parts, &mut shares, for_others * left);
-        // What nobody took goes back to where it was going.
+        // Load that no other locality took returns to its target.
         let back = parts.iter().zip(&waiting).map(|(part, waits)| if part.others && stepped_in { 0.0 } else { *waits });
         shares.iter_mut().zip(back).for_each(|(share, waits)| *share += waits * left);
     }
@@ -41,7 +41,7 @@ pub(super) fn blend(parts: &[Part]) -> Vec<f64> {
     shares
 }
 
-/// Shares `load` out by `room`, at most filling it; what found room.
+/// Distributes `load` in proportion to `room`, without exceeding it. Returns the amount placed.
 fn pour(shares: &mut [f64], room: &[f64], load: f64) -> f64 {
     let all: f64 = room.iter().sum();
     let poured = load.min(all);
@@ -51,7 +51,7 @@ fn pour(shares: &mut [f64], room: &[f64], load: f64) -> f64 {
     poured
 }
 
-/// Gives `load` to those whose turn is first, by weight; whether there is anybody.
+/// Splits `load` by weight over the parts that are first in `steps_in` order. Returns whether there are any.
 fn step_in(parts: &[Part], shares: &mut [f64], load: f64) -> bool {
     let turn = |part: &Part| part.steps_in.filter(|_| part.ceiling.is_none());
     let Some(first) = parts.iter().filter_map(turn).map(|(turn, _)| turn).min() else { return false };
@@ -61,7 +61,7 @@ fn step_in(parts: &[Part], shares: &mut [f64], load: f64) -> bool {
     true
 }
 
-/// What draining places keep is taken from those who gain, by what they gain, and then from all others alike.
+/// Takes the load for the floors from growing shares, in proportion to their growth, then from all without a floor.
 fn raise_to_floors(parts: &[Part], shares: &mut [f64]) {
     let mut needed = 0.0;
     for (part, share) in parts.iter().zip(shares.iter_mut()) {
@@ -79,12 +79,12 @@ fn raise_to_floors(parts: &[Part], shares: &mut [f64]) {
     let has: Vec<f64> =
         parts.iter().zip(&*shares).map(|(part, has)| if part.floor.is_none() { *has } else { 0.0 }).collect();
     needed -= take(shares, &has, needed);
-    // Only draining places are left: they give back what is too much.
+    // Only draining localities still have a share, so the remainder comes from them.
     let all = shares.to_vec();
     take(shares, &all, needed);
 }
 
-/// Takes `load` by what each has of `from`, at most all of it; what was taken.
+/// Subtracts `load` from `shares` in proportion to `from`, up to the sum of `from`. Returns the amount taken.
 fn take(shares: &mut [f64], from: &[f64], load: f64) -> f64 {
     let all: f64 = from.iter().sum();
     let taken = load.min(all).max(0.0);

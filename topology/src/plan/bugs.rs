@@ -1,6 +1,6 @@
-//! Bugs on purpose, in tests alone: each makes one stage of the planner wrong in one way that a property must catch.
+//! Test-only seeded bugs. Each breaks one planner stage in one way that a property test must catch.
 //!
-//! Every stage that can be spoilt hands its result through [`spoilt`] on its way out.
+//! Each such stage passes its result through [`spoilt`].
 
 use std::cell::Cell;
 use std::num::NonZeroU32;
@@ -13,16 +13,16 @@ use super::pace::{Decision, Step};
 use super::sites::Site;
 use super::speed::PART_OF_GAP;
 
-/// What is wrong.
+/// A seeded bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Bug {
     /// Endpoints count as ready when they are listed.
     CountsUnready,
-    /// Load splits the wrong way round: the fewer are ready, the more a place gets.
+    /// The load split is inverted: a locality with fewer ready endpoints gets more.
     PrefersTheSick,
-    /// Drains are not heeded.
+    /// Drains are ignored.
     IgnoresDrains,
-    /// What is warming up bears its whole share.
+    /// Endpoints that are warming up get their full share.
     OverlooksTheCold,
     /// Sites may be a tenth hotter than they need to be.
     SettlesForLess,
@@ -36,21 +36,21 @@ pub(super) enum Bug {
     PlacesTwice,
     /// The last priority is left out.
     LosesAPriority,
-    /// The order depends on how often the planner was asked.
+    /// The order depends on how often the planner was called.
     CountsItsCalls,
     /// Weights are not scaled.
     HugeWeights,
-    /// What must not be used is not marked so.
+    /// Unusable localities are not marked unhealthy.
     ForgetsTheUnhealthy,
     /// Losses go unnoticed, so that no recovery follows them.
     OverlooksLosses,
-    /// A place that is back counts as back for ever.
+    /// A recovering locality counts as having recovered long ago.
     TrustsAtOnce,
     /// A drain counts as complete from its start.
     DrainsAtOnce,
-    /// What must move at once moves a part of the way.
+    /// A shift that must be immediate is only partial.
     Dawdles,
-    /// Moves never stop half-way.
+    /// Every shift goes straight to the target.
     GoesAllTheWay,
 }
 
@@ -72,7 +72,7 @@ pub(super) fn with<T>(bug: Option<Bug>, test: impl FnOnce() -> T) -> T {
     test()
 }
 
-/// `result` with the seeded bug, if it is one of its stage.
+/// Applies the seeded bug to `result`, if the bug belongs to that stage.
 pub(super) fn spoilt<T: Spoil>(mut result: T) -> T {
     if let Some(bug) = SEEDED.get() {
         result.apply(bug);
@@ -80,9 +80,9 @@ pub(super) fn spoilt<T: Spoil>(mut result: T) -> T {
     result
 }
 
-/// What a bug can spoil.
+/// A stage result that a seeded bug can corrupt.
 pub(super) trait Spoil {
-    /// Makes it wrong in `bug`'s way, or leaves it alone.
+    /// Corrupts the result if `bug` applies to this stage.
     fn apply(&mut self, bug: Bug);
 }
 

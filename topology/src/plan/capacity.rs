@@ -10,16 +10,16 @@ use crate::names::Locality;
 pub(super) struct Capacities {
     /// By site: the requests per second that saturate it, drains aside, and where the figure comes from.
     pub(super) figures: Vec<Option<(f64, CapacitySource)>>,
-    /// By site: what utilization is measured against, or 0 if that is unknown. A partial drain reduces it. A site that
-    /// is fully drained counts whole, because only sources that have nothing else use it.
+    /// By site: the capacity that utilization is measured against, or 0 if unknown. A partial drain reduces it. A fully
+    /// drained site counts in full, because only sources with no alternative use it.
     pub(super) usable: Vec<f64>,
-    /// Whether there are figures.
+    /// Whether any capacity is known.
     pub(super) known: bool,
     drained: Supply,
     undrained: Supply,
 }
 
-/// What can be handed out, by site.
+/// The available endpoints and capacity, by site.
 #[derive(Clone)]
 pub(super) struct Supply {
     /// Ready endpoints.
@@ -67,7 +67,7 @@ impl Capacities {
         Self { figures, usable, known: per_weight.is_some(), drained, undrained }
     }
 
-    /// The supply, less what drains take if `drains` is true.
+    /// The supply, reduced by drains if `drains` is true.
     pub(super) fn supply(&self, drains: bool) -> &Supply {
         if drains { &self.drained } else { &self.undrained }
     }

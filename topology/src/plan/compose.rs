@@ -1,5 +1,5 @@
-//! Makes a plan to serve from a target and the shares that hold now: priorities without a gap, weights that stay where
-//! they are until they must move.
+//! Builds the plan to serve from a target and the current shares. Priorities are contiguous, and weights change only
+//! when necessary.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -8,10 +8,10 @@ use super::target::NO_SHARE;
 use super::{Plan, PlannedLocality, Reason, Tier, spoilt};
 use crate::names::Locality;
 
-/// Weights of a lower priority that would change by less than this fraction of it stay.
+/// A lower priority keeps its weights if each would change by less than this fraction of their sum.
 const DEAD_BAND: f64 = 0.02;
 
-/// `target` with `shares` in its first priority; without `shares`, with those that `previous` has.
+/// `target` with `shares` in its first priority, or with the shares of `previous` if `shares` is `None`.
 pub(super) fn compose(
     previous: Option<&Plan>,
     target: &Plan,
@@ -34,7 +34,7 @@ pub(super) fn compose(
     let all = target.priorities.iter().flatten();
     let mut first: Vec<_> = all.filter(|place| weights.contains_key(&place.locality)).map(placed).collect();
     first.sort_by_key(|place| (nearness(&place.tier), place.locality.clone()));
-    // What must wait for its share is next: nothing is nearer, should everything that has one die at once.
+    // Localities that are waiting for their share come next: they are the nearest fallback if all of priority 0 fails.
     let rest = target.priorities.iter().map(|priority| -> Vec<_> {
         priority.iter().filter(|place| !weights.contains_key(&place.locality)).map(placed).collect()
     });
@@ -62,7 +62,7 @@ fn first_weights(
     }
 }
 
-/// Keeps the weights of the same places in a priority of `previous`, if they are nearly the same.
+/// Reuses the weights of the priority in `previous` that has the same localities, if they are nearly equal.
 fn damp(priority: &mut [PlannedLocality], previous: &Plan) {
     let names: BTreeSet<_> = priority.iter().map(|place| &place.locality).collect();
     let same = |other: &&Vec<PlannedLocality>| {
@@ -102,7 +102,7 @@ impl Plan {
         let all = self.priorities.iter().enumerate();
         let mut all: Vec<_> = all.flat_map(|(priority, all)| all.iter().map(move |place| (priority, place))).collect();
         all.sort_by_key(|(priority, place)| {
-            // Distant regions differ only by the priority that their distance gave them.
+            // Distant regions are ordered by priority, which reflects their distance.
             let distance = if place.tier == Tier::Distant && place.share == 0.0 { *priority } else { 0 };
             (nearness(&place.tier), distance, &place.locality)
         });

@@ -17,7 +17,7 @@ pub(super) const DUST: f64 = 1e-11;
 pub(super) struct Stream<'a> {
     /// Requests per second, above 0.
     pub(super) demand: f64,
-    /// Nearest first.
+    /// The destination tiers, nearest first.
     pub(super) rungs: Vec<Cow<'a, Rung>>,
     /// How the sites of a group split its load. One with weight 0 is not used.
     pub(super) weights: &'a [f64],
@@ -29,7 +29,7 @@ impl Stream<'_> {
         self.rungs.iter().flat_map(|rung| rung.sites()).filter(|site| self.weights[*site] > 0.0)
     }
 
-    /// Beyond its first rung, keeps only the sites to `keep`, up to rank `farthest`.
+    /// In all tiers but the first, keeps only the sites to `keep`, up to rank `farthest`.
     pub(super) fn restrict(&mut self, farthest: Rank, keep: impl Fn(usize) -> bool) {
         for rung in self.rungs.split_off(1).into_iter().take_while(|rung| rung.rank <= farthest) {
             if rung.sites().all(&keep) {
@@ -46,13 +46,13 @@ pub(super) struct Flow<'a> {
     pub(super) streams: &'a [Stream<'a>],
     /// By stream and site.
     pub(super) sent: Vec<Vec<f64>>,
-    /// By stream: what is not placed.
+    /// By stream: the load that is not placed yet.
     pub(super) left: Vec<f64>,
     /// By site.
     pub(super) load: Vec<f64>,
 }
 
-/// The streams that offer load to the same rung. They are treated as one.
+/// The streams that offer load to the same tier. They are treated as one.
 pub(super) struct Offer<'a> {
     rung: &'a Rung,
     weights: &'a [f64],
@@ -68,7 +68,7 @@ impl Offer<'_> {
 }
 
 impl<'a> Flow<'a> {
-    /// Nothing is placed yet, on sites that already carry `load`.
+    /// A flow with no stream placed yet, on sites that already carry `load`.
     pub(super) fn new(streams: &'a [Stream<'a>], load: Vec<f64>) -> Self {
         let left = streams.iter().map(|stream| stream.demand).collect();
         Self { streams, sent: vec![vec![0.0; load.len()]; streams.len()], left, load }
@@ -87,7 +87,7 @@ impl<'a> Flow<'a> {
         self.fill_with(|_, _| room.to_vec());
     }
 
-    /// The same with the room for each rank computed from that rank's offers and the sites' load so far.
+    /// Like `fill`, but computes the room for each rank from that rank's offers and the sites' load so far.
     pub(super) fn fill_with(&mut self, mut room: impl FnMut(&[Offer<'_>], &[f64]) -> Vec<f64>) {
         let streams = self.streams;
         let mut waiting: Vec<_> = streams.iter().map(|stream| stream.rungs.iter().peekable()).enumerate().collect();
@@ -96,7 +96,7 @@ impl<'a> Flow<'a> {
             for (stream, rungs) in &mut waiting {
                 let Some(rung) = rungs.next_if(|rung| rung.rank == rank) else { continue };
                 let (weights, load) = (streams[*stream].weights, self.left[*stream]);
-                // Streams are sorted by locality, so those with the same rung are close together.
+                // Streams are sorted by locality, so those with the same tier are close together.
                 let mut recent = offers.iter_mut().rev().take(4);
                 match recent.find(|offer| std::ptr::eq(offer.weights, weights) && *offer.rung == **rung) {
                     Some(offer) => {
@@ -117,7 +117,7 @@ impl<'a> Flow<'a> {
         if self.load[site] < room[site] * (1.0 - DUST) { room[site] - self.load[site] } else { 0.0 }
     }
 
-    /// All offers flow at a constant rate from time 0 to 1. When a site fills up, its part goes to the rest of the rung.
+    /// All offers flow at a constant rate from time 0 to 1. A full site's part goes to the rest of its tier.
     fn pour(&mut self, offers: &[Offer<'_>], mut free: Vec<f64>) {
         /// An offer's flow to one site, as fractions of the offer.
         #[derive(Clone, Default)]

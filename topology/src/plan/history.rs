@@ -1,5 +1,5 @@
-//! What a place has been through: lost, back, drained. It is what tells a recovery from any other change, and what
-//! makes each flap cost more than the one before.
+//! Tracks each locality's outages, recoveries and drains. The pacer uses this to distinguish a recovery from other
+//! changes, and to lengthen the hold-down after each flap.
 
 use std::mem;
 use std::time::Duration;
@@ -10,32 +10,32 @@ use super::ramp::Ramp;
 use crate::names::Locality;
 use crate::policy::{ActiveDrain, Failback};
 
-/// The hold-down doubles with each flap, this often at most: eight times.
+/// The hold-down doubles with each flap, at most this many times (a factor of eight).
 const MAX_FLAPS: u32 = 3;
 
-/// A lost place is remembered for this long after it was seen last.
+/// How long a failed locality is remembered after it was last seen.
 const FORGET: Duration = Duration::from_secs(600);
 
-/// One place's past, as far as it still matters.
+/// The part of one locality's history that still affects pacing.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct History {
     pub(super) locality: Locality,
-    /// `None`: never lost.
+    /// `None` if it never failed.
     recovery: Option<Recovery>,
-    /// How often it was lost again before it had been well for as long as its hold-down.
+    /// How often it failed again before it had been healthy for the length of its hold-down.
     flaps: u32,
-    /// The drains that were in force there when it was seen last, as in [`Sight`]. Earlier versions wrote none.
+    /// The drains in effect at the last observation, as in [`Sight`]. Earlier versions did not write this field.
     #[serde(default)]
     in_force: Vec<ActiveDrain>,
-    /// How they are taking it out, or have.
+    /// The drain ramp, in progress or complete.
     draining: Option<Draining>,
-    /// The last time that nothing there was ready. Earlier versions wrote none, and ignore it.
+    /// The latest outage. Earlier versions neither write nor read this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     outage: Option<Outage>,
 }
 
-/// A time without ready endpoints.
+/// A period without ready endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 struct Outage {
     /// Zero if the start was not seen.
@@ -44,51 +44,51 @@ struct Outage {
     until: Option<Duration>,
 }
 
-/// Where a recovery stands.
+/// The phase of a recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 enum Recovery {
-    /// It lost endpoints that it needs, and had got none back when it was seen last.
+    /// It lost endpoints that it needs, and had regained none at the last observation.
     Down { since: Duration },
-    /// Better since then, and not trusted yet.
+    /// It regained endpoints at `since`, and is in its hold-down.
     Held { since: Duration },
-    /// Taking its share back.
+    /// Its share is ramping back up.
     Ramping(Ramp),
-    /// As it was before, since then.
+    /// The recovery completed at `since`.
     Done { since: Duration },
 }
 
-/// A place on its way out.
+/// The state of a locality's drain.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Draining {
     /// The drain that began the ramp.
     by: ActiveDrain,
     ramp: Ramp,
-    /// The load when the ramp began, and the least that could be borne since then, as in [`Sight`].
+    /// [`Sight::load`] when the ramp began, and the minimum of [`Sight::bears`] since then.
     load: f64,
     bore: f64,
 }
 
 impl Draining {
-    /// Whether the ramp serves `drain`, too: it ends in time, and belongs to one of `drains`, which still stand.
+    /// Whether the ramp can continue for `drain`: it ends in time, and the drain that began it is still in `drains`.
     fn goes_on(&self, drain: &ActiveDrain, drains: &[&ActiveDrain], now: Duration) -> bool {
         let in_time = self.ramp.end() <= now.saturating_add(drain.over);
         in_time && drains.iter().any(|one| drains_alike(one, &self.by))
     }
 }
 
-/// Whether two drains take the same away as fast. The way back is another matter.
+/// Whether two drains remove the same capacity at the same speed. The restore time is not compared.
 fn drains_alike(a: &ActiveDrain, b: &ActiveDrain) -> bool {
     (&a.name, &a.scope, a.percent, a.over) == (&b.name, &b.scope, b.percent, b.over)
 }
 
-/// How much `drains` take, in percent of a zone. Endpoints do not count: who comes or goes there changes no drain.
+/// The total of `drains`, in percent of a zone. It ignores endpoint counts, so endpoint churn is not a drain change.
 fn percent(drains: &[ActiveDrain]) -> u32 {
     drains.iter().map(|drain| drain.percent).sum()
 }
 
-/// Of `drains` the one whose `time` holds: one that is not among `others` and, of several, the slowest.
+/// The drain whose `time` applies. Drains that are not in `others` take precedence, then the slowest.
 fn decisive<'a>(
     drains: &'a [ActiveDrain],
     others: &[ActiveDrain],
@@ -98,32 +98,32 @@ fn decisive<'a>(
     drains.iter().max_by_key(|drain| (differs(drain), time(drain)))
 }
 
-/// What is seen of a place at one moment.
+/// One observation of a locality.
 #[derive(Debug)]
 pub(super) struct Sight<'a> {
     /// The share that is served now.
     pub(super) served: f64,
-    /// Whether anything there takes traffic.
+    /// Whether any of its endpoints takes traffic.
     pub(super) ready: bool,
-    /// Whether it is not in the plan that is served.
+    /// Whether it is absent from the served plan.
     pub(super) new: bool,
     /// Whether it lost endpoints that cost it share.
     pub(super) worse: bool,
-    /// How many endpoints' usual load its ready ones could bear at most…
+    /// The most load that its ready endpoints can carry, in units of one endpoint's normal load.
     pub(super) bears: f64,
-    /// …and how many's is theirs, drains aside.
+    /// Its normal load in the same units, ignoring drains.
     pub(super) load: f64,
-    /// Whether more of its endpoints are ready than when it was seen last.
+    /// Whether more of its endpoints are ready than at the last observation.
     pub(super) better: bool,
-    /// For how long it has been back, if its own cluster says that it is recovering.
+    /// The time since it came back, if its own cluster reports it as recovering.
     pub(super) recovering: Option<Duration>,
     /// Whether the limit on the path to it was raised or lifted. That ends a hold-down or a recovery ramp.
     pub(super) released: bool,
-    /// The drains that reach it.
+    /// The drains whose scope includes it.
     pub(super) drains: &'a [&'a ActiveDrain],
-    /// Of these the one in force in each of its drained zones.
+    /// Of those, the drain in effect in each of its drained zones.
     pub(super) in_force: &'a [ActiveDrain],
-    /// Whether a drain that is new here counts as complete: in a first plan, and after a restart.
+    /// Whether a newly seen drain counts as complete: true in a first plan and after a restart.
     pub(super) drained_already: bool,
 }
 
@@ -132,7 +132,7 @@ impl History {
         Self { locality, recovery: None, flaps: 0, in_force: Vec::new(), draining: None, outage: None }
     }
 
-    /// Whether there is anything left to remember.
+    /// Whether this history must still be kept.
     pub(super) fn matters(&self, failback: Failback, now: Duration) -> bool {
         let recovery = match self.recovery {
             None => false,
@@ -143,12 +143,12 @@ impl History {
         recovery || self.draining.is_some()
     }
 
-    /// The hold-down, as long as the flaps have made it.
+    /// The hold-down, doubled for each flap.
     fn hold(&self, failback: Failback) -> Duration {
         failback.hold_down.saturating_mul(1 << self.flaps.min(MAX_FLAPS))
     }
 
-    /// Takes in what is seen now.
+    /// Updates the history with a new observation.
     pub(super) fn see(&mut self, sight: &Sight<'_>, failback: Failback, now: Duration) {
         if sight.ready && !sight.worse {
             self.see_well(sight, failback, now);
@@ -182,7 +182,7 @@ impl History {
     }
 
     fn see_lost(&mut self, now: Duration) {
-        // Only a loss that undoes a recovery is a flap: one within the hold-down moved nothing.
+        // Only a failure that undoes a recovery is a flap. One during the hold-down shifts no traffic.
         if matches!(self.recovery, Some(Recovery::Ramping(_) | Recovery::Done { .. })) {
             self.flaps = (self.flaps + 1).min(MAX_FLAPS);
         }
@@ -195,11 +195,11 @@ impl History {
             Some(Recovery::Down { .. }) if sight.better => Some(Recovery::Held { since: back }),
             Some(Recovery::Down { .. }) => Some(Recovery::Down { since: now }),
             None if sight.recovering.is_some() => Some(Recovery::Held { since: back }),
-            // What its own cluster says of it beats when the news reached us.
+            // Prefer the recovery time that its own cluster reports, if that is earlier than ours.
             Some(Recovery::Held { since }) if sight.recovering.is_some() => {
                 Some(Recovery::Held { since: since.min(back) })
             }
-            // While its cluster calls it recovering, it is not forgotten: it would begin again.
+            // Keep the history while its cluster reports it as recovering, or the recovery would restart.
             Some(Recovery::Done { .. }) if sight.recovering.is_some() => Some(Recovery::Done { since: now }),
             other => other,
         };
@@ -248,7 +248,7 @@ impl History {
         });
     }
 
-    /// The most that it may be served now on its way up to `to`, given what it is served.
+    /// The upper bound on its share while it recovers toward `to`. `served` is its current share.
     pub(super) fn ceiling(&self, served: f64, to: f64, now: Duration) -> Option<f64> {
         match self.recovery? {
             Recovery::Held { .. } => Some(served),
@@ -257,14 +257,14 @@ impl History {
         }
     }
 
-    /// The least that it is served now on its way down to `to`.
+    /// The lower bound on its share while it drains toward `to`.
     pub(super) fn floor(&self, to: f64, now: Duration) -> Option<f64> {
         let Draining { ramp, load, bore, .. } = self.draining.as_ref()?;
-        // What its endpoints could not bear has left at once, and does not come back.
+        // Load that the remaining endpoints could not carry left immediately, and does not return.
         (ramp.from > to && !ramp.is_done(now)).then(|| ramp.share(to, now).min(ramp.from * bore / load))
     }
 
-    /// The share that its ramp began at; `None` while it is on none.
+    /// The share at the start of its ramp; `None` if it is not ramping.
     pub(super) fn ramping_from(&self, now: Duration) -> Option<f64> {
         match (self.recovery, &self.draining) {
             (Some(Recovery::Ramping(ramp)), _) => Some(ramp.from),
@@ -273,7 +273,7 @@ impl History {
         }
     }
 
-    /// How long until time alone changes what this place may be served.
+    /// The time until its bounds next change without new input.
     pub(super) fn next(&self, failback: Failback, now: Duration) -> Option<Duration> {
         let recovery = match self.recovery {
             Some(Recovery::Held { since }) => Some(since.saturating_add(self.hold(failback)).saturating_sub(now)),
@@ -284,8 +284,8 @@ impl History {
         recovery.into_iter().chain(draining).min()
     }
 
-    /// After a restart the clock is another: drains that were on their way count as complete, a hold-down begins
-    /// again, and a ramp starts at its floor.
+    /// Rebases the history on the new process's clock: drains in progress count as complete, a hold-down restarts, and
+    /// a recovery ramp starts at its floor.
     pub(super) fn after_restart(&mut self, now: Duration) {
         self.recovery = self.recovery.map(|recovery| match recovery {
             Recovery::Down { .. } => Recovery::Down { since: now },

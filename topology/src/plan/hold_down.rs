@@ -1,5 +1,5 @@
-//! When a hold-down gives way. It protects callers from a flapping locality while those in use cope, so they give up their
-//! excess if they are saturated, or if they have just returned from the same outage and are no more trustworthy.
+//! Decides when to override a hold-down. It protects callers from a flapping locality only while those in use cope, so
+//! these shed their excess if they are saturated, or just returned from the same outage and are no more reliable.
 //!
 //! A held locality never gets more than its share in the target, so the limits on its path still apply.
 
@@ -12,7 +12,7 @@ use crate::names::Locality;
 use crate::policy::EffectivePolicy;
 use crate::view::{Liveness, ServiceView};
 
-/// How long a locality must be saturated before a hold-down gives way.
+/// How long a locality must be saturated before a hold-down is overridden.
 const SATURATED_FOR: Duration = Duration::from_secs(3);
 
 /// A locality of the target.
@@ -28,19 +28,19 @@ impl Candidate<'_> {
         !self.target.unhealthy && !self.history.is_some_and(History::is_held)
     }
 
-    /// Whether it is where the clients in `source` are.
+    /// Whether this is the own locality of the clients in `source`.
     fn is_home_of(&self, source: &Locality) -> bool {
         let own = &self.target.locality;
         own == source || (self.target.route == Route::Gateway && own.cluster == source.cluster)
     }
 }
 
-/// What the localities in use give up.
+/// The load that the localities in use shed.
 #[derive(Default)]
 pub(super) struct Release {
-    /// The index of each candidate that gives up some of its share, and the most that it keeps.
+    /// The index of each candidate that sheds load, and the largest share that it keeps.
     pub(super) keeps: Vec<(usize, f64)>,
-    /// Since when one of them has been saturated, and how long until that counts.
+    /// Since when a locality in use has been saturated, and (`next`) the time left until it sheds load.
     pub(super) saturated: Option<Duration>,
     pub(super) next: Option<Duration>,
 }

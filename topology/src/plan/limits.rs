@@ -18,7 +18,7 @@ use crate::policy::EffectivePolicy;
 /// A share that is rounding error.
 const NOTHING: f64 = 1e-9;
 
-/// The limits that apply to `source`. A cap of 1 or more, or one that is not a number, is none.
+/// The limits that apply to `source`. A cap that is 1 or more, or NaN, is ignored.
 pub(super) fn limits_of<'a>(
     feedback: &'a Feedback,
     policy: &EffectivePolicy,
@@ -59,7 +59,7 @@ impl<'a> Capped<'a> {
         Self { from: cut.map_or(0, |rung| rung.rank), ..capped }
     }
 
-    /// Takes off what is above the caps. Returns whether there was any.
+    /// Moves the shares above the caps to `displaced`. Returns whether there were any.
     fn cut(&mut self) -> bool {
         let mut units: BTreeMap<usize, (f64, Vec<usize>)> = BTreeMap::new();
         for (site, cap) in self.source.caps() {
@@ -101,7 +101,7 @@ pub(super) fn enforce<'a>(
     world: &World<'_>,
     capacities: &Capacities,
     sources: impl Iterator<Item = (&'a Source, &'a mut [f64])>,
-    // Load that leaves a site stays in here, because it may have to return.
+    // Displaced load still counts at its original site, because it may have to return.
     mut load: Vec<f64>,
 ) -> bool {
     let mut sources: Vec<_> = sources.map(|(source, shares)| Capped::new(source, shares)).collect();

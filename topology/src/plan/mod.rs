@@ -40,8 +40,8 @@ pub use loads::{Constraint, Inflow, Load};
 pub use pace::{Paced, pace, pace_with};
 pub use solution::{Solution, target};
 
-/// A stage's result on its way out. In tests a seeded bug may spoil it here, so that the properties can be seen to
-/// catch it.
+/// Passes a stage's result through unchanged. In tests, a seeded bug may corrupt it here, to show that the property
+/// tests catch the bug.
 #[cfg(not(test))]
 fn spoilt<T>(result: T) -> T {
     result
@@ -49,9 +49,9 @@ fn spoilt<T>(result: T) -> T {
 
 /// Where one kind of client's traffic for one service goes: priorities, contiguous from 0, nearest first.
 ///
-/// A locality stands in it at most once. Priority 0 holds every locality with a share; the lower ones the rest in tier
-/// order, each with the weights that it would have if everything above it were dead. The last holds what must not be
-/// used, marked unhealthy.
+/// A locality appears at most once. Priority 0 holds every locality with a share. Lower priorities hold the rest in
+/// tier order, each weighted as if all higher priorities had failed. The last holds the unusable localities, marked
+/// unhealthy.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Plan {
@@ -59,9 +59,9 @@ pub struct Plan {
     pub service: ServiceId,
     /// Where the client is.
     pub client: Locality,
-    /// The priorities; never an empty one. No priority at all: nothing is known of the service anywhere.
+    /// The priorities, none of them empty. There are none if the service has no known endpoints.
     pub priorities: Vec<Vec<PlannedLocality>>,
-    /// What was left out, and why.
+    /// The clusters that were left out, and why.
     pub omitted: Vec<Omitted>,
 }
 
@@ -69,15 +69,15 @@ pub struct Plan {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PlannedLocality {
-    /// Which.
+    /// The locality.
     pub locality: Locality,
     /// How the client reaches it.
     pub route: Route,
     /// Its weight within its priority. A priority's sum stays below 2³².
     pub weight: NonZeroU32,
-    /// The fraction (0 to 1) of the client's traffic that it gets while nothing dies: 0 below priority 0.
+    /// Its fraction (0 to 1) of the client's traffic while nothing fails; 0 outside priority 0.
     pub share: f64,
-    /// How far away it is, in the planner's terms.
+    /// Its tier relative to the client.
     pub tier: Tier,
     /// Endpoints that take traffic.
     pub ready: u32,
@@ -87,7 +87,7 @@ pub struct PlannedLocality {
     pub carries: Carries,
     /// Why it has this share.
     pub because: Reason,
-    /// Whether its endpoints are served as unhealthy: a last resort, or none at all.
+    /// Whether its endpoints are served as unhealthy, so that clients use them as a last resort or not at all.
     pub unhealthy: bool,
 }
 
@@ -97,7 +97,7 @@ pub struct PlannedLocality {
 pub enum Route {
     /// By its pods' addresses.
     Direct,
-    /// Through its cluster's gateways: another network.
+    /// Through its cluster's gateways, because it is on another network.
     Gateway,
 }
 
@@ -111,14 +111,14 @@ pub enum Tier {
     ZoneElsewhere,
     /// The rest of the client's region.
     Region,
-    /// A region that the policy or the topology names as a failover target, with its part of their weights in percent.
+    /// A region that the policy or the topology names as a failover target.
     Failover {
         /// This region's weight as a percentage of all the targets' weights, rounded.
         percent: u32,
     },
     /// Everything else, by distance.
     Distant,
-    /// A cluster that the policy gives a weight of its own, in percent of all of them: there are no tiers then.
+    /// A cluster with a weight in the policy's `clusterWeights`, which replace the other tiers.
     Weighted {
         /// This cluster's weight as a percentage of all the clusters' weights, rounded.
         percent: u32,
@@ -131,7 +131,7 @@ pub enum Tier {
 pub enum Carries {
     /// Requests per second, where capacity is known.
     RequestsPerSecond(f64),
-    /// The fraction (0 to 1) of the load that would be its own, where demand or capacity is not known.
+    /// The fraction (0 to 1) of its normal load, if demand or capacity is unknown.
     FractionOfLoad(f64),
 }
 
@@ -139,7 +139,7 @@ pub enum Carries {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "reason")]
 pub enum Reason {
-    /// Nearest, and everything fits.
+    /// It is nearest, and all load fits.
     Nearest,
     /// It is full, or the client's path to it is degraded.
     Full {
@@ -150,7 +150,7 @@ pub enum Reason {
     },
     /// Takes what nearer tiers cannot.
     TakesExcess,
-    /// A nearer tier has room: its name as the table prints it.
+    /// A nearer tier has spare capacity.
     NearerHasRoom {
         /// `zone`, `region` or `failover`.
         tier: String,
@@ -159,55 +159,55 @@ pub enum Reason {
     ByWeight,
     /// No tier has room, so load spreads by ready capacity.
     Overload,
-    /// Nothing is ready there, or the client cannot reach it.
+    /// It has no ready endpoints, or the client cannot reach it.
     NothingReady,
     /// Drained by policy.
     Drained {
         /// The Drain's name.
         drain: String,
     },
-    /// Drained, but the service has nowhere else.
+    /// Drained, but the service has no other usable locality.
     DrainedButLast {
         /// The Drain's name.
         drain: String,
     },
-    /// Its cluster is failed.
+    /// Its cluster has failed.
     ClusterFailed,
-    /// Its cluster is stale: no more than it had.
+    /// Its cluster is stale, so its share may not grow.
     ClusterStale,
-    /// On its way to another share.
+    /// Its share is ramping to a new value.
     Ramping {
         /// The share it had when the ramp began.
         from: f64,
-        /// The share it is going to.
+        /// The target share.
         to: f64,
     },
-    /// Kept where it was until the hold-down ends.
+    /// Its share may not grow until the hold-down ends.
     HeldDown,
 }
 
-/// A place that a client's plan leaves out.
+/// A cluster that a client's plan leaves out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Omitted {
     /// The cluster.
     pub cluster: ClusterName,
-    /// Why.
+    /// Why it is left out.
     pub because: OmittedBecause,
 }
 
-/// Why a cluster stands in no plan.
+/// Why a cluster is left out of a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum OmittedBecause {
-    /// Another network, and it has no gateway.
+    /// It is on another network and has no gateway.
     NoRoute,
     /// The policy's `allowedRegions` leave its region out.
     RegionNotAllowed {
         /// The region.
         region: RegionName,
     },
-    /// The policy's `clusterWeights` do not name it, or with a weight of 0.
+    /// The policy's `clusterWeights` omit it or give it a weight of 0.
     NotWeighted,
 }
 

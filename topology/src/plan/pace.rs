@@ -1,4 +1,4 @@
-//! How fast to get to a target: failover and path limits at once; failback, drains and recoveries as ramps; noise not at all.
+//! Paces traffic shifts: failover and path limits are immediate; failback, drains and recoveries ramp; noise is damped.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,29 +22,29 @@ use crate::policy::{ActiveDrain, EffectivePolicy, LocalityPolicy};
 use crate::service::EndpointCounts;
 use crate::view::{Liveness, ServiceView};
 
-/// A plan on its way to its target: what is served now, and what [`pace`] must remember to go on. Persisted.
+/// The plan that is served now, and the state that [`pace`] needs to keep moving it toward its target. Persisted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Paced {
-    /// What is served.
+    /// The plan that is served.
     pub plan: Plan,
-    /// What the places have been through, by locality; those without a past are not in it.
+    /// The history of each locality that has one, sorted by locality.
     histories: Vec<History>,
-    /// The policy that the plan was made by: a change of it is no failback.
+    /// The policy that the plan was computed with. A policy change applies immediately, unlike a failback.
     policy: LocalityPolicy,
-    /// When shares moved last.
+    /// When the shares last changed.
     moved: Duration,
-    /// Since when the target has been a little elsewhere.
+    /// Since when the target has differed from the served shares by less than the dead band.
     drifting: Option<Duration>,
-    /// Whether this was read back after a restart and has not been paced since.
+    /// Whether this state was restored after a restart and has not been paced since.
     restarted: bool,
-    /// The limits that the plan obeys, by destination. Earlier versions wrote none, and ignore them.
+    /// The limits that the plan obeys, by destination. Earlier versions neither write nor read this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     limits: Vec<(Locality, Limit)>,
     /// Set while spilled load is waiting to return. Earlier versions ignore it too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     returning: Option<Return>,
-    /// Since when a locality has been saturated while another is held down. It does not outlast a restart.
+    /// Since when a locality has been saturated while another is held down. Not persisted.
     #[serde(skip)]
     saturated: Option<Duration>,
     #[serde(skip)]
@@ -52,8 +52,8 @@ pub struct Paced {
 }
 
 impl Paced {
-    /// What was read back from disk, on the new process's clock: drains that were on their way count as complete, and
-    /// recovery ramps start at their floor. Spilled load stays where it is until the demand has been measured again.
+    /// Rebases restored state on the new process's clock: drains in progress count as complete, and recovery ramps
+    /// start at their floor. Spilled load stays where it is until the demand has been measured again.
     #[must_use]
     pub fn after_restart(mut self, now: Duration) -> Self {
         self.histories.iter_mut().for_each(|history| history.after_restart(now));
@@ -82,7 +82,7 @@ impl Paced {
             )
     }
 
-    /// Whether demand may have had a part in the shares.
+    /// Whether demand may have influenced the shares.
     fn may_spill(&self) -> bool {
         self.returning.is_some() || self.plan.priorities.first().into_iter().flatten().any(in_requests)
     }
@@ -91,9 +91,9 @@ impl Paced {
 /// The next step from `previous` towards `target`, and how long from `now` until the next one is due if nothing else
 /// changes (`None`: never).
 ///
-/// `view` and `policy` are what `target` was made from. `now` is since an origin of the caller's choice that is the
-/// same for `previous`. A first plan (no `previous`) is served as it is, but for places that their own clusters call
-/// recovering.
+/// `view` and `policy` are the inputs that `target` was computed from. `now` is measured from an origin that the caller
+/// chooses, the same as for `previous`. A first plan (no `previous`) is served unchanged, except for localities that
+/// their own clusters report as recovering.
 #[must_use]
 pub fn pace(
     previous: Option<&Paced>,
@@ -118,20 +118,20 @@ pub fn pace_with(
     Pacer::new(previous, target, view, policy, feedback, now).step()
 }
 
-/// One locality as it is served and as it should be.
+/// One locality's served state and target state.
 struct Spot<'a> {
-    /// In the plan that is served.
+    /// Its entry in the served plan.
     before: Option<&'a PlannedLocality>,
-    /// In the target, with the number of its priority there.
+    /// Its priority and entry in the target.
     after: Option<(usize, &'a PlannedLocality)>,
-    /// For how long it has been back, if its own cluster says that it is recovering.
+    /// The time since it came back, if its own cluster reports it as recovering.
     recovering: Option<Duration>,
-    /// Its endpoints that are ready, and those that are there to stay.
+    /// The number of ready endpoints, and (`staying`) of those that are not terminating.
     ready: f64,
     staying: f64,
-    /// Those that reach it.
+    /// The drains whose scope includes it.
     drains: Vec<&'a ActiveDrain>,
-    /// Of these the one in force in each of its drained zones: several only behind gateways.
+    /// Of those, the drain in effect in each of its drained zones. Only a cluster behind gateways has several.
     in_force: Vec<ActiveDrain>,
     stale: bool,
     /// The limit on the path to it now, and when the served plan was made.
@@ -178,19 +178,19 @@ impl Spot<'_> {
         self.limit.is_some_and(|limit| self.target_share() > limit.share() - SAME)
     }
 
-    /// Whether its limit was raised or lifted. Calls have then shown that it works, so it need not wait.
+    /// Whether its limit was raised or lifted. Calls have then shown that it works, so it needs no hold-down.
     fn is_released(&self) -> bool {
         self.limit_before.is_some_and(|before| before.share() < self.limit.map_or(1.0, Limit::share))
     }
 
-    /// What it could go on serving: its share, less what it cannot carry any more.
+    /// The part of its current share that it can still carry.
     fn keeps(&self) -> f64 {
         let (Some(before), Some((_, after))) = (self.before, self.after) else { return 0.0 };
         if health(after) == 0.0 {
             return 0.0;
         }
         let still = match (before.carries, after.carries) {
-            // What a drain takes is taken by its ramp: only what was lost counts.
+            // The drain ramp removes the drained capacity, so only lost endpoints count here.
             _ if !self.drains.is_empty() => (health(after) / health(before)).min(1.0),
             (Carries::FractionOfLoad(before), Carries::FractionOfLoad(after))
             | (Carries::RequestsPerSecond(before), Carries::RequestsPerSecond(after))
@@ -239,7 +239,7 @@ impl<'a> Pacer<'a> {
         let spot = |locality: &'a Locality, (before, after): (Option<&'a PlannedLocality>, Option<_>)| {
             let after: Option<(usize, &PlannedLocality)> = after;
             let gateway = after.is_some_and(|(_, place)| place.route == Route::Gateway);
-            // Behind gateways, a cluster is one locality, whatever its zones.
+            // A cluster behind gateways is one locality that covers all its zones.
             let within: Vec<_> = if gateway {
                 view.localities.iter().filter(|(place, _)| place.cluster == locality.cluster).collect()
             } else {
@@ -249,7 +249,7 @@ impl<'a> Pacer<'a> {
                 within.iter().map(|(_, facts)| f64::from(count(&facts.endpoints))).sum()
             };
             let reaches = |drain: &&ActiveDrain| within.iter().any(|(place, _)| drain.scope.contains(place));
-            // A cluster that serves on from one zone does not recover because another one does.
+            // The cluster counts as recovering only if all its serving zones are.
             let serving = within.iter().filter(|(_, facts)| facts.endpoints.ready > 0);
             Spot {
                 before,
@@ -297,7 +297,7 @@ impl<'a> Pacer<'a> {
         let plan = compose(self.previous.map(|previous| &previous.plan), self.target, shares.as_ref(), weight, because);
         let limits =
             self.spots.iter().filter_map(|(locality, spot)| spot.limit.map(|limit| ((*locality).clone(), limit)));
-        // A place without a share, now or later, may recover unwatched.
+        // A locality with no current or target share needs no timer for its recovery.
         let watched = self.spots.iter().filter(|(_, spot)| spot.share() > 0.0 || spot.target_share() > 0.0);
         let watched = watched.filter_map(|(locality, _)| histories.get(*locality));
         let ramps = watched.filter_map(|history| history.next(self.policy.locality.failback, self.now));
@@ -318,21 +318,21 @@ impl<'a> Pacer<'a> {
             saturated: release.saturated,
             surge: self.surge,
         };
-        // A wake of nothing at all would spin.
+        // A zero delay would make the caller spin.
         (paced, next.map(|next| next.max(Duration::from_millis(1))))
     }
 
-    /// Whether there is nothing to remember what was served by: a first plan, or one that was read back.
+    /// Whether this is a first plan, or the first since a restart.
     fn starting(&self) -> bool {
         self.previous.is_none_or(|previous| previous.restarted)
     }
 
-    /// The share that counts as served. What a recovering place had before a restart counts for nothing.
+    /// The share that counts as served. A recovering locality's share from before a restart counts as 0.
     fn counts_as_served(&self, spot: &Spot<'_>) -> f64 {
         if self.starting() && spot.recovering.is_some() { 0.0 } else { spot.share() }
     }
 
-    /// The pasts that still matter, with what is seen now.
+    /// The histories, updated with the current observation, without those that have expired.
     fn histories(&self) -> BTreeMap<Locality, History> {
         let failback = self.policy.locality.failback;
         let old = self.previous.map_or(&[][..], |previous| &previous.histories);
@@ -347,7 +347,7 @@ impl<'a> Pacer<'a> {
         histories
     }
 
-    /// What gives way, by index among the localities of the target.
+    /// The load to shed despite a hold-down, by index among the localities of the target.
     fn release(&self, histories: &BTreeMap<Locality, History>) -> Release {
         let candidates = self.spots.iter().filter_map(|(locality, spot)| {
             Some(Candidate { target: spot.after?.1, served: spot.share(), history: histories.get(*locality) })
@@ -359,7 +359,7 @@ impl<'a> Pacer<'a> {
     fn sight<'s>(&self, spot: &'s Spot<'_>) -> Sight<'s> {
         let served = self.counts_as_served(spot);
         let now = spot.after.map_or(0.0, |(_, place)| health(place));
-        // What a drain takes whole costs it nothing more, whatever is lost on the way out.
+        // A fully drained locality has no share left to lose, so endpoints that fail during the drain are ignored.
         let has_more_to_lose = spot.drains.is_empty() || spot.target_share() > 0.0;
         let LocalityPolicy { target_utilization_percent, overprovisioning_percent, .. } = self.policy.locality;
         let (bears, load) = if spot.in_requests() {
@@ -391,7 +391,7 @@ impl<'a> Pacer<'a> {
         let (priority, place) = after;
         let served = self.counts_as_served(spot);
         let recovery = history.and_then(|history| history.ceiling(served, place.share, self.now));
-        // A first plan has no share that a stale place could have had.
+        // In a first plan, a stale locality has no previous share to be capped at.
         let stale = self.previous.is_some() && spot.stale && !spot.is_released();
         let stale = (stale && place.share > served).then_some(served);
         // Only the solver may decide that load from a degraded path leaves the region, or fits within a capacity.
@@ -408,7 +408,7 @@ impl<'a> Pacer<'a> {
         }
     }
 
-    /// `released`: a hold-down gives way.
+    /// `released` is true if a hold-down is being overridden.
     fn decide(&self, histories: &BTreeMap<Locality, History>, changes: &[Change<'_>], released: bool) -> Decision {
         let go = |step| Decision { step, next: None, drifting: None, returning: None };
         let Some(previous) = self.previous.filter(|previous| !self.must_move(previous)) else { return go(Step::All) };
@@ -438,7 +438,7 @@ impl<'a> Pacer<'a> {
         let returns = is_return(changes);
         // Load also returns slowly when the demand or the estimate that made it spill is no longer known.
         let measured = self.spots.values().any(Spot::in_requests) || (returns && previous.may_spill());
-        // A ramp has its own speed, and its end would wait for ever behind parts of the gap.
+        // A ramp sets its own speed, and would never finish if each step closed only part of the gap.
         if ramping || leaving || !measured {
             return go(Step::All);
         }
@@ -454,7 +454,7 @@ impl<'a> Pacer<'a> {
         Decision { next: Some(BETWEEN_MOVES), returning, ..go(step) }
     }
 
-    /// Whether a place with a share is on a ramp, or was when the last plan was made: then the ramp's end is due.
+    /// Whether a locality with a share is ramping, or was in the last plan, so that the ramp's final step is due.
     fn is_ramping(&self, histories: &BTreeMap<Locality, History>) -> bool {
         self.spots.iter().any(|(locality, spot)| {
             let was = spot.before.is_some_and(|before| matches!(before.because, Reason::Ramping { .. }));
@@ -463,7 +463,7 @@ impl<'a> Pacer<'a> {
         })
     }
 
-    /// Whether the shares that are served cannot stay for a moment: a place is gone, or another policy or limit holds.
+    /// Whether the shares must change immediately: a serving locality is unusable, or the policy or a limit changed.
     fn must_move(&self, previous: &Paced) -> bool {
         let serving = || self.spots.values().filter(|spot| spot.share() > 0.0);
         // A restart completes drains and restarts recoveries, but must not undo a spill.
@@ -490,12 +490,12 @@ impl<'a> Pacer<'a> {
     }
 }
 
-/// How long until `then`; `None` if it has come.
+/// The time until `then`; `None` once it is reached.
 fn left(then: Duration, now: Duration) -> Option<Duration> {
     then.checked_sub(now).filter(|left| !left.is_zero())
 }
 
-/// The fraction of a place's endpoints that take traffic; 0 where it must not be used.
+/// The fraction of a locality's endpoints that are ready; 0 if it is marked unhealthy.
 fn health(place: &PlannedLocality) -> f64 {
     if place.unhealthy || place.total == 0 { 0.0 } else { f64::from(place.ready) / f64::from(place.total) }
 }
@@ -504,7 +504,7 @@ fn in_requests(place: &PlannedLocality) -> bool {
     matches!(place.carries, Carries::RequestsPerSecond(_))
 }
 
-/// Whether a place could take more than its target gives it.
+/// Whether a locality could take more than its target share.
 fn has_room(place: &PlannedLocality) -> bool {
     !matches!(
         place.because,
@@ -512,7 +512,7 @@ fn has_room(place: &PlannedLocality) -> bool {
     )
 }
 
-/// What [`Pacer::decide`] makes of the gap between what is served and what should be.
+/// How far [`Pacer::decide`] moves the served shares toward the desired ones.
 pub(super) struct Decision {
     pub(super) step: Step,
     next: Option<Duration>,
@@ -522,7 +522,7 @@ pub(super) struct Decision {
 
 pub(super) enum Step {
     Stay,
-    /// This fraction of the way.
+    /// This fraction of the gap.
     Part(f64),
     All,
 }

@@ -1,18 +1,18 @@
-//! A share on its way: linear, in steps that are few enough to be cheap and many enough to be smooth.
+//! A linear ramp between two shares, in steps that are few enough to be cheap and many enough to be smooth.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A ramp is at once at this fraction of its way: something must be sent for anything to be learnt.
+/// A ramp starts at this fraction of its progress, because nothing can be measured without some traffic.
 const FLOOR: f64 = 0.01;
 
-/// Steps of a ramp, if [`MIN_STEP`] and [`MAX_STEP`] allow as many.
+/// The number of steps in a ramp, unless [`MIN_STEP`] or [`MAX_STEP`] bounds their length.
 const STEPS: u32 = 20;
 const MIN_STEP: Duration = Duration::from_millis(200);
 const MAX_STEP: Duration = Duration::from_secs(5);
 
-/// From one share to another, over a time.
+/// A gradual change from one share to another.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Ramp {
@@ -33,7 +33,7 @@ impl Ramp {
         self.elapsed(now) >= self.over
     }
 
-    /// The fraction of its way that it has gone, by whole steps.
+    /// The completed fraction of the ramp, in whole steps.
     fn progress(&self, now: Duration) -> f64 {
         if self.is_done(now) {
             return 1.0;

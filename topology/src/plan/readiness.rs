@@ -4,7 +4,7 @@ use super::capacity::Supply;
 use super::sites::{World, fraction};
 use super::tiers::{Group, Rung};
 
-/// What is left of a load by rounding alone.
+/// A remaining load up to this fraction is rounding error.
 const NOTHING: f64 = 1e-9;
 
 /// One source's load, by site.
@@ -23,8 +23,8 @@ pub(super) fn by_readiness(world: &World<'_>, rungs: &[Rung], supply: &Supply) -
     })
 }
 
-/// Offers the load to each rung in turn. `carries` says what fraction a group keeps of the share that it is offered. The
-/// excess goes to the rung's groups that keep everything, or else to the next rung. Sites split a share by `weights`.
+/// Offers the load to each tier in turn. `carries` returns the fraction that a group keeps of its offered share. The
+/// excess goes to the tier's groups that keep everything, or else to the next tier. Sites split a share by `weights`.
 pub(super) fn allocate(rungs: &[Rung], weights: &[f64], carries: impl Fn(&Group, f64) -> f64) -> Allocation {
     let mut shares = vec![0.0; weights.len()];
     let mut load = 1.0;

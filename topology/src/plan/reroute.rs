@@ -95,7 +95,7 @@ impl Graph {
         graph
     }
 
-    /// Notes whether a stream uses a site that it has at `rank`.
+    /// Records whether a stream uses a site that it has at `rank`.
     fn update(&mut self, flow: &Flow<'_>, stream: usize, site: usize, rank: Rank) {
         if (flow.sent[stream][site] > flow.streams[stream].demand * DUST) != self.used[stream].contains(site) {
             self.used[stream].toggle(site);
@@ -106,7 +106,7 @@ impl Graph {
         }
     }
 
-    /// By site and by stream: how many streams must give way for its load to reach free room, if it can.
+    /// By site and by stream: how many streams must be displaced for its load to reach free room, if it can.
     fn depths(&self, flow: &Flow<'_>, room: &[f64]) -> (Vec<Option<usize>>, Vec<Option<usize>>) {
         let mut reached = Sites::new(room.len(), (0..room.len()).filter(|site| flow.free(*site, room) > 0.0));
         let (mut sites, mut streams) = (vec![None; room.len()], vec![None; self.usable.len()]);
@@ -126,7 +126,7 @@ impl Graph {
         (sites, streams)
     }
 
-    /// Adds the moves that place the streams' load at `rates`. Returns for how long they can go on.
+    /// Adds the moves that place the streams' load at `rates`. Returns how long the moves can continue.
     fn moves(&self, flow: &Flow<'_>, room: &[f64], mut rates: Vec<f64>, moves: &mut Vec<Move>) -> f64 {
         let (sites, streams) = self.depths(flow, room);
         let mut arriving = vec![0.0; room.len()];
@@ -151,7 +151,7 @@ impl Graph {
                     lasts = lasts.min(flow.free(site, room) / arriving[site]);
                     continue;
                 }
-                // The streams that came from farthest give way first.
+                // The streams for which this site is farthest are displaced first.
                 let yielding = self.users[site].iter().filter(|(_, stream)| streams[*stream] == Some(depth - 1));
                 let Some((farthest, _)) = yielding.clone().next() else { continue };
                 let yielding = yielding.take_while(|(rank, _)| rank == farthest).map(|(_, stream)| *stream);

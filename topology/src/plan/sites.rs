@@ -1,4 +1,4 @@
-//! What each place can carry, once liveness and drains are counted: the planner's raw material, the same for every client.
+//! Each locality's weight and capacity, given liveness and drains. This planner input is the same for every client.
 
 use std::cmp::Reverse;
 
@@ -8,31 +8,31 @@ use crate::policy::{ActiveDrain, Capacity, EffectivePolicy};
 use crate::topology::{Cluster, Topology};
 use crate::view::{Liveness, ServiceView};
 
-/// Requests per second above this are a mistake of whoever counted; as much, they still add up.
+/// The largest rate, in requests per second. Larger values are bogus, and are clamped so that sums stay finite.
 pub(super) const MOST: f64 = 1e12;
 
 /// The least capacity, in requests per second.
 pub(super) const LEAST: f64 = 1e-3;
 
-/// The least part of its weight that a place has while it takes traffic, as the least `warmup.minPercent`.
+/// The smallest fraction of its weight that a serving locality has. It equals the lowest `warmup.minPercent`.
 const COLDEST: f64 = 0.01;
 
-/// A physical place of the service: one zone of one cluster.
+/// The service's endpoints in one zone of one cluster.
 pub(super) struct Site<'a> {
     pub(super) locality: &'a Locality,
     /// Its cluster, if the topology knows it.
     pub(super) cluster: Option<&'a Cluster>,
     pub(super) ready: u32,
     pub(super) total: u32,
-    /// What the ready ones are measured against.
+    /// The endpoints that are not terminating: the denominator of the ready fraction.
     pub(super) staying: u32,
-    /// The ready endpoints' weights as far as they are warm, drains aside; 0 where nothing takes traffic.
+    /// The ready endpoints' total weight, reduced for warm-up but not for drains; 0 if none takes traffic.
     pub(super) weight: f64,
-    /// The configured requests per second that saturate it, drains aside.
+    /// The configured requests per second that saturate it, ignoring drains.
     pub(super) capacity: Option<f64>,
     /// The drain in force here.
     pub(super) drain: Option<&'a ActiveDrain>,
-    /// Whether its cluster is known dead.
+    /// Whether its cluster has failed.
     pub(super) failed: bool,
 }
 
@@ -48,7 +48,7 @@ pub(super) struct World<'a> {
     pub(super) view: &'a ServiceView,
     pub(super) topology: &'a Topology,
     pub(super) policy: &'a EffectivePolicy,
-    /// The places that list an endpoint, by locality.
+    /// The localities that list an endpoint, sorted.
     pub(super) sites: Vec<Site<'a>>,
     /// The target utilization, above 0.
     pub(super) target: f64,
@@ -56,11 +56,11 @@ pub(super) struct World<'a> {
 
 impl<'a> World<'a> {
     pub(super) fn new(view: &'a ServiceView, topology: &'a Topology, policy: &'a EffectivePolicy) -> Self {
-        // A target of nothing would leave no room anywhere, and so no split.
+        // A target of 0 would leave no room anywhere, so no split could be computed.
         let target = f64::from(policy.locality.target_utilization_percent.max(1)) / 100.0;
         let per_weight = match policy.capacity {
             Some(Capacity::RequestsPerSecond(rps)) => Some(rps),
-            // Requests at once say nothing of requests per second without a latency.
+            // A concurrency cannot be converted to requests per second without a latency.
             Some(Capacity::ConcurrentRequests(_)) | None => None,
         };
         let sites = view.localities.iter().filter(|(_, facts)| facts.endpoints.total > 0).map(|(locality, facts)| {
@@ -88,18 +88,18 @@ impl<'a> World<'a> {
     }
 }
 
-/// Of the drains that reach `place` the one in force: the strongest and, of those that are as strong, the quickest.
+/// The drain in effect at `place`: the one with the highest percentage and, on a tie, the fastest.
 pub(super) fn drain_at<'a>(policy: &'a EffectivePolicy, place: &Locality) -> Option<&'a ActiveDrain> {
     let drains = policy.drains.iter().filter(|drain| drain.scope.contains(place));
     drains.max_by_key(|drain| (drain.percent, Reverse(drain.over), Reverse(&drain.name)))
 }
 
-/// The part of a place's weight that is warm. However cold it is, it is not dead.
+/// The fraction of a locality's weight that is warm. It is never 0, so a cold locality does not look failed.
 fn warm(weight: f64, cold: f64) -> f64 {
     if weight > 0.0 && cold > 0.0 { (1.0 - cold / weight).max(COLDEST) } else { 1.0 }
 }
 
-/// `overprovisioning × ready/staying`, at most 1: the fraction of its load that a place or a group carries.
+/// `overprovisioning × ready/staying`, at most 1: the fraction of its load that a locality or a group carries.
 pub(super) fn fraction(policy: &EffectivePolicy, ready: f64, staying: f64) -> f64 {
     let overprovisioning = f64::from(policy.locality.overprovisioning_percent) / 100.0;
     if staying > 0.0 { (overprovisioning * ready / staying).min(1.0) } else { 0.0 }

@@ -26,13 +26,13 @@ const SAME: f64 = 1e-6;
 /// utilization, which makes room for more. At the default target this many rounds clear a site of them.
 const ROUNDS: usize = 5;
 
-/// Where `client`'s traffic for the viewed service belongs. The same input gives the same plan, on every control plane.
+/// The target plan for `client`'s traffic to the service. The same input gives the same plan on every control plane.
 #[must_use]
 pub fn target(view: &ServiceView, client: &Locality, topology: &Topology, policy: &EffectivePolicy) -> Plan {
     Solution::new(view, topology, policy, &Feedback::default()).plan(client)
 }
 
-/// Where the traffic of all sources of one service port belongs. The same input gives the same solution on every control
+/// The target allocation for all sources of one service port. The same input gives the same solution on every control
 /// plane. The work that the sources share is done once, when it is first needed.
 pub struct Solution<'a> {
     pub(super) world: World<'a>,
@@ -92,7 +92,7 @@ impl<'a> Solution<'a> {
         Self { cluster_local: Some(demand), solved: OnceLock::new(), ..self }
     }
 
-    /// Where `client`'s traffic belongs.
+    /// The target plan for `client`'s traffic.
     #[must_use]
     pub fn plan(&self, client: &Locality) -> Plan {
         // Without capacities, sources do not affect each other.
@@ -135,7 +135,7 @@ impl<'a> Solution<'a> {
         })
     }
 
-    /// The sources with a known demand. That of a failed cluster no longer counts.
+    /// The sources with a known demand, except those in failed clusters.
     fn sources(&self) -> Vec<Source> {
         let view = self.world.view;
         let local = self.cluster_local.into_iter().flatten().map(|demand| (demand, true));

@@ -11,7 +11,7 @@ use super::tiers::{FAILOVER, Group, Ladder, Layout, Rank, Rung, only};
 use crate::feedback::{CapacitySource, Feedback, Limit};
 use crate::names::Locality;
 
-/// A source that sends nothing still needs a split: that of this many requests per second.
+/// The demand assumed for an idle source, in requests per second, because it still needs a split.
 const TRICKLE: f64 = 1e-6;
 
 /// The clients of one locality.
@@ -22,11 +22,11 @@ pub(super) struct Source {
     /// Whether these are calls to the cluster-local name, which the solver does not move.
     pub(super) cluster_local: bool,
     pub(super) ladder: Ladder,
-    /// By site; empty if there are none.
+    /// The path limits by site; empty if there are none.
     limits: Vec<Option<Limit>>,
-    /// The ladder's rungs without the unreachable sites, if there are such sites and something else is ready.
+    /// The tiers without the unreachable sites, if there are such sites and another site is ready.
     reachable: Option<Vec<Rung>>,
-    /// Whether it obeys drains. It does not if they would leave it nothing.
+    /// Whether it obeys drains. It ignores them if they would leave it no destination.
     pub(super) drains: bool,
 }
 
@@ -74,7 +74,7 @@ impl Source {
         Self { locality: locality.clone(), demand, cluster_local, ladder, limits, reachable, drains }
     }
 
-    /// The rungs that may get a share.
+    /// The tiers that may get a share.
     pub(super) fn rungs(&self) -> &[Rung] {
         self.reachable.as_ref().unwrap_or(&self.ladder.rungs)
     }
@@ -120,8 +120,8 @@ impl Source {
         }
     }
 
-    /// Whether some site of its region has only the figure that was learned at another. One overload, which may have been
-    /// misread, is then no reason to leave the region.
+    /// Whether a site in its region has only a capacity inferred from one learned elsewhere. A single overload, which
+    /// may have been misread, is then no reason to leave the region.
     fn has_untried_room(&self, capacities: &Capacities) -> bool {
         let weights = &capacities.supply(self.drains).weight;
         let at_home = self.rungs().iter().take_while(|rung| rung.rank < FAILOVER).flat_map(Rung::sites);
@@ -136,7 +136,7 @@ impl Source {
         by_readiness(world, self.rungs(), capacities.supply(self.drains))
     }
 
-    /// Its load in two parts: what the solver does not move, and the streams that it places.
+    /// Splits its load into a fixed allocation and the streams that the solver places.
     pub(super) fn streams<'a>(
         &'a self,
         world: &World<'_>,
@@ -174,7 +174,7 @@ pub(super) fn reach(rank: Rank) -> Rank {
     rank.max(FAILOVER)
 }
 
-/// One stream for each rung that has some of `shares`. It starts with those shares, and can only spill outward.
+/// One stream for each tier that has some of `shares`. It starts with those shares, and can only spill outward.
 pub(super) fn spilling<'a>(rungs: &'a [Rung], shares: &[f64], demand: f64, weights: &'a [f64]) -> Vec<Stream<'a>> {
     let stream = |(at, rung): (usize, &Rung)| {
         let used = rung.groups.iter().map(|group| (group, group.sum(shares))).filter(|(_, share)| *share > 0.0);

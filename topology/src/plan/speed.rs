@@ -15,13 +15,13 @@ use crate::view::{Liveness, ServiceView};
 /// Shares that change by less than this stay where they are, unless the change lasts for a hold-down.
 pub(super) const DEAD_BAND: f64 = 0.02;
 
-/// What weights cannot tell apart.
+/// Shares that differ by less than this are equal at the resolution of weights.
 pub(super) const SAME: f64 = 0.002;
 
-/// Where demand is known, shares move towards it by this part of the gap…
+/// With known demand, each step closes this fraction of the gap to the target.
 pub(super) const PART_OF_GAP: f64 = 0.25;
 
-/// …and no sooner than this after the last move: three gossip delays, so that its effect is seen first.
+/// The minimum time between steps: three gossip delays, so that each step's effect is seen before the next.
 pub(super) const BETWEEN_MOVES: Duration = Duration::from_millis(1500);
 
 /// Spilled load returns only after there has been room for it for this long. That outlasts noise, and the time that a
@@ -77,7 +77,7 @@ pub(super) struct Surge {
 }
 
 impl Surge {
-    /// Takes in the demand at `now`.
+    /// Records the demand at `now`.
     pub(super) fn see(self, client: &Locality, view: &ServiceView, now: Duration) -> Self {
         let demand = view.demand.get(client).copied().filter(|demand| *demand > 0.0).unwrap_or_default();
         let has_rivals = || view.demand.iter().any(|(source, demand)| source != client && *demand > 0.0);
@@ -100,7 +100,7 @@ impl Surge {
     }
 }
 
-/// Whether the changes take back load that was spilled, with no need to hurry.
+/// Whether the changes return spilled load, which is not urgent.
 pub(super) fn is_return(changes: &[Change<'_>]) -> bool {
     let losers = || changes.iter().filter(|(_, change)| *change < -SAME).map(|(locality, _)| &locality.because);
     let outward: f64 = changes.iter().map(|(locality, change)| f64::from(nearness(&locality.tier).0) * change).sum();
@@ -123,7 +123,7 @@ impl Return {
         Self { since: now, share: 1.0 }
     }
 
-    /// Notes that there is room for `gap` now.
+    /// Records that there is room for `gap` now.
     pub(super) fn with_room_for(self, gap: f64) -> Self {
         Self { share: self.share.min(gap), ..self }
     }

@@ -1,4 +1,4 @@
-//! Turns one source's shares into a plan: gives every other locality a standby priority, and says why each has its share.
+//! Turns one source's shares into a plan: gives every other locality a standby priority, and each share a reason.
 
 use std::num::NonZeroU32;
 
@@ -17,7 +17,7 @@ const WEIGHT_SCALE: f64 = 10_000.0;
 /// Weights that are larger than ten steps are multiples of this, so that noise does not churn them.
 const WEIGHT_STEP: u32 = 10;
 
-/// Below this a share is rounding.
+/// A share below this is rounding error.
 pub(super) const NO_SHARE: f64 = 1e-6;
 
 /// Makes one source's plan.
@@ -104,7 +104,7 @@ impl<'a> Planner<'a> {
         planned.collect()
     }
 
-    /// Adds priorities for the ready sites of `rungs`, each with the weights that it would have if all above it were dead.
+    /// Adds priorities for the ready sites of `rungs`, each weighted as if all higher priorities had failed.
     fn standbys(
         &mut self,
         mut rungs: &[Rung],
@@ -132,7 +132,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Other sources are taken to stay where they are: a real failure is followed by a new solve.
+    /// Assumes that other sources do not move, because a real failure triggers a new solve.
     fn standby_shares(&self, rungs: &[Rung], supply: &Supply) -> Vec<f64> {
         let world = &self.solution.world;
         let Some(solved) = self.solved.filter(|_| self.rule == Rule::Configuration) else {
@@ -145,7 +145,7 @@ impl<'a> Planner<'a> {
         allocate(rungs, &supply.capacity, carries).shares
     }
 
-    /// The last priority: what must not be used.
+    /// The last priority, which holds the unusable localities.
     fn unhealthy(&mut self) -> Vec<PlannedLocality> {
         let rest: Vec<_> = self.placed.iter().map(|placed| f64::from(u8::from(!placed))).collect();
         let planned = self.take(&rest).into_iter().map(|(seen, _)| {
@@ -195,7 +195,7 @@ impl<'a> Planner<'a> {
         self.source.limit(self.sites(seen)[0])
     }
 
-    /// Behind gateways, a cluster of which one zone is drained takes traffic in the others.
+    /// The name of the unit's drain, if all its ready sites are drained. Otherwise the other zones still take traffic.
     fn drain(&self, seen: &Seen) -> Option<String> {
         let sites = self.sites(seen).iter().map(|site| &self.solution.world.sites[*site]);
         let mut drains = sites.filter(|site| site.weight > 0.0).map(|site| site.drain);
@@ -203,7 +203,7 @@ impl<'a> Planner<'a> {
         drains.all(|drain| drain.is_some()).then(|| first.name.clone())
     }
 
-    /// It names the demand only if capacity is what limits the unit.
+    /// A [`Reason::Full`], which includes the demand only if capacity is what limits the unit.
     fn full(&self, seen: &Seen) -> Reason {
         let demand = self.source.demand.filter(|_| self.pressure(seen) > Pressure::Spare);
         let target = self.solution.world.policy.locality.target_utilization_percent;
@@ -241,7 +241,7 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// On a rung whose groups have weights: whether this group has its part, less, or more.
+    /// The reason in a tier of weighted groups, by whether this group gets its weighted share, less, or more.
     fn by_weight(&self, seen: &Seen, farthest: bool) -> Option<Reason> {
         if !matches!(seen.tier, Tier::Failover { .. } | Tier::Weighted { .. }) {
             return None;

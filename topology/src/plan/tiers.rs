@@ -1,4 +1,4 @@
-//! The ladder: which sites a client may use, how it reaches each, and in which order they fill.
+//! The failover order: which sites a client may use, how it reaches each, and in which order they fill.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -9,8 +9,8 @@ use crate::names::{ClusterName, Locality, NetworkName, RegionName};
 use crate::policy::Preference;
 use crate::topology::Distance;
 
-/// A rung's height. The same kind of tier has the same rank on every client's ladder, so that sources which compete
-/// for room are served zone by zone first, then region by region.
+/// A tier's position in the failover order. Each kind of tier has the same rank for every client, so sources that
+/// compete for capacity are served zone by zone first, then region by region.
 pub(super) type Rank = u32;
 
 const ZONE: Rank = 0;
@@ -18,12 +18,12 @@ const ZONE_ELSEWHERE: Rank = 1;
 const REGION: Rank = 2;
 /// The farthest rank that errors and estimates may send traffic to.
 pub(super) const FAILOVER: Rank = 3;
-/// The nearest distance; each further one is one more.
+/// The rank of the nearest distant regions. Each greater distance adds one.
 const DISTANT: Rank = 4;
 
-/// One client's ladder.
+/// One client's failover order.
 pub(super) struct Ladder {
-    /// Nearest first; no rung is empty, and a site is on one at most.
+    /// The tiers, nearest first. None is empty, and a site is in at most one.
     pub(super) rungs: Vec<Rung>,
     /// How the client sees each site; `None` for one it may not use.
     pub(super) seen: Vec<Option<Seen>>,
@@ -31,16 +31,16 @@ pub(super) struct Ladder {
     pub(super) omitted: BTreeMap<ClusterName, OmittedBecause>,
 }
 
-/// Sites that fill together.
+/// A tier: sites that fill together.
 #[derive(Clone, PartialEq)]
 pub(super) struct Rung {
     pub(super) rank: Rank,
-    /// What splits the rung's load by weight; within a group it splits by ready capacity.
+    /// The groups split the tier's load by weight. Within a group, load splits by ready capacity.
     pub(super) groups: Vec<Group>,
 }
 
 impl Rung {
-    /// A rung of one group.
+    /// A tier with one group.
     pub(super) fn flat(sites: Vec<usize>) -> Self {
         Self { rank: ZONE, groups: vec![Group { weight: 1.0, sites }] }
     }
@@ -49,7 +49,7 @@ impl Rung {
         self.groups.iter().flat_map(|group| &group.sites).copied()
     }
 
-    /// Calls `give` with each site in order, and its fraction of the rung's load if only `open` sites take any.
+    /// Calls `give` with each site in order, and its fraction of the tier's load if only `open` sites take any.
     pub(super) fn split(&self, weights: &[f64], open: impl Fn(usize) -> bool, mut give: impl FnMut(usize, f64)) {
         let weight = |site: &usize| if open(*site) { weights[*site] } else { 0.0 };
         let live = self.groups.iter().filter(|group| group.sites.iter().any(|site| weight(site) > 0.0));
@@ -73,7 +73,7 @@ pub(super) fn only(rungs: &[Rung], keep: impl Fn(usize) -> bool) -> Vec<Rung> {
     rungs.filter(|rung| !rung.groups.is_empty()).collect()
 }
 
-/// A part of a rung: a failover region, a weighted cluster, or all there is.
+/// A part of a tier: a failover region, a weighted cluster, or the whole tier.
 #[derive(Clone, PartialEq)]
 pub(super) struct Group {
     pub(super) weight: f64,
@@ -103,7 +103,7 @@ pub(super) struct Unit {
     pub(super) sites: Vec<usize>,
 }
 
-/// What the ladders of all clients have in common.
+/// The data that all clients' failover orders share.
 pub(super) struct Layout<'a> {
     /// Sorted by locality.
     pub(super) units: Vec<Unit>,
@@ -111,9 +111,9 @@ pub(super) struct Layout<'a> {
     access: Vec<Access>,
     /// The regions that have sites.
     regions: Vec<&'a RegionName>,
-    /// Their networks.
+    /// The networks that have sites.
     networks: Vec<&'a NetworkName>,
-    /// By the client's region, computed on first use.
+    /// The position of each region, by the client's region. Computed on first use.
     charts: BTreeMap<&'a RegionName, OnceLock<Vec<Position>>>,
 }
 
@@ -130,11 +130,11 @@ struct Access {
     policy: Result<Option<Position>, OmittedBecause>,
 }
 
-/// A position on a ladder.
+/// A position in a failover order.
 #[derive(Clone)]
 struct Position {
     rank: Rank,
-    /// Distinguishes the groups of a rung.
+    /// Distinguishes the groups of a tier.
     group: usize,
     weight: f64,
     tier: Tier,
@@ -233,7 +233,7 @@ impl<'a> Layout<'a> {
         let total = failover.clone().map(|to| f64::from(to.weight)).sum();
         let others = world.topology.regions.iter().filter(|region| region.name != *home);
         let mut distances: BTreeMap<_, _> = others.map(|region| (&region.name, Distance::Unknown)).collect();
-        // One pass over the links: `Topology::distance` would take one for each region. The first link counts.
+        // One pass over the links: `Topology::distance` would take one for each region. The first link wins.
         for link in world.topology.links.iter().rev() {
             let [a, b] = &link.between;
             let other = if a == home { Some(b) } else { (link.symmetric && b == home).then_some(a) };
@@ -251,7 +251,7 @@ impl<'a> Layout<'a> {
                 let weight = f64::from(target.weight);
                 Position { rank: FAILOVER, group, weight, tier: Tier::Failover { percent: percent(weight, total) } }
             } else {
-                // A region that the topology does not know is behind all that it does.
+                // A region that is not in the topology ranks last.
                 let nearer = distances.get(region).map(|distance| steps.partition_point(|step| *step < distance));
                 Position::plain(nearer.map_or(Rank::MAX, |nearer| DISTANT + nearer as Rank), Tier::Distant)
             }
@@ -291,7 +291,7 @@ fn percent(weight: f64, sum: f64) -> u32 {
     (100.0 * weight / sum).round() as u32
 }
 
-/// What `explain` calls a rung.
+/// The name that `explain` prints for a rank.
 pub(super) fn name(rank: Rank) -> &'static str {
     match rank {
         ZONE | ZONE_ELSEWHERE => "zone",

@@ -1,4 +1,4 @@
-//! `Drain`, checked: takes a region, cluster or zone out of service, and gives it back.
+//! The validated `Drain`, which takes a region, cluster or zone out of service and later restores it.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use crate::names::ServiceId;
 pub struct Drain {
     /// Its name, unique in the federation.
     pub name: String,
-    /// What it says.
+    /// Its specification.
     pub spec: DrainSpec,
 }
 
 impl Drain {
-    /// What it does while it is in force.
+    /// The drain's effect while it is active.
     #[must_use]
     pub fn active(&self) -> ActiveDrain {
         ActiveDrain {
@@ -32,27 +32,27 @@ impl Drain {
     }
 }
 
-/// What a Drain says.
+/// The specification of a Drain.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainSpec {
     /// What is drained.
     pub scope: Scope,
-    /// Which services; `None`: all.
+    /// The services to drain; `None` means all.
     pub services: Option<Vec<ServiceId>>,
-    /// How much of its capacity is taken away, 1 to 100.
+    /// The percentage of the scope's capacity to remove, 1 to 100.
     pub percent: u32,
-    /// How long the way out takes.
+    /// How long traffic takes to ramp down.
     pub over: Duration,
-    /// How long the way back takes.
+    /// How long traffic takes to ramp back up.
     pub restore_over: Duration,
-    /// From when; `None`: at once.
+    /// When the drain starts; `None` means immediately.
     pub start_time: Option<Timestamp>,
-    /// Until when; `None`: until it is deleted.
+    /// When the drain ends; `None` means when it is deleted.
     pub end_time: Option<Timestamp>,
-    /// Goes on even if a service has nowhere left.
+    /// Whether to accept the drain even if it leaves a service without other endpoints.
     pub force: bool,
-    /// Why, for the people who find it.
+    /// An explanation for other operators.
     pub reason: String,
 }
 

@@ -1,4 +1,4 @@
-//! What all policy objects come to for one service at one moment: the planner's third input.
+//! The result of merging all policy objects for one service at one moment. It is an input to the planner.
 
 use std::time::Duration;
 
@@ -12,23 +12,23 @@ use super::{Capacity, Connection, LocalityPolicy, OutlierDetection, Retry, Scope
 pub struct EffectivePolicy {
     /// Where traffic goes.
     pub locality: LocalityPolicy,
-    /// What one ready endpoint of weight 1 can serve, if anybody said.
+    /// The capacity of one ready endpoint of weight 1, if configured.
     pub capacity: Option<Capacity>,
-    /// The whole time that a request may take; `None`: no limit.
+    /// The total time that a request may take; `None` means no limit.
     pub timeout: Option<Duration>,
-    /// What is tried again; `None`: nothing.
+    /// The retry policy; `None` means no retries.
     pub retry: Option<Retry>,
-    /// Limits of what is open at once.
+    /// The connect timeout and concurrency limits.
     pub connection: Connection,
-    /// By what an endpoint is picked.
+    /// The load balancing strategy.
     pub strategy: Strategy,
-    /// The request header whose value is a call's key, in lower case; `None`: calls have none.
+    /// The lower-case name of the request header that supplies the hash key; `None` if calls have no key.
     pub hash_header: Option<String>,
-    /// Of how many endpoints a client takes the least busy under [`Strategy::LeastRequest`], 2 to 10; `None`: two.
+    /// How many endpoints a client compares under [`Strategy::LeastRequest`], 2 to 10; `None` means 2.
     pub choice_count: Option<u32>,
-    /// The name under which applications have registered what [`Strategy::Custom`] stands for.
+    /// The name under which applications register the [`Strategy::Custom`] implementation.
     pub custom_name: Option<String>,
-    /// How a new endpoint comes to its share; `None`: as each client does it by itself.
+    /// Slow start for new endpoints; `None` leaves it to each client's own behavior.
     pub warmup: Option<Warmup>,
     /// When clients eject an endpoint. After [`Self::apply_modes`], read it with [`Self::explicit_outlier_detection`].
     pub outlier_detection: Option<OutlierDetection>,
@@ -44,10 +44,10 @@ pub struct ActiveDrain {
     pub name: String,
     /// What is drained.
     pub scope: Scope,
-    /// How much of its capacity is taken away, 1 to 100.
+    /// The percentage of the scope's capacity to remove, 1 to 100.
     pub percent: u32,
-    /// How long the way out takes.
+    /// How long traffic takes to ramp down.
     pub over: Duration,
-    /// How long the way back takes.
+    /// How long traffic takes to ramp back up.
     pub restore_over: Duration,
 }

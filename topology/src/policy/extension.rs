@@ -34,7 +34,7 @@ impl Extension {
     }
 }
 
-/// Who made a change, as far as that was authenticated. The change's `by` is only a claim.
+/// The authenticated author of a change. The change's `by` field is only a claim.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

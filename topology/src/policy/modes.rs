@@ -17,7 +17,7 @@ pub struct ModeDefaults {
 }
 
 impl ModeDefaults {
-    /// These defaults.
+    /// Creates the defaults from both modes.
     #[must_use]
     pub fn new(path_health: Mode, capacity_estimate: Mode) -> Self {
         Self { path_health, capacity_estimate }

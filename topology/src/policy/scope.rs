@@ -1,4 +1,4 @@
-//! What a drain, a fault or a question is about: `region=us-east`, `cluster=use1-a` or `zone=us-east-1a`.
+//! The scope of a drain, a fault or a query: `region=us-east`, `cluster=use1-a` or `zone=us-east-1a`.
 
 use std::fmt;
 use std::str::FromStr;

@@ -20,7 +20,7 @@ pub enum PolicyObject {
 }
 
 impl PolicyObject {
-    /// `TrafficPolicy/NAMESPACE/NAME` or `Drain/NAME`: what identifies it in the federation.
+    /// The object's identifier in the federation: `TrafficPolicy/NAMESPACE/NAME` or `Drain/NAME`.
     #[must_use]
     pub fn key(&self) -> String {
         match self {
@@ -30,14 +30,14 @@ impl PolicyObject {
     }
 }
 
-/// Who alone may change an object: what two ways of writing it would otherwise fight for.
+/// The only writer that may change an object. It keeps the admin API and Kubernetes from overwriting each other.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Owner {
-    /// People, through the admin interface of any control plane.
+    /// Operators, through the admin interface of any control plane.
     #[default]
     Admin,
-    /// The object of the same name in the Kubernetes of this cluster.
+    /// The Kubernetes object of the same name in this cluster.
     Kubernetes(ClusterName),
 }
 
@@ -50,22 +50,22 @@ impl fmt::Display for Owner {
     }
 }
 
-/// An object with its history's last entry.
+/// An object with the metadata of its latest change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StoredPolicy {
     /// The object.
     pub object: PolicyObject,
-    /// Who alone may change it.
+    /// The only writer that may change it.
     #[serde(default)]
     pub owner: Owner,
-    /// The revision (log index) that wrote it first: the older of two policies on one target wins.
+    /// The revision (log index) that created it. Of two policies on one target, the older wins.
     pub created: u64,
-    /// The revision that wrote it last.
+    /// The revision of its latest change.
     pub revision: u64,
-    /// Who wrote it last.
+    /// The author of its latest change.
     pub by: String,
-    /// When, by the writer's clock; for people, never compared.
+    /// The time of its latest change, by the writer's clock. It is for display only, and never compared.
     pub at: Timestamp,
 }
 
@@ -80,13 +80,13 @@ pub struct PolicySet {
 }
 
 impl PolicySet {
-    /// What the objects come to at `now` for the port of `service` that is called `port`: a port's policy beats its
-    /// Service's, and that its Namespace's, top-level field by top-level field; of two on the same target only the older
-    /// holds. `None`: for a port without a name, and for what is asked of all ports.
+    /// The effective policy at `now` for the port of `service` named `port`. For each top-level field, a port's policy
+    /// overrides its Service's, which overrides its Namespace's. Of two policies on one target, only the older applies.
+    /// `port` is `None` for an unnamed port, and for a query about all ports.
     #[must_use]
     pub fn effective(&self, service: &ServiceId, port: Option<&str>, now: Timestamp) -> EffectivePolicy {
         let mut effective = EffectivePolicy::default();
-        // What is applied last wins.
+        // Later policies override earlier ones.
         for policy in self.applying(service, port) {
             let spec = &policy.spec;
             if let Some(locality) = &spec.locality {
@@ -96,7 +96,7 @@ impl PolicySet {
             effective.timeout = spec.timeout.or(effective.timeout);
             effective.retry = spec.retry.clone().or(effective.retry);
             effective.connection = spec.connection.unwrap_or(effective.connection);
-            // A block beats a block whole, and one without `warmup` says nothing of it.
+            // `loadBalancer` is replaced as a whole, so a block without `warmup` does not inherit it.
             if let Some(balancer) = &spec.load_balancer {
                 (effective.strategy, effective.warmup) = (balancer.strategy, balancer.warmup);
                 effective.hash_header.clone_from(&balancer.hash_header);
@@ -129,7 +129,7 @@ impl PolicySet {
         [by_namespace, by_name(None), by_port].into_iter().flatten()
     }
 
-    /// The policy that holds for `service` through one of its targets: the oldest.
+    /// The oldest policy in the namespace of `service` with a target that matches `through`.
     fn oldest(&self, service: &ServiceId, through: impl Fn(&TargetRef) -> bool) -> Option<&TrafficPolicy> {
         let applies =
             |it: &TrafficPolicy| it.namespace == service.namespace() && it.spec.target_refs.iter().any(&through);
@@ -160,11 +160,11 @@ impl PolicySet {
 pub struct Conflict {
     /// The target.
     pub target: TargetRef,
-    /// The name of the older policy, in the same namespace, which holds.
+    /// The name of the older policy, which applies. It is in the same namespace.
     pub winner: String,
 }
 
-/// The policies that do not hold for some of their targets because an older one does, by [`PolicyObject::key`].
+/// The policies that lose some of their targets to an older policy, by [`PolicyObject::key`].
 #[must_use]
 pub fn conflicts(set: &PolicySet) -> BTreeMap<String, Vec<Conflict>> {
     let mut holders: HashMap<(&str, &TargetRef), &str> = HashMap::new();

@@ -1,7 +1,7 @@
-//! `TrafficPolicy`, checked: how a service's traffic is placed, balanced and protected.
+//! The validated `TrafficPolicy`: how a service's traffic is routed, balanced and protected.
 //!
-//! Every field of [`TrafficPolicySpec`] is optional: a Service's policy beats its Namespace's top-level field by
-//! top-level field, and what neither gives has the default that the type here documents.
+//! Every field of [`TrafficPolicySpec`] is optional. For each top-level field, a Service's policy overrides its
+//! Namespace's. A field that neither sets has the default documented here.
 
 use std::time::Duration;
 
@@ -14,37 +14,37 @@ use crate::topology::WeightedRegion;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TrafficPolicy {
-    /// Its namespace; what it targets is in the same.
+    /// Its namespace, which is also that of its targets.
     pub namespace: String,
     /// Its name, unique in the namespace.
     pub name: String,
-    /// What it says.
+    /// Its specification.
     pub spec: TrafficPolicySpec,
 }
 
-/// What a TrafficPolicy says.
+/// The specification of a TrafficPolicy.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TrafficPolicySpec {
-    /// What it is for; at least one.
+    /// The policy's targets; at least one.
     pub target_refs: Vec<TargetRef>,
     /// Where traffic goes.
     pub locality: Option<LocalityPolicy>,
-    /// What one ready endpoint of weight 1 can serve.
+    /// The capacity of one ready endpoint of weight 1.
     pub capacity: Option<Capacity>,
-    /// The whole time that a request may take, retries included.
+    /// The total time that a request may take, including retries.
     pub timeout: Option<Duration>,
-    /// What is tried again.
+    /// The retry policy.
     pub retry: Option<Retry>,
-    /// Limits of what is open at once.
+    /// The connect timeout and concurrency limits.
     pub connection: Option<Connection>,
     /// How endpoints are picked.
     pub load_balancer: Option<LoadBalancer>,
-    /// When an endpoint is taken for broken.
+    /// When clients eject an endpoint.
     pub outlier_detection: Option<OutlierDetection>,
 }
 
-/// What a policy is for.
+/// The target of a policy.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "kind")]
 pub enum TargetRef {
@@ -52,7 +52,7 @@ pub enum TargetRef {
     Service {
         /// The Service's name.
         name: String,
-        /// A port's name; all ports without it.
+        /// A port's name; `None` targets all ports.
         section_name: Option<String>,
     },
     /// All services of the policy's namespace.
@@ -62,15 +62,15 @@ pub enum TargetRef {
     },
 }
 
-/// How far traffic stays near.
+/// How strongly traffic prefers nearby localities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Preference {
     /// Own zone, then region, then failover.
     #[default]
     Zone,
-    /// The region's zones alike, then failover.
+    /// All zones of the region equally, then failover.
     Region,
-    /// Everything that may be used, by capacity.
+    /// All allowed localities, in proportion to capacity.
     None,
 }
 
@@ -82,15 +82,15 @@ pub struct LocalityPolicy {
     pub preference: Preference,
     /// A tier spills above this utilisation; 80 by default.
     pub target_utilization_percent: u32,
-    /// Used where demand is unknown; 140 by default: a tier carries its whole load down to 1/1.4 of its endpoints.
+    /// Used if demand is unknown; 140 by default, so a tier keeps all its load while 1/1.4 of its endpoints are ready.
     pub overprovisioning_percent: u32,
-    /// Instead of the topology's failover for every region.
+    /// Replaces the topology's failover targets for every region.
     pub failover: Option<Vec<WeightedRegion>>,
-    /// Never beyond these, even when all are down. `None`: all regions.
+    /// Traffic never leaves these regions, even if all of them are down. `None` allows all regions.
     pub allowed_regions: Option<Vec<RegionName>>,
-    /// Instead of tiers; excludes `failover`.
+    /// Weights by cluster, which replace the tiers. Mutually exclusive with `failover`.
     pub cluster_weights: Option<Vec<WeightedCluster>>,
-    /// How traffic comes back.
+    /// How traffic returns after a recovery.
     pub failback: Failback,
 }
 
@@ -113,17 +113,17 @@ impl Default for LocalityPolicy {
 pub struct WeightedCluster {
     /// The cluster.
     pub cluster: ClusterName,
-    /// Its weight against the others; 0 takes its traffic away.
+    /// Its relative weight; 0 means no traffic.
     pub weight: u32,
 }
 
-/// How traffic comes back to what was lost.
+/// How traffic returns to a recovered locality.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Failback {
-    /// From nothing to all in this time; 60 s by default.
+    /// The time to ramp from no traffic to the full share; 60 s by default.
     pub ramp: Duration,
-    /// Not before the place has been well for this long; 30 s by default, doubled for each flap.
+    /// How long the locality must be healthy before the ramp starts; 30 s by default, doubled for each flap.
     pub hold_down: Duration,
 }
 
@@ -139,23 +139,23 @@ impl Default for Failback {
 pub enum Capacity {
     /// Requests per second.
     RequestsPerSecond(f64),
-    /// Requests at once.
+    /// Concurrent requests.
     ConcurrentRequests(f64),
 }
 
-/// `spec.retry`: what is tried again.
+/// `spec.retry`: the retry policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Retry {
-    /// How many times a request is tried again after the first; 2 by default.
+    /// The number of retries after the first attempt; 2 by default.
     pub attempts: u32,
-    /// After which gRPC statuses; UNAVAILABLE by default.
+    /// The gRPC statuses that trigger a retry; UNAVAILABLE by default.
     pub on: Vec<RetryOn>,
-    /// The pauses between tries.
+    /// The delay between attempts.
     pub backoff: Backoff,
-    /// The longest that one try may take; `None`: as long as the request.
+    /// The timeout of each attempt; with `None`, only the request's timeout applies.
     pub per_try_timeout: Option<Duration>,
-    /// At most so many retries for a hundred requests; 20 by default.
+    /// The maximum number of retries per 100 requests; 20 by default.
     pub budget_percent: u32,
 }
 
@@ -171,7 +171,7 @@ impl Default for Retry {
     }
 }
 
-/// A gRPC status after which a request may be tried again: those that xDS can name.
+/// A gRPC status that may trigger a retry. These are the statuses that xDS can express.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum RetryOn {
@@ -187,13 +187,13 @@ pub enum RetryOn {
     Unavailable,
 }
 
-/// The pauses between tries: each twice as long as the one before, with jitter.
+/// The delay between attempts: it doubles each time, with jitter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Backoff {
-    /// Before the first retry; 25 ms by default.
+    /// The delay before the first retry; 25 ms by default.
     pub base: Duration,
-    /// The longest; 250 ms by default.
+    /// The maximum delay; 250 ms by default.
     pub max: Duration,
 }
 
@@ -203,15 +203,15 @@ impl Default for Backoff {
     }
 }
 
-/// `spec.connection`: limits of what is open at once.
+/// `spec.connection`: the connect timeout and concurrency limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Connection {
     /// How long a connection may take to open; 1 s by default.
     pub connect_timeout: Duration,
-    /// Requests in flight of one client to the service; 100,000 by default.
+    /// The maximum number of requests in flight from one client to the service; 100,000 by default.
     pub max_requests: u32,
-    /// Requests of one client that wait for a connection; 1,024 by default.
+    /// The maximum number of requests of one client that wait for a connection; 1,024 by default.
     pub max_pending_requests: u32,
 }
 
@@ -225,20 +225,20 @@ impl Default for Connection {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LoadBalancer {
-    /// By what an endpoint is picked.
+    /// The load balancing strategy.
     #[serde(rename = "type")]
     pub strategy: Strategy,
-    /// The request header whose value is a call's key, in lower case: of a [`Strategy`] that goes by keys.
+    /// The lower-case name of the request header that supplies the hash key, for a hash-based [`Strategy`].
     pub hash_header: Option<String>,
-    /// Of how many endpoints a client takes the least busy under [`Strategy::LeastRequest`], 2 to 10; `None`: two.
+    /// How many endpoints a client compares under [`Strategy::LeastRequest`], 2 to 10; `None` means 2.
     pub choice_count: Option<u32>,
-    /// The name under which applications have registered what [`Strategy::Custom`] stands for.
+    /// The name under which applications register the [`Strategy::Custom`] implementation.
     pub custom_name: Option<String>,
-    /// How a new endpoint comes to its share; `None`: as each client does it by itself.
+    /// Slow start for new endpoints; `None` leaves it to each client's own behavior.
     pub warmup: Option<Warmup>,
 }
 
-/// `spec.loadBalancer.type`: by what an endpoint is picked. A client that has no such strategy does as by the default.
+/// `spec.loadBalancer.type`: how an endpoint is picked. A client that lacks the strategy uses the default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Strategy {
     /// By the requests in flight.
@@ -248,24 +248,24 @@ pub enum Strategy {
     RoundRobin,
     /// By the utilisation that servers report.
     WeightedRoundRobin,
-    /// By the latency lately, times the requests in flight.
+    /// By recent latency multiplied by the requests in flight.
     PeakEwma,
-    /// By what servers report to have in flight.
+    /// By the in-flight load that servers report.
     HotCold,
-    /// By a call's key, on a ring: equal keys go to one endpoint.
+    /// By consistent hashing on a ring: calls with equal keys go to the same endpoint.
     RingHash,
-    /// The same by Maglev's table.
+    /// By consistent hashing with a Maglev table.
     Maglev,
-    /// By what the requests in flight cost.
+    /// By the cost of the requests in flight.
     RequestCost,
-    /// By the beginnings of prompts that a server has cached.
+    /// By the prompt prefixes that a server has cached.
     PrefixAffinity,
-    /// One that the application has registered with its library, by its name.
+    /// A strategy that the application has registered by name with its client library.
     Custom,
 }
 
 impl Strategy {
-    /// All of them.
+    /// All strategies.
     pub const ALL: [Self; 10] = [
         Self::LeastRequest,
         Self::RoundRobin,
@@ -296,7 +296,7 @@ impl Strategy {
         }
     }
 
-    /// The block of its settings that names the key's header, if it goes by keys.
+    /// The name of the settings block that specifies the hash header, if the strategy hashes one.
     #[must_use]
     pub fn keyed_by(self) -> Option<&'static str> {
         match self {
@@ -306,7 +306,7 @@ impl Strategy {
         }
     }
 
-    /// Whether the share of a new endpoint can grow slowly under it.
+    /// Whether the strategy supports slow start for new endpoints.
     #[must_use]
     pub fn warms_up(self) -> bool {
         matches!(self, Self::LeastRequest | Self::RoundRobin)
@@ -314,17 +314,17 @@ impl Strategy {
 }
 
 /// `spec.loadBalancer.warmup`: a new endpoint is left out for `hold`; at a time `t` after that its share is
-/// `max(minPercent / 100, (t / window)^(1 / aggression))` of its whole one, as in Envoy's slow start.
+/// `max(minPercent / 100, (t / window)^(1 / aggression))` of its full share, as in Envoy's slow start.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Warmup {
-    /// For how long a new endpoint takes nothing, while it is not among most of its locality; not at all by default.
+    /// How long a new endpoint gets no traffic; 0 by default. At most half of a locality's ready endpoints are held.
     pub hold: Duration,
-    /// How long it takes then; 60 s by default.
+    /// How long the ramp takes after the hold; 60 s by default.
     pub window: Duration,
-    /// The shape of the way: 1, the default, is a straight line, more is faster at first.
+    /// The shape of the ramp: 1, the default, is linear, and larger values rise faster at first.
     pub aggression: f64,
-    /// The least share, in percent; 10 by default.
+    /// The minimum share, in percent; 10 by default.
     pub min_percent: u32,
 }
 
@@ -335,7 +335,7 @@ impl Default for Warmup {
 }
 
 impl Warmup {
-    /// The part of its whole share (0 to 1) that an endpoint bears which became ready so long ago; `None` while it is held.
+    /// The fraction (0 to 1) of its full share for an endpoint that became ready `age` ago; `None` while it is held.
     #[must_use]
     pub fn fraction(&self, age: Duration) -> Option<f64> {
         let warming = age.checked_sub(self.hold)?;
@@ -346,26 +346,26 @@ impl Warmup {
         Some(passed.powf(1.0 / self.aggression).max(f64::from(self.min_percent) / 100.0))
     }
 
-    /// How long it takes in all.
+    /// The total duration of the hold and the ramp.
     #[must_use]
     pub fn whole(&self) -> Duration {
         self.hold.saturating_add(self.window)
     }
 }
 
-/// `spec.outlierDetection`: when an endpoint is taken for broken, and for how long.
+/// `spec.outlierDetection`: when an endpoint is ejected, and for how long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct OutlierDetection {
-    /// After so many errors in a row; 5 by default.
+    /// The number of consecutive errors that ejects an endpoint; 5 by default.
     pub consecutive_errors: u32,
-    /// How often it is looked at; 1 s by default.
+    /// How often endpoints are evaluated; 1 s by default.
     pub interval: Duration,
-    /// For how long the first time; 10 s by default.
+    /// The duration of the first ejection; 10 s by default.
     pub base_ejection_time: Duration,
-    /// At most so many of the endpoints, in percent; 50 by default.
+    /// The maximum percentage of endpoints that may be ejected; 50 by default.
     pub max_ejection_percent: u32,
-    /// Whether a locality that fails as a whole is ejected as a whole, whatever the percentage; so by default.
+    /// Whether a locality in which all endpoints fail is ejected entirely, despite that maximum; true by default.
     pub eject_whole_locality: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Every rule of the topology file. What breaks one is told and left out, so that one run finds every mistake.
+//! Validates the topology file. Validation continues after an error, so that one run reports all of them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -9,7 +9,7 @@ use crate::diagnostic::{Report, Span, one_of};
 use crate::document::{List, Spanned};
 use crate::names::{ClusterName, NetworkName, RegionName, ZoneName, check_subdomain};
 
-/// The checks of one file, and where its names first stood.
+/// Validates one file, and records where each name is defined.
 pub(super) struct Checks<'a> {
     report: &'a mut Report,
     regions: HashMap<RegionName, Span>,
@@ -62,7 +62,7 @@ impl<'a> Checks<'a> {
         if entries.is_empty() {
             self.report.error(entries.span, "the topology has no regions").expected("at least one");
         }
-        // All zones first: a cluster's mistake can then say where the zone really is.
+        // Collect all zones first, so that an error about a cluster's zone can name the region that has it.
         for region in entries.iter() {
             if let Some(first) = self.regions.insert(region.name.value.clone(), region.name.span) {
                 self.twice("region", region.name.as_str(), region.name.span, first);
@@ -261,7 +261,7 @@ impl<'a> Checks<'a> {
         }
     }
 
-    /// What is allowed, and probably not meant.
+    /// Warns about settings that are valid but probably unintended.
     fn advice(&mut self, topology: &Topology) {
         for region in &topology.regions {
             let place = self.regions.get(&region.name).copied().unwrap_or_default();
@@ -286,7 +286,7 @@ impl<'a> Checks<'a> {
         }
     }
 
-    /// A region that the file refers to; told if it does not exist.
+    /// Resolves a reference to a region, and reports an error if it does not exist.
     fn known_region(&mut self, regions: &[Region], given: &Spanned<String>) -> Option<RegionName> {
         let found = regions.iter().find(|region| region.name.as_str() == given.value);
         if found.is_none() {

@@ -1,4 +1,4 @@
-//! The topology file: its shape, and its way to a checked [`Topology`].
+//! The format of the topology file, and its conversion to a validated [`Topology`].
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::document::{self, Fields, List, Spanned};
 use crate::duration::DurationText;
 use crate::names::{ClusterName, NetworkName, RegionName, ZoneName};
 
-/// The version of our objects.
+/// The `apiVersion` of Portolan's objects.
 pub const API_VERSION: &str = "portolan.dev/v1alpha1";
 
 #[derive(Deserialize)]
@@ -48,7 +48,7 @@ pub(super) struct RegionEntry {
 #[serde(rename_all = "camelCase")]
 pub(super) struct ClusterEntry {
     pub(super) name: Spanned<ClusterName>,
-    /// Text, not names: what is not a zone of the region is told as such, with the nearest that is.
+    /// Strings, not `ZoneName`s, so that any unknown zone is reported as such, with the closest match.
     pub(super) zones: Option<Spanned<List<Spanned<String>>>>,
     pub(super) network: Option<NetworkName>,
     #[serde(default)]

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// A valid file of two regions, without a warning but those of its one-sided voters; tests replace parts of it.
+/// A valid file with two regions, whose only warning is about voter placement. Tests replace parts of it.
 const GOOD: &str = "\
 apiVersion: portolan.dev/v1alpha1
 kind: Topology
@@ -32,7 +32,7 @@ spec:
 
 const EXAMPLE: &str = include_str!("../../../examples/three-regions/topology.yaml");
 
-/// Replaces `part` of the good file and expects these mistakes, as headlines without the file's name.
+/// Replaces `part` of the good file and expects these errors, as headlines without the file's name.
 fn check(part: &str, by: &str, expected: &[&str]) {
     assert!(GOOD.contains(part), "{part} is not in the good file");
     let text = GOOD.replacen(part, by, 1);

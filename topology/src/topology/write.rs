@@ -1,4 +1,4 @@
-//! A topology back as a file, and the hash of what it says.
+//! Serializes a topology as a file, and computes its content hash.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use crate::address::HostPort;
 use crate::duration::DurationText;
 use crate::names::{ClusterName, NetworkName, RegionName, ZoneName};
 
-/// The file's shape, with every default spelled out. The hash is made of it: a field that is added must leave out its
-/// default, or control planes of two versions would disagree on one file.
+/// The file format, with every default explicit. The hash is computed from it, so a new field must be omitted at its
+/// default, or control planes of different versions would hash the same file differently.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct File<'a> {
@@ -115,11 +115,11 @@ impl Topology {
     /// The topology as a file, every default spelled out and without an [`Extension`].
     #[must_use]
     pub fn to_yaml(&self) -> String {
-        // Writing plain structs to a string has no way to fail; an empty file is one that nobody takes.
+        // Serializing plain structs to a string cannot fail, and the parser would reject the empty fallback.
         serde_saphyr::to_string(&File::of(self)).unwrap_or_default()
     }
 
-    /// What [`Topology::hash`] is made of: everything the topology says, in the file's order of lists.
+    /// The hash of the topology's content, with lists in the file's order. [`Topology::hash`] is based on it.
     #[must_use]
     pub fn content_hash(&self) -> u64 {
         xxh3_64(&serde_json::to_vec(&File::of(self)).unwrap_or_default())

@@ -63,7 +63,7 @@ fn a_failover_does_not_crush_a_small_region() {
     world.endpoints(ZONE, 0, 10).endpoints(NEXT, 0, 10).endpoints(WEST, 1, 1).endpoints(WEST_B, 1, 1);
     world.endpoints(EUROPE, 50, 50).endpoints(EUROPE_B, 50, 50).learned(WEST, 100.0);
     check_peak(world.demand(ZONE, 1860.0), 80.0);
-    // While nothing overloads, the weights hold.
+    // The failover weights apply while nothing is overloaded.
     world.demand(ZONE, 200.0).check(&[(WEST, 0.35), (EUROPE, 0.15)]);
 }
 
@@ -119,7 +119,7 @@ fn a_source_with_a_choice_leaves_the_shared_neighbor_to_one_without() {
     world.topology.regions[1].clusters[0].gateways = vec!["gw.example.com:15443".to_owned()];
     world.configured(100.0).demand(ZONE, 1400.0).demand(EUROPE, 1400.0).demand(WEST, 200.0);
     check_peak(&world, 80.0);
-    // The neighbor's own clients stay at home.
+    // The neighbor's own clients stay in their zone.
     world.client = locality(WEST);
     world.check(&[(WEST, 1.0)]);
 }

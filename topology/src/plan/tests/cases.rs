@@ -1,4 +1,4 @@
-//! Worlds that proptest makes up, and the check that a property holds in all of them and catches its seeded bug.
+//! Proptest generators of worlds, and a check that a property holds in all of them and catches its seeded bug.
 
 use proptest::collection::vec;
 use proptest::option;
@@ -15,11 +15,11 @@ use crate::plan::{Plan, PlannedLocality};
 use crate::policy::{Preference, WeightedCluster};
 use crate::view::Liveness;
 
-/// Checks that `property` holds for whatever `worlds` makes, and that it does not once `bug` is in the planner.
+/// Checks that `property` holds for every value of `worlds`, and fails once `bug` is seeded in the planner.
 #[track_caller]
 pub(super) fn holds_and_catches<S: Strategy>(bug: Bug, worlds: &S, property: impl Fn(S::Value) -> TestCaseResult) {
     let run = |config, bug| bugs::with(bug, || TestRunner::new(config).run(worlds, &property));
-    // Half of proptest's own number unless PROPTEST_CASES asks for more: the whole suite stays within seconds.
+    // Half of the configured number of cases (see PROPTEST_CASES), so that the suite finishes within seconds.
     let config = Config { failure_persistence: None, ..Config::default() };
     let config = Config { cases: config.cases / 2, ..config };
     if let Err(error) = run(config.clone(), None) {
@@ -32,7 +32,7 @@ pub(super) fn holds_and_catches<S: Strategy>(bug: Bug, worlds: &S, property: imp
     }
 }
 
-/// `ZONE/CLUSTER` of all twelve places.
+/// `ZONE/CLUSTER` of all twelve localities.
 pub(super) fn places() -> Vec<String> {
     let place = |region: &str, zone: &str, letter: &str| format!("{region}-{zone}/{region}-{letter}");
     let zones = |region: &'static str| ["1a", "1b"].into_iter().map(move |zone| (region, zone));
@@ -43,7 +43,7 @@ pub(super) fn places() -> Vec<String> {
         .collect()
 }
 
-/// Whether the worlds have demand and capacity for everything.
+/// Which planner inputs the generated worlds have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Knows {
     /// Endpoint counts alone.
@@ -54,7 +54,7 @@ pub(super) enum Knows {
     Whatever,
 }
 
-/// Worlds of all kinds: places without endpoints, sick ones, dead and stale clusters, other networks, drains, and
+/// Arbitrary worlds: empty and unhealthy localities, failed and stale clusters, separate networks, drains, and
 /// policies of every shape.
 pub(super) fn worlds(knows: Knows) -> impl Strategy<Value = World> {
     let endpoints = vec(option::weighted(0.7, (0..=20_u32, 0..=20_u32)), 12);
@@ -63,7 +63,7 @@ pub(super) fn worlds(knows: Knows) -> impl Strategy<Value = World> {
     let capacity = vec(1..2_000_u32, 12);
     let demand = vec(option::weighted(0.5, 0..2_000_u32), 12);
     let everything = any::<bool>();
-    // More than all of it, too: facts and lists travel apart.
+    // The cold weight may exceed the ready weight, because gossiped state and endpoint lists arrive separately.
     let cold = vec(option::weighted(0.2, 0..25_u32), 12);
     let facts = (endpoints, liveness, capacity, demand, everything, cold);
     let estimates = option::of(vec(option::weighted(0.3, 1..300_u32), 12));
@@ -196,7 +196,7 @@ impl Policy {
     }
 }
 
-/// All places of a plan.
+/// All localities of a plan.
 pub(super) fn all(plan: &Plan) -> impl Iterator<Item = &PlannedLocality> {
     plan.priorities.iter().flatten()
 }
@@ -206,7 +206,7 @@ pub(super) fn share(plan: &Plan, of: &Locality) -> f64 {
     all(plan).find(|place| place.locality == *of).map_or(0.0, |place| place.share)
 }
 
-/// What every plan is, target or paced.
+/// Checks that the shares sum to one and match the weights. This holds for target plans and paced plans.
 pub(super) fn sums_to_one(plan: &Plan) -> TestCaseResult {
     let sum: f64 = all(plan).map(|place| place.share).sum();
     let usable = all(plan).any(|place| !place.unhealthy);

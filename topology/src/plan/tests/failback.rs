@@ -1,4 +1,4 @@
-//! When a hold-down gives way. It lasts 10 s, and each zone has ten endpoints.
+//! Tests of when a hold-down is overridden. It lasts 10 s, and each zone has ten endpoints.
 
 use super::pacing::Run;
 use super::world::{EUROPE, EUROPE_B, NEXT, WEST, WEST_B, World, ZONE, locality};

@@ -70,7 +70,7 @@ fn caps_compose_tier_by_tier() {
     world.cap(ZONE, 0.1).check(&[(ZONE, 0.1), (NEXT, 0.9)]);
     world.cap(NEXT, 0.4).check(&[(ZONE, 0.1), (NEXT, 0.4), (WEST, 0.175), (EUROPE, 0.075)]);
     world.cap(WEST, 0.05).cap(WEST_B, 0.0).check(&[(NEXT, 0.4), (WEST, 0.05), (WEST_B, 0.0), (EUROPE, 0.225)]);
-    // What has nowhere to go stays where it was.
+    // Load with no other destination stays where it was.
     world.cap(EUROPE, 0.1).limit(EUROPE_B, Unreachable).check(&[(ZONE, 0.45), (NEXT, 0.4), (EUROPE, 0.1)]);
 }
 

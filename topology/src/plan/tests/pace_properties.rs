@@ -1,4 +1,4 @@
-//! What holds of every plan that is served, whatever happens and whenever it is asked for, each property with the bug
+//! Properties of every served plan, for any sequence of events and any timing. Each is paired with the seeded bug
 //! that it catches.
 
 use std::time::Duration;
@@ -56,12 +56,12 @@ impl Event {
     }
 }
 
-/// A world, and what happens in it after how many milliseconds.
+/// A world and a sequence of events, each with its delay in milliseconds.
 fn lives() -> impl Strategy<Value = (World, Vec<(u64, Event)>)> {
     (worlds(Knows::Whatever), vec((0..8_000_u64, event()), 1..12))
 }
 
-/// Lives through it all and checks each plan that is served.
+/// Applies the events in order and checks each served plan.
 fn always((world, events): (World, Vec<(u64, Event)>), holds: impl Fn(&Plan) -> TestCaseResult) -> TestCaseResult {
     let mut run = Run::new(world);
     holds(run.plan())?;
@@ -154,7 +154,7 @@ fn when_nothing_more_happens_the_target_is_reached() {
         }
         run.wait(600.0);
         let (target, stale) = (run.world.plan(), |name| run.world.view.liveness_of(name) == Liveness::Stale);
-        // What is stale is not sure to get there.
+        // A stale locality may never reach its target share.
         if !all(&target).any(|place| stale(&place.locality.cluster)) {
             for place in all(&target) {
                 let served = share(run.plan(), &place.locality);
@@ -166,7 +166,7 @@ fn when_nothing_more_happens_the_target_is_reached() {
     });
 }
 
-/// Milliseconds between the moments at which a plan is asked for.
+/// The intervals between calls to the pacer, in milliseconds.
 fn polls() -> impl Strategy<Value = Vec<u64>> {
     vec(1..3_000_u64, 1..60)
 }
@@ -194,7 +194,7 @@ fn a_recovery_is_never_faster_than_its_ramp() {
 
 #[test]
 fn a_drain_is_never_faster_than_its_ramp() {
-    // Who is ready, lost and on the way out at each moment, where ten were ready, and for how many requests a second.
+    // For each step: the ready, failed and terminating endpoints (ten were ready at first), and the capacity in rps.
     let moments = vec((1..=10_u32, 0..=10_u32, 0..=10_u32, 1..2_000_u32), 60);
     holds_and_catches(Bug::DrainsAtOnce, &(polls(), moments, any::<bool>()), |(polls, moments, in_requests)| {
         let mut world = World::new();
@@ -286,7 +286,7 @@ fn short_of_overload_known_demand_moves_by_at_most_a_quarter_of_the_gap() {
             for place in all(&target) {
                 let was = share(&before, &place.locality);
                 let step = (share(run.plan(), &place.locality) - was).abs();
-                // Within the dead band a lasting change is made whole.
+                // Within the dead band, a lasting change is applied in one step.
                 let most = ((place.share - was).abs() / 4.0).max(0.02);
                 prop_assert!(step <= most + 0.003, "{step} of {} at {}", place.share - was, place.locality);
             }

@@ -1,4 +1,4 @@
-//! How fast plans follow their targets: a clock that the tests move, and shares read off what is served.
+//! Tests of how fast served shares follow their targets, on a simulated clock.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use crate::plan::{Paced, Plan, Reason, pace_with};
 use crate::policy::{Failback, WeightedCluster};
 use crate::view::Liveness;
 
-/// `us-west-a` as a whole: what clients of another network see of it.
+/// `us-west-a` as one locality, as clients on another network see it.
 pub(super) const BEHIND_GATEWAYS: &str = "us-west/us-west-a";
 
-/// `us-west-a` is on a network of its own, and `us-east` has lost all that it had.
+/// `us-west-a` is on its own network, and `us-east` has no ready endpoints.
 pub(super) fn west_behind_gateways() -> World {
     let mut world = World::new();
     let west = &mut world.topology.regions[1].clusters[0];
@@ -19,7 +19,7 @@ pub(super) fn west_behind_gateways() -> World {
     world
 }
 
-/// A world, what is served in it, and its clock. Failback: held for 10 s, ramped over 20 s.
+/// A world, its served plan and its clock. Failback has a 10 s hold-down and a 20 s ramp.
 pub(super) struct Run {
     pub(super) world: World,
     pub(super) paced: Option<Paced>,
@@ -44,7 +44,7 @@ impl Run {
         self.next = next;
     }
 
-    /// Lets `seconds` pass, asking again whenever the last answer said so, and once at the end.
+    /// Advances the clock by `seconds`, pacing whenever the next step is due and once at the end.
     pub(super) fn wait(&mut self, seconds: f64) {
         let end = self.now + Duration::from_secs_f64(seconds);
         while let Some(next) = self.next.filter(|next| self.now + *next < end) {
@@ -55,7 +55,7 @@ impl Run {
         self.pace();
     }
 
-    /// Stores what is served, and reads it back on a new clock.
+    /// Serializes the paced state and restores it on a new clock.
     pub(super) fn restart(&mut self) {
         let json = serde_json::to_string(self.paced.as_ref().unwrap()).unwrap();
         self.now = Duration::from_secs(1);
@@ -136,7 +136,7 @@ fn a_failover_in_the_middle_of_a_ramp_is_at_once() {
     run.pace();
     run.wait(20.0);
     run.check(&[(ZONE, 0.5), (NEXT, 0.5)]);
-    // Who holds the rest dies: the ramp has nobody to wait behind.
+    // The zone with the remaining share fails, so the ramping zone must take all traffic at once.
     run.world.endpoints(NEXT, 0, 10);
     run.pace();
     run.check(&[(ZONE, 1.0), (NEXT, 0.0)]);
@@ -189,7 +189,7 @@ fn each_flap_costs_more_than_the_one_before() {
             }
         }
     }
-    // Out, back after 10 s of hold-down, out; then the hold-down is 20 s and the place is never trusted again.
+    // Out, back after 10 s of hold-down, out again. The hold-down is then 20 s, so the zone never returns.
     assert_eq!(moves.len(), 3, "{moves:?}");
 }
 
@@ -246,8 +246,8 @@ fn a_draining_place_that_loses_some_keeps_what_the_others_bear() {
     run.world.drain("zone=us-east-1a", 100);
     run.pace();
     run.wait(30.0);
-    // Half of what ten had is left, and five bear it. Three bear 1.4 × 3/10, whether the others are lost or on their
-    // way out, and what left does not come back.
+    // Half of the load of ten endpoints is left, and five can carry it. Three carry 1.4 × 3/10, whether the others
+    // failed or are terminating. Load that has left does not return.
     for (ready, leaving, share) in [(5, 0, 0.5), (3, 7, 0.42), (10, 0, 0.42)] {
         run.world.endpoints(ZONE, ready, 10).leaving(ZONE, leaving);
         run.pace();
@@ -290,7 +290,7 @@ fn a_drain_that_is_weakened_on_its_way_out_goes_on_from_what_is_served() {
 
 #[test]
 fn of_two_drains_the_one_that_is_done_first_counts() {
-    // A zone's drain begins half a minute after its region's: what is left when as long has passed again.
+    // The zone's drain begins 30 s after its region's. `left` is the zone's share after another 30 s.
     for (region, zone, left) in [(3600, 60, 0.495), (60, 50, 0.0)] {
         let mut run = Run::new(World::new());
         run.world.drain("region=us-east", 100);
@@ -368,7 +368,7 @@ fn a_recovery_that_others_saw_ramps_alike_on_a_first_plan() {
     let mut world = World::new();
     let facts = world.view.localities.get_mut(&super::world::locality(ZONE)).unwrap();
     facts.recovering = Some(Duration::from_secs(20));
-    // Ten seconds of hold-down and half of the ramp are behind it.
+    // The 10 s hold-down and half of the ramp have passed.
     let run = Run::new(world);
     run.check(&[(ZONE, 0.5), (NEXT, 0.5)]);
 }
@@ -379,7 +379,7 @@ fn a_cluster_behind_gateways_recovers_only_with_all_of_its_zones() {
         let mut world = west_behind_gateways();
         for zone in recovering {
             let place = super::world::locality(&format!("{zone}/us-west-a"));
-            // Ten seconds of hold-down and half of the ramp are behind it.
+            // The 10 s hold-down and half of the ramp have passed.
             world.view.localities.get_mut(&place).unwrap().recovering = Some(Duration::from_secs(20));
         }
         Run::new(world).check(&[(BEHIND_GATEWAYS, share)]);
@@ -463,7 +463,7 @@ fn a_stale_cluster_takes_no_more_than_it_had() {
     run.pace();
     run.check(&[(WEST, 0.0), (EUROPE, 0.5)]);
     assert_eq!(find(run.plan(), WEST).1.because, Reason::ClusterStale);
-    // Nobody else is left: stale is not dead.
+    // A stale cluster takes the traffic when no other is left.
     run.world.liveness("eu-west-a", Liveness::Failed);
     run.pace();
     run.check(&[(WEST, 0.5)]);

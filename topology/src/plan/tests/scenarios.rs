@@ -1,11 +1,11 @@
-//! What the planner gives in the situations that the shipped scenarios make, each computed by hand.
+//! The plans for the situations in the shipped scenarios, each computed by hand.
 
 use super::world::{World, cluster, failover, find, ladder, locality};
 use crate::plan::{Carries, Omitted, OmittedBecause, Reason, Route, Tier};
 use crate::policy::{Preference, WeightedCluster};
 use crate::view::Liveness;
 
-/// The plan's ladder, as `place percent` by priority.
+/// Checks the plan's priorities, each given as a list of `locality percent`.
 #[track_caller]
 fn check(world: &World, expected: &[&[&str]]) {
     let plan = world.plan();
@@ -274,7 +274,7 @@ fn load_that_fits_nowhere_spreads_by_what_is_ready() {
     let mut world = World::new();
     world.view.localities.clear();
     world.endpoints("us-east-1a/us-east-a", 1, 10).endpoints("us-east-1b/us-east-a", 1, 10);
-    // Each carries 14% of its load: 0.14, then 0.14 × 0.86; the other 0.7396 is shared alike.
+    // Each carries 14% of its load: 0.14, then 0.14 × 0.86; the other 0.7396 is split evenly.
     let plan = world.plan();
     let (_, near) = find(&plan, "us-east-1a/us-east-a");
     assert!((near.share - (0.14 + 0.3698)).abs() < 0.001, "{plan:#?}");
@@ -289,7 +289,7 @@ fn known_demand_spills_above_the_target_utilisation() {
     }
     world.capacity("us-east-1b/us-east-a", 500.0).endpoints("us-east-1b/us-east-a", 5, 10);
     world.demand("us-east-1a/us-east-a", 1000.0);
-    // The zone's 1000 rps count to 80%: 800 of the 1000 asked for.
+    // At the 80% target, the zone's 1000 rps of capacity take 800 of the 1000 rps of demand.
     let plan = world.plan();
     assert_eq!(ladder(&plan)[0], ["us-east-1a/us-east-a 80%", "us-east-1b/us-east-a 20%"]);
     let (_, zone) = find(&plan, "us-east-1a/us-east-a");
@@ -307,11 +307,11 @@ fn sources_that_compete_share_room_by_what_they_offer() {
     for place in world.view.localities.keys().cloned().collect::<Vec<_>>() {
         world.capacity(&place.to_string(), 1000.0);
     }
-    // 1a asks 1400 of its own 800, 1b 700 of its 800, and a third source in the region without endpoints 300.
+    // Demand: 1400 in 1a and 700 in 1b, each with room for 800, and 300 from a source in the region without endpoints.
     world.demand("us-east-1a/us-east-a", 1400.0);
     world.demand("us-east-1b/us-east-a", 700.0);
     world.demand("us-east/us-east-b", 300.0);
-    // 1b has 100 left for 600 and 300 who ask: 66.7 and 33.3. The zone's own never leave it.
+    // 1b has 100 left for offers of 600 and 300, which get 66.7 and 33.3. Its own clients never leave it.
     let plan = world.plan();
     assert!((find(&plan, "us-east-1a/us-east-a").1.share - 800.0 / 1400.0).abs() < 0.001, "{plan:#?}");
     assert!((find(&plan, "us-east-1b/us-east-a").1.share - 66.7 / 1400.0).abs() < 0.001, "{plan:#?}");

@@ -1,4 +1,4 @@
-//! What holds for every solution, each property with the bug that it catches.
+//! Properties of every solution, each paired with the seeded bug that it catches.
 
 use std::collections::BTreeMap;
 

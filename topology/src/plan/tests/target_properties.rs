@@ -1,4 +1,4 @@
-//! What holds for every target, each property with the bug that it catches.
+//! Properties of every target plan, each paired with the seeded bug that it catches.
 
 use std::collections::BTreeMap;
 
@@ -89,7 +89,7 @@ fn drained_places_rest_while_others_are_ready() {
 #[test]
 fn the_same_input_gives_the_same_plan() {
     holds_and_catches(Bug::CountsItsCalls, &worlds(Knows::Whatever), |world| {
-        // What came in another order, as it does at another control plane, is still the same input.
+        // Insertion order differs between control planes, and must not affect the plan.
         let mut other = world.clone();
         let backwards: Vec<_> = world.view.localities.clone().into_iter().rev().collect();
         other.view.localities = backwards.into_iter().collect::<BTreeMap<_, _>>();
@@ -98,12 +98,12 @@ fn the_same_input_gives_the_same_plan() {
     });
 }
 
-/// A world, a place in it, and endpoints that turn ready there.
+/// A world, one of its localities, and a number of endpoints that become ready there.
 fn healing(knows: Knows) -> impl Strategy<Value = (World, Index, u32)> {
     (worlds(knows), any::<Index>(), 1..20_u32)
 }
 
-/// More health never means less load. Quantised weights may cost a place up to a hundredth of the whole.
+/// More ready endpoints never mean less load. Weight quantization may cost a locality up to 1% of all traffic.
 fn more_health_is_never_less_load((mut world, place, more): (World, Index, u32)) -> Result<(), TestCaseError> {
     let place = &places()[place.index(12)];
     let wanted = locality(place);
@@ -154,7 +154,7 @@ fn at_equal_distance_the_healthier_has_no_less() {
 fn what_is_warming_up_bears_no_more_than_when_it_is_warm_and_its_peers_no_less() {
     let warming = (worlds(Knows::Counts), any::<Index>(), 0.0..1.0_f64, any::<bool>());
     holds_and_catches(Bug::OverlooksTheCold, &warming, |(mut world, place, part, ranked)| {
-        // Peers of one rank are rare by chance, and only beside them is it known exactly what the cold one bears.
+        // Random worlds rarely have peers of equal rank, and the cold locality's exact share is known only then.
         let near = |place: &String| !ranked || locality(place).region == world.client.region;
         let places: Vec<String> = places().into_iter().filter(near).collect();
         let place = place.get(&places);
@@ -180,7 +180,7 @@ fn what_is_warming_up_bears_no_more_than_when_it_is_warm_and_its_peers_no_less()
             let now = share(&cold, &one.locality);
             prop_assert!(now > one.share - 0.01, "{}: {now} instead of {}", one.locality, one.share);
         }
-        // Exactly: beside peers of its own rank, by the weight that is warm.
+        // Among peers of equal rank, the share is exactly proportional to the warm weight.
         let peers: Vec<_> = warm.priorities.first().into_iter().flatten().filter(|one| one.share > 0.0).collect();
         let alike = peers.iter().all(|one| one.tier == peers[0].tier && !one.unhealthy && one.ready > 0);
         let whole = peers.iter().any(|one| one.locality == wanted) && peers.len() > 1;

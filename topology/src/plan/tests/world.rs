@@ -1,4 +1,4 @@
-//! Three regions of two clusters of two zones each, and the services in them, written as short as a test wants them.
+//! A test fixture: three regions, each with two clusters and two zones, and concise builders for a service in them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -72,7 +72,7 @@ pub(super) fn cluster(name: &str) -> ClusterName {
     name.parse().unwrap()
 }
 
-/// A test's world: a topology, a service and a policy that it changes as it goes.
+/// A topology, a service and a policy that a test can modify.
 #[derive(Debug, Clone)]
 pub(super) struct World {
     pub(super) topology: Topology,
@@ -110,13 +110,13 @@ impl World {
         self
     }
 
-    /// So many of the endpoints are on their way out.
+    /// Sets the number of terminating endpoints.
     pub(super) fn leaving(&mut self, place: &str, draining: u32) -> &mut Self {
         self.view.localities.get_mut(&locality(place)).unwrap().endpoints.draining = draining;
         self
     }
 
-    /// So much of the ready endpoints' weight is not warm yet.
+    /// Sets the part of the ready endpoints' weight that is not warm yet.
     pub(super) fn cold(&mut self, place: &str, weight: f64) -> &mut Self {
         self.view.localities.get_mut(&locality(place)).unwrap().cold_weight = weight;
         self
@@ -188,7 +188,7 @@ impl World {
     }
 }
 
-/// Where a plan has a place: its priority and what stands there.
+/// The priority and the entry of `place` in `plan`.
 pub(super) fn find<'p>(plan: &'p Plan, place: &str) -> (usize, &'p PlannedLocality) {
     let wanted = locality(place);
     let all = plan.priorities.iter().enumerate().flat_map(|(priority, all)| all.iter().map(move |one| (priority, one)));
@@ -196,7 +196,7 @@ pub(super) fn find<'p>(plan: &'p Plan, place: &str) -> (usize, &'p PlannedLocali
     found.next().unwrap_or_else(|| panic!("{place} is not in {plan:#?}"))
 }
 
-/// Each priority's places with their fractions of that priority, in percent and rounded.
+/// Each priority's localities with their fractions of that priority, in percent and rounded.
 pub(super) fn ladder(plan: &Plan) -> Vec<Vec<String>> {
     let priority = |all: &Vec<PlannedLocality>| {
         let sum: f64 = all.iter().map(|one| f64::from(one.weight.get())).sum();

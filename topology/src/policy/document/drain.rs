@@ -1,4 +1,4 @@
-//! A Drain as it is written.
+//! The document format of a Drain, and its validation.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::names::{ClusterName, RegionName, ServiceId, ZoneName};
 use crate::policy::scope::zone_reference;
 use crate::policy::{Drain, DrainSpec, Scope};
 
-/// How long the way out takes unless the Drain says otherwise.
+/// The default of `over`: how long traffic takes to ramp down.
 const OVER: Duration = Duration::from_secs(5 * 60);
-/// How long the way back takes unless the Drain says otherwise.
+/// The default of `restoreOver`: how long traffic takes to ramp back up.
 const RESTORE_OVER: Duration = Duration::from_secs(10 * 60);
 
 #[derive(Deserialize)]

@@ -18,8 +18,8 @@ use crate::document::{self, Document, Fields, Spanned};
 use crate::names::{check_label, check_subdomain};
 use crate::topology::{API_VERSION, Topology};
 
-/// Reads and checks all policy objects of a text; `file` is its name in messages. With a topology, the regions, zones
-/// and clusters that they name must exist in it.
+/// Parses and validates all policy objects in `text`; `file` is its name in messages. With a topology, the regions,
+/// zones and clusters that they name must exist in it.
 pub fn parse_extended(
     file: &str,
     text: &str,
@@ -69,12 +69,12 @@ fn read(
     }
 }
 
-/// Whether everything that `object` names exists in `topology`. Places are those in the object as it writes itself.
+/// Checks that every name that `object` refers to exists in `topology`. Error positions refer to its serialized YAML.
 pub fn check_against(object: &PolicyObject, topology: &Topology) -> Result<(), Diagnostics> {
     parse(&object.key(), &object.to_yaml(), Some(topology)).map(drop)
 }
 
-/// `metadata`, with what only a server writes.
+/// `metadata`, including the server-populated fields.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Metadata {
@@ -96,7 +96,7 @@ struct Metadata {
     _annotations: Option<IgnoredAny>,
 }
 
-/// An object of our own kinds around its `spec`.
+/// The fields that all policy objects have around their `spec`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Object<S> {
@@ -110,7 +110,7 @@ struct Object<S> {
     _status: Option<IgnoredAny>,
 }
 
-/// The checks of one object.
+/// Validates one object.
 struct Checks<'a> {
     report: &'a mut Report,
     topology: Option<&'a Topology>,
@@ -212,14 +212,14 @@ impl Checks<'_> {
         given.value
     }
 
-    /// Tells a name that the topology does not have.
+    /// Reports an error if `given` is not in the topology.
     fn known<'n>(&mut self, kind: &str, given: &str, place: Span, names: impl Fn(&Topology) -> Vec<String> + 'n) {
         let Some(topology) = self.topology else { return };
         let names = names(topology);
         if !names.iter().any(|name| name == given) {
             let known = || names.iter().map(String::as_str);
             let diagnostic = self.report.error(place, format!("unknown {kind} `{given}`")).nearest(given, known());
-            // A federation may have hundreds of zones: the nearest then says more than all of them.
+            // A federation may have hundreds of zones. The closest match is then more useful than the full list.
             if names.len() <= 10 {
                 diagnostic.expected(one_of(known()));
             }

@@ -18,7 +18,7 @@ fn topology() -> Topology {
     Topology::parse("topology.yaml", TOPOLOGY).unwrap().0
 }
 
-/// A TrafficPolicy with this in its spec, one field a line from line 6 on.
+/// A TrafficPolicy with `spec` appended to its spec, one field per line from line 6.
 fn policy(spec: &str) -> String {
     format!(
         "apiVersion: portolan.dev/v1alpha1\nkind: TrafficPolicy\nmetadata: {{name: checkout, namespace: shop}}\nspec:\n  \
@@ -26,7 +26,7 @@ fn policy(spec: &str) -> String {
     )
 }
 
-/// A Drain with this as its spec, in line 4.
+/// A Drain with `spec` as its spec, on line 4.
 fn drain(spec: &str) -> String {
     format!("apiVersion: portolan.dev/v1alpha1\nkind: Drain\nmetadata: {{name: d}}\nspec: {{{spec}}}\n")
 }
@@ -447,7 +447,7 @@ fn duration() -> impl Strategy<Value = Duration> {
     prop_oneof![(1_u64..1_000_000).prop_map(Duration::from_millis), (1_u64..9999).prop_map(Duration::from_secs)]
 }
 
-/// Names that a careless writer would turn into numbers, booleans or nulls are among them.
+/// Includes names that YAML would read as numbers, booleans or null if they were written unquoted.
 fn name() -> impl Strategy<Value = String> {
     prop_oneof![
         "[a-z]([a-z0-9-]{0,6}[a-z0-9])?",
@@ -554,7 +554,7 @@ fn traffic_policy() -> impl Strategy<Value = PolicyObject> {
                 false => TargetRef::Service { name: name.clone(), section_name: port.clone() },
             };
             let (load_balancer, outlier_detection) = rest;
-            // One try takes at most as long as the request.
+            // The per-try timeout must not exceed the request's timeout.
             let within = |retry: Retry| Retry {
                 per_try_timeout: retry.per_try_timeout.map(|tried| tried.min(timeout.unwrap_or(tried))),
                 ..retry
@@ -617,7 +617,7 @@ proptest! {
         let json = object.to_json().to_string();
         let read = parse("p", &json, None).map_err(|refused| TestCaseError::fail(format!("{refused}\n{json}")))?;
         prop_assert_eq!(&read, std::slice::from_ref(&object));
-        // Raft's own record.
+        // The serialization that Raft stores.
         let record = serde_json::to_vec(&object).unwrap();
         prop_assert_eq!(serde_json::from_slice::<PolicyObject>(&record).unwrap(), object);
     }

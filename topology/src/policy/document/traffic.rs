@@ -1,4 +1,4 @@
-//! A TrafficPolicy as it is written.
+//! The document format of a TrafficPolicy, and its validation.
 
 use std::fmt;
 use std::time::Duration;
@@ -183,7 +183,7 @@ struct BackoffEntry {
     max: Option<DurationText>,
 }
 
-/// gRPC's libraries take any greater `choiceCount` for this (proposal A48).
+/// gRPC libraries clamp a larger `choiceCount` to this value (proposal A48).
 const MOST_CHOICES: u32 = 10;
 
 fn place<T>(given: &Option<Spanned<T>>) -> Option<crate::diagnostic::Span> {
@@ -408,8 +408,8 @@ impl Checks<'_> {
         }
     }
 
-    /// A name with its package, as protobuf has them. Those without one are the gRPC libraries' own policies, which they
-    /// refuse without settings.
+    /// Validates the custom strategy's name, which must have a protobuf-style package. Names without one belong to
+    /// gRPC's built-in policies, which the libraries reject without settings.
     fn custom_name(&mut self, entry: &LoadBalancerEntry, strategy: Strategy) -> Option<String> {
         let kind = entry.kind.as_ref().filter(|_| strategy == Strategy::Custom)?;
         let Some(name) = entry.custom.as_ref().map(|block| &block.name) else {
@@ -443,7 +443,7 @@ impl Checks<'_> {
         named
     }
 
-    /// As HTTP/2 has them, whatever their case. Clients take no key from what is no text.
+    /// Validates a header name and lower-cases it, as HTTP/2 requires. Clients cannot hash binary headers.
     fn header_name(&mut self, given: &Spanned<String>) -> String {
         let name = given.to_ascii_lowercase();
         let token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
@@ -507,7 +507,7 @@ impl Checks<'_> {
         }
     }
 
-    /// A duration that is not zero.
+    /// Validates that a duration is not zero. Returns `default` if it is absent.
     fn time(&mut self, field: &str, given: Option<Spanned<DurationText>>, default: Duration) -> Duration {
         let Some(given) = given else { return default };
         if given.0.is_zero() {
@@ -540,7 +540,7 @@ impl Checks<'_> {
         });
         let backoff = entry.backoff.map_or(default.backoff, |given| {
             let base = given.base.map_or(default.backoff.base, |base| base.0);
-            // A base above the usual cap raises it.
+            // A base above the default maximum raises the maximum.
             let max = given.max.map_or(default.backoff.max.max(base), |max| max.0);
             if base.is_zero() || max < base {
                 self.report.error(given.span, "invalid `retry.backoff`").expected("0 < base ≤ max");

@@ -1,4 +1,4 @@
-//! Policy objects in the shape in which people write them; what is written reads back equal.
+//! Serializes policy objects in their document format. The output parses back to an equal object.
 
 use jiff::Timestamp;
 use serde::Serialize;
@@ -316,7 +316,7 @@ impl<'a> Written<'a> {
     }
 
     fn yaml(&self) -> String {
-        // Writing plain structs to a string has no way to fail; an empty text is no object.
+        // Serializing plain structs to a string cannot fail, and the empty fallback parses to no object.
         serde_saphyr::to_string(self).unwrap_or_default()
     }
 

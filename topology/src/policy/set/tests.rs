@@ -39,13 +39,13 @@ fn a_service_beats_its_namespace_top_level_field_by_field() {
     let namespace =
         policy("all", NAMESPACE, "timeout: 9s, retry: {attempts: 5}, locality: {targetUtilizationPercent: 50}");
     let service = policy("one", CHECKOUT, "timeout: 2s, locality: {preference: Region}, connection: {maxRequests: 7}");
-    // Whichever came first.
+    // The order of creation does not matter.
     for text in [format!("{namespace}{service}"), format!("{service}{namespace}")] {
         let effective = effective(&set(&text));
         assert_eq!(effective.timeout, Some(Duration::from_secs(2)));
         assert_eq!(effective.retry.unwrap().attempts, 5);
         assert_eq!(effective.connection.max_requests, 7);
-        // Not merged any deeper: the service's whole `locality` stands.
+        // There is no deep merge: the Service's `locality` replaces the Namespace's entirely.
         assert_eq!(effective.locality.target_utilization_percent, 80);
     }
 }
