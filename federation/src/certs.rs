@@ -16,9 +16,9 @@ use rcgen::{
 use crate::identity::{IdentityError, SpiffeId};
 use crate::tls::CredentialFiles;
 
-/// For how long they are valid.
+/// The validity period of certificates.
 const DAYS: i32 = 365;
-/// The CA's name. Who trusts a CA knows it by its name and key, so that neither may change with the topology.
+/// The CA's name. Verifiers identify a CA by its name and key, so neither may change with the topology.
 const CA: &str = "Portolan throw-away CA";
 /// Clusters whose `NAME.pem` would be a file of the CA or of the clients.
 const TAKEN: [&str; 4] = ["ca", "ca-key", "client", "client-key"];
@@ -26,16 +26,16 @@ const TAKEN: [&str; 4] = ["ca", "ca-key", "client", "client-key"];
 /// Why certificates could not be made.
 #[derive(Debug, thiserror::Error)]
 pub enum CertsError {
-    /// A name cannot stand in a certificate.
+    /// A name is not valid in a certificate.
     #[error("`{name}` is not a valid certificate name; expected a DNS name or an IP address")]
     Name {
         /// The name.
         name: String,
     },
-    /// The topology's name is no trust domain.
+    /// The topology's name is not a valid trust domain.
     #[error("the topology's name is not a valid SPIFFE trust domain")]
     TrustDomain(#[from] IdentityError),
-    /// A cluster's files would be taken for others.
+    /// A cluster's files would overwrite those of the CA or the clients.
     #[error(
         "the certificate of cluster `{cluster}` would overwrite {cluster}.pem, a reserved file name; create it manually"
     )]
@@ -43,7 +43,7 @@ pub enum CertsError {
         /// The cluster.
         cluster: ClusterName,
     },
-    /// The folder has a CA that cannot sign anything more.
+    /// The folder has a CA whose key cannot be used for signing.
     #[error(
         "{}: the CA's key cannot be used: {why}; restore it, or delete it and ca.pem to create a new CA, which holders \
          of the old ca.pem will not trust",
@@ -60,7 +60,7 @@ pub enum CertsError {
     Write {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
@@ -226,7 +226,7 @@ fn is_dns_name(name: &str) -> bool {
 }
 
 fn write_file(path: &Path, text: &str, secret: bool) -> io::Result<()> {
-    // A file that exists keeps its mode when it is truncated: a key must not fall into one that others can read.
+    // An existing file keeps its mode when truncated, so a key could end up in a file that others can read.
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}

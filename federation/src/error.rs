@@ -12,7 +12,7 @@ use crate::tls::CredentialsError;
 /// Why a federation cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The cluster stands in no region of the topology.
+    /// The cluster is not in any region of the topology.
     #[error("cluster `{cluster}` is not in the topology `{topology}`; its clusters are: {known}")]
     UnknownCluster {
         /// Our cluster.
@@ -22,24 +22,24 @@ pub enum StartError {
         /// The clusters that it has.
         known: String,
     },
-    /// This node is not among the cluster's.
+    /// This replica is not in the cluster's replica list.
     #[error("replica `{node}` is not in the cluster's replica list ({known}); check --node and --nodes")]
     UnknownNode {
-        /// This node.
+        /// This replica.
         node: NodeName,
-        /// The nodes that there are.
+        /// The listed replicas.
         known: String,
     },
-    /// Two nodes with one name.
+    /// Two replicas have the same name.
     #[error("duplicate replica `{node}` in the cluster's replica list; check --nodes")]
     NodeTwice {
         /// The name.
         node: NodeName,
     },
-    /// More than there are epochs for.
+    /// There are more replicas than the epoch numbering supports.
     #[error("a cluster can have at most {MAX_NODES} replicas, but --nodes lists {nodes}")]
     TooManyNodes {
-        /// How many.
+        /// The number of replicas.
         nodes: usize,
     },
     /// The certificate is not this cluster's, or cannot be used.
@@ -52,7 +52,7 @@ pub enum StartError {
     Listen {
         /// The address.
         address: SocketAddr,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
     /// The peer port's address is not known.
@@ -63,10 +63,10 @@ pub enum StartError {
     Disk {
         /// The record.
         record: String,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Policy does not start.
+    /// The policy subsystem failed to start.
     #[error(transparent)]
     Policy(#[from] policy::StartError),
 }

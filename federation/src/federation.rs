@@ -47,11 +47,11 @@ pub enum PeerPort {
     Open(Box<dyn Listener>),
 }
 
-/// What a federation must be told.
+/// The required settings of a federation.
 pub struct Config {
     /// The cluster that it is in.
     pub cluster: ClusterName,
-    /// The control-plane process that it belongs to.
+    /// The name of this replica.
     pub node: NodeName,
     /// The topology; may change.
     pub topology: watch::Receiver<Arc<Topology>>,
@@ -59,7 +59,7 @@ pub struct Config {
     pub credentials: Arc<Credentials>,
     /// The peer port.
     pub port: PeerPort,
-    /// The nodes of the cluster.
+    /// The replicas of the cluster.
     pub nodes: Nodes,
 }
 
@@ -96,9 +96,9 @@ pub struct Federation {
 }
 
 impl Federation {
-    /// Tells the other clusters what `local` holds, and what it will hold. A later call replaces an earlier one.
+    /// Publishes the current and future values of `local` to the other clusters. A later call replaces an earlier one.
     pub fn publish(&self, local: watch::Receiver<Arc<Local>>) {
-        // The coordinator ends only with us.
+        // The coordinator runs until `self` is dropped.
         let _ = self.commands.send(Command::Publish(local));
     }
 
@@ -108,7 +108,7 @@ impl Federation {
         let _ = self.commands.send(Command::PublishServices(services));
     }
 
-    /// What the other clusters tell, always the newest.
+    /// The latest state received from the other clusters.
     #[must_use]
     pub fn remote(&self) -> watch::Receiver<Arc<Remote>> {
         self.remote.snapshots()
@@ -131,8 +131,8 @@ impl Federation {
         let _ = self.commands.send(Command::WantFrom(wanted));
     }
 
-    /// Takes into account which clusters leave the calls of clients open, as their load reports say: what is silent itself
-    /// and accepts connections may be dead all the same. A later call replaces an earlier one.
+    /// Watches the clusters in which clients' calls hang, according to load reports. Such a cluster may be marked
+    /// failed when its control plane is silent, even if it accepts connections. A later call replaces an earlier one.
     pub fn heed(&self, hanging: watch::Receiver<BTreeSet<ClusterName>>) {
         let _ = self.commands.send(Command::Heed(hanging));
     }
@@ -144,25 +144,25 @@ impl Federation {
         let _ = self.commands.send(Command::Succeeded(clusters));
     }
 
-    /// Policy: what this node has applied, and the way to write.
+    /// Access to the policy that this replica has applied, and to policy writes.
     #[must_use]
     pub fn policy(&self) -> &Policy {
         &self.policy
     }
 
-    /// What the clients of the whole cluster ask for, whichever node they report to.
+    /// The demand of all clients of the cluster, whichever replica they report to.
     #[must_use]
     pub fn demand(&self) -> watch::Receiver<Arc<Demand>> {
         self.demand.clone()
     }
 
-    /// How many clients of the whole cluster refuse what they were sent, whichever node they are connected to.
+    /// How many clients of the whole cluster NACK their configuration, whichever replica they are connected to.
     #[must_use]
     pub fn nacked(&self) -> u32 {
         *self.nacked.borrow()
     }
 
-    /// The nodes of our cluster, in their order.
+    /// The replicas of this cluster, in list order.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeShown> {
         self.shared.nodes.shown()
@@ -175,7 +175,7 @@ impl Federation {
         self.inbound.hears(replica)
     }
 
-    /// The clusters that this node cannot dial. Their endpoint lists are updated only through [`Federation::tunnels`].
+    /// The clusters that this replica cannot dial. Their endpoint lists update only through [`Federation::tunnels`].
     #[must_use]
     pub fn unreachable(&self) -> BTreeMap<ClusterName, Unreachable> {
         self.shared.links.unreachable()
@@ -204,7 +204,7 @@ impl Federation {
         }
     }
 
-    /// Returns once this node does not publish for its cluster.
+    /// Returns once this replica is not its cluster's publisher.
     pub async fn stepped_down(&self) {
         self.shared.nodes.deposed().await;
     }
@@ -241,7 +241,7 @@ impl Federation {
         self.peer_addr
     }
 
-    /// Who was turned away from the peer port.
+    /// The refused connections and requests of the peer port.
     #[must_use]
     pub fn refusals(&self) -> &Arc<Refusals> {
         &self.refusals

@@ -3,7 +3,7 @@
 use portolan_topology::names::{ClusterName, NetworkName, RegionName, ZoneName};
 use portolan_topology::topology::{Cluster, ControlPlane, Region, Topology};
 
-/// The present: TLS compares certificates with the real clock.
+/// The real current time, because TLS validates certificates against the system clock.
 pub(crate) fn now() -> jiff::Timestamp {
     jiff::Timestamp::now()
 }

@@ -24,7 +24,7 @@ pub enum IdentityError {
         /// How many there are.
         found: usize,
     },
-    /// The text is no SPIFFE id.
+    /// The text is not a SPIFFE ID.
     #[error("`{text}` is not a SPIFFE ID: {why}")]
     Malformed {
         /// The text.
@@ -32,18 +32,18 @@ pub enum IdentityError {
         /// The rule that it breaks.
         why: &'static str,
     },
-    /// It is well formed, but not the one that belongs here.
+    /// The ID is well formed, but not the expected one.
     #[error("the certificate is for {found}; expected {expected}")]
     Other {
-        /// Whose certificate it is.
+        /// The certificate's ID.
         found: SpiffeId,
-        /// Whose it had to be.
+        /// The expected ID.
         expected: SpiffeId,
     },
     /// It names no cluster of our trust domain.
     #[error("the certificate is for {found}; expected a cluster, spiffe://{trust_domain}/cluster/NAME")]
     NotACluster {
-        /// Whose certificate it is.
+        /// The certificate's ID.
         found: SpiffeId,
         /// Our trust domain.
         trust_domain: String,

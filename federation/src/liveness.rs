@@ -12,14 +12,14 @@ use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 use tokio::time::Instant;
 
-/// Nothing for three gossip rounds and the time they may be late.
+/// The silence after which a cluster is suspect: three gossip rounds, plus a margin for delay.
 pub(crate) const SUSPECT_AFTER: Duration = Duration::from_secs(2);
-/// Nothing for this long, and no evidence of death.
+/// The silence after which a cluster is stale, if there is no evidence of failure.
 pub(crate) const STALE_AFTER: Duration = Duration::from_secs(60);
-/// The second probe comes soon after the first; later ones watch.
+/// The second probe round follows the first quickly; later rounds only monitor.
 const PROBE_AGAIN: Duration = Duration::from_millis(500);
 const PROBE_EVERY: Duration = Duration::from_secs(5);
-/// Rounds in a row in which nothing answered that corroborate a death.
+/// The number of consecutive unanswered probe rounds that confirm a failure.
 const CORROBORATED: u32 = 2;
 /// How long a report of successful calls delays a failure: until the next report is overdue.
 const NEXT_REPORT: Duration = Duration::from_millis(1500);
@@ -28,37 +28,37 @@ const NEXT_REPORT: Duration = Duration::from_millis(1500);
 const OUTLIVES_AFTER: Duration = Duration::from_secs(3);
 /// How long such a success overrules the probes. Calls may be sparse.
 const OUTLIVES_FOR: Duration = Duration::from_secs(10);
-/// Fewer clusters cannot tell a lost world from a lost self.
+/// With fewer clusters, this cluster's own isolation cannot be distinguished from the failure of the others.
 const ISOLATION_NEEDS: usize = 3;
 
-/// What came of one round of connections to a cluster's endpoints.
+/// The results of one round of probe connections to a cluster's endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Round {
     /// Connections that were accepted.
     pub(crate) answered: u32,
-    /// Refused: the host lives, or the network says that it does not; the endpoint does not.
+    /// Connections that were refused: the host or the network responded, but the endpoint is down.
     pub(crate) refused: u32,
-    /// Nothing came back.
+    /// Connections that timed out or failed in another way.
     pub(crate) silent: u32,
 }
 
 impl Round {
-    /// The same, where whatever accepts a connection is not worth one.
+    /// The same round, with accepted connections counted as refused.
     fn refused_all(self) -> Self {
         Self { answered: 0, refused: self.refused + self.answered, ..self }
     }
 }
 
-/// How much a cluster is trusted, as a node tells others of its own cluster.
+/// A cluster's liveness, as the publisher reports it to the other replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StateOf {
     pub(crate) cluster: ClusterName,
     pub(crate) liveness: Liveness,
     /// For how long it has been silent.
     pub(crate) quiet: Duration,
-    /// Whether it was ever heard.
+    /// Whether a heartbeat was ever received from it.
     pub(crate) heard: bool,
-    /// Whether clients' calls stayed open there when it was last probed.
+    /// Whether clients' calls to it were hanging when it was last probed.
     pub(crate) hangs: bool,
     /// For how long its gossiped state has been lagging, if it is.
     pub(crate) lagging: Option<Duration>,
@@ -67,14 +67,14 @@ pub(crate) struct StateOf {
 #[derive(Debug, Clone)]
 struct Peer {
     region: RegionName,
-    /// When it was last heard, or when we began to listen.
+    /// When its last heartbeat arrived, or when monitoring began.
     since: Instant,
     heard: Option<Instant>,
     says_failed: bool,
-    /// Rounds in a row in which nothing answered.
+    /// Consecutive probe rounds in which no endpoint answered.
     dead_rounds: u32,
     last_round: Option<Round>,
-    /// Whether clients' calls stay open there, when it was last probed.
+    /// Whether clients' calls to it were hanging when it was last probed.
     hangs: bool,
     /// `None`: a round is under way.
     next_probe: Option<Instant>,
@@ -112,12 +112,12 @@ impl Peer {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Monitor {
     peers: BTreeMap<ClusterName, Peer>,
-    /// Whether it was probably we who were cut off, when the states were last judged.
+    /// Whether this cluster appeared to be isolated when liveness was last evaluated.
     isolated: bool,
 }
 
 impl Monitor {
-    /// Follows the topology: new clusters begin now, those that left are forgotten.
+    /// Applies the topology: starts monitoring new clusters, and drops removed ones.
     pub(crate) fn follow(&mut self, topology: &Topology, own: &ClusterName, now: Instant) {
         let others = topology.clusters().filter(|cluster| cluster.name != *own);
         let others: BTreeMap<_, _> = others.map(|cluster| (cluster.name.clone(), cluster.region.clone())).collect();
@@ -128,7 +128,7 @@ impl Monitor {
         }
     }
 
-    /// A heartbeat of `cluster` advanced. Says whether it is the first one ever.
+    /// Records a heartbeat of `cluster`. Returns whether it is the first one.
     pub(crate) fn heard(&mut self, cluster: &ClusterName, now: Instant) -> bool {
         let Some(peer) = self.peers.get_mut(cluster) else { return false };
         let first = peer.heard.is_none();
@@ -137,12 +137,12 @@ impl Monitor {
         first
     }
 
-    /// When `cluster` was last heard.
+    /// When the last heartbeat of `cluster` arrived.
     pub(crate) fn last_heard(&self, cluster: &ClusterName) -> Option<Instant> {
         self.peers.get(cluster)?.heard
     }
 
-    /// What the other nodes of ours are to know of `cluster`, which was judged to be `liveness`.
+    /// The report on `cluster` for the other replicas, given its evaluated `liveness`.
     pub(crate) fn state_of(&self, cluster: &ClusterName, liveness: Liveness, now: Instant) -> StateOf {
         let peer = self.peers.get(cluster);
         StateOf {
@@ -155,7 +155,7 @@ impl Monitor {
         }
     }
 
-    /// Another node of ours has judged a cluster: what it knows first-hand counts as ours.
+    /// Adopts another replica's evaluation of a cluster as if it had been observed here.
     pub(crate) fn adopt(&mut self, state: &StateOf, now: Instant) {
         let Some(peer) = self.peers.get_mut(&state.cluster) else { return };
         let since = now.checked_sub(state.quiet).unwrap_or(now);
@@ -171,7 +171,7 @@ impl Monitor {
         };
     }
 
-    /// Begins to listen where another node ended: whoever has not failed was heard until now.
+    /// Takes over monitoring from another replica. Clusters that were heard from and have not failed count as live now.
     pub(crate) fn resume(&mut self, now: Instant) {
         for peer in self.peers.values_mut().filter(|peer| peer.heard.is_some() && !peer.failed) {
             peer.since = now;
@@ -179,23 +179,23 @@ impl Monitor {
         }
     }
 
-    /// What the cluster says of itself.
+    /// Records whether the cluster reports itself as failed.
     pub(crate) fn says_failed(&mut self, cluster: &ClusterName, failed: bool) {
         if let Some(peer) = self.peers.get_mut(cluster) {
             peer.says_failed = failed;
         }
     }
 
-    /// A round of probes that [`Monitor::due`] asked for has ended; without any endpoint to probe it says nothing. `hangs`:
-    /// clients' calls there stay open, none ends. Then connections that are accepted prove nothing: a host does that for a
-    /// process that answers no more.
+    /// Records a probe round that [`Monitor::due`] requested. A round without endpoints is inconclusive. `hangs` means
+    /// that clients' calls to the cluster never complete. Accepted connections then prove nothing, because the kernel
+    /// accepts them for an unresponsive process too.
     pub(crate) fn probed(&mut self, cluster: &ClusterName, round: Round, hangs: bool, now: Instant) {
         let Some(peer) = self.peers.get_mut(cluster) else { return };
-        // Heard meanwhile: what the probe found is about the past.
+        // A heartbeat arrived meanwhile, so the result is stale.
         if !peer.quiet(now) {
             return;
         }
-        // One that failed by this has no share, so that no call can show that it is well: it must be heard.
+        // A cluster that failed this way gets no traffic, so no call can show that it is healthy. It needs a heartbeat.
         peer.hangs = hangs || (peer.hangs && peer.failed);
         let round = if peer.hangs { round.refused_all() } else { round };
         if round.answered > 0 {
@@ -219,7 +219,7 @@ impl Monitor {
         }
     }
 
-    /// The clusters that are to be probed now. Each is named once, until its round has ended.
+    /// The clusters to probe now. A cluster is not returned again until its round has ended.
     pub(crate) fn due(&mut self, now: Instant) -> Vec<ClusterName> {
         let due =
             self.peers.iter_mut().filter(|(_, peer)| peer.quiet(now) && peer.next_probe.is_some_and(|at| at <= now));
@@ -230,12 +230,12 @@ impl Monitor {
         .collect()
     }
 
-    /// The states now.
+    /// Evaluates the liveness of every cluster.
     pub(crate) fn states(&mut self, now: Instant) -> BTreeMap<ClusterName, Liveness> {
         let isolated = self.isolated(now);
         if isolated != self.isolated {
             self.isolated = isolated;
-            // Silence while we were cut off says nothing of who is heard a moment later than others: they are probed anew.
+            // Timeouts during isolation do not count against a cluster that reconnects later than others: probe again.
             for peer in self.peers.values_mut().filter(|peer| !peer.was_refused()) {
                 peer.dead_rounds = 0;
                 peer.next_probe = peer.next_probe.map(|at| at.min(now));
@@ -263,10 +263,10 @@ impl Monitor {
         states.collect()
     }
 
-    /// Whether it is probably we who are cut off: most regions are quiet, and no probe of a quiet cluster came back
-    /// with anything, not even a refusal.
+    /// Whether this cluster is probably the isolated one: most regions are silent, and no probe of a silent cluster got
+    /// any response, not even a refusal.
     fn isolated(&self, now: Instant) -> bool {
-        // Ours counts.
+        // The count includes this cluster.
         if self.peers.len() + 1 < ISOLATION_NEEDS {
             return false;
         }

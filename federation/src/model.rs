@@ -11,35 +11,35 @@ use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// How many nodes a cluster may have. Node `n` speaks with epochs that leave the remainder `n`: so two never share one,
-/// whatever they have heard of each other. The only node of a cluster does so, too: others may come.
+/// The most replicas that a cluster may have. Replica `n` uses epochs equal to `n` modulo this number, so two never
+/// share one, even without contact. A single replica does so too, because others may be added.
 pub const MAX_NODES: u64 = 64;
 
-/// What this cluster tells the others.
+/// The state that this cluster publishes.
 #[derive(Debug, Clone, Default)]
 pub struct Local {
     /// Its services, as its source shows them.
     pub services: Arc<LocalServices>,
-    /// What is to be said of those of them that its Kubernetes exports.
+    /// The export details of the services that are exported in its Kubernetes cluster.
     pub exports: Arc<BTreeMap<ServiceId, Export>>,
-    /// First attempts per second of its clients, by service and source zone, quantised by the one who measures.
+    /// First attempts per second of its clients, by service and source zone, already quantised by the caller.
     pub demand: BTreeMap<(ServiceId, Option<ZoneName>), f64>,
-    /// How many of its clients refuse what they were sent.
+    /// How many of its clients NACK their configuration.
     pub nacked: u32,
     /// The content hash of the topology it runs.
     pub topology_hash: u64,
-    /// Where it stands in the Raft group, once that is known.
+    /// Its Raft status, once that is known.
     pub policy: Option<PolicyStanding>,
-    /// Whether the cluster says itself that it cannot serve: the others give it no share.
+    /// Whether the cluster reports that it cannot serve. Other clusters then send it no traffic.
     pub failed: bool,
 }
 
-/// What the other clusters tell, as far as it reached us.
+/// The state received from the other clusters.
 #[derive(Debug, Clone, Default)]
 pub struct Remote {
-    /// Every other cluster of the topology, and each whose facts are still known.
+    /// Every other cluster of the topology.
     pub clusters: BTreeMap<ClusterName, Arc<RemoteCluster>>,
-    /// The endpoint lists that were asked for and came, or were on disk.
+    /// The endpoint lists that were received or loaded from disk.
     pub lists: BTreeMap<(ClusterName, ServicePort), Arc<RemoteList>>,
 }
 
@@ -63,29 +63,29 @@ pub type Wanted = BTreeMap<ServicePort, Selection<RegionName>>;
 /// Another cluster.
 #[derive(Debug, Clone)]
 pub struct RemoteCluster {
-    /// Which.
+    /// Its name.
     pub name: ClusterName,
     /// How much its state is trusted.
     pub liveness: Liveness,
     /// When its heartbeat last advanced; `None`: never since this process started.
     pub heard: Option<Instant>,
-    /// Whether its inventory agrees with the facts we hold: then, and only then, what is not here does not exist there.
+    /// Whether its gossiped state has matched its inventory. Only then does a missing entry mean that there is none.
     pub complete: bool,
     /// Its publisher's epoch and the sequence of its last change.
     pub version: (u64, u64),
     /// The topology it runs.
     pub topology_hash: Option<u64>,
-    /// The policy revision it has applied, and whether it leads, votes or learns.
+    /// The policy revision that it has applied, and its Raft role.
     pub policy: Option<PolicyStanding>,
     /// Its services.
     pub services: BTreeMap<ServiceId, RemoteService>,
     /// Its clients' demand, by service and source zone.
     pub demand: BTreeMap<(ServiceId, Option<ZoneName>), f64>,
-    /// How many of its control plane's clients refuse what they were sent; `None`: it does not say.
+    /// How many of its control plane's clients NACK their configuration; `None` if it does not report that.
     pub nacked: Option<u32>,
 }
 
-/// Where a cluster stands in the Raft group.
+/// A cluster's Raft status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PolicyStanding {
     /// The last applied revision.
@@ -98,33 +98,33 @@ pub struct PolicyStanding {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Role {
-    /// Leads.
+    /// The leader.
     Leader,
-    /// Votes.
+    /// A voting member.
     Voter,
-    /// Follows without a vote.
+    /// A non-voting member.
     Learner,
 }
 
-/// A service of another cluster, from its gossiped facts.
+/// A service of another cluster, from its gossiped state.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RemoteService {
     /// Its ports.
     pub ports: Vec<Port>,
-    /// Facts by zone.
+    /// Its gossiped state by zone.
     pub zones: BTreeMap<Option<ZoneName>, Fact>,
-    /// What its cluster's Kubernetes says of it, if it exports it.
+    /// Its export details, if its Kubernetes cluster exports it.
     pub export: Option<Export>,
 }
 
-/// The gossiped fact of one service in one zone of one cluster.
+/// The gossiped state of one service in one zone of one cluster.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Fact {
     /// Endpoints by health.
     pub endpoints: EndpointCounts,
-    /// Requests per second that the ready ones can serve, if the source says.
+    /// Requests per second that the ready endpoints can serve, if the source reports it.
     pub capacity: Option<f64>,
-    /// Since when it has been back, if it is recovering.
+    /// When it regained ready endpoints, if it is recovering.
     pub recovering: Option<Instant>,
 }
 
@@ -137,35 +137,35 @@ pub struct RemoteList {
     pub version: (u64, u64),
     /// The endpoints by zone.
     pub endpoints: EndpointsByZone,
-    /// Those of them that the cluster has no more: this node saw them go in bulk, and keeps them for a while, not ready.
+    /// The endpoints that the cluster removed in bulk. This replica keeps them for a while, marked not ready.
     pub last_resort: BTreeSet<(Option<ZoneName>, SocketAddr)>,
 }
 
-/// Another cluster that this node calls and that does not answer, whether it reaches us or not.
+/// Another cluster that does not answer this replica's calls, whether or not it can connect to this one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unreachable {
-    /// Where it is called.
+    /// The address that is dialed.
     pub address: String,
-    /// Since when.
+    /// Since when it has been unreachable.
     pub since: Instant,
-    /// Why.
+    /// The last error.
     pub why: String,
 }
 
-/// A node of our own cluster, as `status` shows it.
+/// A replica of this cluster, as `status` shows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeShown {
     /// Its name.
     pub name: NodeName,
-    /// Where its peer port is; empty: this is the only node.
+    /// The address of its peer port; empty if this is the only replica.
     pub address: String,
     /// Whether it is this one.
     pub own: bool,
-    /// Whether it answers us.
+    /// Whether it is reachable from this replica.
     pub reachable: bool,
-    /// Whether it says that it publishes for the cluster.
+    /// Whether it reports being the cluster's publisher.
     pub publisher: bool,
-    /// Whether the cluster's seat in the policy group is on it.
+    /// Whether it is the cluster's Raft member.
     pub seat: bool,
 }

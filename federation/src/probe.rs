@@ -33,7 +33,7 @@ pub fn may_probe(topology: &Topology, cluster: &ClusterName, address: IpAddr) ->
     }
 }
 
-/// Connects to each of `addresses` at once, and counts what came of it.
+/// Connects to all `addresses` concurrently, and counts the results.
 pub(crate) async fn round(net: Arc<dyn Net>, addresses: Vec<String>) -> Round {
     let tries = addresses.iter().map(|address| tokio::time::timeout(TIMEOUT, net.dial(address)));
     join_all(tries).await.into_iter().fold(Round::default(), |mut round, outcome| {

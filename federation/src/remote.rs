@@ -47,7 +47,7 @@ pub(crate) fn update_service(cluster: &mut RemoteCluster, id: &ServiceId, facts:
     let zones = facts
         .counts(id)
         .map(|(zone, _, counts)| (zone.clone(), fact(&counts, before.and_then(|before| before.zones.get(zone)), now)));
-    // Facts without ports belong to a service whose ports have not arrived yet.
+    // Endpoint counts without ports belong to a service whose ports have not arrived yet.
     let service = match facts.get(&Key::Ports(id.clone())) {
         Some(Body::Ports(said)) => Some(RemoteService {
             ports: ports(&said),
@@ -90,18 +90,18 @@ pub(crate) fn build(facts: &Facts) -> Option<Build> {
     about(facts).map(|about| Build::from_proto(about.build))
 }
 
-/// Whether the cluster says itself that it cannot serve.
+/// Whether the cluster reports that it cannot serve.
 pub(crate) fn says_failed(facts: &Facts) -> bool {
     about(facts).is_some_and(|about| about.failed)
 }
 
 fn fact(counts: &proto::Counts, before: Option<&Fact>, now: Instant) -> Fact {
     let proto::Counts { total, ready, draining, ready_weight, capacity, recovering_millis } = *counts;
-    // What cannot be is cut to what can: no more ready or draining than there are.
+    // Clamp impossible counts: ready and draining endpoints cannot exceed the total.
     let ready = ready.min(total);
     let endpoints = EndpointCounts { total, ready, draining: draining.min(total - ready), ready_weight };
     let recovering = recovering_millis.and_then(|age| {
-        // It gives its age when it was made: while it stands, the place has been back since the same moment.
+        // The age is as of publication, so keep the recovery's start time while the counts are unchanged.
         let same = before.filter(|before| before.endpoints == endpoints);
         same.and_then(|same| same.recovering).or_else(|| now.checked_sub(Duration::from_millis(age)))
     });
@@ -132,7 +132,7 @@ fn policy(policy: &proto::Policy) -> Option<PolicyStanding> {
         proto::Role::Leader => Role::Leader,
         proto::Role::Voter => Role::Voter,
         proto::Role::Learner => Role::Learner,
-        // Of a newer peer.
+        // A role from a newer version.
         proto::Role::Unspecified => return None,
     };
     Some(PolicyStanding { revision: policy.revision, role })

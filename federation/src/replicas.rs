@@ -13,33 +13,33 @@ use crate::exchange::{Exchange, Role};
 use crate::model::{MAX_NODES, NodeShown};
 use crate::proto;
 
-/// The nodes as everything on the peer port sees them.
+/// The registry of this cluster's replicas, shared across the peer port.
 pub(crate) struct Replicas {
     own: NodeName,
-    /// In order: the first holds the seat. Never empty.
+    /// In list order: the first is the Raft member. Never empty.
     all: Vec<(NodeName, String)>,
-    /// The nodes that follow us and that `all` does not name yet, by the number of the stream, each with the address
-    /// that it gives: one of them may come to publish before we are started again with the longer list.
+    /// Followers that are not in `all` yet, by stream id, each with its advertised address. One of them may become the
+    /// publisher before this replica restarts with the longer list.
     newcomers: watch::Sender<BTreeMap<u64, (NodeName, String)>>,
-    /// Whether this node publishes, and the newest publisher that it has heard of.
+    /// Whether this replica publishes, and the newest publisher that it knows.
     standing: watch::Sender<proto::Standing>,
-    /// The streams to the others that are up.
+    /// The connected streams to the other replicas.
     up: watch::Sender<BTreeMap<NodeName, Up>>,
-    /// Told when those streams are to begin anew.
+    /// Notified when those streams must restart.
     pub(crate) anew: watch::Sender<()>,
     pub(crate) exchange: Exchange,
 }
 
-/// Another node that answers us.
+/// Another replica that is connected.
 #[derive(Debug, Clone)]
 pub(crate) struct Up {
     pub(crate) channel: Channel,
-    /// What it said last.
+    /// Its last reported publisher status.
     pub(crate) standing: proto::Standing,
 }
 
 impl Replicas {
-    /// The nodes that `all` names, or `own` alone.
+    /// The replicas in `all`, or only `own` if that is empty.
     pub(crate) fn new(own: NodeName, mut all: Vec<(NodeName, String)>) -> Result<Self, StartError> {
         if all.is_empty() {
             all.push((own.clone(), String::new()));
@@ -65,27 +65,27 @@ impl Replicas {
         self.all.iter().position(|(name, _)| *name == self.own).unwrap_or_default() as u64
     }
 
-    /// The node that holds the seat.
+    /// The replica that is the Raft member.
     pub(crate) fn seat(&self) -> &NodeName {
         &self.all[0].0
     }
 
-    /// Whether this node holds the seat.
+    /// Whether this replica is the Raft member.
     pub(crate) fn is_seat(&self) -> bool {
         *self.seat() == self.own
     }
 
-    /// Whether this node publishes.
+    /// Whether this replica is the publisher.
     pub(crate) fn publishing(&self) -> bool {
         self.standing.borrow().publishing
     }
 
-    /// Who publishes, as this node knows it.
+    /// Watches this replica's publisher status.
     pub(crate) fn standing(&self) -> watch::Receiver<proto::Standing> {
         self.standing.subscribe()
     }
 
-    /// Says who publishes.
+    /// Sets this replica's publisher status.
     pub(crate) fn stand(&self, newest: proto::Publisher, publishing: bool) {
         let now = proto::Standing { newest: Some(newest), publishing };
         self.standing.send_if_modified(|standing| std::mem::replace(standing, now) != now);
@@ -106,49 +106,49 @@ impl Replicas {
         });
     }
 
-    /// Returns once this node does not publish any more.
+    /// Returns once this replica is not the publisher.
     pub(crate) async fn deposed(&self) {
         let mut standing = self.standing();
-        // We hold the sender.
+        // `self` holds the sender, so this cannot fail.
         let _ = standing.wait_for(|standing| !standing.publishing).await;
     }
 
-    /// Has the publisher tell everything again: some of what it said was of clusters that this node did not know yet.
+    /// Makes the publisher resend its full state, for example after updates for then unknown clusters were dropped.
     pub(crate) fn follow_anew(&self) {
         self.anew.send_replace(());
     }
 
-    /// Where the others find this node; empty: it was told of no other.
+    /// This replica's advertised address; empty if no replica list was configured.
     pub(crate) fn address(&self) -> &str {
         self.all.iter().find(|(name, _)| *name == self.own).map_or("", |(_, address)| address.as_str())
     }
 
-    /// `node` follows us by the stream of this number, and says that its peer port is at `address`.
+    /// Records that `node` follows this replica on `stream`, and advertises its peer port at `address`.
     pub(crate) fn came(&self, stream: u64, node: &NodeName, address: &str) {
-        // A node of an older release does not say where it is.
+        // A replica of an older release does not advertise its address.
         if !address.is_empty() && !self.all.iter().any(|(name, _)| name == node) {
             self.newcomers.send_if_modified(|all| all.insert(stream, (node.clone(), address.to_owned())).is_none());
         }
     }
 
-    /// The stream of this number has ended.
+    /// Records the end of `stream`.
     pub(crate) fn left(&self, stream: u64) {
         self.newcomers.send_if_modified(|all| all.remove(&stream).is_some());
     }
 
-    /// Changes whenever a newcomer does.
+    /// Watches the followers that are not in the replica list.
     pub(crate) fn newcomers(&self) -> watch::Receiver<BTreeMap<u64, (NodeName, String)>> {
         self.newcomers.subscribe()
     }
 
-    /// Every node, this one included: those of the list in its order, then the newcomers.
+    /// Every replica, including this one: the listed ones in order, then unlisted followers.
     pub(crate) fn known(&self) -> Vec<(NodeName, String)> {
-        // One that has just come back may have two streams.
+        // A replica that has just reconnected may have two streams.
         let newcomers: BTreeMap<_, _> = self.newcomers.borrow().values().cloned().collect();
         self.all.iter().cloned().chain(newcomers).collect()
     }
 
-    /// The way to the node that publishes, unless it is this one, and its name.
+    /// The publisher's name and channel, if it is another replica and connected.
     pub(crate) fn publisher(&self) -> Option<(NodeName, Channel)> {
         let up = self.up.borrow();
         let publishing = up.iter().filter(|(_, up)| up.standing.publishing);
@@ -156,13 +156,13 @@ impl Replicas {
         newest.map(|(node, up)| (node.clone(), up.channel.clone()))
     }
 
-    /// Whether `node` says that it is the publisher `newest`.
+    /// Whether `node` reports that it is the publisher `newest`.
     pub(crate) fn follows(&self, node: &NodeName, newest: proto::Publisher) -> bool {
         let up = self.up.borrow();
         up.get(node).is_some_and(|up| up.standing.publishing && up.standing.newest == Some(newest))
     }
 
-    /// The way to `node`, while it answers us.
+    /// The channel to `node`, while it is connected.
     pub(crate) fn channel(&self, node: &NodeName) -> Option<Channel> {
         self.up.borrow().get(node).map(|up| up.channel.clone())
     }
@@ -181,7 +181,7 @@ impl Replicas {
         }
     }
 
-    /// Every node, for people.
+    /// Every replica, for status output.
     pub(crate) fn shown(&self) -> Vec<NodeShown> {
         let (standing, up) = (*self.standing.borrow(), self.up.borrow().clone());
         let shown = |(name, address): (NodeName, String)| {

@@ -24,7 +24,7 @@ const FACTS: &str = "facts/";
 /// A record to write; without bytes, to remove.
 pub(crate) type Record = (String, Option<Vec<u8>>);
 
-/// A write of one cluster's facts.
+/// A write of one cluster's gossiped state.
 pub(crate) struct FactsWrite {
     pub(crate) cluster: ClusterName,
     pub(crate) journal: Journal,
@@ -55,7 +55,7 @@ impl Records {
         (EPOCH.to_owned(), Some(proto::StoredEpoch { format: FORMAT, epoch }.encode_to_vec()))
     }
 
-    /// What was known of every cluster. A damaged record is as good as none: the others say it again.
+    /// The stored state of every cluster. A damaged record is ignored, because peers resend its content.
     pub(crate) fn facts(&self) -> Result<BTreeMap<ClusterName, Facts>, StartError> {
         let mut known = BTreeMap::new();
         for record in self.disk.list(FACTS).map_err(failed(FACTS))? {
@@ -69,7 +69,7 @@ impl Records {
         Ok(known)
     }
 
-    /// A writer of the facts of `cluster`.
+    /// A writer of the gossiped state of `cluster`.
     pub(crate) fn facts_journal(cluster: &ClusterName) -> Journal {
         Journal::new(format!("{FACTS}{cluster}"))
     }
@@ -158,7 +158,7 @@ fn read_facts(parts: &[Vec<u8>]) -> Result<Facts, String> {
     for fact in values {
         let key = fact.key.parse().map_err(|error| format!("{error}"))?;
         let mut value = value::decode(&fact.value).map_err(|error| error.to_string())?;
-        // A place that was back for a minute then has been for longer now, and nobody knows how much.
+        // A stored recovery age is out of date by an unknown amount, so drop it.
         let recovering =
             if let Some(Body::Counts(counts)) = &mut value.body { counts.recovering_millis.take() } else { None };
         let raw = recovering.map_or(fact.value, |_| value.encode_to_vec().into());

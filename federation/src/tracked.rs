@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use portolan_topology::changes::Selection;
 use tokio::sync::watch;
 
-/// A receiver with more unread keys than this is told that all may have changed.
+/// With more unread keys than this, a receiver treats all keys as changed.
 const MAX_UNREAD: usize = 100_000;
 
 /// The unread keys of every receiver.
@@ -31,7 +31,7 @@ impl<T: Default, K> Default for Sender<T, K> {
 }
 
 impl<T: Clone, K: Ord + Clone> Sender<T, K> {
-    /// Edits the value. `edit` returns the keys that it changed; without any, nobody is woken.
+    /// Edits the value. `edit` returns the keys that it changed; if there are none, no receiver is woken.
     pub fn edit(&self, edit: impl FnOnce(&mut T) -> Selection<K>) {
         self.slot.send_if_modified(|value| {
             let changed = edit(Arc::make_mut(value));

@@ -1,9 +1,9 @@
 //! Detects a second control plane that publishes under this cluster's name.
 //!
-//! A publisher that learns of a higher epoch of its own cluster raises its own above it. After a restart with an empty disk
-//! or a change of publisher, that settles it. Two publishers that both count as elected outbid each other for ever.
+//! A publisher that learns of a higher epoch of its own cluster raises its own above it. After a restart with an empty
+//! disk or a change of publisher, that ends the conflict. Two elected publishers outbid each other indefinitely.
 //!
-//! Only the publishers can tell that from a series of restarts, so they report it to their replicas and to other clusters.
+//! Only the publishers can distinguish that from repeated restarts, so they report it to replicas and other clusters.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! First-hand evidence of a silent cluster: which of its endpoints are tried, and when.
+//! Probes of a silent cluster: which of its endpoints are probed, and when.
 
 use portolan_topology::names::ClusterName;
 use tokio::time::Instant;
@@ -19,7 +19,7 @@ impl Coordinator {
         }
     }
 
-    /// Where a cluster's endpoints can be tried from here: at a sample of them, or at its gateways from another network.
+    /// The addresses to probe: a sample of the cluster's endpoints, or its gateways if it is on another network.
     fn addresses_of(&mut self, cluster: &ClusterName) -> Vec<String> {
         let topology = self.shared.topology.borrow().clone();
         let network = |cluster| topology.cluster(cluster).map(|cluster| &cluster.network);

@@ -1,4 +1,4 @@
-//! The nodes that follow this one: what each needs, and what they are to be told next.
+//! The replicas that follow this one: what each needs, and the updates pending for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,31 +14,31 @@ use crate::nodes::frames::{self, Needs};
 use crate::nodes::{OfClients, Outbox};
 use crate::proto::follow_response::Frame;
 
-/// All of them.
+/// The connected followers.
 #[derive(Default)]
 pub(super) struct Followers {
     all: BTreeMap<NodeName, Follower>,
-    /// New values of clusters, that have not been told yet.
+    /// New gossip values that have not been sent yet, by cluster.
     news: BTreeMap<ClusterName, Vec<(Key, Bytes)>>,
-    /// Clusters of which everything is to be told.
+    /// Clusters whose full state must be sent.
     whole: BTreeSet<ClusterName>,
 }
 
 struct Follower {
-    /// Which of its streams.
+    /// The id of its current stream.
     id: u64,
     outbox: Outbox,
     needs: Needs,
 }
 
 impl Followers {
-    /// A node follows us by a new stream; what it needs is as before until it says otherwise.
+    /// Registers a follower's new stream. Its previous needs apply until it sends new ones.
     pub(super) fn add(&mut self, node: NodeName, id: u64, outbox: Outbox) {
         let needs = self.all.remove(&node).map(|before| before.needs).unwrap_or_default();
         self.all.insert(node, Follower { id, outbox, needs });
     }
 
-    /// A stream has ended. Says whether it was the node's last one.
+    /// Handles the end of a stream. Returns whether it was the replica's current stream.
     pub(super) fn remove(&mut self, node: &NodeName, id: u64) -> bool {
         let last = self.all.get(node).is_some_and(|follower| follower.id == id);
         if last {
@@ -47,7 +47,7 @@ impl Followers {
         last
     }
 
-    /// What a node needs now; the lists that it did not need before, if the stream is its last one.
+    /// Updates a follower's needs, and returns the newly needed lists. `None` if `id` is not its current stream.
     pub(super) fn needs(&mut self, node: &NodeName, id: u64, needs: Needs) -> Option<Wanted> {
         let follower = self.all.get_mut(node).filter(|follower| follower.id == id)?;
         let grew =
@@ -57,12 +57,12 @@ impl Followers {
         Some(new)
     }
 
-    /// Their names.
+    /// The followers' names.
     pub(super) fn names(&self) -> Vec<NodeName> {
         self.all.keys().cloned().collect()
     }
 
-    /// Adds the lists that their clients want to `wanted`.
+    /// Adds the lists that the followers' clients want to `wanted`.
     pub(super) fn add_lists(&self, wanted: &mut Wanted) {
         for (port, regions) in self.all.values().flat_map(|follower| &follower.needs.lists) {
             wanted.entry(port.clone()).or_default().add(regions);
@@ -74,7 +74,7 @@ impl Followers {
         self.all.get(node).map(|follower| follower.needs.lists.clone()).unwrap_or_default()
     }
 
-    /// Adds their clients to `total`.
+    /// Adds the followers' client totals to `total`.
     pub(super) fn add_clients(&self, total: &mut OfClients) {
         for OfClients { demand, nacked } in self.all.values().map(|follower| &follower.needs.clients) {
             for (key, rate) in demand {
@@ -84,7 +84,7 @@ impl Followers {
         }
     }
 
-    /// Tells one node. Who does not read is let go of: its next stream begins anew.
+    /// Sends a batch to one follower. One that does not read is dropped, and resyncs on its next stream.
     pub(super) fn tell(&mut self, node: &NodeName, batch: Vec<Frame>) {
         if batch.is_empty() {
             return;
@@ -94,14 +94,14 @@ impl Followers {
         }
     }
 
-    /// Tells every node.
+    /// Sends a batch to every follower.
     pub(super) fn tell_all(&mut self, batch: &[Frame]) {
         if !batch.is_empty() {
             self.all.retain(|_, follower| follower.outbox.try_send(batch.to_vec()).is_ok());
         }
     }
 
-    /// Tells each node those of these lists, which are from `place`, that it wants.
+    /// Sends each follower the lists in `events` that it wants. All of them come from `place`.
     pub(super) fn tell_lists(&mut self, events: &[ListEvent], place: &Place) {
         self.all.retain(|_, follower| {
             let wanted = events.iter().filter(|event| {
@@ -113,21 +113,21 @@ impl Followers {
         });
     }
 
-    /// A value is new; it is told with the next batch.
+    /// Queues a new value for the next batch.
     pub(super) fn news(&mut self, cluster: &ClusterName, key: &Key, raw: &Bytes) {
         if !self.all.is_empty() {
             self.news.entry(cluster.clone()).or_default().push((key.clone(), raw.clone()));
         }
     }
 
-    /// Values have gone as well: everything is told with the next batch.
+    /// Queues the cluster's full state for the next batch, because values may also have been removed.
     pub(super) fn all_is_news(&mut self, cluster: &ClusterName) {
         if !self.all.is_empty() {
             self.whole.insert(cluster.clone());
         }
     }
 
-    /// The batch of facts that is due.
+    /// Takes the pending batch of gossiped state.
     pub(super) fn take_news(&mut self, facts: &BTreeMap<ClusterName, Facts>) -> Vec<Frame> {
         let whole = std::mem::take(&mut self.whole);
         let mut news = std::mem::take(&mut self.news);
@@ -136,7 +136,7 @@ impl Followers {
         whole.chain(news.into_iter().map(|(cluster, news)| frames::new_facts(&cluster, &news))).collect()
     }
 
-    /// Forgets what was to be told: another node publishes.
+    /// Discards the pending updates, when this replica stops publishing.
     pub(super) fn forget_news(&mut self) {
         self.news.clear();
         self.whole.clear();

@@ -1,4 +1,4 @@
-//! Merges gossiped values into the facts of other clusters, and hands out the parts of [`Remote`](crate::model::Remote)
+//! Merges gossiped values into the state of other clusters, and publishes the parts of [`Remote`](crate::model::Remote)
 //! that they change.
 
 use std::collections::BTreeMap;
@@ -16,18 +16,18 @@ use crate::model::Part;
 use crate::proto::value::Body;
 use crate::{proto, remote};
 
-/// What has changed in one cluster since it was handed out, besides the cluster's own fields.
+/// What has changed in one cluster since the last snapshot, besides the cluster's own fields.
 #[derive(Default)]
 pub(super) struct Changed {
     services: Selection<ServiceId>,
     records: Selection<Key>,
-    /// Whether its facts have become complete or incomplete, which decides whether lists without facts are believed.
+    /// Whether its state became complete or incomplete, which decides if lists without gossiped counts are trusted.
     completeness: bool,
 }
 
 impl Coordinator {
     pub(super) fn apply(&mut self, change: Change) {
-        // Gossip relays: it may bring what left the topology, or ourselves.
+        // Gossip is relayed, so it may carry state of this cluster or of one that has left the topology.
         if let Some(incoming) = change.read().filter(|_| self.states.contains_key(&change.cluster)) {
             self.apply_value(&change.cluster, incoming);
         }
@@ -66,7 +66,7 @@ impl Coordinator {
         }
     }
 
-    /// Corrects the facts of `cluster` with `all` of its values.
+    /// Reconciles the gossiped state of `cluster` with `all` of its values.
     pub(super) fn reconcile(&mut self, cluster: &ClusterName, all: Vec<Incoming>) {
         if self.facts.entry(cluster.clone()).or_default().reconcile(all) {
             if self.publisher.is_some() {
@@ -91,13 +91,13 @@ impl Coordinator {
         self.monitor.says_failed(cluster, remote::says_failed(facts));
     }
 
-    /// Remembers the newest epoch of everything in the data directory, even of clusters that are not in the topology now. A
-    /// cluster that returns with an empty disk hears of it and goes above it. Otherwise its state would be rejected as older.
+    /// Remembers the newest epoch of everything in the data directory, even of clusters not in the topology. A cluster
+    /// that returns with an empty disk learns it and outbids it. Otherwise its state would be rejected as older.
     pub(super) fn remember_stored_epochs(&self) {
         for (cluster, epoch) in self.lists.epochs() {
             self.remember(cluster, proto::Publisher { epoch, incarnation: 0 });
         }
-        // Facts come last, because only they have the incarnation.
+        // Gossiped state comes last, because only it has the incarnation.
         for (cluster, facts) in &self.facts {
             facts.publisher().into_iter().for_each(|publisher| self.remember(cluster, publisher));
         }
@@ -144,7 +144,7 @@ impl Coordinator {
         });
     }
 
-    /// Hands out the records of the other clusters, if the `changed` ones differ or a cluster has left.
+    /// Publishes the records of the other clusters, if the `changed` ones differ or a cluster has left.
     fn hand_out_records(&mut self, changed: &BTreeMap<ClusterName, Changed>) {
         let owners = &mut self.remote_records.owners;
         let before = owners.len();

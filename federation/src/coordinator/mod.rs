@@ -1,4 +1,4 @@
-//! The task that owns the state received from other clusters and the state published to them, and hands both out as snapshots.
+//! The task that owns the state received from other clusters and published to them, and exposes both as snapshots.
 //!
 //! The publisher receives cluster state by gossip, and endpoint lists from the other clusters. Every other replica receives
 //! both from the publisher; see [`nodes`].
@@ -56,22 +56,22 @@ use merge::Changed;
 use nodes::Followed;
 use save::{Saved, Unsaved};
 
-/// How often gossip's heartbeats are read, states are judged and disagreement is looked for.
+/// How often gossip heartbeats are read, liveness is evaluated and inventory mismatches are checked.
 const LOOK: Duration = Duration::from_millis(250);
-/// Facts may disagree with their inventory for this long before the whole state is read: they may be on their way.
+/// How long gossiped state may mismatch its inventory before it is reread in full. Values may be in transit.
 const RECONCILE_AFTER: Duration = Duration::from_secs(2);
-/// Facts reach the disk this often at most.
+/// The minimum interval between writes of gossiped state to disk.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
-/// A second process of our cluster must not make us raise epochs in a circle.
+/// Rate-limits epoch increases, so that a duplicate publisher of this cluster cannot cause a tight loop.
 const RAISE_EVERY: Duration = Duration::from_secs(1);
 /// How long a new publisher waits for its epoch to reach the disk.
 const EPOCH_WAIT: Duration = Duration::from_secs(2);
-/// What changes within this time is handed out together.
+/// Changes within this time are published in one snapshot.
 const BATCH: Duration = Duration::from_millis(10);
 /// The most gossiped values that are merged before other work gets its turn.
 const BURST: usize = 1024;
 
-/// What the owner of a federation asks for.
+/// A request from the federation's owner to the coordinator.
 pub(crate) enum Command {
     Publish(watch::Receiver<Arc<Local>>),
     PublishServices(tracked::Receiver<LocalServices, ServiceId>),
@@ -81,7 +81,7 @@ pub(crate) enum Command {
     Succeeded(BTreeSet<ClusterName>),
 }
 
-/// The newest publisher of each cluster, shared with the streams that tell it in their hello.
+/// The newest publisher of each cluster, shared with the peer streams, which send it in their hello.
 #[derive(Clone, Default)]
 pub(crate) struct Memory(Arc<Mutex<BTreeMap<ClusterName, proto::Publisher>>>);
 
@@ -92,7 +92,7 @@ impl Memory {
     }
 }
 
-/// The ends of the coordinator's pipes.
+/// The receiving ends of the coordinator's channels.
 pub(crate) struct Inputs {
     pub(crate) commands: mpsc::UnboundedReceiver<Command>,
     pub(crate) peers: mpsc::Receiver<PeerEvent>,
@@ -101,7 +101,7 @@ pub(crate) struct Inputs {
     pub(crate) election: watch::Receiver<Election>,
 }
 
-/// What is known of the other clusters, and what is told to them.
+/// Owns the state received from other clusters and the state published to them.
 pub(crate) struct Coordinator {
     shared: Arc<Shared>,
     net: Arc<dyn Net>,
@@ -110,19 +110,19 @@ pub(crate) struct Coordinator {
     memory: Memory,
     facts: BTreeMap<ClusterName, Facts>,
     names: Names,
-    /// Since when a cluster's facts have disagreed with its inventory.
+    /// Since when a cluster's gossiped state has not matched its inventory.
     disagree: BTreeMap<ClusterName, Instant>,
     monitor: Monitor,
-    /// Where clients' calls stay open.
+    /// The clusters in which clients' calls hang.
     hanging: watch::Receiver<BTreeSet<ClusterName>>,
     states: BTreeMap<ClusterName, Liveness>,
-    /// Heartbeats as gossip showed them last.
+    /// The last gossip heartbeat seen from each cluster.
     heartbeats: BTreeMap<ClusterName, (proto::Publisher, u64)>,
     /// The records of the other clusters.
     remote_records: Snapshot<ClusterName>,
     /// Clusters whose snapshot is out of date.
     changed: BTreeMap<ClusterName, Changed>,
-    /// Clusters whose facts are newer than their record.
+    /// Clusters whose gossiped state is newer than their record on disk.
     unsaved: BTreeMap<ClusterName, Unsaved>,
     /// When each cluster's last write was, if it is recent and held only demand.
     demand_saved: BTreeMap<ClusterName, Instant>,
@@ -130,24 +130,24 @@ pub(crate) struct Coordinator {
     journals: BTreeMap<ClusterName, Journal>,
     remote: tracked::Sender<Remote, Part>,
     tenure: Tenure,
-    /// What this node says of its cluster; `None`: another node publishes.
+    /// Publishes this cluster's state. `None` while this replica is not the publisher.
     publisher: Option<Publisher>,
-    /// When the run of gossip for the current epoch begins.
+    /// When to start gossip for the current epoch.
     raised: Option<Instant>,
     epoch_unsaved: bool,
     duplicates: Duplicates,
-    /// What is to be said has changed.
+    /// Whether the state to publish has changed.
     republish: bool,
     local: Arc<Local>,
-    /// The services to publish, and those of them that have changed since they were.
+    /// The services to publish, and those that have changed since the last publication.
     services: LocalServices,
     unpublished: Selection<ServiceId>,
     own_wanted: Wanted,
-    /// What the clients of the whole cluster ask for.
+    /// The demand of all clients of this cluster.
     demand: watch::Sender<Arc<Demand>>,
-    /// How many of them refuse what they were sent.
+    /// How many of those clients NACK their configuration.
     nacked: watch::Sender<u32>,
-    /// What our own clients need of the publisher.
+    /// What this replica's clients need from the publisher.
     needs: watch::Sender<Arc<Needs>>,
     followers: Followers,
     followed: Followed,
@@ -155,7 +155,7 @@ pub(crate) struct Coordinator {
     lists: Lists,
     list_events: mpsc::Receiver<Response>,
     probes: JoinSet<(ClusterName, Round)>,
-    /// At most one write at a time: a slow disk holds up nobody.
+    /// At most one write runs at a time, in the background, so a slow disk does not block the coordinator.
     saving: JoinSet<Saved>,
     /// Whether the last write failed.
     save_failed: bool,
@@ -170,7 +170,7 @@ pub(crate) struct Coordinator {
 }
 
 impl Coordinator {
-    /// Reads what is on disk: it is handed out at once.
+    /// Loads the state on disk and publishes it as the first snapshot.
     pub(crate) fn new(
         shared: Arc<Shared>,
         net: Arc<dyn Net>,
@@ -295,7 +295,7 @@ impl Coordinator {
                 }
                 Some(change) = changes.recv() => {
                     self.apply(change);
-                    // The rest of a burst, so that it makes one snapshot.
+                    // Drain the rest of a burst, so that it results in one snapshot.
                     std::iter::from_fn(|| changes.try_recv().ok()).take(BURST).for_each(|change| self.apply(change));
                     if let Some(node) = node.as_ref().filter(|_| changes.len() < BURST) {
                         node.fetch_more();
@@ -375,11 +375,11 @@ impl Coordinator {
         }
     }
 
-    /// Begins to gossip as the current publisher, once its epoch is on disk or the disk has failed to take it in time.
+    /// Starts gossip as the current publisher, once its epoch is on disk or the write has failed or timed out.
     async fn join(&mut self, ground: &Ground) -> Option<Node> {
         let publisher = self.publisher.as_ref()?.publisher();
-        // Silence would leave peers with old endpoints. If the epoch is lost, the next start is like one with an empty
-        // disk: peers report the epoch that they remember, and this replica goes above it.
+        // Not publishing would leave peers with stale endpoints. If the epoch is lost, the next start is like one with
+        // an empty disk: peers report the epoch that they remember, and this replica picks a higher one.
         if timeout(EPOCH_WAIT, self.save_epoch()).await.is_err() || self.epoch_unsaved {
             tracing::warn!(epoch = publisher.epoch, "the epoch is not on disk yet; publishing anyway");
         }
@@ -406,7 +406,7 @@ impl Coordinator {
 
     async fn publish(&mut self, node: Option<&mut Node>, now: Instant) {
         let (Some(node), Some(publisher)) = (node, &mut self.publisher) else { return };
-        // The run at hand speaks for the last epoch; all is said again once that of the next has begun.
+        // The running gossip instance has the previous epoch. Everything is republished once the next one starts.
         if self.raised.is_some() {
             return;
         }
@@ -444,7 +444,7 @@ impl Coordinator {
         }
     }
 
-    /// Reads gossip's heartbeats, and the whole state of those whose facts went on disagreeing.
+    /// Reads gossip heartbeats, and rereads the full state of clusters that keep mismatching their inventory.
     async fn look(&mut self, node: &Node, seen: &[Seen], now: Instant) {
         for seen in seen {
             if seen.cluster == self.shared.cluster {
@@ -459,7 +459,7 @@ impl Coordinator {
                 continue;
             }
             self.heartbeats.insert(seen.cluster.clone(), (publisher, heartbeat));
-            // The first sight of a publisher may be of a dead one that others still remember.
+            // A publisher seen for the first time may be a dead one that peers still remember.
             if newest.is_some_and(|(known, _)| known == publisher) {
                 self.heard(&seen.cluster);
             }
@@ -480,7 +480,7 @@ impl Coordinator {
         }
     }
 
-    /// Judges every cluster's state anew. What the publisher says stands above what a node that follows it knows itself.
+    /// Re-evaluates every cluster's liveness. On a follower, the publisher's report overrides the local result.
     fn judge(&mut self, now: Instant) {
         let mut states = self.monitor.states(now);
         if let Some(told) = self.followed.states(now) {
@@ -515,17 +515,17 @@ impl Coordinator {
         }
     }
 
-    /// What the clients of the whole cluster ask for.
+    /// The demand of all clients of this cluster.
     pub(crate) fn demand(&self) -> watch::Receiver<Arc<Demand>> {
         self.demand.subscribe()
     }
 
-    /// How many clients of the whole cluster refuse what they were sent.
+    /// How many clients of the whole cluster NACK their configuration.
     pub(crate) fn nacked(&self) -> watch::Receiver<u32> {
         self.nacked.subscribe()
     }
 
-    /// What our own clients need of the publisher, for the streams to the other nodes.
+    /// What this replica's clients need from the publisher, for the streams to the other replicas.
     pub(crate) fn needs(&self) -> NeedsSlot {
         self.needs.subscribe()
     }
@@ -540,13 +540,13 @@ impl Coordinator {
         self.progress.clone()
     }
 
-    /// What is published, for those who serve it.
+    /// The published state, for the endpoint list server.
     pub(crate) fn published(&self) -> tracked::Receiver<Published, ServiceId> {
         self.published.subscribe()
     }
 }
 
-/// Waits for the next value of a pipe that may not be there.
+/// Waits for the next value of an optional channel.
 async fn next<T>(receiver: &mut Option<watch::Receiver<T>>) {
     match receiver {
         Some(there) => {

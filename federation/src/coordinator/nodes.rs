@@ -1,5 +1,5 @@
-//! The coordinator among the nodes of its cluster: whether it publishes, what it tells those that follow it, and what it takes from
-//! the one that it follows.
+//! The coordinator's role among its cluster's replicas: whether it publishes, what it sends to followers, and what it
+//! applies from the publisher.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,16 +20,15 @@ use crate::nodes::{Election, NodeEvent, OfClients, Told, place_of};
 use crate::proto;
 use crate::proto::follow_response::Frame;
 
-/// What a publisher said of the other clusters stands for this long once it is silent: longer than another node takes to
-/// follow it.
+/// How long a silent publisher's liveness report remains in effect: longer than another replica needs to take over.
 const STANDS: Duration = Duration::from_secs(20);
 
-/// What the publisher that is followed said last.
+/// The latest state received from the publisher.
 #[derive(Default)]
 pub(super) struct Followed {
     states: BTreeMap<ClusterName, Liveness>,
     at: Option<Instant>,
-    /// What the clients of the whole cluster come to.
+    /// The client totals of the whole cluster.
     clients: Option<OfClients>,
     /// Whether its first batch has been applied.
     has_state: bool,
@@ -38,7 +37,7 @@ pub(super) struct Followed {
 }
 
 impl Followed {
-    /// What it said of the other clusters, while that stands.
+    /// The publisher's liveness report on the other clusters, unless it has expired.
     pub(super) fn states(&self, now: Instant) -> Option<&BTreeMap<ClusterName, Liveness>> {
         self.at.filter(|at| now.duration_since(*at) < STANDS).map(|_| &self.states)
     }
@@ -50,7 +49,7 @@ impl Coordinator {
         self.turn();
     }
 
-    /// Somebody knows of this publisher of our cluster.
+    /// Handles a report, from a peer or a replica, of a publisher of this cluster.
     pub(super) fn remembered(&mut self, publisher: proto::Publisher) {
         let before = self.tenure.newest();
         self.tenure.heard(publisher, Instant::now(), self.rng.random());
@@ -65,13 +64,13 @@ impl Coordinator {
         }
     }
 
-    /// Gossip ended by itself.
+    /// Handles an unexpected exit of the gossip task.
     pub(super) fn gossip_ended(&mut self) {
         self.tenure.ended(self.rng.random());
         self.turn();
     }
 
-    /// Becomes what the tenure says.
+    /// Switches to the role and epoch that `Tenure` has decided.
     fn turn(&mut self) {
         let ours = self.tenure.speaks();
         let before = self.publisher.as_ref().map(Publisher::publisher);
@@ -114,7 +113,7 @@ impl Coordinator {
         match event {
             NodeEvent::Standing { newest } => self.remembered(newest),
             NodeEvent::Told { node, told } => {
-                // An older publisher may not know yet that it is.
+                // A superseded publisher may not know yet that it has been replaced.
                 if self.publisher.is_none() && self.shared.nodes.follows(&node, self.tenure.newest()) {
                     if self.followed.ignored.remove(&node) {
                         self.followed.has_state = false;
@@ -152,7 +151,7 @@ impl Coordinator {
         }
     }
 
-    /// Takes over what the publisher says.
+    /// Applies an update from the publisher.
     pub(super) fn take(&mut self, told: Told, now: Instant) {
         match told {
             Told::Facts(FactsOf { cluster, facts, whole }) => {
@@ -181,7 +180,7 @@ impl Coordinator {
                 }
             }
             Told::Clients(clients) => {
-                // The totals of clients end the publisher's first batch.
+                // The client totals end the publisher's first batch.
                 self.followed.has_state = true;
                 self.followed.clients = Some(clients);
                 self.clients_changed();
@@ -189,7 +188,7 @@ impl Coordinator {
         }
     }
 
-    /// Call it when everything received has been handed out.
+    /// Call it when everything received is in the snapshot.
     pub(super) fn check_caught_up(&self) {
         let follows = || {
             let reached = self.shared.nodes.publisher().is_some_and(|(node, _)| self.followers.names().contains(&node));
@@ -201,7 +200,7 @@ impl Coordinator {
         }
     }
 
-    /// Everything that a node which follows us from now on must know.
+    /// Sends the full state to a follower.
     fn tell_everything(&mut self, node: &NodeName, now: Instant) {
         let facts = self.facts.iter().filter(|(cluster, _)| self.states.contains_key(*cluster));
         let mut batch: Vec<Frame> = facts.map(|(cluster, facts)| frames::all_facts(cluster, facts)).collect();
@@ -211,7 +210,7 @@ impl Coordinator {
         self.followers.tell(node, batch);
     }
 
-    /// Tells everyone how far the other clusters are trusted, at every look.
+    /// Sends the liveness of the other clusters to all followers. Called on every `LOOK` tick.
     pub(super) fn tell_states(&mut self, now: Instant) {
         if self.publisher.is_some() && !self.followers.names().is_empty() {
             let frame = self.states_frame(now);
@@ -219,7 +218,7 @@ impl Coordinator {
         }
     }
 
-    /// Tells the facts that are new.
+    /// Sends new gossip values to the followers.
     pub(super) fn tell_news(&mut self) {
         if self.publisher.is_some() {
             let news = self.followers.take_news(&self.facts);
@@ -251,20 +250,20 @@ impl Coordinator {
         said.iter().map(|event| frames::list(event, &place_of(&topology, &event.cluster))).collect()
     }
 
-    /// Wants the lists of our own clients, and as the publisher those of all nodes'.
+    /// Requests the lists for this replica's clients and, on the publisher, for those of all replicas.
     pub(super) fn want(&mut self) {
         let mut wanted = self.own_wanted.clone();
         if self.publisher.is_some() {
             self.followers.add_lists(&mut wanted);
         }
         self.lists.want(wanted, &self.facts, Instant::now());
-        // The other replicas are also told what is held from before, for the clients that may come.
+        // The needs sent to other replicas also include lists that are already cached, for clients that may connect.
         let mut lists = self.own_wanted.clone();
         self.lists.add_held(&mut lists);
         self.need(|needs| &mut needs.lists, lists);
     }
 
-    /// What the clients of the whole cluster come to has changed, or who counts it.
+    /// Recomputes the cluster's client totals, after they or the publisher have changed.
     pub(super) fn clients_changed(&mut self) {
         let mut total = self.own_clients();
         match (&self.publisher, &self.followed.clients) {
@@ -289,7 +288,7 @@ impl Coordinator {
         }
     }
 
-    /// Tells the other nodes a new `value` of one `field` of what this one needs.
+    /// Sends the other replicas a new `value` for one `field` of this replica's needs.
     fn need<T: PartialEq>(&self, field: fn(&mut Needs) -> &mut T, value: T) {
         self.needs.send_if_modified(|needs| {
             let field = field(Arc::make_mut(needs));
@@ -297,12 +296,12 @@ impl Coordinator {
         });
     }
 
-    /// What the clients of this node come to.
+    /// The client totals of this replica.
     fn own_clients(&self) -> OfClients {
         OfClients { demand: self.local.demand.clone(), nacked: self.local.nacked }
     }
 
-    /// What the clients of the whole cluster come to.
+    /// The client totals of the whole cluster.
     pub(super) fn total(&self) -> OfClients {
         OfClients { demand: self.demand.borrow().as_ref().clone(), nacked: *self.nacked.borrow() }
     }

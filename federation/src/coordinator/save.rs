@@ -1,4 +1,4 @@
-//! What the coordinator knows, to the disk: facts, lists and the epoch. At most one write at a time: a slow disk holds up nobody.
+//! Persists gossiped state, lists and the epoch. One background write runs at a time, so a slow disk blocks nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -45,11 +45,11 @@ fn take_due(
     due.collect()
 }
 
-/// What was written, and how that went.
+/// The contents and outcome of a write.
 pub(super) struct Saved {
     facts: BTreeSet<ClusterName>,
     lists: BTreeSet<ListKey>,
-    /// Whether the epoch is among it.
+    /// Whether the write included the epoch.
     epoch: bool,
     outcome: io::Result<Vec<(ClusterName, Journal)>>,
 }

@@ -1,5 +1,5 @@
-//! The gossiping part of a member, without sockets and without a clock: whoever simulates a fleet makes its rounds and
-//! carries its messages. Between a hundred real members there would be ten thousand connections.
+//! A gossip member without sockets or a clock: the fleet simulator drives its rounds and delivers its messages. A
+//! hundred real members would need ten thousand connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,33 +29,32 @@ use crate::store::Records;
 use crate::supervisor::Supervisor;
 use crate::tls::Refusals;
 
-/// With how many others a round is, while all are alive, as chitchat has it.
+/// The number of peers in a round while all are alive, as in chitchat.
 const PEERS: usize = 3;
-/// chitchat draws its peers with chance of its own, which no seed governs. So its own rounds are put off until after any
-/// simulation.
+/// chitchat picks peers with its own unseeded RNG, so its own rounds are postponed beyond the end of any simulation.
 const NEVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// A message of gossip on its way.
+/// A gossip message in transit.
 #[derive(Debug)]
 pub struct GossipMessage {
-    /// Who sends it.
+    /// The sender.
     pub from: ClusterName,
-    /// Whom it is for.
+    /// The recipient.
     pub to: ClusterName,
-    /// The bytes that it would take of a connection.
+    /// Its size on the wire, in bytes.
     pub size: usize,
     pub(super) bytes: Bytes,
 }
 
-/// The only node of a cluster, as far as it gossips. Needs a runtime of one thread.
+/// The gossip side of a single-replica cluster. Needs a single-threaded runtime.
 pub struct SimulatedMember {
     shared: Arc<Shared>,
     others: Vec<ClusterName>,
     pub(super) coordinator: Coordinator,
     node: Node,
-    /// What gossip sends.
+    /// Outgoing gossip messages.
     outbox: mpsc::Receiver<Bytes>,
-    /// What gossip learns.
+    /// Values received by gossip.
     changes: mpsc::UnboundedReceiver<Change>,
     remote: watch::Receiver<Arc<Remote>>,
     /// Advances by [`SimulatedMember::ROUND`] with each round.
@@ -66,7 +65,7 @@ impl SimulatedMember {
     /// The time between two rounds.
     pub const ROUND: Duration = ROUND;
 
-    /// The member of `cluster`, which is not the only one of `topology`. It has heard of nobody yet.
+    /// Starts the member of `cluster`, with no peer state yet. `topology` must have at least one other cluster.
     pub async fn start(cluster: ClusterName, topology: Arc<Topology>, rng: StdRng) -> anyhow::Result<Self> {
         let names = topology.clusters().map(|cluster| cluster.name.clone());
         let others: Vec<_> = names.filter(|name| *name != cluster).collect();
@@ -80,19 +79,19 @@ impl SimulatedMember {
         coordinator.elected(Election::Us { until: None });
         coordinator.raised = None;
         let node = coordinator.join(&ground).await.context("cannot start gossip")?;
-        // chitchat begins with a round, for which it knows one seed alone. That message is lost.
+        // chitchat starts with a round in which it knows only one seed. That message is discarded.
         outbox.recv().await;
         Ok(Self { shared, others, coordinator, node, outbox, changes, remote, now: Instant::now() })
     }
 
-    /// Tells the others what the cluster has from now on.
+    /// Publishes `local` as the cluster's state.
     pub async fn tell(&mut self, local: Arc<Local>) {
         self.coordinator.take_services(&local.services, &Selection::all());
         self.coordinator.take_local(local);
         self.coordinator.publish(Some(&mut self.node), self.now).await;
     }
 
-    /// Makes a round: gives the first message of each of its exchanges.
+    /// Runs a gossip round, and returns the first message of each of its exchanges.
     pub async fn round(&mut self) -> Vec<GossipMessage> {
         self.now += ROUND;
         if self.coordinator.publisher.as_ref().is_some_and(|publisher| publisher.is_due(self.now)) {
@@ -111,12 +110,12 @@ impl SimulatedMember {
         messages
     }
 
-    /// Takes a message in, and gives the answer if there is one.
+    /// Delivers a message, and returns the reply if there is one.
     pub async fn take(&mut self, message: GossipMessage) -> Option<GossipMessage> {
         let GossipMessage { from, bytes, .. } = message;
         self.shared.gossip.send((from.clone(), bytes)).await.ok()?;
-        // There is room again once gossip has read it. With one thread we go on only when gossip waits for the next one, and
-        // so has dealt with this one.
+        // The channel has capacity again once gossip has read the message. On one thread, this task resumes only when
+        // gossip waits for the next message, so it has handled this one.
         drop(self.shared.gossip.reserve().await.ok()?);
         while let Ok(change) = self.changes.try_recv() {
             self.coordinator.apply(change);
@@ -130,14 +129,14 @@ impl SimulatedMember {
         Some(self.message(from, answer))
     }
 
-    /// What the others told, as the rest of a control plane would see it.
+    /// The state received from other clusters, as the rest of a control plane would see it.
     #[must_use]
     pub fn remote(&self) -> Arc<Remote> {
         self.remote.borrow().clone()
     }
 
-    /// The bytes that its heartbeats would take of connections in a second. There are two streams with each other cluster, since
-    /// each of the two dials the other.
+    /// The bytes per second that its heartbeats would take on the wire. There are two streams per peer, because each
+    /// side dials the other.
     #[must_use]
     pub fn heartbeats(&self) -> f64 {
         let sizes = self.others.iter().map(|other| 2 * on_the_wire(&self.shared.heartbeat(other)));
@@ -179,8 +178,8 @@ pub(super) fn unconnected(
     Ok((coordinator, remote.snapshots()))
 }
 
-/// The bytes of a frame on its connection, without TCP's headers: gRPC puts 5 before it, and HTTP/2 and TLS 9 and 22 around
-/// each 16 KB.
+/// A frame's size on the wire, without TCP headers: gRPC adds a 5-byte prefix, and HTTP/2 and TLS add 9 and 22 bytes
+/// per 16 KB.
 fn on_the_wire(frame: &GossipFrame) -> usize {
     let message = 5 + frame.encoded_len();
     message + message.div_ceil(16 << 10) * (9 + 22)

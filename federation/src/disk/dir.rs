@@ -17,7 +17,7 @@ const LOCK: &str = "lock";
 const OWNER: &str = "owner";
 /// The same name with a checksum, which [`OWNER`] cannot have because earlier releases compare all of its bytes.
 const OWNER_COPY: &str = "owner.checked";
-/// What a record's new content is called until it replaces the old; no record's name ends so.
+/// The suffix of a record's temporary file, until it replaces the old one. No record name ends with it.
 const UNFINISHED: &str = "~";
 
 /// Why a data directory cannot be used.
@@ -29,22 +29,22 @@ pub enum DirDiskError {
         /// The directory.
         path: PathBuf,
     },
-    /// It was made for somebody else.
+    /// It belongs to another owner.
     #[error("{}: this data directory belongs to {found}, not to {expected}; give {expected} its own --data-dir", path.display())]
     OtherOwner {
         /// The directory.
         path: PathBuf,
-        /// Who made it.
+        /// The recorded owner.
         found: String,
-        /// Who asks.
+        /// The owner that tried to open it.
         expected: String,
     },
-    /// The operating system refuses.
+    /// An I/O operation failed.
     #[error("{}: cannot use this path as the data directory", path.display())]
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
@@ -58,8 +58,8 @@ pub struct DirDisk {
 }
 
 impl DirDisk {
-    /// Opens `root`, making it if it does not exist. `owner` is who it belongs to, such as `use1-a/portolan-0`: a
-    /// directory that somebody else made is refused.
+    /// Opens `root`, creating it if needed. `owner` identifies the user, such as `use1-a/portolan-0`: a directory
+    /// created by another owner is rejected.
     pub fn open(root: impl Into<PathBuf>, owner: &str) -> Result<Self, DirDiskError> {
         let root = root.into();
         let at = |path: &Path| {
@@ -77,7 +77,7 @@ impl DirDisk {
         let (path, copy_path) = (root.join(OWNER), root.join(OWNER_COPY));
         let (named, copy) = (read_if_there(&path).map_err(at(&path))?, read_checked(&copy_path).ok().flatten());
         if named.as_deref() != Some(owner.as_bytes()) {
-            // The copy tells a damaged name from that of another owner.
+            // The copy distinguishes a damaged name from that of another owner.
             let found = named.and_then(|named| copy.iter().chain([&named]).find(|name| !name.is_empty()).cloned());
             if let Some(found) = found.filter(|found| found != owner.as_bytes()) {
                 let found = String::from_utf8_lossy(&found).into_owned();
@@ -167,8 +167,8 @@ fn replace_checked(path: &Path, write: &mut Writing<'_>) -> io::Result<()> {
     replace(path, &mut |file| checksum::write(file, write))
 }
 
-/// After a crash at any moment the file holds either the old bytes or the new: the new ones are on disk before their
-/// name is, and the folder's entry is before we say so.
+/// Replaces a file atomically: after a crash it holds either the old bytes or the new. The data is synced before the
+/// rename, and the directory entry before this returns.
 fn replace(path: &Path, write: &mut Writing<'_>) -> io::Result<()> {
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(UNFINISHED);

@@ -1,4 +1,4 @@
-//! A data directory in memory, for tests and simulations. It survives a restart for as long as somebody holds it.
+//! An in-memory data directory for tests and simulations. It survives a simulated restart while a clone of it exists.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -19,13 +19,13 @@ pub use sled_store::SledStore;
 /// Writes the content of a record.
 pub type Writing<'a> = dyn FnMut(&mut dyn io::Write) -> io::Result<()> + 'a;
 
-/// A node's data directory.
+/// A replica's data directory.
 pub trait Disk: Send + Sync + 'static {
     /// A record's bytes, if it exists. Fails with `InvalidData` if the record is known to be damaged.
     fn read(&self, record: &str) -> io::Result<Option<Vec<u8>>>;
     /// Replaces a record as a whole; durable once it returns.
     fn write(&self, record: &str, bytes: &[u8]) -> io::Result<()>;
-    /// The same with what `write` writes: for a record that is too large to be in memory as a whole.
+    /// Like `write`, but streams the content: for a record that is too large to hold in memory.
     fn write_from(&self, record: &str, write: &mut Writing<'_>) -> io::Result<()> {
         let mut bytes = Vec::new();
         write(&mut bytes)?;

@@ -26,7 +26,7 @@ pub(super) struct Entry {
     pub(super) max_version: u64,
 }
 
-/// Claims to have everything, so that nothing is sent. Its heartbeat revives nobody.
+/// Claims to have everything, so that nothing is sent. Its heartbeat cannot revive a dead generation.
 const DECLINED: Entry = Entry { heartbeat: 0, last_gc_version: u64::MAX, max_version: u64::MAX };
 
 /// A state is large if this many of its values are missing, which is about what one delta carries.

@@ -1,6 +1,6 @@
-//! What one other cluster says of itself, put together from values that come in any order, twice, or not at all.
+//! The gossiped state of one other cluster, merged from values that may be reordered, duplicated or lost.
 //!
-//! Pure: no clock, no I/O. Whatever the order, who has received everything holds the same.
+//! Pure: no clock, no I/O. Receivers that have all values converge, whatever the order of arrival.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,13 +15,13 @@ use crate::proto::value::Body;
 
 type Zone = Option<ZoneName>;
 
-/// A value that is held.
+/// A stored value.
 #[derive(Debug, Clone, PartialEq)]
 struct Held {
     version: Version,
     /// As it was received: fields that only a newer peer knows are kept. Decoded, it would take three times the memory.
     raw: Box<[u8]>,
-    /// False if it says that the key was removed.
+    /// False for a tombstone.
     live: bool,
 }
 
@@ -31,27 +31,27 @@ impl Held {
     }
 }
 
-/// The facts of one cluster.
+/// The gossiped state of one cluster.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Facts {
-    /// The newest publisher that was heard of.
+    /// The newest known publisher.
     publisher: proto::Publisher,
     held: BTreeMap<Key, Held>,
-    /// The newest publisher's facts, summed as its inventory sums them.
+    /// The count and hash of the newest publisher's values, computed as in its inventory.
     sum: Sum,
-    /// The newest inventory, and what it says.
+    /// The newest inventory, and its count and hash.
     inventory: Option<(Held, Sum)>,
-    /// What an inventory agreed with last. Up to here everything is known: whatever is not held does not exist.
+    /// The version of the last matching inventory. State is complete up to here: a key that is not held does not exist.
     floor: Version,
     /// The same for records. They may be missing while the rest is complete, if that came through release 0.1.0.
     record_floor: Version,
-    /// The held keys that a floor will make obsolete: removals, and values that came after a newer epoch had.
+    /// The held keys that a floor will make obsolete: tombstones, and values that arrived after a newer epoch was seen.
     passing: BTreeSet<Key>,
     /// The newest version that is held.
     newest: Version,
 }
 
-/// A value to take in.
+/// A received value.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Incoming {
     pub(crate) key: Key,
@@ -60,7 +60,7 @@ pub(crate) struct Incoming {
 }
 
 impl Facts {
-    /// Takes a value in, and says whether it changed anything.
+    /// Merges a value, and returns whether it changed anything.
     pub(crate) fn apply(&mut self, incoming: Incoming) -> bool {
         self.apply_noting(incoming, &mut |_| {})
     }
@@ -80,8 +80,8 @@ impl Facts {
         changed
     }
 
-    /// Puts what is held right against `all`, the whole state of the newest publisher: for when its inventory goes on
-    /// disagreeing. Says whether that changed anything.
+    /// Reconciles the held values with `all`, the newest publisher's full state, when they keep mismatching its
+    /// inventory. Returns whether that changed anything.
     pub(crate) fn reconcile(&mut self, all: Vec<Incoming>) -> bool {
         let before = self.clone();
         let newest = all.iter().map(|incoming| version(&incoming.value)).max().unwrap_or_default();
@@ -89,7 +89,7 @@ impl Facts {
             self.observe(incoming.value.publisher.as_ref());
         }
         if newest.epoch == self.publisher.epoch {
-            // What that state does not have any more was removed, unless it is newer than the state.
+            // A key that is missing from that state was removed, unless its value is newer than the state.
             let known: BTreeSet<_> = all.iter().map(|incoming| incoming.key.clone()).collect();
             let gone: Vec<_> = self
                 .held
@@ -116,7 +116,7 @@ impl Facts {
         *self != before
     }
 
-    /// The newest publisher that was heard of, if any was.
+    /// The newest known publisher, if any.
     pub(crate) fn publisher(&self) -> Option<proto::Publisher> {
         (self.publisher != proto::Publisher::default()).then_some(self.publisher)
     }
@@ -152,13 +152,13 @@ impl Facts {
         !self.agrees() && self.inventory.as_ref().is_some_and(|(held, _)| held.version == self.version())
     }
 
-    /// Whether everything of the newest publisher was known at some point: since then, what is not here does not exist
-    /// there or is on its way.
+    /// Whether the newest publisher's state has been complete at some point. From then on, a missing key either does
+    /// not exist or is in transit.
     pub(crate) fn complete(&self) -> bool {
         self.floor.epoch == self.publisher.epoch && self.floor != Version::default()
     }
 
-    /// The newest version that was heard of.
+    /// The newest version received.
     pub(crate) fn version(&self) -> Version {
         self.newest
     }
@@ -191,7 +191,7 @@ impl Facts {
         })
     }
 
-    /// What `service`'s facts come to; `None`: it has none.
+    /// The stamp of `service`'s gossiped endpoint counts; `None` if it has none.
     pub(crate) fn stamp(&self, service: &ServiceId) -> Option<ServiceStamp> {
         let mut stamp = None;
         for (_, version, counts) in self.counts(service) {
@@ -200,7 +200,7 @@ impl Facts {
         stamp
     }
 
-    /// Everything as it was received, for the disk. Put back in any order it makes the same facts.
+    /// All values as received, for storage. Applying them in any order reproduces this state.
     pub(crate) fn raw(&self) -> impl Iterator<Item = (&Key, &[u8])> {
         let inventory = self.inventory.iter().map(|(held, _)| (&Key::Inventory, &*held.raw));
         self.held.iter().map(|(key, held)| (key, &*held.raw)).chain(inventory)
@@ -220,7 +220,7 @@ impl Facts {
         let (key, value, raw) = (incoming.key, &incoming.value, Box::from(&*incoming.raw));
         self.observe(value.publisher.as_ref());
         let version = version(value);
-        // Two publishers with one epoch: the second must go higher before it is heard.
+        // Two publishers share an epoch: the second is ignored until it raises its epoch.
         if version.epoch == self.publisher.epoch && value.publisher != Some(self.publisher) {
             return false;
         }
@@ -260,8 +260,8 @@ impl Facts {
         }
     }
 
-    /// Once the newest inventory agrees, what is older than its epoch goes, and removals need no memory: whatever is
-    /// not newer is known.
+    /// Once the newest inventory matches, drops the values of older epochs, and the tombstones up to its version. The
+    /// floor rejects such values from then on.
     fn settle(&mut self, note: &mut dyn FnMut(&Key)) {
         if !self.agrees() {
             return;

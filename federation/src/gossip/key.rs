@@ -1,4 +1,4 @@
-//! Gossip keys: one fact each, its subject in its name.
+//! Gossip keys. Each identifies one value and names its subject.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -9,7 +9,7 @@ use portolan_topology::names::{ServiceId, ZoneName};
 /// What a value is about.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Key {
-    /// Endpoints of a service in a zone (`None`: the source names none).
+    /// The endpoint counts of a service in a zone (`None`: the source names no zone).
     Fact(ServiceId, Option<ZoneName>),
     /// A service's ports.
     Ports(ServiceId),
@@ -62,7 +62,7 @@ impl Names {
     }
 }
 
-/// The text is no key that we know. A newer peer may have more kinds: such keys are left alone.
+/// The text is not a known key. A newer peer may have more kinds of keys, which are ignored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a known gossip key")]
 pub(crate) struct UnknownKey(String);

@@ -1,4 +1,4 @@
-//! Our member of the gossip: one run of chitchat, with one publisher's epoch. A new epoch is a new run.
+//! This cluster's gossip member: one chitchat instance for one publisher epoch. A new epoch starts a new instance.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use crate::proto::value::Body;
 
 /// The time between two rounds.
 pub(crate) const ROUND: Duration = Duration::from_millis(500);
-/// How long chitchat remembers the dead and the deleted. Its day by default would fill every round's digest with dead
-/// generations.
+/// How long chitchat remembers dead members and deleted keys. Its default of a day would fill every round's digest with
+/// dead generations.
 const GRACE: Duration = Duration::from_secs(15 * 60);
 /// Removed keys are deleted in batches, this far apart. Whenever chitchat collects a tombstone, a peer that is still catching
 /// up must start over, so a steady trickle of deletions would keep it from ever finishing.
@@ -31,7 +31,7 @@ const DELETE_EVERY: Duration = Duration::from_secs(5 * 60);
 /// The most peers that are asked for more at once.
 const FETCHES: usize = 4;
 
-/// A value that reached us, as text.
+/// A received value, still encoded as text.
 #[derive(Debug)]
 pub(crate) struct Change {
     pub(crate) cluster: ClusterName,
@@ -40,7 +40,7 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    /// Reads it. `None`: not for us, since a newer peer may know more kinds of keys and formats.
+    /// Decodes the value. `None` if it is unreadable: a newer peer may use more kinds of keys and formats.
     pub(crate) fn read(&self) -> Option<Incoming> {
         let read = || -> Result<Incoming, ValueError> {
             let raw = value::bytes(&self.text)?;
@@ -57,7 +57,7 @@ impl Change {
     }
 }
 
-/// What gossip knows of one life of a cluster's publisher.
+/// What gossip knows of one generation of a cluster's publisher.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) cluster: ClusterName,
@@ -65,11 +65,11 @@ pub(crate) struct Seen {
     pub(crate) heartbeat: u64,
     /// chitchat's version of the state that is held here.
     pub(crate) version: u64,
-    /// The highest version that a peer announced since the last look; 0 if none did.
+    /// The highest version that a peer announced since the last `Node::look`; 0 if none did.
     pub(crate) announced: u64,
 }
 
-/// What outlives a run: the way to the peers, and the way of changes to the coordinator.
+/// What outlives a chitchat instance: the peer transport, and the channel of changes to the coordinator.
 pub(crate) struct Ground {
     shared: Arc<Shared>,
     inbox: Inbox,
@@ -81,7 +81,7 @@ pub(crate) struct Ground {
 }
 
 impl Ground {
-    /// Over `messages`, as the peers' streams deliver them. Changes come out of the returned receiver.
+    /// `messages` come from the peer streams. Changes are delivered to the returned receiver.
     pub(crate) fn new(
         shared: Arc<Shared>,
         messages: mpsc::Receiver<(ClusterName, Bytes)>,
@@ -91,17 +91,17 @@ impl Ground {
     }
 }
 
-/// A run of chitchat.
+/// A running chitchat instance.
 pub(crate) struct Node {
     handle: ChitchatHandle,
-    /// Removed keys, until they can be deleted: a listener is not told of a deletion, so a value says it first.
+    /// Removed keys awaiting deletion. Listeners are not notified of deletions, so a `Removed` value is gossiped first.
     removed: VecDeque<(Instant, String)>,
     observed: Arc<parking_lot::Mutex<Observed>>,
     _listener: ListenerHandle,
 }
 
 impl Node {
-    /// Starts a run that speaks as `publisher`.
+    /// Starts an instance that gossips as `publisher`.
     pub(crate) async fn start(ground: &Ground, publisher: proto::Publisher) -> anyhow::Result<Self> {
         let shared = &ground.shared;
         let address = address_of(&shared.cluster);
@@ -123,7 +123,7 @@ impl Node {
             },
             marked_for_deletion_grace_period: GRACE,
             catchup_callback: None,
-            // Keeps a copy of all states of the living empty, which chitchat makes for watchers that we do not have.
+            // chitchat copies the state of all live members for watchers. There are none, so keep that copy empty.
             extra_liveness_predicate: Some(Box::new(|_| false)),
         };
         let transport = PeerTransport {
@@ -137,10 +137,10 @@ impl Node {
             .with_chitchat(|chitchat| {
                 let (changes, own) = (ground.changes.clone(), shared.cluster.clone());
                 chitchat.subscribe_event("", move |event| {
-                    // What we set ourselves comes here, too.
+                    // The listener also receives this cluster's own values.
                     let other = parse_id(&event.node.node_id).filter(|(cluster, _)| *cluster != own);
                     let Some((cluster, _)) = other else { return };
-                    // The coordinator is gone only at the end.
+                    // Fails only at shutdown, when the coordinator is gone.
                     let _ = changes.send(Change { cluster, key: event.key.to_owned(), text: event.value.to_owned() });
                 })
             })
@@ -148,7 +148,7 @@ impl Node {
         Ok(Self { handle, removed: VecDeque::new(), observed: transport.observed, _listener: listener })
     }
 
-    /// Sets the values that `tell` hands over, in order. One that is too long is left out and logged.
+    /// Sets the values that `tell` emits, in order. One that is too long is left out and logged.
     pub(crate) async fn set(&mut self, mut tell: impl FnMut(&mut dyn FnMut(Outgoing))) {
         let Self { handle, removed, .. } = self;
         handle
@@ -167,9 +167,9 @@ impl Node {
             .await;
     }
 
-    /// Gossips with `cluster` now: it has just come.
+    /// Gossips with `cluster` immediately, for example when it has just connected.
     pub(crate) fn greet(&self, cluster: &ClusterName) {
-        // An error says that the run has ended, which is watched elsewhere.
+        // An error means that the instance has ended, which is monitored elsewhere.
         let _ = self.handle.gossip(address_of(cluster));
     }
 
@@ -180,7 +180,7 @@ impl Node {
         peers.iter().take(FETCHES).for_each(|peer| self.greet(peer));
     }
 
-    /// Deletes what was removed so long ago that everyone has heard.
+    /// Deletes the keys that were removed long enough ago for every peer to have seen the removal.
     pub(crate) async fn forget_removed(&mut self) {
         if self.removed.front().is_none_or(|(at, _)| at.elapsed() < GRACE + DELETE_EVERY) {
             return;
@@ -194,7 +194,7 @@ impl Node {
                 let state = chitchat.self_node_state();
                 for (_, key) in &due {
                     let removed = state.get(key).and_then(|text| value::bytes(text).ok());
-                    // It may have been said again since.
+                    // The key may have been published again since.
                     let removed = removed.and_then(|bytes| value::decode(&bytes).ok());
                     if removed.is_some_and(|value| matches!(value.body, Some(Body::Removed(_)))) {
                         state.delete(key);
@@ -204,7 +204,7 @@ impl Node {
             .await;
     }
 
-    /// Everyone that gossip knows, us and the dead included.
+    /// Every generation that gossip knows, including dead ones and this cluster's own.
     pub(crate) async fn look(&self) -> Vec<Seen> {
         let announced = std::mem::take(&mut self.observed.lock().announced);
         self.handle
@@ -252,7 +252,7 @@ impl Node {
         self.handle.termination_watcher()
     }
 
-    /// Ends the run.
+    /// Stops the instance.
     pub(crate) fn stop(&self) {
         self.handle.abort();
     }
@@ -264,7 +264,7 @@ impl Drop for Node {
     }
 }
 
-/// `CLUSTER/NODE/INCARNATION`: two lives of a publisher never share an id, even if a wiped disk gave them one epoch.
+/// `CLUSTER/NODE/INCARNATION`: two generations never share an id, even if a wiped disk gave them the same epoch.
 fn id_of(shared: &Shared, publisher: proto::Publisher) -> String {
     format!("{}/{}/{:016x}", shared.cluster, shared.node, publisher.incarnation)
 }

@@ -1,7 +1,7 @@
-//! What this cluster says of itself: local state in, numbered values out. Pure.
+//! Converts this cluster's local state into sequenced gossip values. Pure.
 //!
-//! Nothing is said of services before the source has been read completely: an inventory of a half-read source would
-//! make the others forget the rest.
+//! No service is published before the source has synced: the inventory of a partly read source would make other
+//! clusters drop the remaining services.
 //!
 //! Gossip delivers a cluster's values in order. Health is therefore published first and at once, and demand at a limited rate,
 //! so that health never waits behind a burst of demand.
@@ -41,9 +41,9 @@ pub(crate) struct Outgoing {
 pub(crate) struct Published {
     /// Whether the source has been read completely.
     pub(crate) synced: bool,
-    /// Each service, with the sequence of its newest fact.
+    /// Each service, with the sequence of its newest endpoint count value.
     services: BTreeMap<ServiceId, (Arc<LocalService>, u64)>,
-    /// The epoch in which it was said.
+    /// The epoch in which it was published.
     epoch: u64,
 }
 
@@ -52,7 +52,7 @@ impl Published {
         self.services.get(id).map(|(service, _)| service)
     }
 
-    /// What the facts of `service` come to. Without any, the epoch alone tells how new that is.
+    /// The stamp of `service`'s endpoint counts. Without any counts, only the epoch indicates its age.
     pub(crate) fn stamp(&self, service: &ServiceId) -> ServiceStamp {
         let sequence = self.services.get(service).map_or(0, |(_, sequence)| *sequence);
         let zones = self.service(service).into_iter().flat_map(|service| service.counts_by_zone().into_values());
@@ -94,15 +94,15 @@ pub(crate) struct Publisher {
     records: Topics,
     /// The records that were published last.
     last_records: Topics,
-    /// By which sequence each of its values was said.
+    /// The sequence with which each current value was published.
     said: BTreeMap<Key, u64>,
     sum: Sum,
-    /// The places that lost all of their ready endpoints, and since when they have some again.
+    /// The localities that lost all ready endpoints, and since when they have had some again.
     lost: BTreeMap<Key, Option<Instant>>,
 }
 
 impl Publisher {
-    /// One that has said nothing yet.
+    /// A publisher that has published nothing yet.
     pub(crate) fn new(publisher: proto::Publisher) -> Self {
         Self {
             publisher,
@@ -122,7 +122,7 @@ impl Publisher {
         }
     }
 
-    /// The epoch and incarnation that it speaks with.
+    /// The epoch and incarnation that it publishes with.
     pub(crate) fn publisher(&self) -> proto::Publisher {
         self.publisher
     }
@@ -137,7 +137,7 @@ impl Publisher {
         self.records = records;
     }
 
-    /// Whether there is something to publish though nothing changed: a place has recovered, or demand has waited.
+    /// Whether there is something to publish though nothing changed: a locality has recovered, or demand was deferred.
     pub(crate) fn is_due(&self, at: Instant) -> bool {
         self.recovered(at).next().is_some() || (self.services.synced && self.demand_done.is_none())
     }
@@ -172,7 +172,7 @@ impl Publisher {
             self.publish_demand(state.demand, newly_synced, at, set);
         }
         self.publish_records(set);
-        // One that says nothing else once it is synced is told apart by this from one that has read nothing yet.
+        // The first sync always sends an inventory, so that an empty cluster can be distinguished from an unsynced one.
         if synced && (self.sequence > first || newly_synced) {
             let value = self.value(self.sum.to_inventory());
             set(Outgoing { key: Key::Inventory, value });
@@ -287,8 +287,8 @@ impl Publisher {
         changed
     }
 
-    /// What there is to say of a key now; of a place that recovers, for how long it has been back. That is not said again as
-    /// time passes: whoever hears it goes on counting.
+    /// The body to publish for a key. For a recovering locality it includes the time since it became ready again. That
+    /// age is not republished as time passes: receivers keep counting.
     fn aged(&mut self, key: &Key, before: Option<&Body>, now: Option<&Body>, at: Instant) -> Option<Body> {
         let ready = |body: Option<&Body>| matches!(body, Some(Body::Counts(counts)) if counts.ready > 0);
         match (ready(before), ready(now)) {
@@ -309,7 +309,7 @@ impl Publisher {
         now
     }
 
-    /// The places that have been back for as long as recoveries take.
+    /// The localities that have been ready again for the default hold-down and ramp.
     fn recovered(&self, at: Instant) -> impl Iterator<Item = (Key, ServiceId)> {
         let Failback { ramp, hold_down } = Failback::default();
         let back = self.lost.iter().filter_map(|(key, back)| Some((key, (*back)?)));
@@ -317,7 +317,7 @@ impl Publisher {
         recovered.filter_map(|(key, _)| Some((key.clone(), service_of_fact(key)?.clone())))
     }
 
-    /// The value that says `body`; `None`: that there is nothing any more.
+    /// Builds the next value for `key`. A `body` of `None` gives a tombstone.
     fn say(&mut self, key: Key, body: Option<Body>) -> Outgoing {
         if let Some(sequence) = self.said.remove(&key) {
             self.sum.remove(&key, sequence);
@@ -375,7 +375,7 @@ fn export(export: &Export) -> proto::Export {
     }
 }
 
-/// What is to be said of a service, if there is one.
+/// The values to publish for a service, if it exists.
 fn facts(service: Option<&Arc<LocalService>>, exports: &BTreeMap<ServiceId, Export>) -> BTreeMap<Key, Body> {
     let mut facts = BTreeMap::new();
     let Some(service) = service else { return facts };
@@ -387,8 +387,8 @@ fn facts(service: Option<&Arc<LocalService>>, exports: &BTreeMap<ServiceId, Expo
     if ports.encoded_len() > MAX_BODY_LEN {
         ports.export = None;
     }
-    // What cannot be set must not be counted either: nobody would ever agree with the inventory. The endpoints are told
-    // all the same, for those who hold their list.
+    // A value too large to gossip must not be counted either, or no receiver would ever match the inventory. Endpoint
+    // counts are still published, for clusters that hold the service's list.
     if ports.encoded_len() <= MAX_BODY_LEN {
         facts.insert(Key::Ports(id.clone()), Body::Ports(ports));
     }
@@ -432,7 +432,7 @@ mod tests {
     use crate::gossip::facts::{Facts, Incoming};
     use crate::gossip::value::encode;
 
-    /// What is said of the ports of an exported service with one of TCP and so many of UDP.
+    /// The published ports of an exported service with one TCP port and `udp` UDP ports.
     fn said(udp: u16) -> proto::Ports {
         let id: ServiceId = "turn.media".parse().unwrap();
         let port = |number: u16, protocol: &str| ExportedPort {

@@ -1,7 +1,7 @@
 //! chitchat's transport: its messages travel on the streams of the peer port.
 //!
-//! chitchat knows nodes by socket address. Ours are made up, one for each cluster, and stable: a real one would make a
-//! new node of a cluster whose address changes.
+//! chitchat identifies members by socket address. Each cluster gets a stable synthetic one: with real addresses, a
+//! cluster whose address changes would become a new member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -23,14 +23,14 @@ use crate::tls::Refusal;
 /// compressed yet.
 const FULL_DELTA: usize = 32 * 1024;
 
-/// The made-up address of a cluster: unique-local IPv6 with 120 bits of the name's hash.
+/// The synthetic address of a cluster: unique-local IPv6 with 120 bits of the name's hash.
 pub(super) fn address_of(cluster: &ClusterName) -> SocketAddr {
     let mut octets = xxh3_128(cluster.as_str().as_bytes()).to_be_bytes();
     octets[0] = 0xfd;
     SocketAddr::new(IpAddr::V6(Ipv6Addr::from(octets)), 1)
 }
 
-/// Messages from peers, and whom they came from. Lives longer than one run of chitchat.
+/// Messages from peers, with their senders. Outlives a chitchat instance.
 pub(super) type Inbox = Arc<Mutex<mpsc::Receiver<(ClusterName, Bytes)>>>;
 
 /// What the transport observes in received messages, until the run's [`Node`](super::node::Node) takes it.
@@ -63,7 +63,7 @@ impl Transport for PeerTransport {
 impl Socket for PeerTransport {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         let topology = self.shared.topology.borrow().clone();
-        // An error would end chitchat. A peer that is away or not in the topology any more just does not get it.
+        // An error would stop chitchat, so a message to a peer that is unreachable or has left the topology is dropped.
         if let Some(cluster) = topology.clusters().find(|cluster| address_of(&cluster.name) == to) {
             let bytes = self.encode(to, message)?;
             self.shared.links.send(&cluster.name, &bytes);

@@ -1,7 +1,7 @@
-//! Gossip values: their place in the order of things, and their form on the wire.
+//! Gossip values: their ordering and their wire format.
 //!
-//! chitchat's values are text, ours are protobuf: each byte stands as the character with its number. Gossip is
-//! compressed, so that this costs little.
+//! chitchat's values are text and ours are protobuf, so each byte is encoded as the character with that code point.
+//! Gossip is compressed, so this costs little.
 
 use portolan_topology::names::ServiceId;
 use prost::Message;
@@ -13,9 +13,9 @@ use crate::proto::value::Body;
 
 /// The format that we write, and the newest that we read.
 pub(crate) const FORMAT: u32 = 1;
-/// The longest value. Above some 64 KB one never replicates, and holds up every later key of its node.
+/// The longest value. One above about 64 KB never replicates, and blocks every later key of its member.
 pub(crate) const MAX_LEN: usize = 8 * 1024;
-/// The longest body that always fits: what a value has around it takes up to 40 bytes.
+/// The longest body that always fits: a value's other fields take up to 40 bytes.
 pub(crate) const MAX_BODY_LEN: usize = MAX_LEN - 40;
 
 /// How new a value is: the publisher's epoch, then its sequence within. Never compared with a clock.
@@ -25,7 +25,7 @@ pub(crate) struct Version {
     pub(crate) sequence: u64,
 }
 
-/// Why a value is not taken.
+/// Why a value is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ValueError {
     #[error("the value of `{key}` has {len} bytes; at most {MAX_LEN} can be gossiped")]
@@ -45,7 +45,7 @@ pub(crate) fn encode(key: &Key, value: &proto::Value) -> Result<String, ValueErr
     Ok(bytes.into_iter().map(char::from).collect())
 }
 
-/// The bytes that a gossiped text stands for.
+/// Decodes gossiped text into bytes.
 pub(crate) fn bytes(text: &str) -> Result<Vec<u8>, ValueError> {
     text.chars()
         .map(|c| u8::try_from(u32::from(c)))
@@ -63,13 +63,13 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<proto::Value, ValueError> {
     }
 }
 
-/// A value's place in the order.
+/// A value's version.
 pub(crate) fn version(value: &proto::Value) -> Version {
     Version { epoch: value.publisher.as_ref().map_or(0, |publisher| publisher.epoch), sequence: value.sequence }
 }
 
-/// What an inventory says: the number of facts that are not removed, and the wrapping sum of their hashes. The sum
-/// does not depend on order, and follows a change without a look at the rest.
+/// The content of an inventory: the number of live values, and the wrapping sum of their hashes. The sum is independent
+/// of order, and can be updated incrementally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Sum {
     /// Of the keys that every release reads.
@@ -115,8 +115,8 @@ fn hash(key: &Key, sequence: u64) -> u64 {
     xxh3_64(format!("{key}@{sequence}").as_bytes())
 }
 
-/// What the facts of one service come to: the newest version among its live ones and the endpoints that they count.
-/// An endpoint list is believed whole if it says the same of itself.
+/// A summary of one service's gossiped endpoint counts: their newest version and their total. An endpoint list is fully
+/// trusted if it carries the same stamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct ServiceStamp {
     pub(crate) version: Version,
@@ -124,14 +124,14 @@ pub(crate) struct ServiceStamp {
 }
 
 impl ServiceStamp {
-    /// Takes one more fact of the service into account.
+    /// Adds one zone's endpoint count.
     pub(crate) fn add(&mut self, version: Version, total: u32) {
         self.version = self.version.max(version);
         self.count += u64::from(total);
     }
 }
 
-/// The service that a fact is about.
+/// The service of an endpoint count key.
 pub(crate) fn service_of_fact(key: &Key) -> Option<&ServiceId> {
     match key {
         Key::Fact(service, _) => Some(service),

@@ -1,7 +1,7 @@
-//! The emptiness guard: what becomes of one list when a newer one comes. Pure.
+//! The emptiness guard: decides how a newer version of an endpoint list replaces the held one. Pure.
 //!
-//! A list whose publisher's source was synced, and whose stamp agrees with the gossiped facts, is believed, whatever its
-//! size. Any other may add, not remove. What was removed in bulk stays for a while as a last resort, not ready.
+//! A list is trusted, whatever its size, if its publisher's source was synced and its stamp matches the gossiped state.
+//! Any other may add endpoints but not remove them. Endpoints removed in bulk stay briefly as a last resort, not ready.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,25 +14,25 @@ use super::resource::List;
 use crate::gossip::value::ServiceStamp;
 use crate::model::RemoteList;
 
-/// How long what was removed in bulk stays.
+/// How long endpoints that were removed in bulk are kept.
 pub(crate) const LAST_RESORT: Duration = Duration::from_secs(60);
 
-/// What the facts say of a list's service.
+/// The gossiped state of a list's service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Gossiped {
-    /// The stamp of its facts; `None`: there are none.
+    /// The stamp of its endpoint counts; `None` if there are none.
     pub(crate) stamp: Option<ServiceStamp>,
-    /// Whether all facts of the cluster are known, so that none means none.
+    /// Whether the cluster's gossiped state is complete, so that missing counts really do not exist.
     pub(crate) complete: bool,
 }
 
-/// What the publisher said last.
+/// The publisher's last response for a list.
 #[derive(Debug, Clone, PartialEq)]
 enum Said {
     /// Nothing since this process started.
     Nothing,
     List(List),
-    /// That there is no such list.
+    /// The list does not exist.
     Absent,
 }
 
@@ -40,37 +40,37 @@ enum Said {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct HeldList {
     said: Said,
-    /// What is used.
+    /// The list in use.
     list: List,
-    /// Removed in bulk, and until when each stays.
+    /// The endpoints that were removed in bulk, and when each expires.
     leaving: BTreeMap<(Option<ZoneName>, Endpoint), Instant>,
 }
 
 impl HeldList {
-    /// One of which nothing is known.
+    /// A list for which nothing has been received.
     pub(crate) fn new() -> Self {
         Self { said: Said::Nothing, list: List::default(), leaving: BTreeMap::new() }
     }
 
-    /// One that was on disk.
+    /// A list loaded from disk.
     pub(crate) fn stored(list: List) -> Self {
         Self { list, ..Self::new() }
     }
 
     /// The publisher sent `list`.
     pub(crate) fn receive(&mut self, list: List) {
-        // Its older self may still speak through a connection of its own.
+        // A publisher with an older epoch may still be sending over its own connection.
         if list.stamp.version.epoch >= self.list.stamp.version.epoch {
             self.said = Said::List(list);
         }
     }
 
-    /// The publisher says that there is no such list.
+    /// Records the publisher's report that the list does not exist.
     pub(crate) fn absent(&mut self) {
         self.said = Said::Absent;
     }
 
-    /// What the publisher said last, or what was on disk; `None`: that there is no such list.
+    /// The last list received, or the one from disk. `None` if the publisher reported that it does not exist.
     pub(crate) fn said(&self) -> Option<&List> {
         match &self.said {
             Said::Nothing => Some(&self.list),
@@ -79,8 +79,8 @@ impl HeldList {
         }
     }
 
-    /// Brings what is used in line with what was said, as far as the facts allow. Says whether it changed. To be asked
-    /// again when the facts change, and when [`HeldList::next`] comes.
+    /// Updates the list in use from the last response, as far as the gossiped state allows. Returns whether it changed.
+    /// Call it again when the gossiped state changes, and at [`HeldList::next`].
     pub(crate) fn judge(&mut self, gossiped: Gossiped, now: Instant) -> bool {
         let leaving_before = self.leaving.len();
         self.leaving.retain(|_, until| *until > now);
@@ -114,22 +114,22 @@ impl HeldList {
         changed
     }
 
-    /// When [`HeldList::judge`] has something to do though nothing came.
+    /// When [`HeldList::judge`] must next run, even without new input.
     pub(crate) fn next(&self) -> Option<Instant> {
         self.leaving.values().min().copied()
     }
 
-    /// Whether it is gone: nothing left, and the publisher says so.
+    /// Whether no endpoints are left and the publisher has reported that the list does not exist.
     pub(crate) fn is_gone(&self) -> bool {
         self.said == Said::Absent && self.list.endpoints.is_empty() && self.leaving.is_empty()
     }
 
-    /// What is used, those that are leaving aside.
+    /// The list in use, without last-resort endpoints.
     pub(crate) fn list(&self) -> &List {
         &self.list
     }
 
-    /// Whether what is used is exactly what the publisher said, so that it need not say it again.
+    /// Whether the list in use is exactly the one received, so that the publisher need not resend it.
     pub(crate) fn is_as_said(&self) -> bool {
         matches!(&self.said, Said::List(said) if *said == self.list)
     }
@@ -151,7 +151,7 @@ impl HeldList {
         }
     }
 
-    /// More than half removed at once: perhaps not what was meant.
+    /// Keeps removed endpoints as a last resort if more than half go at once, which may be unintended.
     fn remember_bulk_removal(&mut self, next: &EndpointsByZone, now: Instant) {
         let all = || self.list.endpoints.iter().flat_map(|(zone, endpoints)| endpoints.iter().map(move |e| (zone, e)));
         let removed: Vec<_> = all()
@@ -169,7 +169,7 @@ fn has(all: &EndpointsByZone, zone: &Option<ZoneName>, endpoint: &Endpoint) -> b
     all.get(zone).is_some_and(|listed| listed.binary_search_by_key(&endpoint.address, |it| it.address).is_ok())
 }
 
-/// `before` with what `said` adds or changes.
+/// `before`, plus the additions and changes in `said`.
 fn merged(before: &EndpointsByZone, said: EndpointsByZone) -> EndpointsByZone {
     let mut merged: BTreeMap<_, _> = said.into_iter().collect();
     for (zone, endpoints) in before {
@@ -274,7 +274,7 @@ mod tests {
         held.receive(list(true, 2, &[]));
         assert!(held.judge(facts(2, 0), now));
         assert_eq!(hosts(&held), (vec![], vec![1, 2, 3]));
-        // One comes back before its time is over.
+        // One endpoint returns before it expires.
         held.receive(list(true, 3, &[2]));
         assert!(held.judge(facts(3, 1), now));
         assert_eq!(hosts(&held), (vec![2], vec![1, 3]));

@@ -1,4 +1,4 @@
-//! The lists that are held: what is wanted, what came, what is on disk, and what the rest of the control plane sees.
+//! The endpoint list cache: wanted, received and stored lists, and the snapshot for the rest of the control plane.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ use crate::store::{Record, Records};
 
 const FORMAT: u32 = 1;
 const RECORDS: &str = "lists/";
-/// A list that nobody wants is kept for this long: after a restart its clients come back one by one.
+/// How long an unwanted list is kept, because clients reconnect one by one after a restart.
 const UNWANTED: Duration = Duration::from_secs(600);
 
 /// A list's cluster and service port.
@@ -40,10 +40,10 @@ pub(crate) struct Lists {
     /// The region of every other cluster.
     regions: BTreeMap<ClusterName, RegionName>,
     subscriptions: Subscriptions,
-    /// Whether the other clusters are asked: they are by the node that publishes.
+    /// Whether this replica subscribes to the other clusters. Only the publisher does.
     asks: bool,
     unsaved: BTreeSet<ListKey>,
-    /// The lists that have changed since they were handed out.
+    /// The lists that have changed since the last snapshot.
     changed: BTreeSet<ListKey>,
     /// [`Lists::tick`] has nothing to do before this time.
     due: Option<Instant>,
@@ -51,26 +51,26 @@ pub(crate) struct Lists {
 
 struct Entry {
     list: HeldList,
-    /// The version of the publisher's resource that was taken last.
+    /// The version of the last resource received.
     version: String,
-    /// Since when nobody wants it.
+    /// Since when no client has wanted it.
     unwanted: Option<Instant>,
     /// Whether nothing has been received for it since the start.
     from_disk: bool,
 }
 
 impl Entry {
-    /// When a last resort ends, or the list is dropped.
+    /// When a last-resort endpoint expires, or the list is dropped.
     fn due(&self) -> Option<Instant> {
         self.list.next().into_iter().chain(self.unwanted.map(|since| since + UNWANTED)).min()
     }
 }
 
-/// The facts of every other cluster.
+/// The gossiped state of every other cluster.
 type AllFacts = BTreeMap<ClusterName, Facts>;
 
 impl Lists {
-    /// Reads the records. What was held is seen at once.
+    /// Loads the stored lists, which are served immediately.
     pub(crate) fn load(records: &Records, subscriptions: Subscriptions, now: Instant) -> Result<Self, StartError> {
         let mut lists = Self {
             held: BTreeMap::new(),
@@ -97,7 +97,7 @@ impl Lists {
         Ok(lists)
     }
 
-    /// Wants these and no others.
+    /// Replaces the set of wanted lists.
     pub(crate) fn want(&mut self, wanted: Wanted, facts: &AllFacts, now: Instant) {
         let changed = differing(&std::mem::replace(&mut self.wanted, wanted), &self.wanted, &Selection::all());
         for cluster in self.regions.keys().cloned().collect::<Vec<_>>() {
@@ -105,7 +105,7 @@ impl Lists {
         }
     }
 
-    /// From now on the other clusters are asked, or not.
+    /// Enables or disables the subscriptions to other clusters.
     pub(crate) fn ask(&mut self, asks: bool, facts: &AllFacts, now: Instant) {
         self.asks = asks;
         for cluster in self.regions.keys().cloned().collect::<Vec<_>>() {
@@ -113,7 +113,7 @@ impl Lists {
         }
     }
 
-    /// What was said last of the selected lists.
+    /// The last received state of the selected lists.
     pub(crate) fn said(&self, lists: &Wanted) -> Vec<ListEvent> {
         let mut said = Vec::new();
         for (port, regions) in lists {
@@ -150,8 +150,8 @@ impl Lists {
         self.wanted.get(port).zip(self.regions.get(cluster)).is_some_and(|(regions, region)| regions.contains(region))
     }
 
-    /// Decides whether `cluster` is asked for each of `ports`. It is for what is wanted and stands in its facts, and for what
-    /// is held, wanted or not: the next client must not get an old list.
+    /// Decides whether to subscribe to each of `ports` in `cluster`. A list is subscribed if it is wanted and its port
+    /// is gossiped, or if it is held, wanted or not: the next client must not get a stale list.
     fn review(&mut self, cluster: &ClusterName, ports: Vec<ServicePort>, facts: Option<&Facts>, now: Instant) {
         let mut lists = Vec::new();
         for port in ports {
@@ -169,7 +169,7 @@ impl Lists {
         });
     }
 
-    /// Takes the other clusters and their regions, and forgets the rest. Their records stay: a topology may be put right.
+    /// Sets the other clusters and their regions, and drops the rest. Their records stay, as the topology may be fixed.
     pub(crate) fn follow(&mut self, regions: BTreeMap<ClusterName, RegionName>) {
         let gone = self.held.extract_if(.., |(cluster, _), _| !regions.contains_key(cluster));
         self.changed.extend(gone.map(|(key, _)| key));
@@ -177,7 +177,7 @@ impl Lists {
         self.regions = regions;
     }
 
-    /// The whole lists that a response amounts to. One whose patch does not apply is asked for again.
+    /// Resolves a response into full lists. A list whose patch does not apply is requested again.
     pub(crate) fn resolve(&self, Response { cluster, updates }: Response) -> Vec<ListEvent> {
         let resolve = |(port, update): (ServicePort, Update)| {
             let list = match update {
@@ -197,7 +197,7 @@ impl Lists {
         updates.into_iter().filter_map(resolve).collect()
     }
 
-    /// A cluster said something of a list.
+    /// Applies a cluster's update of one list.
     pub(crate) fn receive(&mut self, event: ListEvent, facts: Option<&Facts>, now: Instant) {
         let ListEvent { cluster, port, list } = event;
         let wanted = self.is_wanted(&cluster, &port);
@@ -224,7 +224,7 @@ impl Lists {
         self.put(&key, entry);
     }
 
-    /// The facts of these `services` of `cluster` changed: a list may be believed now, or be there to ask for.
+    /// Handles new gossiped state for these `services` of `cluster`: a list may now be trusted, or become available.
     pub(crate) fn facts_changed(
         &mut self,
         cluster: &ClusterName,
@@ -251,8 +251,7 @@ impl Lists {
         self.review(cluster, ports.into_iter().collect(), facts, now);
     }
 
-    /// What only the time changes: last resorts that end, and lists that nobody wanted for long. Says whether any list was
-    /// dropped.
+    /// Expires last-resort endpoints and long-unwanted lists. Returns whether any list was dropped.
     pub(crate) fn tick(&mut self, clusters: &AllFacts, now: Instant) -> bool {
         if self.due.is_none_or(|due| now < due) {
             return false;
@@ -299,7 +298,7 @@ impl Lists {
             let entry = self.held.get(key)?;
             let place = Place { region: self.regions.get(&key.0).cloned(), cluster: key.0.clone() };
             let mut resource = resource::encode(&key.1, entry.list.list(), &place);
-            // Only what is exactly as said need not be said again.
+            // Keep the version, which suppresses a resend, only if the stored list is exactly the one received.
             resource.version = if entry.list.is_as_said() { entry.version.clone() } else { String::new() };
             Some(proto::StoredList { format: FORMAT, resource: resource.encode_to_vec().into() }.encode_to_vec())
         };
@@ -307,7 +306,7 @@ impl Lists {
         (unsaved, records)
     }
 
-    /// Their records could not be written.
+    /// Marks `lists` as unsaved again after a failed write.
     pub(crate) fn save_again(&mut self, lists: BTreeSet<ListKey>) {
         self.unsaved.extend(lists);
     }

@@ -1,5 +1,5 @@
-//! An endpoint list as an xDS resource: a `ClusterLoadAssignment` named `checkout.shop:8080`, and in the resource's
-//! metadata what its publisher knew when it made it.
+//! An endpoint list as an xDS resource: a `ClusterLoadAssignment` named like `checkout.shop:8080`, with the publisher's
+//! sync status and stamp in the resource's metadata.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -27,20 +27,20 @@ pub(crate) const TYPE_URL: &str = "type.googleapis.com/envoy.config.endpoint.v3.
 /// Our part of a resource's metadata.
 pub(super) const METADATA: &str = "portolan.dev";
 
-/// Where an endpoint's metadata says its shard, as it does to clients.
+/// The metadata namespace and key of an endpoint's shard, the same as in resources for clients.
 const SHARD: (&str, &str) = ("envoy.lb", "shard");
 
-/// An endpoint list and what its publisher knew when it made it.
+/// An endpoint list, with its publisher's sync status and stamp at the time that it was built.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct List {
     /// Whether its source had been read completely.
     pub(crate) synced: bool,
-    /// What the service's facts came to.
+    /// The stamp of the service's gossiped endpoint counts.
     pub(crate) stamp: ServiceStamp,
     pub(crate) endpoints: EndpointsByZone,
 }
 
-/// Why a resource is no list.
+/// Why a resource is not a valid list.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ListError {
     #[error("`{0}` does not name a service port")]
@@ -55,7 +55,7 @@ pub(crate) enum ListError {
     Zone(String),
 }
 
-/// Where a list comes from, as its localities say.
+/// The region and cluster of a list's localities.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Place {
     /// Unknown once a cluster has left the topology.
@@ -64,7 +64,7 @@ pub(crate) struct Place {
 }
 
 impl List {
-    /// A hash of the content, including the stamp: a receiver must hear of a new one as well.
+    /// A hash of the content. It includes the stamp, because a receiver must also get a new stamp.
     pub(crate) fn version(&self) -> String {
         let mut hash = Xxh3Default::new();
         let ServiceStamp { version: Version { epoch, sequence }, count } = self.stamp;
@@ -99,7 +99,7 @@ pub(crate) fn encode(name: &ServicePort, list: &List, place: &Place) -> Resource
     };
     let body = assignment.encode_to_vec();
     let ServiceStamp { version: Version { epoch, sequence }, count } = list.stamp;
-    // Numbers are text: a Struct's are doubles, and an epoch may be larger than they hold.
+    // Numbers are encoded as strings: a Struct's numbers are doubles, which cannot hold every epoch.
     let text = |number: u64| Kind::StringValue(number.to_string());
     let fields = [
         ("epoch", text(epoch)),
@@ -200,7 +200,7 @@ fn shard_metadata(shard: &str) -> Metadata {
     Metadata { filter_metadata: [(SHARD.0.to_owned(), fields)].into(), ..Metadata::default() }
 }
 
-/// The shard that the metadata names. A peer's is believed, as its addresses are.
+/// The shard that the metadata names. A peer's shards are trusted, like its addresses.
 fn shard(metadata: Option<&Metadata>) -> Option<Shard> {
     match metadata?.filter_metadata.get(SHARD.0)?.fields.get(SHARD.1)?.kind.as_ref()? {
         Kind::StringValue(shard) => Some(shard.as_str().into()),

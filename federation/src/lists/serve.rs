@@ -1,5 +1,5 @@
-//! The answering end: this cluster's endpoint lists for other control planes, by delta EDS. Each stream always gets the
-//! newest state; a slow one skips what lies between.
+//! The server side: serves this cluster's endpoint lists to other control planes by delta EDS. Each stream always gets
+//! the newest state; a slow one skips intermediate versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -79,7 +79,7 @@ impl AggregatedDiscoveryService for ListService {
         };
         tokio::spawn(async move {
             let run = async {
-                // The first request says who asks; the stream is refused with it, not before.
+                // The first request identifies the sender, so the stream cannot be admitted before it arrives.
                 let Some(first) = requests.message().await? else { return Ok(()) };
                 let node = first.node.clone().unwrap_or_default();
                 stream.patches = node.client_features.iter().any(|feature| feature == patch::FEATURE);
@@ -93,7 +93,7 @@ impl AggregatedDiscoveryService for ListService {
                 () = shared.nodes.deposed() => Err(Status::unavailable("this replica is no longer the publisher")),
             };
             if let Err(status) = ended {
-                // Nobody may be there any more to be told.
+                // The peer may already have disconnected.
                 let _ = answers.try_send(Err(status));
             }
         });
@@ -101,7 +101,7 @@ impl AggregatedDiscoveryService for ListService {
     }
 }
 
-/// A subscribed name, after its service if it names one.
+/// A subscribed name, keyed first by its service if it names one.
 type Name = (Option<ServiceId>, String);
 
 fn keyed(name: String) -> Name {
@@ -142,7 +142,7 @@ impl ListStream {
         answers: &mpsc::Sender<Result<DeltaDiscoveryResponse, Status>>,
     ) -> Result<(), Status> {
         self.take(first)?;
-        // Responses go through the names in a circle, so that one which changes often cannot keep others waiting.
+        // Names are served round-robin, so that one which changes often cannot starve the others.
         let mut position = Name::default();
         loop {
             tokio::select! {
@@ -187,7 +187,7 @@ impl ListStream {
             let held = request.initial_resource_versions.remove(&name).filter(|version| version.len() <= 16);
             let (size, name) = (SUBSCRIPTION + name.len(), keyed(name));
             self.due.insert(name.clone());
-            // Asking again means: send it again.
+            // Subscribing again requests a resend.
             if self.asked.insert(name, held.map_or(Sent::Nothing, |version| Sent::Version(version, None))).is_none() {
                 self.size += size;
             }
@@ -231,7 +231,7 @@ impl ListStream {
                     bytes += resource.encoded_len();
                     resources.push(resource);
                 }
-                // Before the source has been read completely, absence means nothing.
+                // Before the source has synced, a missing service may still exist.
                 None if !synced || matches!(sent, Sent::Absence) => {}
                 None => {
                     *sent = Sent::Absence;

@@ -1,4 +1,4 @@
-//! The asking end: one delta EDS stream to each cluster that has something wanted, over a direct connection or a tunnel.
+//! The client side: one delta EDS stream to each cluster with a wanted list, over a direct connection or a tunnel.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use super::resource::{self, List, TYPE_URL};
 use crate::peers::{Dialled, Routes, Shared};
 use crate::tracked;
 
-/// The largest response that is taken: its sender cuts at 1 MiB or less, but one list may be larger.
+/// The largest response accepted. Senders split at 1 MiB or less, but a single list may be larger.
 const MESSAGE: usize = 64 << 20;
 
-/// What a cluster said of a list.
+/// A cluster's update of one list.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ListEvent {
     pub(crate) cluster: ClusterName,
@@ -38,7 +38,7 @@ pub(crate) struct Response {
     pub(crate) updates: Vec<(ServicePort, Update)>,
 }
 
-/// What a response says of one list. Each string is the resource's version.
+/// The update of one list in a response. Each string is the resource's version.
 #[derive(Debug)]
 pub(crate) enum Update {
     Whole(List, String),
@@ -59,7 +59,7 @@ struct Subscription {
 }
 
 impl Subscriptions {
-    /// None yet. What comes goes to `events`.
+    /// Starts without subscriptions. Responses go to `events`.
     pub(crate) fn new(shared: Arc<Shared>, events: mpsc::Sender<Response>) -> Self {
         Self { shared, events, clusters: BTreeMap::new() }
     }
@@ -158,7 +158,7 @@ impl Asking {
             };
             self.delta.disconnected();
             tracing::debug!(cluster = %self.cluster, status = %why, "the stream of endpoint lists ended");
-            // The connection may stand though the stream does not: then ask again, but not at once.
+            // The connection may outlive the stream, so pause before resubscribing.
             tokio::time::sleep(crate::peers::HEARTBEAT).await;
         }
     }

@@ -1,4 +1,4 @@
-//! What silence does and does not do, second by second.
+//! How silence affects liveness over time.
 
 use proptest::prelude::*;
 
@@ -14,7 +14,7 @@ fn name(cluster: &str) -> ClusterName {
     ClusterName::new(cluster).unwrap()
 }
 
-/// Our cluster `us` and others, each in a region of its own, all heard at `begin`.
+/// This cluster, `us`, and others, each in its own region and with a heartbeat at `begin`.
 struct World {
     monitor: Monitor,
     begin: Instant,
@@ -37,12 +37,12 @@ impl World {
         self.begin + Duration::from_secs_f64(seconds)
     }
 
-    /// From 0 to `until`, every quarter second: `alive` are heard, due probes come to `round`. The states at the end.
+    /// Steps by 250 ms from 0 to `until`: `alive` send heartbeats, probes yield `round`. Returns the final states.
     fn run(&mut self, until: f64, alive: &[&str], round: impl Fn(&str) -> Round) -> BTreeMap<String, Liveness> {
         self.run_hanging(self.begin, until, alive, "", round)
     }
 
-    /// From `now` to `until`, the same; clients' calls stay open in `hangs`.
+    /// Like `run`, from `now`. Clients' calls to the cluster `hangs` never complete.
     fn run_hanging(
         &mut self,
         mut now: Instant,
@@ -70,8 +70,8 @@ impl World {
     }
 }
 
-/// The times, in quarter seconds, at which `b` fails or stops being failed. It is silent from 0 on, its probes come to
-/// `round`, and successful calls to it are reported whenever `reported` says so.
+/// The times, in quarter seconds, at which `b` fails or stops being failed. It is silent from 0 on, its probes yield
+/// `round`, and successful calls to it are reported whenever `reported` returns true.
 fn failed_changes(round: Round, reported: impl Fn(u32) -> bool) -> Vec<u32> {
     let mut world = World::new(&["b", "c"]);
     let mut failed = false;
@@ -138,7 +138,7 @@ async fn a_silent_cluster_whose_calls_stay_open_has_failed_though_it_accepts_con
     assert_eq!(world.run_hanging(begin, 10.0, &["a", "b", "c"], "a", |_| ANSWERS)["a"], Liveness::Fresh, "it is heard");
     let quiet = world.at(10.0);
     assert_eq!(world.run_hanging(quiet, 13.0, &["b", "c"], "a", |_| ANSWERS)["a"], Liveness::Failed);
-    // Without a share it has no calls that could end, and the next connection is accepted like those before.
+    // Without traffic it has no calls that could complete, and its endpoints still accept connections.
     let alone = world.at(13.0);
     assert_eq!(world.run_hanging(alone, 60.0, &["b", "c"], "", |_| ANSWERS)["a"], Liveness::Failed);
     let back = world.at(60.0);
@@ -172,7 +172,7 @@ async fn silence_while_we_were_cut_off_is_no_evidence_against_those_heard_last()
         world.monitor.heard(&name(cluster), now);
     }
     assert_eq!(world.states(60.5)["a"], Liveness::Stale, "it may be heard at any moment");
-    // What is found from now on counts, and is looked for at once.
+    // Probes are due immediately, and their results count from now on.
     for seconds in [60.5, 61.0] {
         let now = world.at(seconds);
         assert_eq!(world.monitor.due(now), [name("a")]);
@@ -214,7 +214,7 @@ async fn a_probe_is_asked_for_once_until_it_ended() {
 }
 
 proptest! {
-    /// Whatever happens: who was heard just now is fresh, and nobody fails without two dead rounds.
+    /// In any history, a cluster with a heartbeat just now is fresh, and none fails without two unanswered rounds.
     #[test]
     fn no_history_fails_a_cluster_without_evidence(
         events in prop::collection::vec((0u8..3, 0u8..3, 1u16..5000), 0..60)

@@ -12,11 +12,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use tokio_net::TokioNet;
 
-/// A byte stream to somebody.
+/// A bidirectional byte stream.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for T {}
 
-/// A stream of whatever kind.
+/// A type-erased stream.
 pub type BoxStream = Box<dyn Stream>;
 
 /// Dial, listen, resolve.
@@ -26,7 +26,7 @@ pub trait Net: Send + Sync + 'static {
     async fn dial(&self, address: &str) -> io::Result<BoxStream>;
     /// Listens at `address`; port 0 takes a free one.
     async fn listen(&self, address: SocketAddr) -> io::Result<Box<dyn Listener>>;
-    /// The addresses that `HOST:PORT` stands for: at least one, sorted, each once.
+    /// Resolves `HOST:PORT` to at least one address, sorted and deduplicated.
     async fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>>;
 }
 

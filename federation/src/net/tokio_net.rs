@@ -8,8 +8,8 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::{BoxStream, Listener, Net};
 
-/// How many connections may wait to be accepted. tokio's own 1024 overflows when thousands of clients come back at
-/// once, and those refused return after 1, 3 and 7 seconds. The kernel cuts it to `net.core.somaxconn`.
+/// The listen backlog. tokio's default of 1024 overflows when thousands of clients reconnect at once, and those dropped
+/// retry after 1, 3 and 7 seconds. The kernel caps it at `net.core.somaxconn`.
 const BACKLOG: u32 = 8192;
 
 /// TCP through the operating system.
@@ -53,7 +53,7 @@ impl Listener for TcpListener {
 
     async fn accept(&mut self) -> io::Result<(BoxStream, SocketAddr)> {
         let (stream, peer) = TcpListener::accept(self).await?;
-        // A connection that died in the queue shows here; the next read reports it.
+        // This fails for a connection that died in the accept queue; the next read reports that.
         let _ = stream.set_nodelay(true);
         Ok((Box::new(stream), peer))
     }

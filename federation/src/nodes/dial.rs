@@ -1,4 +1,4 @@
-//! The following end: one stream to each other node of our cluster, dialled again for as long as we run.
+//! The follower side: one stream to each other replica of this cluster, redialed until shutdown.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,14 +28,14 @@ use crate::supervisor::joined;
 use crate::tls::{self, Credentials};
 
 const BACKOFF_BASE: Duration = Duration::from_millis(100);
-/// Nodes of one cluster are few and near: one that comes back is to be found soon.
+/// Replicas are few and close, so one that returns should be found quickly.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// A stream that lasted this long was a good one: the next dial begins from the base again.
+/// A stream that lasted this long resets the backoff.
 const GOOD: Duration = Duration::from_secs(5);
 const REQUESTS: usize = 16;
 
-/// Follows every other node of our cluster, a newcomer for as long as it follows us. `copy` takes what the seat says,
-/// unless it is here.
+/// Follows every other replica of this cluster, and an unlisted one while it follows this one. `copy` receives the Raft
+/// member's updates; it is `None` on the Raft member itself.
 pub(crate) async fn keep_following(
     shared: Arc<Shared>,
     net: Arc<dyn Net>,
@@ -78,7 +78,7 @@ pub(crate) async fn keep_following(
 /// Both directions of a stream.
 type Stream = (Streaming<proto::FollowResponse>, mpsc::Sender<proto::FollowRequest>);
 
-/// The stream to one node.
+/// The stream to one replica.
 struct Follow {
     shared: Arc<Shared>,
     net: Arc<dyn Net>,
@@ -91,7 +91,7 @@ struct Follow {
 }
 
 impl Follow {
-    /// Until the node is not known any more; returns its name.
+    /// Reconnects until the replica is no longer known, then returns its name.
     async fn keep(mut self, mut rng: StdRng) -> NodeName {
         let (mut backoff, mut said) = (BACKOFF_BASE, String::new());
         loop {
@@ -101,7 +101,7 @@ impl Follow {
             if let Some(copy) = &self.copy {
                 copy.away();
             }
-            // Said again only when it changes: a node may be away for hours.
+            // Logged only on change, because a replica may be unreachable for hours.
             let why = format!("{}: {}", why.code(), why.message());
             if why != said {
                 tracing::warn!(node = %self.node, address = self.address, why, "replica is unreachable; retrying");
@@ -109,7 +109,7 @@ impl Follow {
             }
             backoff = if begun.elapsed() >= GOOD { BACKOFF_BASE } else { (backoff * 2).min(BACKOFF_MAX) };
             tokio::time::sleep(backoff.mul_f64(rng.random_range(0.5..=1.0))).await;
-            // A newcomer may have moved meanwhile.
+            // An unlisted replica may have changed its address meanwhile.
             let known = self.shared.nodes.known().into_iter().find(|(node, _)| *node == self.node);
             let Some((_, address)) = known else { return self.node };
             self.address = address;
@@ -142,7 +142,7 @@ impl Follow {
         }
     }
 
-    /// One stream, to its end. `before` is the one whose place it takes.
+    /// Reads one stream until it ends. `before` is the stream that it replaces.
     async fn read(&mut self, channel: &Channel, (frames, requests): &mut Stream, mut before: Option<Stream>) -> Status {
         let mut heartbeat = interval(HEARTBEAT);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -153,7 +153,7 @@ impl Follow {
                 frame = timeout_at(deadline, frames.message()) => match frame {
                     Ok(Ok(Some(frame))) => {
                         deadline = Instant::now() + SILENCE;
-                        // Only now does the other end know that we go on, and keeps in mind what our clients need.
+                        // Close the old stream only now that the other end has the new one, so that it keeps our needs.
                         drop(before.take());
                         if let Err(status) = self.take(channel, frame).await {
                             return status;
@@ -172,7 +172,7 @@ impl Follow {
                 }
             };
             let needs = request.needs.is_some();
-            // A heartbeat that finds no room is late anyway; needs must not be lost.
+            // A heartbeat may be dropped when the queue is full, as it is late anyway. Needs must not be lost.
             match requests.try_send(request) {
                 Err(mpsc::error::TrySendError::Full(_)) if needs => {
                     return Status::resource_exhausted("the replica is not reading its stream");
@@ -217,7 +217,7 @@ impl Follow {
                     return Ok(());
                 }
             },
-            // A kind of frame that only a newer node knows.
+            // A kind of frame from a newer version.
             None => return Ok(()),
         };
         self.events.send(event).await.map_err(|_| Status::unavailable("shutting down"))
@@ -231,7 +231,7 @@ impl Follow {
 
     async fn connect(&self) -> Result<Channel, DialError> {
         let config = self.credentials.client(super::own_id(&self.shared, self.credentials.id().trust_domain())?)?;
-        // The URI is for headers alone: the connector knows where to go.
+        // The URI is used only for headers; the connector has the address.
         let endpoint = Endpoint::from_shared(format!("http://{}", self.node))?;
         let (net, address) = (self.net.clone(), self.address.clone());
         let connector = tower::service_fn(move |_: Uri| {
@@ -242,7 +242,7 @@ impl Follow {
     }
 }
 
-/// The way to the seat, over the stream's connection.
+/// Calls the replica that is the Raft member, over the follow stream's connection.
 pub(crate) struct SeatCourier {
     shared: Arc<Shared>,
 }
@@ -290,7 +290,7 @@ mod tests {
     use crate::supervisor::Supervisor;
     use crate::tls::Refusals;
 
-    /// A network in which nobody answers; it tells who was dialled.
+    /// A network that refuses every connection, and reports the dialed addresses.
     struct Nobody(mpsc::UnboundedSender<String>);
 
     #[async_trait]
@@ -337,7 +337,7 @@ mod tests {
         let rng = StdRng::seed_from_u64(1);
         tokio::spawn(keep_following(shared.clone(), net, Arc::new(credentials), needs, mpsc::channel(1).0, None, rng));
         assert_eq!(dialled.recv().await.as_deref(), Some("old:1"));
-        // Its next stream is here before the end of the first one is noticed.
+        // Its next stream arrives before the end of the first one is noticed.
         shared.nodes.came(2, &newcomer, "new:1");
         assert_eq!(dialled.recv().await.as_deref(), Some("new:1"));
     }

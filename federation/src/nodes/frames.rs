@@ -1,4 +1,4 @@
-//! What a publisher tells the nodes that follow it and what they tell it, between our types and the wire's. Pure.
+//! Converts the messages between the publisher and its followers to and from protobuf. Pure.
 
 use std::time::Duration;
 
@@ -21,25 +21,25 @@ use crate::model::Wanted;
 use crate::proto;
 use crate::proto::follow_response::Frame;
 
-/// What the clients of a node need of their cluster's publisher, and what that is to add up.
+/// What a replica's clients need from the publisher, and their totals for the publisher to sum.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Needs {
     pub(crate) lists: Wanted,
     pub(crate) clients: OfClients,
-    /// What the node runs.
+    /// The replica's build.
     pub(crate) build: Build,
 }
 
-/// Facts of another cluster.
+/// Gossiped values of another cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct FactsOf {
     pub(crate) cluster: ClusterName,
     pub(crate) facts: Vec<Incoming>,
-    /// Whether these are all that there are.
+    /// Whether these are the cluster's full state.
     pub(crate) whole: bool,
 }
 
-/// Why a frame is not taken. The rest of the stream goes on: a newer node may know more.
+/// Why a frame is ignored. The stream continues, because the frame may come from a newer version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what} cannot be read: {why}")]
 pub(crate) struct FrameError {
@@ -66,7 +66,7 @@ impl Needs {
         }
     }
 
-    /// What cannot be read is left out: a newer node may need more.
+    /// Skips unreadable entries, which may come from a newer version.
     pub(crate) fn of_proto(needs: proto::Needs) -> Self {
         let mut lists: Wanted =
             needs.lists.iter().filter_map(|name| Some((name.parse().ok()?, Selection::all()))).collect();
@@ -104,9 +104,9 @@ fn demand_of_proto(demand: Vec<proto::ZoneDemand>) -> Demand {
     demand.into_iter().filter_map(one).collect()
 }
 
-/// Everything that is held of a cluster's facts.
+/// A frame with all held values of a cluster.
 pub(crate) fn all_facts(cluster: &ClusterName, facts: &Facts) -> Frame {
-    // What is held may be the first half of what there is: then it does not say what was removed.
+    // Incomplete state is not marked as whole, because the follower would treat missing keys as removed.
     facts_frame(cluster, facts.raw(), facts.agrees())
 }
 
@@ -152,7 +152,7 @@ pub(crate) fn list(event: &ListEvent, place: &Place) -> Frame {
     Frame::List(proto::ClusterList { cluster: event.cluster.to_string(), name: event.port.to_string(), resource })
 }
 
-/// Reads what a publisher tells; `None`: it is not the publisher's to tell.
+/// Decodes an update from the publisher. `None` for frames that are not specific to the publisher.
 pub(crate) fn told(frame: Frame) -> Result<Option<Told>, FrameError> {
     Ok(Some(match frame {
         Frame::Facts(facts) => Told::Facts(facts_of(facts)?),
@@ -168,7 +168,7 @@ pub(crate) fn told(frame: Frame) -> Result<Option<Told>, FrameError> {
 fn facts_of(said: proto::ClusterFacts) -> Result<FactsOf, FrameError> {
     let cluster = ClusterName::new(&said.cluster).map_err(|error| unreadable("a cluster's name")(error.to_string()))?;
     let all = said.facts.len() + said.records.len();
-    // A newer peer may have more kinds of keys and formats; what it says of those is left alone.
+    // Skip unknown kinds of keys and formats, which a newer peer may have.
     let facts: Vec<_> = said
         .facts
         .into_iter()

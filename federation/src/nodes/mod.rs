@@ -33,25 +33,25 @@ use crate::proto;
 /// First attempts per second of clients, by service and source zone.
 pub type Demand = BTreeMap<(ServiceId, Option<ZoneName>), f64>;
 
-/// What clients come to, those of one node or of a whole cluster.
+/// The client totals of one replica or of a whole cluster.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct OfClients {
     pub(crate) demand: Demand,
-    /// How many of them refuse what they were sent.
+    /// How many clients NACK their configuration.
     pub(crate) nacked: u32,
 }
 
-/// The nodes of our cluster.
+/// The replicas of this cluster.
 pub struct Nodes {
-    /// All of them, this one included, each with the address of its peer port. The first holds the cluster's seat in the
-    /// policy group, with its data directory, for ever. Empty: this is the only one.
+    /// Every replica, including this one, with the address of its peer port. The first is permanently the cluster's
+    /// Raft member, with its data directory. Empty if this is the only replica.
     pub all: Vec<(NodeName, String)>,
-    /// Who publishes.
+    /// The result of the publisher election.
     pub election: watch::Receiver<Election>,
 }
 
 impl Nodes {
-    /// A cluster of one node, which always publishes.
+    /// A cluster of one replica, which always publishes.
     #[must_use]
     pub fn alone() -> Self {
         let (_, election) = watch::channel(Election::Us { until: None });
@@ -59,21 +59,21 @@ impl Nodes {
     }
 }
 
-/// What the streams between nodes bring to the coordinator.
+/// An event from the streams between replicas, for the coordinator.
 pub(crate) enum NodeEvent {
-    /// Another node knows of this publisher of our cluster.
+    /// Another replica reports the newest publisher of this cluster that it knows.
     Standing { newest: proto::Publisher },
-    /// The publisher that `node` takes itself for said something.
+    /// An update from `node`, which considers itself the publisher.
     Told { node: NodeName, told: Told },
-    /// A node follows us from now on.
+    /// A replica has started to follow this one.
     Follows { node: NodeName, id: u64, outbox: Outbox },
-    /// A node's clients need this.
+    /// A follower reports what its clients need.
     Needs { node: NodeName, id: u64, needs: frames::Needs },
-    /// That stream has ended.
+    /// A follower's stream has ended.
     Left { node: NodeName, id: u64 },
 }
 
-/// What a publisher tells those who follow it.
+/// An update from the publisher to its followers.
 #[derive(Debug, Clone)]
 pub(crate) enum Told {
     Facts(frames::FactsOf),
@@ -82,20 +82,20 @@ pub(crate) enum Told {
     Clients(OfClients),
 }
 
-/// Frames for a node that follows us. One that does not read is let go of, and begins anew.
+/// The queue of frames for a follower. One that does not read is disconnected, and resyncs.
 pub(crate) type Outbox = mpsc::Sender<Vec<proto::follow_response::Frame>>;
 
-/// Batches that may wait for a node to read them.
+/// The most batches that are queued for a follower.
 const OUTBOX: usize = 256;
-/// The largest message between nodes: all facts of a cluster, all policy.
+/// The largest message between replicas: a cluster's full gossiped state, or all policy.
 const MESSAGE: usize = 256 << 20;
-/// The largest request between nodes: a policy backup to restore.
+/// The largest request between replicas: a policy backup to restore.
 pub(crate) const REQUEST: usize = 64 << 20;
 
-/// What a node needs of its publisher, as it changes; shared with the streams that tell it.
+/// Watches what this replica needs from the publisher. Shared with the streams that send it.
 pub(crate) type NeedsSlot = watch::Receiver<Arc<frames::Needs>>;
 
-/// The SPIFFE id that every node of our cluster has.
+/// The SPIFFE ID that all replicas of this cluster share.
 fn own_id(shared: &Shared, trust_domain: &str) -> Result<crate::identity::SpiffeId, crate::identity::IdentityError> {
     crate::identity::SpiffeId::of_cluster(trust_domain, &shared.cluster)
 }

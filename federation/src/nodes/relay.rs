@@ -1,9 +1,9 @@
-//! Calls of other clusters, passed to the node that they are for: gossip and endpoint lists to the publisher, Raft to the
-//! seat. So one address stands for all nodes of a cluster. Bytes pass through unread, both ways.
+//! Relays calls from other clusters to the responsible replica: gossip and endpoint lists to the publisher, Raft to the
+//! Raft member. One address can thus serve all replicas of a cluster. Bytes pass through unparsed in both directions.
 //!
 //! Every call is first authorized against the topology and charged to the budget of the cluster that it comes from.
 //!
-//! A call is relayed once: a node that gets one that is not for it refuses it, and the caller comes again.
+//! A call is relayed at most once: a replica rejects a relayed call that is not for it, and the caller retries.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -21,19 +21,19 @@ use crate::peers::Shared;
 use crate::peers::budget::Call;
 use crate::tls::{PeerIdentity, Refusal};
 
-/// Names the cluster that a relayed call comes from. Believed from nodes of our own cluster alone.
+/// Names the cluster that a relayed call comes from. Trusted only from replicas of this cluster.
 const RELAYED_FOR: HeaderName = HeaderName::from_static("x-portolan-relayed-for");
 
-/// Whose a call is.
+/// The replica that handles a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Owner {
     Publisher,
     Seat,
-    /// Every node answers it itself.
+    /// Any replica.
     Anybody,
 }
 
-/// Whose a call of this method is.
+/// The replica that handles calls of this method.
 fn owner(path: &str) -> Owner {
     match path {
         "/portolan.peer.v1.Peer/Gossip" | "/portolan.peer.v1.Peer/Tunnel" => Owner::Publisher,
@@ -43,7 +43,7 @@ fn owner(path: &str) -> Owner {
     }
 }
 
-/// What becomes of a call.
+/// How a call is routed.
 #[derive(Debug, PartialEq, Eq)]
 enum Way {
     Here,
@@ -51,7 +51,7 @@ enum Way {
     Refused,
 }
 
-/// `ours`: the call is for this node; `known`: another node that it is for answers us; `relayed`: it came through one.
+/// `ours`: this replica handles the call; `known`: the replica that does is reachable; `relayed`: already relayed.
 fn way(ours: bool, known: bool, relayed: bool) -> Way {
     match (ours, known, relayed) {
         (true, ..) => Way::Here,
@@ -80,7 +80,7 @@ impl<S> Layer<S> for RelayLayer {
     }
 }
 
-/// The peer port's services, and the way to the other nodes.
+/// Wraps the peer port's services, and relays calls to other replicas.
 #[derive(Clone)]
 pub(crate) struct Relay<S> {
     inner: S,
@@ -101,7 +101,7 @@ where
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        // The one that is ready is used; its clone takes its place.
+        // Use the service that was polled ready, and leave the clone in its place.
         let clone = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, clone);
         let shared = self.shared.clone();
@@ -129,7 +129,7 @@ impl Shared {
         Call::open(self, peer)
     }
 
-    /// Where a call goes: `None`: it is answered here.
+    /// The channel to relay a call to, or `None` to handle it here.
     fn route(&self, request: &mut Request<Body>, relayed: bool) -> Result<Option<Channel>, Status> {
         let owner = owner(request.uri().path());
         let ours = match owner {
@@ -162,7 +162,7 @@ impl Shared {
         }
     }
 
-    /// Whether another node of our cluster relays this call; if so, it counts as its origin's.
+    /// Whether another replica of this cluster relayed the call. If so, the call is attributed to its origin cluster.
     fn unwrap_relayed(&self, request: &mut Request<Body>) -> Result<bool, Status> {
         let Some(origin) = request.headers_mut().remove(RELAYED_FOR) else { return Ok(false) };
         let peer: Option<Arc<PeerIdentity>> = request.extensions().get().cloned();
@@ -193,7 +193,7 @@ impl Shared {
 
 async fn relay(channel: Channel, request: Request<Body>) -> Result<Response<Body>, Status> {
     let (parts, body) = request.into_parts();
-    // What this connection knows of itself is not the next one's.
+    // A new request, because this connection's extensions must not carry over to the next one.
     let mut onwards = Request::new(body);
     *onwards.method_mut() = parts.method;
     *onwards.uri_mut() = parts.uri;

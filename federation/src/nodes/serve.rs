@@ -1,4 +1,4 @@
-//! The answering end: what another node of our cluster follows, and writes that it passes to the seat.
+//! The server side: the streams that other replicas follow, and the policy writes that they forward to the Raft member.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -54,8 +54,8 @@ impl NodeService {
     }
 }
 
-/// The node behind a connection, if it is another one of our cluster: also one that our own list does not name yet, since
-/// a cluster that grows starts its new nodes before it restarts the old ones.
+/// Authenticates another replica of this cluster. It need not be in the local replica list yet, because a scale-up
+/// starts the new replicas before it restarts the old ones.
 fn admit(shared: &Shared, peer: &PeerIdentity, sender: Option<&proto::Sender>) -> Result<NodeName, Status> {
     let refuse = |refusal, why: String| {
         shared.refusals.refuse(peer.remote.ip(), refusal, &why);
@@ -108,7 +108,7 @@ impl proto::node_server::Node for NodeService {
                         };
                         let status = stream.run(first, requests).await;
                         shared.nodes.left(id);
-                        // The coordinator is gone only at the end.
+                        // Fails only at shutdown, when the coordinator is gone.
                         let _ = events.send(NodeEvent::Left { node, id }).await;
                         status
                     }
@@ -119,7 +119,7 @@ impl proto::node_server::Node for NodeService {
                 Err(_) => Status::deadline_exceeded("timed out waiting for the first message"),
             };
             tracing::debug!(peer = %peer.remote, %status, "a replica's stream ended");
-            // Nobody may be there any more to be told.
+            // The replica may already have disconnected.
             let _ = out.try_send(Err(status));
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
@@ -139,7 +139,7 @@ impl proto::node_server::Node for NodeService {
     }
 }
 
-/// One node that follows us.
+/// The stream to one follower.
 struct Stream<'a> {
     shared: &'a Shared,
     events: &'a mpsc::Sender<NodeEvent>,
@@ -171,7 +171,7 @@ impl Stream<'_> {
         let mut deadline = Instant::now() + SILENCE;
         loop {
             let frames = tokio::select! {
-                // Who publishes comes before what it tells.
+                // The publisher's identity must be sent before its updates.
                 biased;
                 () = self.shared.stop.cancelled() => return Status::unavailable("shutting down"),
                 Ok(()) = standing.changed() => vec![Frame::Standing(*standing.borrow_and_update())],

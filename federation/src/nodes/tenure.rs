@@ -1,7 +1,7 @@
-//! Who speaks for the cluster, and with which epoch. Pure.
+//! Publisher leadership: which replica publishes for the cluster, and with which epoch. Pure.
 //!
-//! An election says who should; epochs make it safe. No two nodes ever speak with the same one, since each has numbers of
-//! its own, and a publisher that hears of a newer one steps down, unless its own election certainly still stands.
+//! An election picks the publisher, and epochs make that safe. Replicas use disjoint sets of epochs, and a publisher
+//! that learns of a newer one steps down, unless its own lease is certainly still valid.
 
 use portolan_topology::names::NodeName;
 use tokio::time::Instant;
@@ -9,48 +9,48 @@ use tokio::time::Instant;
 use crate::model::MAX_NODES;
 use crate::proto::Publisher;
 
-/// What an election says of who publishes for the cluster.
+/// The result of the election of the cluster's publisher.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Election {
-    /// This node does.
+    /// This replica is elected.
     Us {
-        /// Before then nobody else can have been elected; `None`: nobody else ever can. Once it is over this node goes on,
-        /// since there may be nobody else, and ends when it hears of a newer publisher.
+        /// No other replica can be elected before this time; `None`: none ever can. Afterwards this replica keeps
+        /// publishing, since there may be no successor, until it learns of a newer publisher.
         until: Option<Instant>,
     },
-    /// Another node does; `None`: it is not known which, or none.
+    /// Another replica is elected; `None` if it is unknown or there is none.
     Another(Option<NodeName>),
 }
 
-/// This node's part in publishing.
+/// This replica's publisher leadership state.
 #[derive(Debug, Clone)]
 pub(crate) struct Tenure {
-    /// The remainder that our epochs leave.
+    /// This replica's epochs are equal to this modulo `MAX_NODES`.
     place: u64,
     election: Election,
-    /// The newest publisher of our cluster that was heard of, ours included.
+    /// The newest known publisher of this cluster, which may be this replica.
     newest: Publisher,
     ours: Option<Publisher>,
 }
 
 impl Tenure {
-    /// For node number `place`. `highest` is the highest epoch that is known to have been spoken with.
+    /// For the replica at position `place`. `highest` is the highest epoch known to have been used.
     pub(crate) fn new(place: u64, highest: u64) -> Self {
         let newest = Publisher { epoch: highest, incarnation: 0 };
         Self { place, election: Election::Another(None), newest, ours: None }
     }
 
-    /// What this node speaks with; `None`: it follows.
+    /// The identity that this replica publishes with; `None` on a follower.
     pub(crate) fn speaks(&self) -> Option<Publisher> {
         self.ours
     }
 
-    /// The newest publisher that was heard of.
+    /// The newest known publisher.
     pub(crate) fn newest(&self) -> Publisher {
         self.newest
     }
 
-    /// The election says something new. `incarnation` is random, for a new epoch if there is to be one.
+    /// Applies an election result. `incarnation` is a random number, used if a new epoch starts.
     pub(crate) fn elected(&mut self, election: Election, now: Instant, incarnation: u64) {
         self.election = election;
         match self.election {
@@ -60,7 +60,7 @@ impl Tenure {
         }
     }
 
-    /// Somebody knows of this publisher of our cluster.
+    /// Handles a report of a publisher of this cluster.
     pub(crate) fn heard(&mut self, publisher: Publisher, now: Instant, incarnation: u64) {
         let newer = publisher.epoch > self.newest.epoch
             || (publisher.epoch == self.newest.epoch && publisher != self.newest && Some(publisher) != self.ours);
@@ -69,7 +69,7 @@ impl Tenure {
         }
         self.newest = publisher;
         if self.ours.is_some() {
-            // An earlier life of ours, or a publisher before us: the one that is elected goes above it.
+            // Outbid an earlier process of this replica, or any other publisher while the lease is valid.
             if publisher.epoch % MAX_NODES == self.place || self.stands(now) {
                 self.rise(incarnation);
             } else {
@@ -78,14 +78,14 @@ impl Tenure {
         }
     }
 
-    /// The run at hand has ended; if we still are the publisher, the next one begins above it.
+    /// Handles the end of the gossip instance. If this replica still publishes, it moves to a higher epoch.
     pub(crate) fn ended(&mut self, incarnation: u64) {
         if self.ours.is_some() {
             self.rise(incarnation);
         }
     }
 
-    /// Whether nobody else can have been elected.
+    /// Whether the lease is valid, so that no other replica can have been elected.
     fn stands(&self, now: Instant) -> bool {
         matches!(self.election, Election::Us { until } if until.is_none_or(|until| now < until))
     }
@@ -97,7 +97,7 @@ impl Tenure {
     }
 }
 
-/// The lowest epoch above `epoch` that leaves the remainder `place`.
+/// The lowest epoch above `epoch` that is equal to `place` modulo `MAX_NODES`.
 fn above(epoch: u64, place: u64) -> u64 {
     let next = epoch.saturating_add(1);
     next.saturating_add((place + MAX_NODES - next % MAX_NODES) % MAX_NODES)
@@ -152,7 +152,7 @@ mod tests {
         let now = Instant::now();
         let mut tenure = Tenure::new(0, 0);
         tenure.elected(Election::Us { until: Some(now + LEASE) }, now, 7);
-        // Its disk is new, and the Lease cannot be renewed; others remember what it was.
+        // Its disk is new and the Lease cannot be renewed. Peers remember its previous epoch.
         let later = now + 2 * LEASE;
         tenure.heard(Publisher { epoch: 640, incarnation: 1 }, later, 8);
         assert_eq!(tenure.speaks(), Some(Publisher { epoch: 704, incarnation: 8 }));
@@ -160,16 +160,16 @@ mod tests {
         assert_eq!(tenure.speaks(), None, "that was another node");
     }
 
-    /// What happens to three nodes that share one lease.
+    /// An event among three replicas that share one lease.
     #[derive(Debug, Clone)]
     enum Event {
-        /// Node `n` asks the lease: renews or takes it if it can.
+        /// The replica renews or acquires the lease, if it can.
         Asks(usize),
-        /// Node `to` hears what node `from` knows.
+        /// Replica `to` learns the newest publisher that replica `from` knows.
         Tells { from: usize, to: usize },
-        /// So many seconds pass.
+        /// This many seconds pass.
         Passes(u64),
-        /// Node `n` is killed and starts with what its disk has, or with nothing.
+        /// The replica is killed, and restarts with its disk or with an empty one.
         Restarts { node: usize, wiped: bool },
     }
 
@@ -224,7 +224,7 @@ mod tests {
                     }
                 }
             }
-            // Everybody asks, and everybody hears of everybody: one is left, and it is the newest.
+            // After an election and a full exchange, exactly one publisher remains, and it has the newest epoch.
             let holder = lease.filter(|(_, until)| *until > now).map_or(0, |(holder, _)| holder);
             nodes[holder].elected(Election::Us { until: Some(now + LEASE) }, now, 1_000);
             for round in 0..3 {

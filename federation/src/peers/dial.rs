@@ -1,7 +1,7 @@
 //! One connection to each other cluster of the topology, dialled again with backoff and jitter for as long as it is there.
 //!
-//! The node that publishes gossips over them. One that holds the seat in the policy group, and does not publish, needs
-//! them for Raft alone. Any other node needs none.
+//! The publisher uses them for gossip. A Raft member that is not the publisher needs them only for Raft. Other replicas
+//! need none.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,7 +33,7 @@ use crate::tls::{self, Credentials, PeerIdentity};
 
 const BACKOFF_BASE: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// A stream that lasted this long was a good one: the next dial begins from the base again.
+/// A stream that lasted this long resets the backoff.
 const GOOD: Duration = Duration::from_secs(5);
 const FRAMES: usize = 64;
 
@@ -44,12 +44,12 @@ enum Purpose {
     Raft,
 }
 
-/// What this node needs connections for, if it needs any.
+/// What this replica needs connections for, if it needs any.
 fn purpose(shared: &Shared) -> Option<Purpose> {
     if shared.nodes.publishing() { Some(Purpose::Gossip) } else { shared.nodes.is_seat().then_some(Purpose::Raft) }
 }
 
-/// Dials every other cluster of the topology, and follows the topology's changes and this node's part.
+/// Dials every other cluster of the topology, and follows changes of the topology and of this replica's role.
 pub(crate) async fn keep_dialled(
     shared: Arc<Shared>,
     net: Arc<dyn Net>,
@@ -94,7 +94,7 @@ pub(crate) async fn keep_dialled(
     }
 }
 
-/// Where to, and what for.
+/// The address and purpose of a connection.
 type Target = (ControlPlane, Purpose);
 
 pub(super) fn address(at: &ControlPlane) -> String {
@@ -120,18 +120,18 @@ impl Dial {
             let begun = Instant::now();
             let why = self.once().await;
             self.shared.links.missed(&self.claim, &self.address, why.message());
-            // Said again only when it changes: a cluster may be away for hours.
+            // Logged only on change, because a cluster may be unreachable for hours.
             let why = format!("{}: {}", why.code(), why.message());
             if why != said {
                 tracing::warn!(cluster = %self.cluster, address = %self.address, why, "peer is unreachable; retrying");
                 said = why;
             }
             backoff = if begun.elapsed() >= GOOD { BACKOFF_BASE } else { (backoff * 2).min(BACKOFF_MAX) };
-            // Between half and all of it, so that many who lost one peer do not come back together.
+            // Jitter, so that clusters that lost the same peer do not reconnect together.
             let wait = backoff.mul_f64(rng.random_range(0.5..=1.0));
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
-                // It has come to us, so it is there.
+                // The peer has connected to this replica, so it is up.
                 () = arrival.notified() => backoff = BACKOFF_BASE,
             }
         }
@@ -160,7 +160,7 @@ impl Dial {
                 let peer = PeerIdentity {
                     remote: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
                     spiffe: None,
-                    // The handshake let nobody else through.
+                    // The TLS handshake accepted only this cluster.
                     cluster: Some(self.cluster.clone()),
                 };
                 tracing::info!(cluster = %self.cluster, address = %self.address, "peer connected");
@@ -190,7 +190,7 @@ pub(super) fn endpoint(
     cluster: &ClusterName,
 ) -> Result<(Endpoint, Arc<ClientConfig>), DialError> {
     let config = credentials.client(SpiffeId::of_cluster(credentials.id().trust_domain(), cluster)?)?;
-    // The URI is for headers alone: the connector knows where to go.
+    // The URI is used only for headers; the connector has the address.
     Ok((Endpoint::from_shared(format!("http://{cluster}"))?, config))
 }
 

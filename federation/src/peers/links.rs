@@ -13,10 +13,10 @@ use tonic::transport::Channel;
 
 use crate::model::Unreachable;
 
-/// How many gossip messages may wait for a stream. More are lost, as in a network; gossip repeats itself.
+/// The most gossip messages that are queued for a stream. Further ones are dropped; gossip retransmits.
 const OUTBOX: usize = 64;
 
-/// Which end opened a stream. Our own dialled one is preferred: we know best when it does not work.
+/// Which end opened a stream. An outgoing one is preferred, because this replica detects its failure best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum End {
     Dialled,
@@ -30,7 +30,7 @@ type Streams = BTreeMap<(End, u64), mpsc::Sender<Bytes>>;
 #[derive(Debug, Clone)]
 pub(crate) struct Dialled {
     pub(crate) channel: Channel,
-    /// Another for each connection.
+    /// Unique for each connection.
     pub(crate) id: u64,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct Dialled {
 pub(crate) struct Links {
     outboxes: Mutex<BTreeMap<ClusterName, Streams>>,
     next: AtomicU64,
-    /// Told when a cluster has come to us: what waits to dial it need not wait any more.
+    /// Notified when a cluster connects to this replica, which ends the backoff of the task that dials it.
     arrivals: Mutex<BTreeMap<ClusterName, Arc<Notify>>>,
     channels: watch::Sender<BTreeMap<ClusterName, Dialled>>,
     /// The channels through tunnels, each with the cluster that forwards it.
@@ -111,7 +111,7 @@ impl Links {
         Link { links: self, cluster: cluster.clone(), id, messages }
     }
 
-    /// Has one outbox take the messages to all of `clusters`, where no streams are to carry them.
+    /// Routes the messages for all `clusters` to one outbox, for use without real streams.
     pub(crate) fn gather(&self, clusters: &[ClusterName]) -> mpsc::Receiver<Bytes> {
         let (outbox, messages) = mpsc::channel(OUTBOX);
         let id = (End::Dialled, self.next.fetch_add(1, Ordering::Relaxed));
@@ -122,12 +122,12 @@ impl Links {
         messages
     }
 
-    /// Told when `cluster` comes to us.
+    /// Notified when `cluster` connects to this replica.
     pub(super) fn arrival(&self, cluster: &ClusterName) -> Arc<Notify> {
         self.arrivals.lock().entry(cluster.clone()).or_default().clone()
     }
 
-    /// Sends a gossip message to `cluster` over one of its streams, and says whether it found room on one.
+    /// Queues a gossip message on one of the streams to `cluster`, and returns whether any had capacity.
     pub(crate) fn send(&self, cluster: &ClusterName, message: &Bytes) -> bool {
         let outboxes = self.outboxes.lock();
         let Some(streams) = outboxes.get(cluster) else { return false };

@@ -35,17 +35,17 @@ use crate::replicas::Replicas;
 use crate::supervisor::Supervisor;
 use crate::tls::{PeerIdentity, Refusal, Refusals};
 
-/// Every side of a gossip stream says something this often.
+/// The heartbeat interval of each side of a gossip stream.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(500);
-/// A stream on which nothing came for this long does not work, whatever TCP thinks of it.
+/// A stream that is silent for this long is considered dead, whatever its TCP state.
 pub(crate) const SILENCE: Duration = Duration::from_secs(2);
 
-/// What peers' streams tell.
+/// An event from a peer stream.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum PeerEvent {
     /// A stream to or from `cluster` began with this hello.
     Hello { cluster: ClusterName, hello: proto::Hello },
-    /// Something came from it; perhaps which publisher of ours it remembers.
+    /// A frame arrived from `cluster`, possibly with the newest publisher of this cluster that it remembers.
     Heard { cluster: ClusterName, remembered: Option<proto::Publisher> },
 }
 
@@ -53,18 +53,18 @@ pub(crate) enum PeerEvent {
 pub(crate) struct Shared {
     pub(crate) cluster: ClusterName,
     pub(crate) node: NodeName,
-    /// The other nodes of our cluster, and whether this one publishes.
+    /// The replicas of this cluster, and whether this one publishes.
     pub(crate) nodes: Replicas,
     pub(crate) topology: watch::Receiver<Arc<Topology>>,
     pub(crate) links: Links,
     pub(crate) events: mpsc::Sender<PeerEvent>,
-    /// Gossip messages and whom they came from. A full queue loses them, as a network would.
+    /// Received gossip messages, with their senders. They are dropped when the queue is full.
     pub(crate) gossip: mpsc::Sender<(ClusterName, Bytes)>,
     pub(crate) refusals: Arc<Refusals>,
     pub(crate) usage: budget::Usage,
     /// The newest publisher of each cluster, for our hello.
     pub(crate) remembered: Remembered,
-    /// Ends the streams: the server's tasks outlive its own.
+    /// Ends the streams, whose tasks outlive the server's task.
     pub(crate) stop: CancellationToken,
     /// Each cluster's build and lag. Only the coordinator writes it.
     pub(crate) fleet: watch::Sender<Arc<Fleet>>,
@@ -94,7 +94,7 @@ impl Shared {
         self.frame(proto::gossip_frame::Frame::Heartbeat(proto::Heartbeat { remembered }))
     }
 
-    /// The cluster behind a connection, if it is one that our topology knows and that speaks for itself.
+    /// Returns the peer's cluster, if it is another one in the topology and `sender` matches its certificate.
     pub(crate) fn admit(
         &self,
         peer: &PeerIdentity,

@@ -1,4 +1,4 @@
-//! Policy's messages over the connections between peers: the accepting end, and the courier that policy calls with.
+//! Policy messages over peer connections: the gRPC service, and the client that the Raft member uses.
 
 use std::io;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ impl proto::policy_group_server::PolicyGroup for PolicyService {
     }
 }
 
-/// Calls over the channel that is up to a cluster, if one is.
+/// Calls a cluster over its connected channel, if there is one.
 pub(crate) struct PeerCourier {
     shared: Arc<Shared>,
 }

@@ -28,7 +28,7 @@ impl PeerService {
     }
 }
 
-/// Who sent a request: put there by the listener.
+/// The verified identity of a request's sender, which the listener attached.
 pub(crate) fn identity<T>(request: &Request<T>) -> Result<Arc<PeerIdentity>, Status> {
     request.extensions().get().cloned().ok_or_else(|| Status::unauthenticated("no verified identity"))
 }
@@ -60,7 +60,7 @@ impl proto::peer_server::Peer for PeerService {
                 Err(_) => Status::deadline_exceeded("timed out waiting for the first gossip frame"),
             };
             tracing::debug!(peer = %peer.remote, cluster = ?peer.cluster, %status, "gossip stream ended");
-            // Nobody may be there any more to be told.
+            // The peer may already have disconnected.
             let _ = out.try_send(Err(status));
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))

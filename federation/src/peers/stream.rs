@@ -1,4 +1,4 @@
-//! One gossip stream, the same at both ends: hello, heartbeats, messages, and its end when the other falls silent.
+//! One gossip stream, the same at both ends: hello, heartbeats, messages, and a timeout when the peer is silent.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use crate::proto::GossipFrame;
 use crate::proto::gossip_frame::Frame;
 use crate::tls::PeerIdentity;
 
-/// Runs a stream with `peer` until it ends, and says why it did. `first` is a frame that was read before, if one was;
-/// `send` takes a frame without waiting and says whether the stream is still open. `dialled` is `None` on the accepting end.
+/// Runs a stream with `peer` until it ends, and returns the reason. `first` is a frame that was already read. `send`
+/// queues a frame without blocking and returns whether the stream is open. `dialled` is `None` on the accepting end.
 pub(super) async fn run(
     shared: &Arc<Shared>,
     dialled: Option<&Claim>,
@@ -26,7 +26,7 @@ pub(super) async fn run(
 ) -> Status {
     let mut link = shared.links.add(cluster, if dialled.is_some() { End::Dialled } else { End::Accepted });
     let mut heartbeat = interval(HEARTBEAT);
-    // A heartbeat that was late is not made good: only the newest says anything.
+    // Missed heartbeats are not made up for, because only the latest matters.
     heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut deadline = Instant::now() + SILENCE;
     let gone = || Status::unavailable("the stream is closed");
@@ -44,7 +44,7 @@ pub(super) async fn run(
                     if let Err(status) = receive(shared, peer, frame, &mut compresses).await {
                         return status;
                     }
-                    // One that refuses us takes the call as well, and then says nothing but why.
+                    // Only a frame proves reachability: a peer that rejects us accepts the call first.
                     if let Some(claim) = dialled {
                         shared.links.reached(claim);
                     }
@@ -61,7 +61,7 @@ pub(super) async fn run(
                 shared.frame(if compresses { compression::frame(message) } else { Frame::Gossip(message) })
             }
         };
-        // A peer that does not read loses frames; it is its own silence that ends the stream.
+        // Frames are dropped if the peer does not read. Its silence, not a full queue, ends the stream.
         if !send(frame) {
             return gone();
         }
@@ -91,7 +91,7 @@ async fn receive(
             PeerEvent::Heard { cluster, remembered: None }
         }
         Some(Frame::Heartbeat(heartbeat)) => PeerEvent::Heard { cluster, remembered: heartbeat.remembered },
-        // A kind of frame that a newer peer knows is a sign of life as well.
+        // An unknown kind of frame from a newer peer also counts as a heartbeat.
         None => PeerEvent::Heard { cluster, remembered: None },
     };
     shared.events.send(event).await.map_err(|_| Status::unavailable("shutting down"))

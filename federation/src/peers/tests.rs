@@ -1,4 +1,4 @@
-//! A peer speaks for itself alone, over real sockets and real certificates.
+//! A peer can act only as its own cluster. Tested over real sockets with real certificates.
 
 mod access;
 
@@ -216,7 +216,7 @@ async fn a_replaced_dial_task_does_not_remove_its_successors_channel() {
     let mut known = topology(&["a", "b"]);
     known.regions[0].clusters[0].control_plane.port = port.address.parse::<SocketAddr>().unwrap().port();
     let mut shared = shared("b", known, mpsc::channel(1).0, mpsc::channel(1).0);
-    // The gossip task calls this after it has registered its channel. Blocking here stands for a descheduled thread.
+    // The gossip task calls this after it has registered its channel. Blocking here simulates a descheduled thread.
     let (blocked, mut is_blocked) = mpsc::unbounded_channel();
     let (release, released) = std::sync::mpsc::channel::<()>();
     let released = parking_lot::Mutex::new(released);

@@ -44,8 +44,8 @@ struct Probed {
     report: Option<Report>,
 }
 
-/// Whether `answered` (since each voter's last answer; ourselves: zero) is a majority within `limit`. While the voters
-/// change it takes one of the old and one of the new ones.
+/// Whether a majority replied within `limit`. `answered` holds the time since each voter's last reply (zero for this
+/// member). During joint consensus, both the old and the new voters need a majority.
 pub(super) fn is_majority(answered: &[Vec<Option<Duration>>], limit: Duration) -> bool {
     let enough = |voters: &Vec<Option<Duration>>| {
         let recent = voters.iter().filter(|since| since.is_some_and(|since| since <= limit)).count();
@@ -152,7 +152,7 @@ async fn probe(instance: &Instance, cluster: &str) -> Option<(u64, Option<Report
     instance.caller.is_ours(&found).then_some((found.seat, found.report))
 }
 
-/// What this member tells a probe.
+/// This member's reply to a probe.
 pub(super) fn report(instance: &Instance) -> Report {
     let majority = !instance.quorum.borrow().in_minority && rollback::may_lead(instance);
     let (metrics, applied) = (instance.metrics(), instance.last_applied());

@@ -94,7 +94,7 @@ pub(super) async fn seat(storage: &Storage, rng: &mut impl Rng) -> io::Result<u6
     Ok(seat)
 }
 
-/// The ids of members that do not exist. They stand for the clusters that a recovery has not reached yet.
+/// The ids of placeholder members, which represent the clusters that a recovery has not reached yet.
 pub(super) const PLACEHOLDERS: Range<u64> = 1..1 << 12;
 
 /// 53 bits, because some JSON readers know no larger integer. 0 means no member.

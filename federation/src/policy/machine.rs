@@ -1,4 +1,4 @@
-//! The policy state machine: what committed commands come to. Pure: the same commands give the same state on every node.
+//! The policy state machine. Pure: the same committed commands give the same state on every member.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -31,19 +31,19 @@ impl PartialEq for Machine {
     }
 }
 
-/// What brings a copy of a machine up to it.
+/// An update that brings a copy of a machine up to date.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Update {
-    /// All of it.
+    /// The full state.
     Whole(Machine),
-    /// What changed since.
+    /// The changes since the copy's revision.
     Since {
-        /// The last change.
+        /// The revision of the last change.
         revision: u64,
         /// The changes, oldest first.
         changes: Vec<Extended<Change>>,
-        /// The objects that they are about, as they are now; `None`: removed.
+        /// The current state of the changed objects; `None` if removed.
         objects: BTreeMap<String, Option<StoredPolicy>>,
     },
 }
@@ -56,11 +56,11 @@ pub struct Change {
     pub revision: u64,
     /// The object.
     pub key: String,
-    /// Who.
+    /// The author.
     pub by: String,
-    /// When, by the clock of the node that was asked.
+    /// The time, by the clock of the replica that received the request.
     pub at: Timestamp,
-    /// What it became; `None`: removed.
+    /// The new object; `None` if removed.
     pub object: Option<PolicyObject>,
 }
 
@@ -151,10 +151,10 @@ impl Machine {
         unchanged.then_some(Outcome::Unchanged { revision: self.set.revision })
     }
 
-    /// What brings a copy at `revision` up to this.
+    /// The update that brings a copy at `revision` up to date.
     #[must_use]
     pub fn since(&self, revision: u64) -> Update {
-        // What is not in the history any more cannot be told apart from what never was.
+        // A delta could miss changes that have already left the history.
         let remembered = self.history.front().is_some_and(|first| first.revision <= revision);
         if !remembered {
             return Update::Whole(self.clone());
@@ -164,7 +164,7 @@ impl Machine {
         Update::Since { revision: self.set.revision, objects: changes.iter().map(now).collect(), changes }
     }
 
-    /// Brings this copy up to what `update` was made from; one that is older changes nothing.
+    /// Applies `update` to this copy. A delta that is not newer changes nothing.
     pub fn update(&mut self, update: Update) {
         let (revision, changes, objects) = match update {
             Update::Whole(machine) => {

@@ -1,8 +1,8 @@
-//! How the group is born, and how the leader keeps its members in order: the learners are those of the topology, a
-//! change of the voters that was broken off is ended, and a leader that has lost its vote steps down.
+//! Forms the Raft group, and maintains its membership on the leader: learners follow the topology, an interrupted voter
+//! change is completed, and a leader that is no longer a voter steps down.
 //!
-//! The group is made once: only the first voter by name makes it, and only when every voter of its topology answers
-//! that it belongs to none and runs the same topology. Voters change only through Raft, never because a file changed.
+//! The group is formed once, by the first voter by name, and only when every voter of its topology reports that it has
+//! no group and runs the same topology. Voters change only through Raft, never because a file changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,37 +22,37 @@ use super::instance::Instance;
 use super::types::Member;
 use super::{recovery, rollback};
 
-/// How often the founder asks, and the leader looks for learners.
+/// How often the founder polls the voters, and the leader checks for learners.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// The limit of one question.
+/// The timeout of one request.
 pub(super) const LIMIT: Duration = Duration::from_secs(2);
 
-/// How long a change of the voters may be half done before it counts as broken off.
+/// How long a voter change may stay in joint consensus before it counts as interrupted.
 const CHANGED_WITHIN: Duration = Duration::from_secs(2);
 
-/// Why a step was not taken; the next tick tries again.
+/// Why a step failed; the next tick retries.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum MembershipError {
-    /// The group cannot be made.
+    /// The group cannot be formed.
     #[error("cannot form the Raft group: {0}")]
     Founding(#[from] RaftError<u64, InitializeError<u64, Member>>),
-    /// A seat cannot be given or taken.
+    /// A member cannot be added or removed.
     #[error("cannot change the Raft membership: {0}")]
     Change(#[from] RaftError<u64, ClientWriteError<u64, Member>>),
     /// openraft has stopped.
     #[error(transparent)]
     Stopped(#[from] Fatal<u64>),
-    /// The group's id cannot be kept.
+    /// The group's id cannot be stored.
     #[error("cannot store the Raft group id: {0}")]
     Disk(#[from] io::Error),
 }
 
-/// The task that does all this.
+/// The task that forms the group and maintains its membership.
 pub(super) struct Keeper<'a> {
     instance: &'a Instance,
     rng: StdRng,
-    /// The voter that the founding waits for, and why, as last logged.
+    /// The voter that group formation waits for, and why, as last logged.
     awaited: Option<(ClusterName, &'static str)>,
     /// The clusters that were logged as belonging to another group.
     foreign: BTreeSet<ClusterName>,
@@ -78,7 +78,7 @@ impl<'a> Keeper<'a> {
         Self { instance, rng, awaited: None, foreign: BTreeSet::new(), failure: None }
     }
 
-    /// Founds the group if that is our part, then keeps its members in order while we lead, as long as openraft runs.
+    /// Forms the group if this member is the founder, then maintains membership while it leads, until openraft stops.
     pub(super) async fn run(mut self) {
         let mut ticks = interval(EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -87,7 +87,7 @@ impl<'a> Keeper<'a> {
             let topology = self.instance.context.topology.borrow().clone();
             match self.step(&topology).await {
                 Ok(()) => self.failure = None,
-                // The standing says why.
+                // The Raft status reports the cause.
                 Err(MembershipError::Stopped(_)) => return,
                 Err(error) => {
                     if self.failure.replace(error.to_string()) != self.failure {
@@ -111,7 +111,7 @@ impl<'a> Keeper<'a> {
         }
         let membership = metrics.membership_config.membership();
         if membership.learner_ids().any(|seat| seat == self.instance.seat) {
-            // We have lost our vote. openraft lets a member lead on without one; the next leader lets us follow again.
+            // No longer a voter, but openraft would let it keep leading. The next leader adds it back as a learner.
             let own = BTreeSet::from([self.instance.seat]);
             self.instance.raft.change_membership(ChangeMembers::RemoveNodes(own), true).await?;
             return Ok(());
@@ -146,8 +146,8 @@ impl<'a> Keeper<'a> {
             }
             return Ok(());
         }
-        // The id comes first, since the founding election needs it; a crash between the two leaves an empty log, which
-        // is how the next start knows that the founding is not done.
+        // Store the id first, since the first election needs it. A crash between the two steps leaves an empty log,
+        // from which the next start knows that the group is not formed yet.
         let group = joined.unwrap_or_else(|| Lineage::new(&mut self.rng, Vec::new()));
         self.instance.caller.group.join(group.clone()).await?;
         self.instance.raft.initialize(members).await?;
@@ -155,20 +155,20 @@ impl<'a> Keeper<'a> {
         Ok(())
     }
 
-    /// Ends a change of the voters where it was to lead, if nobody does: its leader was lost between the two steps.
+    /// Completes a voter change that is stuck in joint consensus, because its leader was lost between the two steps.
     async fn end_change(&self) -> Result<(), MembershipError> {
         let mut metrics = self.instance.raft.metrics();
         let ended = metrics.wait_for(|now| now.state != ServerState::Leader || !are_changing(now));
         if timeout(CHANGED_WITHIN, ended).await.is_err() {
-            // Nobody is added to the new voters, which is what makes them the only ones.
+            // Adding no voters moves from the joint configuration to the new voters alone.
             self.instance.raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await?;
             tracing::info!("completed an interrupted change of the Raft voters");
         }
         Ok(())
     }
 
-    /// Lets every cluster follow with the seat that it has now. One whose disk was replaced follows beside its old
-    /// seat, whose vote stays until somebody changes the voters.
+    /// Adds each cluster's current member as a learner if it is missing. After a disk replacement, the old member
+    /// remains a voter beside the new learner until an operator changes the voters.
     async fn keep_learners(
         &mut self,
         topology: &Topology,
@@ -176,7 +176,7 @@ impl<'a> Keeper<'a> {
     ) -> Result<(), MembershipError> {
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
         let learners = membership.nodes().filter(|(seat, _)| !voters.contains(*seat));
-        // Those that nobody holds any more: their disk was replaced, or the topology does not name their cluster.
+        // Learners to remove: their disk was replaced, or their cluster is not in the topology.
         let mut gone: BTreeMap<u64, &str> = learners.map(|(seat, member)| (*seat, member.cluster.as_str())).collect();
         for (Cluster { name: cluster, .. }, found) in introductions(self.instance, topology).await {
             let is_ours = |found: &Introduction| self.instance.caller.is_ours(found);
@@ -192,7 +192,7 @@ impl<'a> Keeper<'a> {
                 }
             }
             let Some(Introduction { seat, .. }) = found.filter(is_ours) else {
-                // Who is silent may come back with the seat that it has.
+                // An unreachable cluster may return with the same member id.
                 gone.retain(|_, of| *of != cluster.as_str());
                 continue;
             };
@@ -211,12 +211,12 @@ impl<'a> Keeper<'a> {
     }
 }
 
-/// Whether the node leads and can change the members. One that has left the group leads on for a moment, and cannot.
+/// Whether this member leads and can change membership. One that has left the group leads briefly, but cannot.
 pub(super) fn leads(metrics: &RaftMetrics<u64, Member>) -> bool {
     metrics.state == ServerState::Leader && metrics.membership_config.membership().get_node(&metrics.id).is_some()
 }
 
-/// Whether the voters are on their way from one set to another.
+/// Whether the group is in joint consensus.
 fn are_changing(metrics: &RaftMetrics<u64, Member>) -> bool {
     metrics.membership_config.membership().get_joint_config().len() > 1
 }

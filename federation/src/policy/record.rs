@@ -23,7 +23,7 @@ pub(super) struct Record {
 /// Why a record cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
-    /// Not a record at all.
+    /// The bytes are not a valid record.
     #[error("the record is damaged: {0}")]
     Damaged(#[from] prost::DecodeError),
     /// From a newer version.

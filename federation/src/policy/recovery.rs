@@ -143,7 +143,7 @@ impl Seat {
         let instance = self.instance();
         // Without the trigger, the election would wait for the first probes.
         let _ = instance.raft.trigger().elect().await;
-        // This fences every reachable member of the old group before the operator is told that it is done.
+        // This fences every reachable member of the old group before the recovery is reported as complete.
         introductions(&instance, &topology).await;
         let is_there = |name: &str| name == recovery.cluster || recovery.joining.contains(name);
         if topology.voters().iter().all(|voter| is_there(voter.name.as_str())) && !topology.voters().is_empty() {
@@ -152,7 +152,7 @@ impl Seat {
                     sleep(Duration::from_millis(250)).await;
                 }
             };
-            // The caller sees in `voters` how far it came.
+            // On a timeout, `voters` shows the caller which clusters were promoted.
             let _ = timeout(VOTERS_WITHIN, promote).await;
         }
         let membership = instance.metrics().membership_config;

@@ -152,7 +152,7 @@ async fn check_drains(instance: &Instance, revision: u64) -> Option<Reply> {
     Some(Reply::Written { index: applied.last.map_or(0, |last| last.index), outcome })
 }
 
-/// Checks that a request is for this member and this group, and that the sender speaks for itself.
+/// Checks that a request is for this member and group, and that the sender does not use another cluster's member id.
 async fn admit(instance: &Instance, from: &ClusterName, frame: &Frame<Request>) -> Result<(), Refusal> {
     let group = &instance.caller.group;
     let may_lead = instance.caller.rights.may_lead(from);

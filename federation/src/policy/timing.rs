@@ -5,7 +5,7 @@ use std::time::Duration;
 use openraft::{Config, SnapshotPolicy};
 use portolan_topology::topology::Topology;
 
-/// How long things take.
+/// The heartbeat interval and election timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Timing {
     /// The interval between two heartbeats.
@@ -37,7 +37,7 @@ impl Timing {
         Duration::from_secs(5).max(self.election_max)
     }
 
-    /// As openraft wants it.
+    /// The openraft configuration.
     pub(super) fn config(self) -> Config {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         Config {

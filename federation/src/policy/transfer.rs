@@ -38,7 +38,7 @@ pub(super) fn next_size(size: usize, elapsed: Duration, round_trip: Duration, he
     ((size as f64 * growth) as usize).clamp(SMALLEST_PART, LARGEST_PART)
 }
 
-/// What a part came to.
+/// The result of adding a part.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Received {
     Whole(Vec<u8>),

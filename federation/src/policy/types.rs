@@ -1,4 +1,4 @@
-//! The types that Raft replicates here: commands, what they come to, and who the members are.
+//! The types that Raft replicates: commands, their outcomes, and the members.
 
 use std::io::Cursor;
 
@@ -16,10 +16,10 @@ openraft::declare_raft_types!(
         SnapshotData = Cursor<Vec<u8>>,
 );
 
-/// A seat of the group. Its id is random and made with its data directory: a seat belongs to its disk.
+/// A Raft member. Its id is random and created with its data directory, so a member is tied to its disk.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Member {
-    /// The cluster whose control plane holds the seat; peers are dialled by it.
+    /// The cluster whose control plane is this member. Peers are dialed by this name.
     pub cluster: String,
 }
 
@@ -37,15 +37,15 @@ pub struct Command {
     pub change: PolicyChange,
     /// The revision that every object named must have (0: it must not exist). `None`: any.
     pub expected_revision: Option<u64>,
-    /// In whose name: an object of another owner is not touched. Older entries of the log have no owner.
+    /// The owner to write as. Objects of another owner are not changed. Older log entries have no owner.
     #[serde(default)]
     pub owner: Owner,
-    /// Whether objects of other owners are taken over: of those that cannot speak for them any more.
+    /// Whether to take over objects from other owners, for owners that can no longer manage them.
     #[serde(default)]
     pub take_over: bool,
-    /// Who asks.
+    /// The author.
     pub by: String,
-    /// When they asked, by the clock of the node asked; for people, never compared.
+    /// The request time, by the clock of the receiving replica. Informational, and never compared.
     pub at: Timestamp,
 }
 
@@ -70,11 +70,11 @@ impl PolicyChange {
     }
 }
 
-/// What a command came to, the same on every node.
+/// The outcome of a command, the same on every member.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "outcome")]
 pub enum Outcome {
-    /// Not a command: an entry of Raft's own.
+    /// The entry is internal to Raft, not a command.
     #[default]
     Nothing,
     /// Written.
@@ -82,7 +82,7 @@ pub enum Outcome {
         /// Its revision, the entry's log index.
         revision: u64,
     },
-    /// Everything was so already; nothing was written.
+    /// The objects were already as requested; nothing was written.
     Unchanged {
         /// The revision of the last change.
         revision: u64,
@@ -94,11 +94,11 @@ pub enum Outcome {
         /// Its revision; 0: it does not exist.
         found: u64,
     },
-    /// An object belongs to another. Nothing was written.
+    /// An object has another owner. Nothing was written.
     Owned {
         /// The object.
         key: String,
-        /// Whose it is.
+        /// Its owner.
         owner: Owner,
     },
     /// An object to delete does not exist. Nothing was written.

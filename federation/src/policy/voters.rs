@@ -1,5 +1,5 @@
-//! Who votes on policy, and how that is changed: by the leader, when somebody asks, through Raft's joint consensus.
-//! Neither a file that changed nor a disk that was replaced asks for it.
+//! The voters of the policy group. The leader changes them on explicit request, through Raft's joint consensus. Neither
+//! a changed topology file nor a replaced disk triggers a change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,17 +17,17 @@ use super::membership::{LIMIT, leads};
 use super::message::Refusal;
 use super::types::{Member, PolicyRaft};
 
-/// How long new voters may take to have the leader's log; with the questions, less than a write waits for its leader.
+/// How long new voters may take to catch up. With the preceding requests, less than a write waits for its leader.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(4);
 
-/// How long the leader waits before it tries again, while a learner's seat is given or taken.
+/// The leader's retry delay while a learner is being added or removed.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// A voter of the group, as a node sees it.
+/// A voter of the group, as one member sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Voter {
-    /// The cluster that was given the vote.
+    /// The voter's cluster.
     pub cluster: String,
     /// Whether it answers.
     pub answers: Answers,
@@ -37,26 +37,26 @@ pub struct Voter {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Answers {
-    /// It did within the last election timeout.
+    /// It replied within the last election timeout.
     Yes,
-    /// It did not.
+    /// It did not reply within that time.
     No,
-    /// Its cluster has another seat now: the disk that the vote belongs to is gone.
+    /// Its cluster now has another member id: the voter's disk is gone.
     WithAnotherSeat,
 }
 
-/// What a change of the voters came to. Nothing in it: they were so already.
+/// The result of a voter change. Empty if the voters were already as requested.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VotersChanged {
-    /// Clusters whose seat votes now and did not before.
+    /// Clusters whose member became a voter.
     pub added: BTreeSet<String>,
-    /// Clusters that had a seat which votes no more. One that is among both votes with a new seat.
+    /// Clusters whose member is no longer a voter. A cluster in both sets votes with a new member id.
     pub removed: BTreeSet<String>,
 }
 
-/// As the leader: lets exactly those clusters vote that `topology` marks, each with the seat that it has now.
-/// `asked_by` is the hash of the topology that the asker runs.
+/// On the leader: makes exactly the clusters that `topology` marks the voters, each with its current member id.
+/// `asked_by` is the hash of the requester's topology.
 pub(super) async fn change(
     raft: &Raft<PolicyRaft>,
     caller: &Caller,
@@ -73,7 +73,7 @@ pub(super) async fn change(
     }
     let membership = metrics.membership_config.membership();
     let cluster_of = |seat: &u64| membership.get_node(seat).map(|member| member.cluster.clone()).unwrap_or_default();
-    // Of two, the second is where a change that was broken off would lead.
+    // In a joint configuration, the second set is the target of an interrupted change.
     let configs = membership.get_joint_config();
     let voters: BTreeMap<String, u64> = configs.iter().flatten().map(|seat| (cluster_of(seat), *seat)).collect();
 
@@ -91,7 +91,7 @@ pub(super) async fn change(
                 return Err(not_ready("belongs to another Raft group"));
             }
             Some(found) => found.seat,
-            // A voter that is away for a while keeps its seat.
+            // A temporarily unreachable voter keeps its member id.
             None => *voters.get(cluster).ok_or_else(|| not_ready("is unreachable"))?,
         };
         seats.insert(seat, cluster);
@@ -102,7 +102,7 @@ pub(super) async fn change(
     if configs.len() == 1 && before == after {
         return Ok(VotersChanged::default());
     }
-    // Without a majority of either, policy could not be written any more, nor this be taken back.
+    // Without a majority of each set, policy would become unwritable and the change could not be reverted.
     let present: BTreeSet<u64> = answers.values().map(|found| found.seat).collect();
     for voters in configs.iter().chain([&after]) {
         let (answering, voters) = (voters.intersection(&present).count(), voters.len());
@@ -122,7 +122,7 @@ pub(super) async fn change(
     Ok(changed)
 }
 
-/// What those of `clusters` say of themselves that answer.
+/// The introductions of those `clusters` that reply.
 async fn introductions<'a>(caller: &Caller, clusters: BTreeSet<&'a str>) -> BTreeMap<&'a str, Introduction> {
     let asked = clusters
         .into_iter()
@@ -130,14 +130,14 @@ async fn introductions<'a>(caller: &Caller, clusters: BTreeSet<&'a str>) -> BTre
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Waits until the seats that are to vote have the log up to `newest`. The leader's keeper lets them follow.
+/// Waits until the new voters have the log up to `newest`. The leader's `Keeper` adds them as learners.
 async fn caught_up(raft: &Raft<PolicyRaft>, new: &BTreeMap<u64, &str>, newest: Option<u64>) -> Result<(), Refusal> {
     let has_it = |metrics: &RaftMetrics<u64, Member>, seat: &u64| {
         let replicated = metrics.replication.as_ref().and_then(|replication| replication.get(seat));
         replicated.is_some_and(|upto| upto.as_ref().map(|id| id.index) >= newest)
     };
     let mut metrics = raft.metrics();
-    // Who leads no more finds out when it changes them.
+    // If this member has lost leadership, the membership change that follows reports it.
     let ready = metrics.wait_for(|now| now.state != ServerState::Leader || new.keys().all(|seat| has_it(now, seat)));
     if timeout(CAUGHT_UP_WITHIN, ready).await.is_ok() {
         return Ok(());
@@ -150,10 +150,10 @@ async fn caught_up(raft: &Raft<PolicyRaft>, new: &BTreeMap<u64, &str>, newest: O
     })
 }
 
-/// Replaces the voters. It is a task of its own, so that who gives up waiting does not stop it between its two steps.
+/// Replaces the voters, in a separate task so that a cancelled caller cannot stop it between its two steps.
 ///
-/// Those that vote no more follow on, and so learn of it: one that still took itself for a voter would stand for
-/// election against the next leader. A leader among them steps down soon: its keeper sees to it.
+/// Removed voters remain learners, and so learn of the change. One that still considered itself a voter would campaign
+/// against the next leader. If the leader is among them, its `Keeper` soon makes it step down.
 async fn replace(raft: Raft<PolicyRaft>, voters: BTreeSet<u64>) -> Result<(), Refusal> {
     let replacing = tokio::spawn(async move {
         loop {

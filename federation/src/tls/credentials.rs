@@ -1,5 +1,5 @@
-//! A control plane's certificate, key and CA, from PEM files: checked when they are read, and read again when they are
-//! renewed. What does not fit is refused whole, and what was in force stays.
+//! A control plane's certificate, key and CA, from PEM files. They are validated on load and reloaded on renewal.
+//! Invalid files are rejected as a whole, and the previous credentials remain in effect.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::material::{Bytes, Material};
 use super::{ClientCertificates, ExpiringCa, HTTP2, verify};
 use crate::identity::{IdentityError, SpiffeId};
 
-/// How often the files are looked at.
+/// How often the files are polled.
 const LOOK: Duration = Duration::from_secs(10);
 
 /// Where the PEM files are.
@@ -27,14 +27,14 @@ pub struct CredentialFiles {
     pub cert: PathBuf,
     /// Its private key.
     pub key: PathBuf,
-    /// The certificates that we trust to sign others'.
+    /// The trusted CA certificates.
     pub ca: PathBuf,
 }
 
 /// Why certificate files cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
-    /// A file cannot be read or holds no such thing.
+    /// A file cannot be read, or lacks the expected content.
     #[error("{}: expected {expected} in PEM: {why}", file.display())]
     Unreadable {
         /// The file.
@@ -44,7 +44,7 @@ pub enum CredentialsError {
         /// What is wrong.
         why: String,
     },
-    /// The certificate names nobody.
+    /// The certificate has no valid SPIFFE ID, or not the expected one.
     #[error("{}: {source}; `portolan certs dev` generates development certificates", file.display())]
     Identity {
         /// The certificate's file.
@@ -52,7 +52,7 @@ pub enum CredentialsError {
         /// What is wrong.
         source: IdentityError,
     },
-    /// The parts do not fit together.
+    /// The certificate, key and CA cannot be used together.
     #[error("{}: the certificate cannot be used: {why}", file.display())]
     Unusable {
         /// The certificate's file.
@@ -62,16 +62,16 @@ pub enum CredentialsError {
     },
 }
 
-/// How a control plane's own certificate is.
+/// The status of a control plane's own certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateStatus {
-    /// When the one in force expires.
+    /// When the certificate in use expires.
     pub expires: Timestamp,
-    /// Why the files, as they are now, are not in force.
+    /// Why the current files were rejected, if they were.
     pub error: Option<String>,
 }
 
-/// A certificate with its key, the identity that it gives, and whom we trust.
+/// A certificate with its key, its identity, and the trusted CAs.
 #[derive(Debug)]
 pub struct Credentials {
     files: CredentialFiles,
@@ -100,7 +100,7 @@ impl Credentials {
         })
     }
 
-    /// Whose certificate it is.
+    /// The certificate's SPIFFE ID.
     #[must_use]
     pub fn id(&self) -> &SpiffeId {
         &self.id
@@ -112,7 +112,7 @@ impl Credentials {
         self.current.read().has_separate_client_ca()
     }
 
-    /// How it is.
+    /// Watches the certificate's status.
     #[must_use]
     pub fn status(&self) -> watch::Receiver<CertificateStatus> {
         self.status.subscribe()
@@ -133,15 +133,15 @@ impl Credentials {
         material.expiring_cas(deadline)
     }
 
-    /// Checks that it is `cluster`'s, in `trust_domain`.
+    /// Checks that the certificate identifies `cluster` in `trust_domain`.
     pub fn check(&self, trust_domain: &str, cluster: &ClusterName) -> Result<(), CredentialsError> {
         let expected = SpiffeId::of_cluster(trust_domain, cluster).map_err(|source| self.identity(source))?;
         self.must_be(&self.id, &expected)
     }
 
-    /// Reads the files again. Says whether they hold something new, which is then in force for every handshake to come;
-    /// connections that are open stay. Files that do not fit change nothing, and a certificate that its CA bundle does
-    /// not trust never replaces a trusted one.
+    /// Reloads the files, and returns whether they changed. New credentials apply to all later handshakes; open
+    /// connections are unaffected. Invalid files change nothing, and a certificate that its CA bundle does not trust
+    /// never replaces a trusted one.
     pub fn reload(&self) -> Result<bool, CredentialsError> {
         let before = self.current.read().clone();
         let read = Bytes::read(&self.files, self.client_ca.as_deref()).and_then(|bytes| {
@@ -168,9 +168,9 @@ impl Credentials {
         Ok(new)
     }
 
-    /// Follows the files for ever.
+    /// Reloads the files periodically. Never returns.
     pub async fn keep_current(self: Arc<Self>) {
-        // Three small files: read here and now, so that a simulation reads them at the same moment every time.
+        // The files are small, and read synchronously so that the timing is deterministic in simulations.
         let mut said = None;
         loop {
             tokio::time::sleep(LOOK).await;
@@ -211,13 +211,13 @@ impl Credentials {
         };
         let mut config = builder.with_cert_resolver(Arc::new(OurCertificate(self.current.clone())));
         config.alpn_protocols.extend(callers.map(|_| HTTP2.to_vec()));
-        // A session that is resumed would pass by the check of its client's certificate.
+        // A resumed session would bypass the check of the client's certificate.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(config)
     }
 
-    /// The client's side towards one peer: only a certificate for `expected` is taken, whatever its DNS names.
+    /// The client configuration for one peer. It accepts only a certificate for `expected`, whatever its DNS names.
     pub fn client(&self, expected: SpiffeId) -> Result<Arc<ClientConfig>, CredentialsError> {
         let material = self.current.read().clone();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -233,7 +233,7 @@ impl Credentials {
         Ok(Arc::new(config))
     }
 
-    /// The CA in force.
+    /// The CA roots in use.
     #[cfg(test)]
     pub(super) fn roots(&self) -> Arc<rustls::RootCertStore> {
         self.current.read().roots.clone()

@@ -1,5 +1,5 @@
-//! The certificate in force, as rustls asks for it at each handshake: so that a renewed one is presented, and a new CA
-//! trusted, on ports that are open already. Decides nothing: what is in force was checked when it was read.
+//! Gives rustls the current credentials at each handshake, so that open ports present a renewed certificate and trust a
+//! new CA. The credentials were already validated when they were loaded.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use super::ClientCertificates;
 use super::material::Material;
 
-/// What is in force now.
+/// The credentials in use.
 pub(super) type Current = Arc<RwLock<Arc<Material>>>;
 
 /// Presents our certificate.
@@ -27,7 +27,7 @@ impl ResolvesServerCert for OurCertificate {
     }
 }
 
-/// Checks clients' certificates against the CA in force. It hints at no CA, since the hint could not change with it.
+/// Verifies client certificates against the current CA. It sends no CA hints, as they could not follow a reload.
 #[derive(Debug)]
 pub(super) struct TheirCertificates {
     pub(super) current: Current,

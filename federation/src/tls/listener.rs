@@ -1,7 +1,7 @@
-//! The accepting end of a port: a stream of connections that have proved who they are, and begun to speak HTTP/2.
+//! The accepting end of a port: a stream of authenticated connections that have sent the HTTP/2 preface.
 //!
-//! Newcomers are looked at beside each other, so that a slow one holds up nobody. The server's keep-alive watches over
-//! a connection only once its client has spoken; until then the limits are here.
+//! Handshakes run concurrently, so a slow one delays no other. The server's keepalive covers a connection only after
+//! its preface; until then this module enforces the limits.
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,28 +25,28 @@ use super::{PREFACE, Refusal, Refusals};
 use crate::identity::{IdentityError, SpiffeId};
 use crate::net::{BoxStream, Listener};
 
-/// After so long at most, a silent connection is asked by its server whether it lives. It is one whose client has begun
-/// with HTTP/2: the port hands on no other.
+/// The server's keepalive ping interval for an idle connection. The listener passes on only connections that have sent
+/// the HTTP/2 preface.
 pub const KEEPALIVE: Duration = Duration::from_secs(30);
-/// And given so long for its answer.
+/// How long the server waits for the reply to a keepalive ping.
 pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How many clients may be on their way in; more wait in the listen queue. Before it has shown a certificate, each can
-/// make us keep 64 KiB of a handshake that it does not finish: 128 MiB in all, of the 512 MiB that the chart allows. A
-/// limit for each address would hit honest clients behind a load balancer.
+/// The most pending client handshakes; more wait in the listen queue. Before it presents a certificate, each can hold
+/// 64 KiB with an unfinished handshake: 128 MiB in all, of the 512 MiB that the chart allows. A per-address limit would
+/// hit legitimate clients behind a load balancer.
 const CLIENTS: usize = 2048;
 /// The same for control planes, which are few: 32 MiB.
 const PEERS: usize = 512;
-/// How long a newcomer may take to shake hands and to begin with HTTP/2. It is as long as gRPC's clients wait for a
-/// connection, so that nobody is refused in a storm that keeps either side busy for seconds.
+/// The time limit for the TLS handshake and the HTTP/2 preface. It matches the connect timeout of gRPC clients, so that
+/// none is refused in a reconnect storm that keeps either side busy for seconds.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
-/// How long a client keeps its place while others wait for one. Thousands come at once when a control plane is back,
-/// and none of them is refused as long as 410 a second get through.
+/// How long a pending client keeps its slot while others wait for one. Thousands reconnect at once when a control plane
+/// returns, and none is refused as long as 410 handshakes a second complete.
 pub(super) const STORM: Duration = Duration::from_secs(5);
 /// The wait after a failed accept: out of file descriptors, it would fail again at once.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// Who is at the other end of a connection.
+/// The identity of a connection's remote end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerIdentity {
     /// The address that it came from.
@@ -57,19 +57,19 @@ pub struct PeerIdentity {
     pub cluster: Option<ClusterName>,
 }
 
-/// Who may come in.
+/// Which connections a port admits.
 #[derive(Debug, Clone)]
 pub enum Rule {
     /// Control planes only: TLS, and a certificate for a cluster of the trust domain.
     Peers {
-        /// Our side of the handshake.
+        /// The server's TLS configuration.
         tls: Arc<ServerConfig>,
         /// The trust domain.
         trust_domain: Arc<str>,
     },
-    /// Whomever the TLS configuration lets in.
+    /// Any client that the TLS configuration accepts.
     Clients {
-        /// Our side of the handshake.
+        /// The server's TLS configuration.
         tls: Arc<ServerConfig>,
         /// The trust domain in which ids name clusters.
         trust_domain: Arc<str>,
@@ -79,7 +79,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// How many newcomers have room.
+    /// The most pending handshakes.
     fn room(&self) -> usize {
         match self {
             Self::Peers { .. } => PEERS,
@@ -87,8 +87,8 @@ impl Rule {
         }
     }
 
-    /// How long a newcomer keeps its place while others wait for one; then the oldest gives way, or those that say
-    /// nothing would close the port. Peers never come by thousands, and need not wait for strangers.
+    /// How long a pending connection keeps its slot while others wait. Then the oldest is evicted, or silent
+    /// connections could block the port. Peers are few, so they need not wait behind unauthenticated connections.
     fn grace(&self) -> Duration {
         match self {
             Self::Peers { .. } => Duration::ZERO,
@@ -97,9 +97,9 @@ impl Rule {
     }
 }
 
-/// A connection that was let in.
+/// An admitted connection.
 pub struct Accepted {
-    /// What is left to read again of what was read to let it in.
+    /// The part of the preface, consumed during admission, that is still to be replayed to the reader.
     preface: &'static [u8],
     io: BoxStream,
     peer: Arc<PeerIdentity>,
@@ -108,7 +108,7 @@ pub struct Accepted {
 }
 
 impl Accepted {
-    /// Who it is.
+    /// The identity of the remote end.
     #[must_use]
     pub fn peer(&self) -> &PeerIdentity {
         &self.peer
@@ -183,14 +183,14 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// Accepts from `listener` whomever `rule` lets in; the others go to `refusals`.
+    /// Accepts the connections from `listener` that `rule` admits, and records the others in `refusals`.
     #[must_use]
     pub fn new(listener: Box<dyn Listener>, rule: Rule, refusals: Arc<Refusals>) -> Self {
         let room = rule.room();
         Self::with_room(listener, rule, refusals, room)
     }
 
-    /// The same, with room for this many newcomers.
+    /// Like `new`, with at most `room` pending handshakes.
     pub(super) fn with_room(listener: Box<dyn Listener>, rule: Rule, refusals: Arc<Refusals>, room: usize) -> Self {
         let (sender, accepted) = mpsc::channel(64);
         let accepting = tokio::spawn(accept(listener, rule, refusals, sender, room));
@@ -218,7 +218,7 @@ async fn accept(
     sender: mpsc::Sender<Accepted>,
     room: usize,
 ) {
-    // Each permit has one newcomer give way, the oldest first. What nobody has taken is withdrawn once there is room.
+    // Each permit evicts one pending connection, oldest first. Unused permits are withdrawn once a slot is free.
     let crowded = Arc::new(Semaphore::new(0));
     let grace = rule.grace();
     let mut newcomers = JoinSet::new();
@@ -227,7 +227,7 @@ async fn accept(
         let accepted = loop {
             tokio::select! {
                 biased;
-                // Who is through, or refused, takes no room and keeps no memory.
+                // Reap finished handshakes, so that they hold neither a slot nor memory.
                 Some(_) = newcomers.join_next() => {}
                 accepted = &mut accepting => break accepted,
             }
@@ -236,7 +236,7 @@ async fn accept(
             Ok(connection) => connection,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
-                // Newcomers may hold the file descriptors that are missing. An eighth of them will do for now.
+                // Pending connections may be using up the file descriptors, so evict up to an eighth of them.
                 let leaving = newcomers.len().div_ceil(8);
                 crowded.add_permits(leaving);
                 tokio::time::sleep(ACCEPT_RETRY).await;
@@ -246,7 +246,7 @@ async fn accept(
         };
         if newcomers.len() >= room {
             crowded.add_permits(1);
-            // Somebody is through, or has given way.
+            // Wait until a handshake finishes or is evicted.
             newcomers.join_next().await;
             crowded.forget_permits(1);
         }
@@ -254,7 +254,7 @@ async fn accept(
         newcomers.spawn(async move {
             let late = |why: String| Err((Refusal::HandshakeTimeout, why));
             let admitted = tokio::select! {
-                // Whoever has answered goes on, however late we come to read it.
+                // A completed handshake wins over the timeouts, however late it is polled.
                 biased;
                 admitted = admit(stream, remote, &rule) => admitted,
                 () = tokio::time::sleep(PATIENCE) => late(format!("no HTTP/2 preface within {PATIENCE:?}")),
@@ -270,17 +270,17 @@ async fn accept(
     }
 }
 
-/// Returns when a newcomer that has had its `grace` is to give way.
+/// Returns when a pending connection is to be evicted, which is never before its `grace` has passed.
 async fn give_way(crowded: &Semaphore, grace: Duration) {
     tokio::time::sleep(grace).await;
-    // Nobody closes it.
+    // The semaphore is never closed.
     if let Ok(permit) = crowded.acquire().await {
         permit.forget();
     }
 }
 
-/// Lets a connection in once its client has proved who it is and begun with HTTP/2. `None`: it left before that, as
-/// probes do.
+/// Admits a connection once its client has authenticated and sent the HTTP/2 preface. `None` if it closed before that,
+/// as probes do.
 async fn admit(stream: BoxStream, remote: SocketAddr, rule: &Rule) -> Result<Option<Accepted>, (Refusal, String)> {
     let Some(mut accepted) = identify(stream, remote, rule).await? else { return Ok(None) };
     let mut said = [0; PREFACE.len()];
@@ -297,7 +297,7 @@ async fn admit(stream: BoxStream, remote: SocketAddr, rule: &Rule) -> Result<Opt
     Ok(Some(accepted))
 }
 
-/// Shakes hands, where the port has TLS. `None`: the client closed the connection without an alert, as health checks do.
+/// Runs the TLS handshake, if the port has TLS. `None`: the client closed without an alert, as health checks do.
 async fn identify(stream: BoxStream, remote: SocketAddr, rule: &Rule) -> Result<Option<Accepted>, (Refusal, String)> {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     let accepted = |io: BoxStream, peer, expires| {
@@ -319,7 +319,7 @@ async fn identify(stream: BoxStream, remote: SocketAddr, rule: &Rule) -> Result<
     let (certificate, expires) = (chain.first(), chain.iter().filter_map(expiry).min());
     let spiffe = match certificate.map(|certificate| SpiffeId::of_certificate(certificate)) {
         Some(Ok(id)) => Some(id),
-        // A client may have a certificate that names it in another way.
+        // An xDS client's certificate need not have a SPIFFE ID.
         Some(Err(_)) if !peers_only => None,
         Some(Err(error)) => return Err((Refusal::Identity, error.to_string())),
         None => None,

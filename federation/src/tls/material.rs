@@ -1,5 +1,5 @@
-//! What certificate files hold, read and checked together: a certificate, its key, the identity that it gives, and whom
-//! we trust.
+//! The contents of the certificate files, validated together: a certificate, its key, its identity, and the trusted
+//! CAs.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::trust::{self, Ca, ExpiringCa};
 use super::{CredentialFiles, CredentialsError};
 use crate::identity::{IdentityError, SpiffeId};
 
-/// The files' bytes as they were read, to see a change by.
+/// The raw contents of the files, for change detection.
 #[derive(PartialEq, Eq)]
 pub(super) struct Bytes {
     cert: Vec<u8>,
@@ -39,7 +39,7 @@ impl Bytes {
     }
 }
 
-/// Files that fit together.
+/// A validated set of credentials.
 pub(super) struct Material {
     pub(super) bytes: Bytes,
     pub(super) roots: Arc<RootCertStore>,
@@ -72,7 +72,7 @@ impl Material {
         let leaf = chain.first().ok_or_else(|| identity(IdentityError::MalformedCertificate))?;
         let id = SpiffeId::of_certificate(leaf).map_err(identity)?;
         let expires = expiry(leaf).ok_or_else(|| identity(IdentityError::MalformedCertificate))?;
-        // Whether the key fits the certificate shows only when they are put together.
+        // This also checks that the key matches the certificate.
         let certified = CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider)
             .map_err(|error| unusable(error.to_string()))?;
         let verifier = |roots| {
@@ -141,7 +141,7 @@ pub fn check_pair(chain: &[u8], key: &[u8]) -> Result<(), String> {
 }
 
 impl std::fmt::Debug for Material {
-    /// Says whose it is, and nothing of the key.
+    /// Shows the identity and expiry, never the key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Material").field("id", &self.id).field("expires", &self.expires).finish_non_exhaustive()
     }

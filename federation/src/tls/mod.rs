@@ -32,7 +32,7 @@ pub use trust::ExpiringCa;
 
 use crate::net::{BoxStream, Net};
 
-/// How long dialling somebody may take, the handshake included, before it is given up.
+/// The timeout of a dial, including the TLS handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a connection attempt may take before another starts beside it.
@@ -40,9 +40,9 @@ const NEXT_ATTEMPT: Duration = Duration::from_millis(500);
 /// The fewest attempts of a dial that gets no answer.
 const ATTEMPTS: usize = 4;
 
-/// The one protocol that every TLS port speaks.
+/// The ALPN protocol of the peer and xDS ports.
 const HTTP2: &[u8] = b"h2";
-/// What every client of HTTP/2 says first, without waiting for the server (RFC 9113, section 3.4).
+/// The HTTP/2 preface, which every client sends without waiting for the server (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Whether xDS clients must have a certificate.
@@ -51,7 +51,7 @@ pub enum ClientCertificates {
     /// A client without one is refused.
     #[default]
     Required,
-    /// A client may come without; one that it presents must be good.
+    /// A certificate is optional, but one that is presented must be valid.
     Optional,
 }
 
@@ -107,7 +107,7 @@ pub(crate) async fn handshake(
     Ok(Box::new(TlsConnector::from(config).connect(name, stream).await.map_err(in_words)?))
 }
 
-/// What our own verifier says of a certificate, which rustls would show as a debug print.
+/// Unwraps the message of our own certificate verifier, which rustls would show in debug format.
 fn in_words(error: io::Error) -> io::Error {
     let of_rustls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match of_rustls {

@@ -1,4 +1,4 @@
-//! Who was turned away, and why: counted each time, logged once per peer, reason and minute.
+//! Refused connections and requests: each is counted, and logged once per peer, reason and minute.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 /// A peer and reason are logged again after this long.
 const LOG_EVERY: Duration = Duration::from_secs(60);
-/// How many peers' last log lines are remembered; a flood of strange addresses must not fill memory.
+/// How many peers' last log times are remembered, so that a flood of distinct addresses cannot exhaust memory.
 const REMEMBERED: usize = 1024;
 
 /// The label of a refusal for an exceeded budget.
@@ -23,11 +23,11 @@ pub enum Refusal {
     Handshake,
     /// The handshake, or the beginning of HTTP/2 after it, took too long.
     HandshakeTimeout,
-    /// A good certificate that is for somebody who has no business here.
+    /// The certificate is valid, but its identity is not allowed here.
     Identity,
     /// The address is not among those that may use the port.
     Network,
-    /// A peer spoke for another cluster than its certificate's.
+    /// A peer claimed an identity that does not match its certificate.
     Impersonation,
     /// A message that cannot be understood, or another protocol than HTTP/2.
     Malformed,
@@ -64,7 +64,7 @@ struct State {
 }
 
 impl Refusals {
-    /// Those of the port called `port` in the log.
+    /// The refusals of the port that is called `port` in the log.
     #[must_use]
     pub fn new(port: &'static str) -> Self {
         Self { port, state: Mutex::default() }

@@ -1,4 +1,4 @@
-//! Who gets in and who does not: over real sockets, and in memory where time has to pass.
+//! Which connections are admitted. Tested over real sockets, and in memory where time must be simulated.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -67,7 +67,7 @@ async fn port_with(rule: Rule) -> Port {
     Port { incoming: Incoming::new(listener, rule, refusals.clone()), refusals, address }
 }
 
-/// Waits until the port has refused somebody, and says why.
+/// Waits until the port has refused a connection, and returns the reason.
 async fn refused(port: &Port) -> Refusal {
     loop {
         if let Some(refusal) = port.refusals.counts().into_keys().next() {
@@ -77,7 +77,7 @@ async fn refused(port: &Port) -> Refusal {
     }
 }
 
-/// Dials, and begins as every client of HTTP/2 does.
+/// Dials, and sends the HTTP/2 preface.
 async fn begin(config: Arc<ClientConfig>, port: &Port) -> io::Result<BoxStream> {
     let mut stream = dial(&TokioNet, config, &port.address).await?;
     stream.write_all(PREFACE).await?;
@@ -227,7 +227,7 @@ impl Listener for Near {
     }
 }
 
-/// A port in memory with room for two newcomers, and how to connect to it.
+/// An in-memory port that allows two pending handshakes, and a function that connects to it.
 fn near(rule: Rule) -> (Port, impl Fn() -> DuplexStream) {
     let (dialled, listener) = mpsc::unbounded_channel();
     let refusals = Arc::new(Refusals::new("near"));
@@ -240,7 +240,7 @@ fn near(rule: Rule) -> (Port, impl Fn() -> DuplexStream) {
     (Port { incoming, refusals, address: "near".to_owned() }, connect)
 }
 
-/// Shakes hands with the port of cluster a, as cluster b.
+/// Runs the TLS handshake with the port of cluster a, as cluster b.
 async fn shake_hands(ca: &Authority, stream: DuplexStream) -> BoxStream {
     let config = credentials(ca, B, 0).client(A.parse().unwrap()).unwrap();
     let name = ServerName::try_from("a").unwrap();
@@ -263,7 +263,7 @@ async fn who_does_not_begin_with_http2_is_hung_up_on() {
     ];
     for (what, mut stream) in silent {
         let read = tokio::time::timeout(2 * PATIENCE, stream.read(&mut [0])).await;
-        // TLS calls an end without a farewell an error.
+        // TLS reports a close without `close_notify` as an error.
         assert!(matches!(read, Ok(Ok(0) | Err(_))), "{what}: {read:?}");
     }
 }
@@ -358,7 +358,7 @@ async fn who_comes_back_is_checked_against_the_ca_in_force() {
     let dir = tempfile::tempdir().unwrap();
     let own = Credentials::from_files(&write(dir.path(), &old, A, 0)).unwrap();
     let mut port = port(&own).await;
-    // It remembers its sessions.
+    // This client configuration caches its TLS sessions.
     let client = credentials(&old, B, 0).client(A.parse().unwrap()).unwrap();
     let mut dialled = begin(client.clone(), &port).await.unwrap();
     let mut accepted = port.incoming.next().await.unwrap();

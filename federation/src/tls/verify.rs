@@ -1,4 +1,4 @@
-//! The check of a dialled peer: a good chain, and exactly the SPIFFE id that we meant to reach.
+//! Verifies a dialed peer: a valid chain, and exactly the expected SPIFFE ID.
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::identity::{IdentityError, SpiffeId};
 
-/// Takes a certificate only if our CA signed it for one given SPIFFE id. DNS and IP names do not count: peers are found
-/// through addresses that may be anything.
+/// Accepts only a certificate that our CA signed for the expected SPIFFE ID. DNS and IP names are ignored, because
+/// peers may be reached through arbitrary addresses.
 #[derive(Debug)]
 pub(super) struct OnlyThisPeer {
     roots: Arc<RootCertStore>,

@@ -1,4 +1,4 @@
-//! Any order, any repetition, any loss that is made good: the same facts.
+//! Gossiped state converges under any reordering, duplication or repaired loss.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ fn local(counts: &[Option<u8>]) -> Local {
     Local { services: Arc::new(services), topology_hash: 7, ..Local::default() }
 }
 
-/// What a publisher says in the lives that `history` describes: epochs, each with states one after another.
+/// The values that a publisher emits for `history`: a list of epochs, each with a sequence of states.
 fn said(history: &[Vec<Vec<Option<u8>>>]) -> Vec<Incoming> {
     let mut all = Vec::new();
     for (epoch, states) in history.iter().enumerate() {
@@ -72,7 +72,7 @@ fn told(values: impl IntoIterator<Item = Incoming>) -> Facts {
     facts
 }
 
-/// The values that gossip would still have of the last life: the newest of each key.
+/// The values that gossip would still hold for the last epoch: the newest of each key.
 fn newest_state(values: &[Incoming]) -> Vec<Incoming> {
     let epoch = values.iter().map(|value| version(&value.value).epoch).max();
     let mut newest = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! A store that is damaged: a learner sets it aside and goes on, a voter does not.
+//! A damaged store: a learner sets it aside and continues, a voter does not.
 
 use std::io;
 use std::path::Path;

@@ -25,12 +25,12 @@ impl Disk for OneStore {
     }
 }
 
-/// The wires between the nodes, and which of them are cut.
+/// The simulated links between members, and which of them are cut.
 #[derive(Default)]
 pub(super) struct Wires {
     pub(super) nodes: Mutex<BTreeMap<String, Seat>>,
     pub(super) cut: Mutex<BTreeSet<String>>,
-    /// So many of the next votes get lost.
+    /// How many of the next vote requests are dropped.
     pub(super) votes_lost: Mutex<usize>,
     /// Clusters whose calls vanish without an error, in both directions.
     pub(super) silent: Mutex<BTreeSet<String>>,
@@ -165,7 +165,7 @@ impl Group {
         nodes
     }
 
-    /// Marks `voters` alone in everybody's topology, and lets `node` ask for them.
+    /// Marks exactly `voters` in the shared topology, and requests the change through `node`.
     pub(super) async fn change_voters(&self, node: &Seat, voters: &[&str]) -> Result<VotersChanged, WriteError> {
         let now = self.topology.borrow().clone();
         let names = now.clusters().map(|cluster| cluster.name.as_str());
@@ -181,7 +181,7 @@ impl Group {
         }
     }
 
-    /// Stops a node as a power failure would.
+    /// Stops a member as a power failure would.
     pub(super) async fn crash(&self, cluster: &str) {
         self.stop(cluster).await;
         self.stores[cluster].crash();
@@ -281,7 +281,7 @@ pub(super) async fn joined(nodes: &[Seat]) -> Vec<Standing> {
     standings
 }
 
-/// Writes until it works, as a person would.
+/// Retries a write until it succeeds.
 pub(super) async fn write_at_last(policy: &Seat, command: Command) -> Outcome {
     let tries = async {
         loop {

@@ -91,7 +91,7 @@ async fn after_a_leaders_death_writes_work_again_within_fifteen_seconds() {
     assert!(nodes[3].history(None).iter().any(|change| change.revision == acknowledged));
 }
 
-/// Acknowledges some writes, crashes every node at once, and says whether each is still there afterwards.
+/// Acknowledges some writes, crashes every member at once, and returns whether all the writes survived.
 async fn acknowledged_survives(stores: impl Fn() -> CrashStore) -> bool {
     let mut group = Group::of(THREE);
     for cluster in ["a", "b", "c", "d"] {
@@ -135,7 +135,7 @@ async fn a_voter_that_was_cut_off_comes_back_without_a_new_term() {
     let before = term(&nodes[cut]);
     group.wires.cut.lock().insert(name.clone());
     until(&nodes[cut], |standing| standing.reach.answering == 1).await;
-    // Long enough for many elections, were they on.
+    // Long enough for many elections, if they were enabled.
     let mut standing = nodes[cut].standing();
     let stands = timeout(Duration::from_secs(60), standing.wait_for(|standing| standing.role == Some(Role::Leader)));
     assert!(stands.await.is_err());

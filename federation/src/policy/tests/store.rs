@@ -19,7 +19,7 @@ use crate::policy::types::PolicyRaft;
 
 type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The store, and the bug that a test can give it.
+/// An in-memory store with injectable faults.
 #[derive(Default)]
 pub(super) struct CrashStore {
     volatile: Mutex<Pairs>,

@@ -93,7 +93,7 @@ async fn a_change_of_the_voters_that_was_broken_off_half_way_is_ended() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_has_left_leaves_a_new_cluster_to_the_next_one() {
-    // It leads on for up to one and a half heartbeats: for several looks at who is there.
+    // It keeps leading for up to one and a half heartbeats, which spans several membership checks.
     let heartbeat = Duration::from_secs(2);
     let mut group = Group { heartbeat, ..Group::of(&[("a", true), ("b", false), ("c", false)]) };
     let nodes = [group.start("a").await, group.start("b").await];
