@@ -1,4 +1,4 @@
-//! How long to leave a server alone after a failure: exponential, with full jitter, so that a fleet does not come back at once.
+//! Reconnect backoff for an xDS server: exponential with full jitter, so that clients do not all reconnect at once.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 const FIRST: Duration = Duration::from_millis(200);
 const LONGEST: Duration = Duration::from_secs(30);
 
-/// One server's failures in a row.
+/// The backoff state of one server.
 #[derive(Debug)]
 pub(super) struct Backoff {
     failures: u32,
@@ -20,24 +20,24 @@ impl Backoff {
         Self { failures: 0, not_before: now }
     }
 
-    /// The server answered.
+    /// Resets the failure count after a response.
     pub(super) fn succeeded(&mut self) {
         self.failures = 0;
     }
 
-    /// A connection that had worked ended: it may come back at once, so a short wait.
+    /// Sets a short delay after a working connection ends, since the server may be back immediately.
     pub(super) fn broke(&mut self, now: Instant, random: &mut impl Rng) {
         self.not_before = now + random.random_range(Duration::ZERO..=FIRST);
     }
 
-    /// It could not be reached, or did not answer: somewhere between nothing and 0.2 s, 0.4 s, 0.8 s … 30 s.
+    /// Sets a random delay after a failed connection or no response. Its ceiling is 0.2 s, 0.4 s, 0.8 s … 30 s.
     pub(super) fn failed(&mut self, now: Instant, random: &mut impl Rng) {
         let ceiling = FIRST.saturating_mul(1 << self.failures.min(20)).min(LONGEST);
         self.failures = self.failures.saturating_add(1);
         self.not_before = now + random.random_range(Duration::ZERO..=ceiling);
     }
 
-    /// Whether it failed since it last answered.
+    /// Whether the server has failed since its last response.
     pub(super) fn is_failing(&self) -> bool {
         self.failures > 0
     }

@@ -21,10 +21,10 @@ use crate::xds::bootstrap::{ACCEPTS_PINGS, ChannelCreds, ServerConfig};
 
 /// How long a connection may take to be made.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// An address of a name that has not answered for this long has the next one tried beside it.
+/// How long a connection attempt may be pending before the next address is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
-/// A server that is silent is asked this often whether it lives, and given up after the time below. gRPC's servers hang up
-/// on whoever asks more often than every 300 s, by their own clock.
+/// The HTTP/2 keepalive interval, followed by its timeout. gRPC servers disconnect clients that ping more often than
+/// every 300 s by the server's clock.
 const PING_INTERVAL: Duration = Duration::from_secs(310);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a server that [accepts pings](ACCEPTS_PINGS). Unlike TCP keepalive, they also detect a paused process.
@@ -32,11 +32,11 @@ const FREQUENT_PING_INTERVAL: Duration = Duration::from_secs(2);
 const FREQUENT_PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often each address is tried in one dial. Behind a Kubernetes Service, each attempt may reach another replica.
 const ATTEMPTS: usize = 4;
-/// A host that is silent for this long is asked by the kernel, of which no server takes notice, and then this often.
+/// The TCP keepalive idle time, followed by the probe interval. The server process never sees these probes.
 const HOST_INTERVAL: Duration = Duration::from_secs(2);
 const HOST_AGAIN: Duration = Duration::from_secs(1);
-/// Whoever acknowledges nothing for this long is given up. To Linux that time begins with the host's silence: it has room for
-/// three questions, or one lost packet would end the connection.
+/// `TCP_USER_TIMEOUT`. Linux counts it from the start of the idle period, so it allows for three keepalive probes.
+/// Otherwise one lost packet would close the connection.
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED: Duration = HOST_INTERVAL.saturating_add(HOST_AGAIN.saturating_mul(3));
 
@@ -82,8 +82,8 @@ impl Connect for Tcp {
     }
 }
 
-/// Connects to one of a name's addresses. The next one is tried as soon as one has failed, or has used up its head start, so
-/// that one that swallows packets does not hide the others.
+/// Connects to one of a name's addresses. The next attempt starts when one fails or after `HEAD_START`, so that a
+/// black-holed address does not block the others.
 async fn first_to_answer<T, F>(addresses: Vec<SocketAddr>, connect: impl Fn(SocketAddr) -> F) -> io::Result<T>
 where
     F: Future<Output = io::Result<T>>,
@@ -119,7 +119,7 @@ pub enum DialError {
     Transport(String),
 }
 
-/// Connects to a server. The credentials' files are read each time, so that renewed certificates are taken.
+/// Connects to a server. Credential files are read on every dial, to pick up renewed certificates.
 pub(super) async fn dial(server: ServerConfig, connect: Arc<dyn Connect>) -> Result<Channel, DialError> {
     let tls = match &server.creds {
         ChannelCreds::Insecure => None,
@@ -133,7 +133,7 @@ pub(super) async fn dial(server: ServerConfig, connect: Arc<dyn Connect>) -> Res
         let uri = format!("{scheme}://{authority}");
         uri.parse::<http::Uri>().map_err(|error| DialError::Transport(error.to_string()))
     };
-    // To tonic the connection is plain text, since TLS is made below; requests say what it is.
+    // The connector below handles TLS, so tonic sees plaintext. The origin gives requests the real scheme.
     let origin = if tls.is_some() { "https" } else { "http" };
     let (ping_interval, ping_timeout) = if server.has_feature(ACCEPTS_PINGS) {
         (FREQUENT_PING_INTERVAL, FREQUENT_PING_TIMEOUT)
@@ -162,7 +162,7 @@ pub(super) async fn dial(server: ServerConfig, connect: Arc<dyn Connect>) -> Res
     Ok(Channel::new(channel, Bearer::of(&server)))
 }
 
-/// An error with what caused it: tonic's own text is only "transport error".
+/// Formats an error with its source chain, because tonic's own message is only "transport error".
 pub(super) fn causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -1,8 +1,8 @@
-//! Drives the state machine: which server to use, when to give up waiting, and who is told what.
+//! Drives the ADS state machine: server selection, timeouts and publishing resolutions to watchers.
 //!
-//! Each list of servers in the bootstrap has a [`Link`]. The first server is preferred. While it cannot be reached or does
-//! not answer, the next one is used, and the better ones are tried again and again behind their backoff; when one answers, the
-//! stream moves there. What is held stays through all of it. One task owns everything here: there is no lock.
+//! Each server list in the bootstrap has a [`Link`], which prefers the first server. While that server is unreachable
+//! or unresponsive, the link uses the next one and retries the preferred ones with backoff. The stream moves back when
+//! one responds. Cached resources survive failover. One task owns all state, so there are no locks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,20 +30,20 @@ use crate::xds::resources::Kind;
 use crate::xds::sotw::{Outcome, ServerIndex, Session, SotwClient};
 use crate::xds::target::Target;
 
-/// A resource that was asked for and does not come in this time does not exist; gRPC's clients wait as long. A server that
-/// answers nothing at all in this time is taken for dead, if there is another.
+/// A requested resource that does not arrive in this time is treated as nonexistent, as in gRPC. A server that sends no
+/// response at all in this time is treated as dead, if there is another server.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// The largest response: an assignment of a hundred thousand endpoints has some 4 MB.
+/// The response size limit. An assignment of 100,000 endpoints takes about 4 MB.
 const LARGEST_RESPONSE: usize = 64 << 20;
 
-/// Somebody who wants a name.
+/// A subscription to a target.
 pub(super) struct Watch {
     pub(super) target: Target,
     pub(super) slot: watch::Sender<Resolution>,
 }
 
-/// What a handle asks for.
+/// A request from an `XdsClient` handle to the driver.
 pub(super) enum Ask {
     Watch(Watch),
     Status(oneshot::Sender<ClientStatusResponse>),
@@ -62,22 +62,22 @@ pub(super) struct Driver {
     released: FuturesUnordered<BoxFuture<'static, Target>>,
 }
 
-/// The way to one list of servers.
+/// The connection state for one server list.
 struct Link {
     servers: Vec<ServerConfig>,
     backoffs: Vec<Backoff>,
-    /// Why each server does not answer; `None`: it does, or was not tried.
+    /// Why each server is not responding; `None` if it responds or was not tried.
     silences: Vec<Option<Arc<str>>>,
     connect: Arc<dyn Connect>,
     random: StdRng,
-    /// Whether anything is asked there.
+    /// Whether the link's session has any subscription.
     wanted: bool,
-    /// Whether these are the servers of another authority, without whom a service may have all that it needs.
+    /// Whether the servers belong to another authority. A service may be usable without their resources.
     foreign: bool,
     dialling: Option<(usize, BoxFuture<'static, Result<Channel, DialError>>)>,
     stream: Option<Ads>,
     deadlines: BTreeMap<(Kind, String), Instant>,
-    /// The clusters whose load is reported there.
+    /// The clusters whose load is reported to these servers.
     reported: BTreeSet<Arc<str>>,
 }
 
@@ -88,7 +88,7 @@ struct Ads {
     requests: mpsc::UnboundedSender<DiscoveryRequest>,
     responses: BoxStream<'static, Result<DiscoveryResponse, Status>>,
     opened: Instant,
-    /// Whether anything came.
+    /// Whether any response has arrived.
     answered: bool,
     reporter: Option<Reporter>,
 }
@@ -96,7 +96,7 @@ struct Ads {
 enum Event {
     Asked(Option<Ask>),
     Released(Target),
-    /// A link has taken something.
+    /// A link processed an event.
     Linked,
 }
 
@@ -145,7 +145,7 @@ impl Driver {
             self.report_load();
             match self.next_event().await {
                 Event::Asked(Some(Ask::Watch(watch))) => self.watch(watch),
-                // Whoever asked may not wait for it any more.
+                // The requester may have stopped waiting.
                 Event::Asked(Some(Ask::Status(answer))) => drop(answer.send(self.machine.status())),
                 Event::Asked(None) => self.handles_gone = true,
                 Event::Released(target) => self.release(&target),
@@ -190,7 +190,7 @@ impl Driver {
         }
     }
 
-    /// Tells what changed, and those who know nothing yet why that is so.
+    /// Publishes changed resolutions, and sends watchers of pending targets the reason for the delay.
     fn publish(&mut self) {
         for (target, resolution) in self.machine.take_changes() {
             if let Resolution::NotFound { resource, reason } = &resolution {
@@ -211,7 +211,7 @@ impl Driver {
         }
     }
 
-    /// What a target comes to, or why nothing is known of it.
+    /// Returns a target's resolution. A pending one becomes `NoAnswer` if servers are not responding.
     fn resolution(&self, target: &Target) -> Option<Resolution> {
         let known = self.machine.resolution(target)?;
         if *known != Resolution::Pending {
@@ -221,7 +221,7 @@ impl Driver {
         Some(if silent.is_empty() { Resolution::Pending } else { Resolution::NoAnswer(NoAnswer(silent)) })
     }
 
-    /// Keeps load reports going while clusters of a target want them, to the servers that each cluster is asked of.
+    /// Runs LRS while a target's clusters request it. Each cluster is reported to the servers that supply it.
     fn report_load(&mut self) {
         let wanted: BTreeSet<Arc<str>> = self
             .slots
@@ -239,7 +239,7 @@ impl Driver {
             let here = |cluster: &&Arc<str>| self.machine.session_of(cluster) == Some(i);
             let wanted: BTreeSet<Arc<str>> = wanted.iter().filter(here).cloned().collect();
             let is_wanted = !wanted.is_empty();
-            // A balancer lets go of its cluster later than the routes do: what it counted last is still to be reported.
+            // A balancer outlives its cluster's removal from the routes, and its final counts must still be reported.
             link.reported.retain(|cluster| counted.contains(cluster));
             link.reported.extend(wanted);
             let Some(stream) = &mut link.stream else { continue };
@@ -259,7 +259,7 @@ impl Driver {
 }
 
 impl Link {
-    /// Asks for what is wanted, and takes the next thing that comes. Until it comes, this may be dropped.
+    /// Sends pending requests and handles the next event. Cancel-safe.
     async fn advance(&mut self, session: &mut Session) {
         self.send(session);
         self.set_deadlines(session);
@@ -274,12 +274,12 @@ impl Link {
                 ended => self.ended(ended.and_then(Result::err).as_ref(), session),
             },
             () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => self.woken(session),
-            // Nothing comes until something is wanted.
+            // No event can occur until there is a subscription.
             else => std::future::pending().await,
         }
     }
 
-    /// The servers that do not answer, while none does.
+    /// Returns the unresponsive servers. Empty if the current stream has responded or there is no subscription.
     fn silent(&self) -> Vec<Silence> {
         if !self.wanted || self.stream.as_ref().is_some_and(|stream| stream.answered) {
             return Vec::new();
@@ -290,7 +290,7 @@ impl Link {
         silent.collect()
     }
 
-    /// A server answers, or does not, for this reason.
+    /// Records why a server is not responding, or `None` if it responds.
     fn heard(&mut self, server: usize, silence: Option<&str>) {
         self.silences[server] = silence.map(Into::into);
     }
@@ -298,7 +298,7 @@ impl Link {
     fn send(&self, session: &mut Session) {
         let Some(stream) = &self.stream else { return };
         while let Some(request) = session.next_request() {
-            // A stream that is gone says so at its other end.
+            // A closed stream is detected on the response side.
             let _ = stream.requests.send(request);
         }
     }
@@ -314,8 +314,8 @@ impl Link {
         }
     }
 
-    /// The servers that may be dialled when their backoff is over: the first, those before the present one, and whoever
-    /// stands behind nothing but failing ones.
+    /// The servers to dial once their backoff expires: those preferred to the current one, up to and including the
+    /// first that is not failing.
     fn candidates(&self) -> impl Iterator<Item = usize> {
         let better = self.stream.as_ref().map_or(self.servers.len(), |stream| stream.server);
         let reachable = self.backoffs.iter().take_while(|backoff| backoff.is_failing()).count();
@@ -329,7 +329,7 @@ impl Link {
         let now = Instant::now();
         let due = self.candidates().find(|server| self.backoffs[*server].not_before() <= now);
         let Some(server) = due else { return };
-        // A stream that works is not given up for a server that is only reached.
+        // Leave a working stream only for a server that responds, not for one that merely accepts connections.
         let probe = self.stream.is_some().then(|| session.probe());
         let (config, connect) = (self.servers[server].clone(), self.connect.clone());
         let dialling = async move {
@@ -351,7 +351,7 @@ impl Link {
         [dial, absent, self.silence_ends()].into_iter().flatten().min()
     }
 
-    /// When a server that has said nothing is taken for dead.
+    /// The deadline for the stream's first response, if there is another server to fail over to.
     fn silence_ends(&self) -> Option<Instant> {
         let stream = self.stream.as_ref().filter(|stream| !stream.answered && self.servers.len() > 1)?;
         self.wanted.then(|| stream.opened + PATIENCE)
@@ -411,7 +411,7 @@ impl Link {
 
     fn ended(&mut self, error: Option<&Status>, session: &mut Session) {
         let Some(stream) = self.stream.take() else { return };
-        // A better server on probation is dialled anew: there is nothing left to keep it waiting for.
+        // Cancel any probe of a preferred server. With no stream to protect, it can be redialed without one.
         self.dialling = None;
         let reason = error.map_or("closed by the server", Status::message);
         let server = &self.servers[stream.server].uri;
@@ -437,12 +437,12 @@ fn stream(
     requests: impl Stream<Item = DiscoveryRequest> + Send + 'static,
 ) -> BoxStream<'static, Result<DiscoveryResponse, Status>> {
     let mut client = AggregatedDiscoveryServiceClient::new(channel).max_decoding_message_size(LARGEST_RESPONSE);
-    // A server may hold back its headers until it has a response: the call is part of the stream that is waited for.
+    // A server may withhold headers until its first response, so the call is awaited as part of the response stream.
     let responses = async move { client.stream_aggregated_resources(requests).await.map(tonic::Response::into_inner) };
     responses.try_flatten_stream().boxed()
 }
 
-/// Whether a server answers, on a stream of its own that ends with the answer.
+/// Probes a server on a separate ADS stream, which closes after the first response.
 async fn answers(channel: &Channel, request: DiscoveryRequest) -> Result<(), String> {
     // Dropping the responses does not close an HTTP/2 stream. Dropping this sender does.
     let (requests, sent) = mpsc::unbounded_channel();

@@ -1,4 +1,4 @@
-//! Notices servers that take a connection and then hang: whoever speaks HTTP/2 greets each newcomer, with its SETTINGS.
+//! Detects servers that accept a connection and then hang. An HTTP/2 server always sends SETTINGS first.
 
 use std::io;
 use std::pin::Pin;
@@ -10,10 +10,10 @@ use tokio::time::{Sleep, sleep};
 
 use super::dial::Stream;
 
-/// gRPC's clients wait as long.
+/// The same timeout as in gRPC clients.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// `stream`, which breaks if nothing comes in time.
+/// Wraps `stream` so that reads fail if no data arrives within `PATIENCE`.
 pub(super) fn greeted(stream: Box<dyn Stream>) -> impl Stream {
     let (reader, writer) = split(stream);
     join(Greeted { reader, limit: Some(Box::pin(sleep(PATIENCE))) }, writer)
@@ -21,7 +21,7 @@ pub(super) fn greeted(stream: Box<dyn Stream>) -> impl Stream {
 
 struct Greeted {
     reader: ReadHalf<Box<dyn Stream>>,
-    /// Until something has come.
+    /// `None` after the first completed read.
     limit: Option<Pin<Box<Sleep>>>,
 }
 

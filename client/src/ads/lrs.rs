@@ -1,5 +1,5 @@
-//! Reports load over LRS to the server of the ADS stream: what the balancer counted, as often and for which clusters the
-//! server asks.
+//! Reports the balancers' load counters over LRS to the ADS stream's server. The server chooses the interval and the
+//! clusters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use super::backoff::Backoff;
 use super::dial::Channel;
 use crate::load::{ClusterReport, LoadRecorder, LocalityReport, MetricSum, REPEATS, ReportedCluster};
 
-/// A server that asks for reports more often gets them as often as this.
+/// The lower bound on the reporting interval that a server requests.
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A running report. It ends when this is dropped.
+/// A handle to the LRS task. Dropping it aborts the task.
 pub(super) struct Reporter {
     reported: watch::Sender<BTreeSet<Arc<str>>>,
     task: tokio::task::JoinHandle<()>,
@@ -65,11 +65,11 @@ struct Report {
     channel: Channel,
     node: Node,
     load: LoadRecorder,
-    /// The clusters whose CDS resource wants a report, or did and is gone, while something of them may be left to report.
+    /// The clusters whose CDS resource enables LRS, and removed ones that may still have unreported counts.
     reported: watch::Receiver<BTreeSet<Arc<str>>>,
 }
 
-/// What the server asks for.
+/// The reporting parameters that the server requested.
 #[derive(Debug, PartialEq)]
 struct Wish {
     interval: Duration,
@@ -81,7 +81,7 @@ impl Wish {
     fn of(response: LoadStatsResponse) -> Self {
         let wanted = response.load_reporting_interval.unwrap_or_default();
         let (seconds, nanos) = (u64::try_from(wanted.seconds).unwrap_or(0), u32::try_from(wanted.nanos).unwrap_or(0));
-        // A year and beyond is never; more would overflow a clock.
+        // Cap at one year, which is effectively never. Larger values could overflow the clock.
         let interval = Duration::from_secs(seconds.min(31_536_000)) + Duration::from_nanos(u64::from(nanos));
         Self {
             interval: interval.max(SHORTEST_INTERVAL),
@@ -110,7 +110,7 @@ impl Report {
     }
 
     async fn stream(&self, answered: &mut bool) -> Result<(), Status> {
-        // One report waits at most: a server that does not read gets the next counts in one.
+        // Queue at most one report. While the server is not reading, counts accumulate into the next one.
         let (requests, sent) = mpsc::channel(1);
         let hello = LoadStatsRequest { node: Some(self.node.clone()), cluster_stats: Vec::new() };
         requests.try_send(hello).map_err(|_| Status::internal("cannot queue the initial LRS request"))?;
@@ -141,7 +141,7 @@ impl Report {
                     let Ok(place) = requests.try_reserve() else { continue };
                     let cluster_stats = self.drain(wish);
                     let empty = cluster_stats.is_empty();
-                    // One empty report says that it has become quiet; more of them say nothing.
+                    // One empty report signals that traffic stopped. Further ones add nothing.
                     if !(empty && was_empty) {
                         place.send(LoadStatsRequest { node: None, cluster_stats });
                     }

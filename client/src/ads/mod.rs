@@ -69,7 +69,7 @@ impl XdsClient {
     #[must_use]
     pub fn watch(&self, target: Target) -> watch::Receiver<Resolution> {
         let (slot, receiver) = watch::channel(Resolution::Pending);
-        // The driver ends only after the last handle: this one is alive.
+        // The driver runs until the last handle is dropped, and this is a live handle.
         let _ = self.asks.send(Ask::Watch(Watch { target, slot }));
         receiver
     }
@@ -86,7 +86,7 @@ impl XdsClient {
     /// ```
     pub async fn status(&self) -> ClientStatusResponse {
         let (answer, answered) = oneshot::channel();
-        // The driver lives, unless its runtime is going down: then nothing is held.
+        // This fails only during runtime shutdown, in which case the status is empty.
         let _ = self.asks.send(Ask::Status(answer));
         answered.await.unwrap_or_default()
     }

@@ -10,7 +10,7 @@ use super::driver::Ask;
 use crate::load::LoadRecorder;
 use crate::xds::bootstrap::Bootstrap;
 
-/// A client that lives as long as somebody outside holds it.
+/// A weak reference to a shared client.
 struct Known {
     bootstrap: Bootstrap,
     runtime: Id,
@@ -20,7 +20,7 @@ struct Known {
 
 impl Known {
     fn client(&self) -> Option<XdsClient> {
-        // A runtime that was shut down has taken its driver with it.
+        // The channel is closed if the driver's runtime has shut down.
         let asks = self.asks.upgrade().filter(|asks| !asks.is_closed())?;
         Some(XdsClient { asks, load: self.load.clone() })
     }

@@ -1,4 +1,4 @@
-//! A response's body: the request counts as in flight until it ends, and its end tells the outcome.
+//! The response body. The request counts as in flight until the body ends, which determines the outcome.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -19,23 +19,23 @@ use crate::orca::OrcaReport;
 /// interceptor.
 #[derive(Debug, Default)]
 pub struct ResponseBody {
-    /// Until the end.
+    /// `None` once the body has ended.
     open: Option<Open>,
 }
 
-/// An answer that goes on. Dropped, the call was cancelled.
+/// A response in progress. Dropping it cancels the call.
 #[derive(Debug)]
 struct Open {
     stream: RecvStream,
     attempt: Attempt,
     deadline: Option<Pin<Box<Sleep>>>,
-    /// Something of it was read.
+    /// Whether any data was read.
     begun: bool,
     data_is_over: bool,
 }
 
 impl ResponseBody {
-    /// Without an attempt, which has ended then, it is at its end.
+    /// `attempt` is `None` if the attempt has already finished. The body is then empty.
     pub(super) fn new(stream: RecvStream, attempt: Option<Attempt>, deadline: Option<Instant>) -> Self {
         let deadline = deadline.map(|at| Box::pin(sleep_until(at)));
         Self { open: attempt.map(|attempt| Open { stream, attempt, deadline, begun: false, data_is_over: false }) }
@@ -59,9 +59,9 @@ impl Open {
         self.deadline.as_ref().is_some_and(|deadline| Instant::now() >= deadline.deadline())
     }
 
-    /// It has ended with this status.
+    /// Finishes the attempt with this status.
     fn finish(self, code: Code, trailers: &HeaderMap) {
-        // A stream may have more to say than its deadline lets it. Whoever had begun has not failed, whichever side ends it.
+        // A stream may outlast its deadline. After data was read, expiry on either side is not an endpoint failure.
         if self.begun && code == Code::DeadlineExceeded && self.is_late() {
             self.attempt.request.finish(Outcome::Cancelled, false, OrcaReport::of(trailers).as_ref());
         } else {
@@ -73,7 +73,7 @@ impl Open {
         if !self.data_is_over {
             if let Some(data) = ready!(self.stream.poll_data(cx)) {
                 return Poll::Ready(Some(data.and_then(|data| {
-                    // It is in the caller's hands: the server may send as much again.
+                    // The caller now owns the data, so release its flow-control capacity.
                     self.stream.flow_control().release_capacity(data.len())?;
                     Ok(Frame::data(data))
                 })));
@@ -101,7 +101,7 @@ impl Body for ResponseBody {
             return Poll::Pending;
         };
         Poll::Ready(match frame {
-            // No endpoint is to blame for a reader who is slower than the server: the attempt counts as given up.
+            // A caller that reads too slowly is not the endpoint's fault, so the attempt counts as cancelled.
             Some(Ok(frame)) if frame.is_data() && open.is_late() => {
                 this.open.take().map(|open| Err(open.attempt.read_too_late()))
             }
@@ -152,7 +152,7 @@ mod tests {
     use crate::upstream::reason::Reason;
     use crate::xds::model::Assignment;
 
-    /// The answer of a server that says so many words at once, and no more.
+    /// Returns the response of a server that sends `words` data frames at once and then stalls.
     async fn answer(words: usize) -> RecvStream {
         let (ours, theirs) = tokio::io::duplex(1 << 16);
         tokio::spawn(async move {
@@ -162,7 +162,7 @@ mod tests {
             for _ in 0..words {
                 answer.send_data(Bytes::from_static(b"word"), false).unwrap();
             }
-            // No other request comes, but this is what sends the answer.
+            // No other request arrives, but `accept` drives the connection and so sends the response.
             drop(connection.accept().await);
         });
         let (requests, connection) = h2::client::handshake(ours).await.unwrap();
@@ -172,7 +172,7 @@ mod tests {
         response.await.unwrap().into_body()
     }
 
-    /// The body of such an answer that may take so long, and the endpoint that it counts for.
+    /// Returns such a response as a body with the timeout `allowed`, and the endpoint that it is attributed to.
     async fn body_of(words: usize, allowed: Duration) -> (ResponseBody, Arc<Endpoint<Slot>>) {
         let balancer: Balancer<Slot> = Balancer::new(LeastRequest, 1);
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
@@ -193,7 +193,7 @@ mod tests {
         let allowed = Duration::from_secs(1);
         let (mut body, endpoint) = body_of(3, allowed).await;
         assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "word");
-        // The clock moves once nobody has anything left to do: the other words are there.
+        // The paused clock advances only when all tasks are idle, so the other frames arrive first.
         sleep(allowed).await;
         assert_eq!(body.frame().await.unwrap().unwrap_err().code(), Code::DeadlineExceeded);
         assert!(body.frame().await.is_none());

@@ -1,4 +1,4 @@
-//! From a target to a channel, or to a layer for HTTP: the bootstrap, the ADS client, and what else may be chosen.
+//! Builds a channel or an HTTP layer from a target, a bootstrap or ADS client, and options.
 
 use std::fmt;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub struct Builder<C = Channel> {
     over: Over<C>,
 }
 
-/// Makes one that sends to whatever a name comes to.
+/// Constructs the channel or layer from a service name, its resolutions and the options.
 type Over<C> = fn(&str, watch::Receiver<Resolution>, Options) -> C;
 
 impl<C> fmt::Debug for Builder<C> {
@@ -131,7 +131,7 @@ impl<C> Builder<C> {
         self.build_in(|name| std::env::var(name).ok())
     }
 
-    /// The same in an environment that is handed in: `variable` looks up one of its variables.
+    /// Like `build`, but looks up environment variables with `variable`.
     pub(super) fn build_in(self, variable: impl Fn(&str) -> Option<String>) -> Result<C, ConnectError> {
         let target: Target = self.target.parse()?;
         Handle::try_current().map_err(|_| ConnectError::NoRuntime)?;

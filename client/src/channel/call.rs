@@ -1,4 +1,4 @@
-//! One call: attempts until one is answered, or none may follow.
+//! Runs one call: makes attempts until one gets a final response or no retry is allowed.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(super) struct Call {
     observer: Option<CallObserver>,
     hints: RequestHints,
     pub(super) hedge: Hedge,
-    /// It had its second attempt beside a slow one.
+    /// Whether the hedged attempt was already started.
     pub(super) hedged: bool,
     /// Endpoints that failed already.
     pub(super) tried: Vec<SocketAddr>,
@@ -82,7 +82,7 @@ pub(super) async fn run(core: Arc<Core>, request: Request<Body>) -> Result<Respo
     }
 }
 
-/// Where the call goes. As long as nothing is known, it waits until its deadline; if it has none, not for good.
+/// Routes the call. Waits for the target to resolve until the call's deadline, or for `PATIENCE` if it has none.
 async fn route(
     core: &Core,
     head: &request::Parts,
@@ -97,10 +97,10 @@ async fn route(
     })
 }
 
-/// Headers of HTTP/1 that HTTP/2 forbids. Who passes on what it was sent may bring them along.
+/// HTTP/1 connection headers that HTTP/2 forbids. A caller that forwards requests may include them.
 const OF_A_CONNECTION: [&str; 5] = ["connection", "keep-alive", "proxy-connection", "transfer-encoding", "upgrade"];
 
-/// A request as it goes out: an absolute URI, our name, and nothing for which a connection refuses it.
+/// Prepares a request for sending: sets an absolute URI and the user agent, and removes headers that HTTP/2 forbids.
 fn prepare(head: &mut request::Parts, core: &Core) -> Result<(), Status> {
     let mut uri = std::mem::take(&mut head.uri).into_parts();
     uri.scheme = Some(core.scheme.clone());
@@ -115,7 +115,7 @@ fn prepare(head: &mut request::Parts, core: &Core) -> Result<(), Status> {
     Ok(())
 }
 
-/// What the route says of retries, or else the channel.
+/// The route's retry policy, or else the channel's.
 fn retry<'a>(core: &'a Core, routed: &'a Routed<Slot>) -> Option<&'a Retry> {
     routed.forward().and_then(|forward| forward.retry.as_ref()).or(core.retry.as_ref())
 }
@@ -129,7 +129,7 @@ impl Call {
             let failed = match self.answer(attempt).await {
                 Ok((response, attempt)) => {
                     let code = trailers_only(&response);
-                    // Asked first whether it can be repeated, since a retry that is allowed is taken from the budget.
+                    // Check replayability first, because an allowed retry is charged to the budget.
                     let wait = code.filter(|_| self.restart());
                     let wait = wait.and_then(|code| self.may_retry(code, response.headers()));
                     let Some(wait) = wait else {
@@ -160,7 +160,7 @@ impl Call {
         }
     }
 
-    /// What the strategy is told of the call.
+    /// The request attributes that the strategy receives.
     pub(super) fn info(&self) -> RequestInfo<'_> {
         let RequestHints { hash, cost, prefix, .. } = &self.hints;
         let prefix = prefix.as_deref().unwrap_or_default();
@@ -181,7 +181,7 @@ impl Call {
         Ok(self.begin(pick, cause))
     }
 
-    /// An attempt at an endpoint that was picked.
+    /// Starts an attempt at the picked endpoint.
     pub(super) fn begin(&mut self, pick: Pick<Slot>, cause: Cause) -> Attempt {
         self.attempts += 1;
         let (picked, reason) = self.core.upstream.begin(&pick, self.attempts, cause);
@@ -193,7 +193,7 @@ impl Call {
         Attempt::new(pick, picked, reason)
     }
 
-    /// Makes the attempt: the head of its response.
+    /// Runs the attempt until the response headers arrive.
     pub(super) async fn attempt(&mut self, attempt: Attempt) -> Result<(Response<RecvStream>, Attempt), Failed> {
         let span = self.span(&attempt);
         let (request, limit) = (self.request(), self.limit());
@@ -207,12 +207,12 @@ impl Call {
         Ok(answered.sending(self.upload.take_if(|upload| !upload.is_done())))
     }
 
-    /// In which an attempt runs.
+    /// The attempt's tracing span.
     pub(super) fn span(&self, attempt: &Attempt) -> tracing::Span {
         attempt.reason.span(&self.core.upstream.service, &attempt.picked)
     }
 
-    /// How long one attempt may take.
+    /// The per-try timeout.
     pub(super) fn limit(&self) -> Option<Duration> {
         self.retry().and_then(|retry| retry.per_try_timeout)
     }
@@ -233,7 +233,7 @@ impl Call {
         request
     }
 
-    /// What holds of its retries.
+    /// The retry policy in effect.
     fn retry(&self) -> Option<&Retry> {
         retry(&self.core, &self.routed)
     }
@@ -242,14 +242,14 @@ impl Call {
         self.upload.as_mut().is_some_and(Upload::restart)
     }
 
-    /// How long to wait before a retry; `None` if there may be none.
+    /// Returns the delay before a retry, or `None` if no retry is allowed.
     fn may_retry(&mut self, code: Code, headers: &HeaderMap) -> Option<Duration> {
         let retry = self.retry()?;
         if !retry.on.contains(&(code as i32)) || code == Code::Ok {
             return None;
         }
         let pushback = match headers.get(&PUSHBACK) {
-            // What is negative or malformed means: do not retry.
+            // A negative or malformed pushback means "do not retry".
             Some(pushback) => Some(Duration::from_millis(pushback.to_str().ok()?.parse().ok()?)),
             None => None,
         };
@@ -257,7 +257,7 @@ impl Call {
         Some(pushback.unwrap_or(wait))
     }
 
-    /// How long to wait before a retry whose time the server did not say; `None` if there have been enough.
+    /// Returns the backoff for a retry without server pushback, or `None` if retries are exhausted.
     fn wait(&mut self) -> Option<Duration> {
         self.retries.wait(retry(&self.core, &self.routed)?, &self.routed.cluster)
     }

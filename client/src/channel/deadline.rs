@@ -1,4 +1,4 @@
-//! `grpc-timeout`: what the caller allows, and what the server is told.
+//! Parses the caller's `grpc-timeout` header and formats the one sent to the server.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ pub(super) fn callers(headers: &HeaderMap) -> Option<Duration> {
     headers.get(&GRPC_TIMEOUT).and_then(parse)
 }
 
-/// The shorter of the caller's timeout and the route's, of those there are.
+/// The shorter of the caller's and the route's timeouts, ignoring unset ones.
 pub(super) fn shorter(callers: Option<Duration>, route: Option<Duration>) -> Option<Duration> {
     callers.into_iter().chain(route).min()
 }
 
-/// At most 8 digits and a unit. What is malformed is the server's to refuse.
+/// Parses at most 8 digits and a unit. Rejecting a malformed value is left to the server.
 fn parse(value: &HeaderValue) -> Option<Duration> {
     let (digits, unit) = value.to_str().ok()?.split_at_checked(value.len().checked_sub(1)?)?;
     if digits.len() > 8 || !digits.bytes().all(|b| b.is_ascii_digit()) {
@@ -35,16 +35,16 @@ fn parse(value: &HeaderValue) -> Option<Duration> {
     })
 }
 
-/// What is left, for the server: in the finest of microseconds, milliseconds and seconds that fits 8 digits. Rounded up, or the
-/// server would give up before the call's own deadline.
+/// Formats the remaining time in the finest of microseconds, milliseconds and seconds that fits 8 digits. Rounds up so
+/// that the server does not time out before the call's own deadline.
 pub(super) fn format(timeout: Duration) -> HeaderValue {
     const MOST: u128 = 99_999_999;
-    // Zero is no timeout that gRPC knows.
+    // Zero is not a valid gRPC timeout.
     let nanos = timeout.as_nanos().max(1);
     let units = [(1_000, 'u'), (1_000_000, 'm'), (1_000_000_000, 'S')].into_iter();
     let mut rounded = units.map(|(size, unit)| (nanos.div_ceil(size), unit));
     let (n, unit) = rounded.find(|(n, _)| *n <= MOST).unwrap_or((MOST, 'S'));
-    // Digits and a letter always make a header.
+    // Digits and a letter are always a valid header value.
     HeaderValue::from_str(&format!("{n}{unit}")).unwrap_or_else(|_| HeaderValue::from_static("99999999S"))
 }
 

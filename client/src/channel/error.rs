@@ -1,4 +1,4 @@
-//! Statuses that the channel makes itself, and what they carry.
+//! Statuses that the channel generates, and their source errors.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -60,7 +60,7 @@ pub(super) fn status(code: Code, failure: Failure, picked: Option<Picked>, what:
     status
 }
 
-/// Where a call leads is known, and it is nowhere.
+/// The status for a call that routing could not assign to a cluster.
 pub(super) fn no_way(service: &str, error: &RoutingError) -> Status {
     match error {
         RoutingError::Route(why) => status(Code::Unavailable, Failure::NoRoute, None, format!("{service}: {why}")),
@@ -72,7 +72,7 @@ pub(super) fn no_endpoint(service: &str, error: &PickError) -> Status {
     status(Code::Unavailable, Failure::NoEndpoint, None, format!("{service}: {error}"))
 }
 
-/// The deadline passed before there was an endpoint, for this reason.
+/// The status for a deadline that expired before an endpoint was ready.
 pub(super) fn too_late(service: &str, why: Option<&PickError>) -> Status {
     let why = why.map_or_else(String::new, |why| format!(": {why}"));
     let what = format!("{service}: deadline exceeded before an endpoint was ready{why}");
@@ -91,7 +91,7 @@ pub(super) fn too_many_wait(service: &str, limit: u32) -> Status {
     status(Code::Unavailable, Failure::Pending, None, what)
 }
 
-/// An HTTP/2 error as gRPC's protocol page maps it: what broke the connection is UNAVAILABLE.
+/// Maps an HTTP/2 error to a status as the gRPC protocol specifies. Connection failures are UNAVAILABLE.
 pub(super) fn broken(error: &h2::Error, picked: &Picked) -> Status {
     let address = picked.address;
     let (code, failure, what) = match error.reason() {
@@ -110,7 +110,7 @@ pub(super) fn broken(error: &h2::Error, picked: &Picked) -> Status {
     status(code, failure, Some(picked.clone()), what)
 }
 
-/// Whether a status tells that the endpoint, not the request, is at fault.
+/// Whether a status code indicates a fault of the endpoint rather than of the request.
 pub(super) fn is_the_endpoints_fault(code: Code) -> bool {
     use Code::{DataLoss, DeadlineExceeded, Internal, ResourceExhausted, Unavailable, Unknown};
     matches!(code, DataLoss | DeadlineExceeded | Internal | ResourceExhausted | Unavailable | Unknown)

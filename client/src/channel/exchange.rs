@@ -1,4 +1,4 @@
-//! One attempt: the request goes to its endpoint, and the head of a response comes back, or does not.
+//! One attempt: sends the request to its endpoint and waits for the response headers.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -26,7 +26,7 @@ use crate::upstream::retries::{Untouched, is_unprocessed};
 #[derive(Debug)]
 pub(super) struct Attempt {
     pub(super) request: InFlight<Slot>,
-    /// What is still sent of the request goes on until this is dropped.
+    /// Dropping this stops the background upload of the request body.
     _upload: Option<oneshot::Sender<()>>,
     owed: Option<Owed>,
     pub(super) picked: Picked,
@@ -38,7 +38,7 @@ impl Attempt {
         Self { request: InFlight::new(pick, picked.attempts), _upload: None, owed: None, picked, reason }
     }
 
-    /// The attempt has ended with this status; `trailers` may tell the server's load.
+    /// Finishes the attempt with this status. `trailers` may carry an ORCA load report.
     pub(super) fn finish(self, code: Code, trailers: &HeaderMap) {
         let report = OrcaReport::of(trailers);
         let outcome = if error::is_the_endpoints_fault(code) { Outcome::Failure } else { Outcome::Success };
@@ -50,7 +50,7 @@ impl Attempt {
         error::status(Code::DeadlineExceeded, Failure::Deadline, Some(self.picked.clone()), what)
     }
 
-    /// The server was ahead of whoever reads its answer.
+    /// The status for a deadline that expired because the caller read the response too slowly.
     pub(super) fn read_too_late(&self) -> Status {
         let what = format!("{}: deadline exceeded before the caller read the response", self.picked.address);
         error::status(Code::DeadlineExceeded, Failure::Deadline, Some(self.picked.clone()), what)
@@ -61,7 +61,7 @@ impl Attempt {
         Failed { status, untouched, repeatable, too_slow: false }
     }
 
-    /// The time of one try has passed without this.
+    /// Fails the attempt because the per-try timeout expired while waiting for `awaited`.
     fn too_slow(self, awaited: &str, terms: Terms<'_>) -> Failed {
         let (address, limit) = (self.picked.address, terms.limit.unwrap_or_default());
         let what = format!("{address}: no {awaited} within the per-try timeout of {limit:?}");
@@ -69,23 +69,23 @@ impl Attempt {
         Failed { too_slow: true, ..self.failed(status, None, true) }
     }
 
-    /// No endpoint is to blame, and it would come again.
+    /// Fails the attempt without penalizing the endpoint. A retry would fail the same way.
     fn given_up(self, status: Status) -> Failed {
         self.request.forget();
         Failed { status, untouched: None, repeatable: false, too_slow: false }
     }
 }
 
-/// The head of a response, and what is still to be done.
+/// An attempt that has received response headers and may still be sending its request.
 pub(super) struct Answered {
     response: Response<RecvStream>,
     attempt: Attempt,
-    /// Where the rest of the request goes.
+    /// The stream for the rest of the request body.
     stream: SendStream<Bytes>,
 }
 
 impl Answered {
-    /// The response, while the rest of the request is sent on: as long as the attempt lasts.
+    /// Returns the response, and sends the rest of the request in the background for as long as the attempt lasts.
     pub(super) fn sending(self, rest: Option<Upload>) -> (Response<RecvStream>, Attempt) {
         let Self { response, attempt, stream } = self;
         let upload = rest.map(|rest| rest.finish(stream));
@@ -93,25 +93,25 @@ impl Answered {
     }
 }
 
-/// What came of an attempt that brought no response.
+/// An attempt that failed without a response.
 pub(super) struct Failed {
     pub(super) status: Status,
-    /// No server has done anything for it, for this reason: it may be repeated for nothing.
+    /// Set if no server processed the attempt, which makes it eligible for a transparent retry.
     pub(super) untouched: Option<Untouched>,
-    /// It may be repeated if the route says so.
+    /// Whether the retry policy may retry the attempt.
     pub(super) repeatable: bool,
-    /// It took longer than one attempt may: whatever its status, that is what a limit for one is for.
+    /// Whether the per-try timeout expired. Such an attempt is retryable regardless of its status code.
     pub(super) too_slow: bool,
 }
 
-/// What holds for each attempt of a call.
+/// The parameters shared by all attempts of a call.
 #[derive(Clone, Copy)]
 pub(super) struct Terms<'a> {
     pub(super) service: &'a str,
     pub(super) cluster: &'a Cluster<Slot>,
-    /// The call's. Its timer is the caller's.
+    /// The call's deadline. The caller of `exchange` owns its timer.
     pub(super) deadline: Option<Instant>,
-    /// How long one attempt may take.
+    /// The per-try timeout.
     pub(super) limit: Option<Duration>,
 }
 
@@ -120,13 +120,13 @@ impl Terms<'_> {
         self.deadline.is_some_and(|at| Instant::now() >= at)
     }
 
-    /// Nobody else shall pick an endpoint whose connection is gone, though its keeper may not have run yet.
+    /// Stops picks of a disconnected endpoint immediately, since its reconnect task may not have run yet.
     fn withdraw(&self, attempt: &Attempt) {
         self.cluster.balancer.withdraw(attempt.request.endpoint(), Instant::now(), Slot::is_connected);
     }
 }
 
-/// Sends the request and waits for the head of its response.
+/// Sends the request and waits for the response headers.
 pub(super) async fn exchange(
     mut attempt: Attempt,
     request: Request<()>,
@@ -137,7 +137,7 @@ pub(super) async fn exchange(
     let claimed = {
         let mut claim = pin!(attempt.request.endpoint().transport().claim());
         let mut pending = None;
-        // The call's timer has this polled once more before it gives up: so the endpoint's health hears of it.
+        // The call's timeout polls this once more on expiry, so the failure is recorded in the endpoint's health.
         let claimed = poll_fn(|cx| match claim.as_mut().poll(cx) {
             Poll::Ready(claimed) => Poll::Ready(Ok(Some(claimed))),
             Poll::Pending if terms.is_late() => Poll::Ready(Ok(None)),
@@ -201,7 +201,7 @@ pub(super) async fn exchange(
             Ok(Answered { response, attempt, stream })
         }
         Ok(Some(Err(error))) => {
-            // A connection that h2 itself gives up may yet write what it has in its buffer.
+            // After an error that h2 itself raised, the connection may still flush its write buffer.
             let untouched = match !error.is_library() && owed.is_unsent(stream.stream_id()) {
                 true => Some(Untouched::Unsent),
                 false => is_unprocessed(&error).then_some(Untouched::Refused),
@@ -209,12 +209,12 @@ pub(super) async fn exchange(
             let status = error::broken(&error, &attempt.picked);
             Err(attempt.failed(status, untouched, true))
         }
-        // The caller's own error.
+        // The caller's request body failed.
         Err(status) => Err(attempt.given_up(status)),
     }
 }
 
-/// What `future` comes to; `None`: not before that time.
+/// Awaits `future`, or returns `None` if `until` passes first.
 async fn before<T>(until: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
     match until {
         None => Some(future.await),
@@ -222,12 +222,12 @@ async fn before<T>(until: Option<Instant>, future: impl Future<Output = T>) -> O
     }
 }
 
-/// Whether the head of a response is no error. One of gRPC's stands there if nothing else follows, one of HTTP's in any case.
+/// Whether the response headers show no error: HTTP 200 and no `grpc-status`, which marks a trailers-only response.
 fn begins_well(response: &Response<RecvStream>) -> bool {
     response.status() == StatusCode::OK && !response.headers().contains_key("grpc-status")
 }
 
-/// The status of a response that has no body, or only a proxy's page about an error; `None` if more is to come.
+/// The status of a response that has no body or only a proxy's error page; `None` if a gRPC body follows.
 pub(super) fn trailers_only(response: &Response<RecvStream>) -> Option<Code> {
     let is_all = response.body().is_end_stream() || response.status() != StatusCode::OK;
     is_all.then(|| status::code(response.headers()).unwrap_or(Code::Unknown))

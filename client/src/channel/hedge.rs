@@ -1,4 +1,4 @@
-//! A second attempt beside a slow first one, when the caller asked for it: the first good answer wins.
+//! Opt-in hedging: a second attempt runs in parallel with a slow first one, and the first good response wins.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub enum Hedge {
 }
 
 impl Call {
-    /// The head of the call's response: of this attempt or, if the caller wants that and it takes long, another beside it.
+    /// Waits for response headers from this attempt or, if hedging applies, from a parallel one.
     pub(super) async fn answer(&mut self, attempt: Attempt) -> Done {
         match self.hedge {
             Hedge::After(delay) if !self.hedged => match self.upload.as_mut().and_then(Upload::whole) {
@@ -59,7 +59,7 @@ impl Call {
         let mut first = pin!(alone(first, self.request(), body.clone(), terms).instrument(span));
         let failed = tokio::select! {
             biased;
-            // What reached no server is repeated for nothing.
+            // An attempt that no server processed gets a transparent retry instead of a hedge.
             done = &mut first => match done {
                 Err(failed) if failed.untouched.is_some_and(|why| self.retries.is_free(why)) => return Err(failed),
                 done if !is_the_endpoints_fault(&done) => return done,
@@ -92,7 +92,7 @@ impl Call {
         }
     }
 
-    /// An attempt at another endpoint, if there is one and the cluster's retries can pay for it.
+    /// Starts an attempt at an untried endpoint, if one is picked and the cluster's retry limit and budget allow it.
     fn second(&mut self) -> Option<(Attempt, Passed)> {
         let cluster = Arc::clone(&self.routed.cluster);
         let pick = cluster.balancer.pick(&self.info()).ok()?;
@@ -108,7 +108,7 @@ impl Call {
     }
 }
 
-/// An attempt that shares nothing with another one of its call.
+/// Runs an attempt with its own copy of the request body.
 async fn alone(attempt: Attempt, request: Request<()>, body: Vec<Bytes>, terms: Terms<'_>) -> Done {
     let mut upload = Upload::of(body);
     let answered = exchange(attempt, request, &mut upload, terms).await?;
@@ -117,7 +117,7 @@ async fn alone(attempt: Attempt, request: Request<()>, body: Vec<Bytes>, terms: 
 
 type Done = Result<(Response<RecvStream>, Attempt), Failed>;
 
-/// Whether another attempt may do better; what is not repeatable is the caller's own.
+/// Whether another endpoint might succeed. A failure that is not repeatable is attributed to the caller.
 fn is_the_endpoints_fault(done: &Done) -> bool {
     match done {
         Ok((response, _)) => trailers_only(response).is_some_and(error::is_the_endpoints_fault),
@@ -125,7 +125,7 @@ fn is_the_endpoints_fault(done: &Done) -> bool {
     }
 }
 
-/// What one of two attempts brought, unless it is the endpoint's failure, which is counted.
+/// Returns an attempt's result, unless it is an endpoint failure, which is recorded and discarded.
 fn useful(done: Done) -> Option<Done> {
     if !is_the_endpoints_fault(&done) {
         return Some(done);

@@ -1,4 +1,4 @@
-//! What a caller may tell of a call.
+//! Per-call hints from the caller.
 
 use std::sync::Arc;
 

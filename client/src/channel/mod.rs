@@ -54,7 +54,7 @@ pub struct Channel {
     core: Arc<Core>,
 }
 
-/// What the clones of a channel share.
+/// The state shared by a channel's clones.
 #[derive(Debug)]
 struct Core {
     upstream: Upstream<Slot>,
@@ -112,7 +112,7 @@ impl Channel {
         let Options { dial, tls, strategies, seed, load, subset, hedge, retry, xds, .. } = options;
         let authority = service.parse().unwrap_or_else(|_| Authority::from_static("service"));
         let scheme = if tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP };
-        // A port may be a name, which no authority has.
+        // Strip the port, which may be a name and so is not valid in an authority.
         let tls = tls.map(|tls| tls.for_service(service.split(':').next().unwrap_or(service)));
         let connector = Arc::new(Connector::new(dial, tls, silence));
         let keeper = Box::new(move |balancer: &_| connection::keeper(Arc::clone(&connector), balancer));
@@ -177,7 +177,7 @@ impl tower::Service<http::Request<tonic::body::Body>> for Channel {
     type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        // Whether an endpoint is ready is asked by each call, which has a deadline.
+        // Each call waits for a ready endpoint itself, within its own deadline.
         Poll::Ready(Ok(()))
     }
 

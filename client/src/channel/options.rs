@@ -1,4 +1,4 @@
-//! What may be chosen of a channel, beside its name.
+//! Channel options.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,12 +64,12 @@ impl Options {
         }
     }
 
-    /// The timeout, at most a century: no clock reaches further than some of them.
+    /// The timeout, capped at a century so that computing a deadline cannot overflow the clock.
     pub(crate) fn capped_timeout(&self) -> Option<Duration> {
         self.timeout.map(|timeout| timeout.min(Duration::from_secs(100 * 365 * 86_400)))
     }
 
-    /// The limit of silence: not so short that no peer could answer, nor longer than the system can count.
+    /// The silence limit, clamped to be long enough for a peer to respond and short enough for the OS to represent.
     pub(crate) fn capped_silence(&self) -> Duration {
         self.silence.clamp(Duration::from_millis(100), Duration::from_secs(86_400))
     }

@@ -1,4 +1,4 @@
-//! The status that a response carries, whoever sent it: a gRPC server, a proxy that knows nothing of gRPC, or something broken.
+//! Extracts the gRPC status from a response of a gRPC server, a non-gRPC proxy or a faulty peer.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use tonic::Code;
@@ -8,12 +8,12 @@ const STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const DETAILS: &str = "grpc-status-details-bin";
 
-/// The code in a head or in trailers, if there is one.
+/// The `grpc-status` code in headers or trailers, if present.
 pub(super) fn code(headers: &HeaderMap) -> Option<Code> {
     headers.get(STATUS).map(|code| Code::from_bytes(code.as_bytes()))
 }
 
-/// Takes details away that are no base64: tonic panics on them, in the caller's task.
+/// Removes status details that are not valid base64, because tonic would panic on them in the caller's task.
 pub(super) fn drop_bad_details(headers: &mut HeaderMap) {
     if headers.contains_key(DETAILS) {
         let metadata = MetadataMap::from_headers(headers.clone());
@@ -23,7 +23,7 @@ pub(super) fn drop_bad_details(headers: &mut HeaderMap) {
     }
 }
 
-/// Gives an error of HTTP that has no status of gRPC the one that gRPC's "HTTP to gRPC Status Code Mapping" names.
+/// Adds a gRPC status to an HTTP error response that has none, following gRPC's "HTTP to gRPC Status Code Mapping".
 pub(super) fn translate<B>(response: &mut Response<B>) {
     let http = response.status();
     if http == StatusCode::OK || response.headers().contains_key(STATUS) {

@@ -1,4 +1,4 @@
-//! From a target and a bootstrap to an answer, with a control plane and backends on loopback.
+//! End-to-end channel tests with a control plane and backends on loopback.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -33,10 +33,10 @@ use crate::balancer::PickError;
 use crate::xds::bootstrap::{Bootstrap, BootstrapError, CONFIG_VARIABLE, FILE_VARIABLE, Origin};
 use crate::xds::fixtures;
 
-/// All that is served, by type, under one version.
+/// A version and the resources served under it, by type URL.
 type Served = (u64, BTreeMap<String, Any>);
 
-/// Serves the newest of what it is given, to everybody who asks.
+/// A control plane that serves its latest resources to every client.
 struct Plane(watch::Receiver<Served>);
 
 #[tonic::async_trait]
@@ -48,7 +48,7 @@ impl AggregatedDiscoveryService for Plane {
         &self,
         requests: Request<Streaming<DiscoveryRequest>>,
     ) -> Result<Response<Self::StreamAggregatedResourcesStream>, Status> {
-        // Each request that is no ACK of the newest is answered; each change is sent for every type.
+        // Respond to each request except NACKs and ACKs of the latest version. Push every type on each change.
         let served = self.0.clone();
         let asked = requests.into_inner().filter_map(move |request| {
             let (version, resources) = served.borrow().clone();
@@ -113,14 +113,14 @@ async fn backend() -> SocketAddr {
     serve(Server::builder().add_service(health)).await
 }
 
-/// A server with a runtime of its own, so that it can die like a process: all its sockets at once.
+/// A server with its own runtime, so that killing it closes all its sockets at once, like a process exit.
 struct Process {
     address: SocketAddr,
     runtime: Option<Runtime>,
 }
 
 impl Process {
-    /// The addresses of this one's test, which no other has: nobody else comes to listen where one of them died.
+    /// A loopback address unique to this test, so that no other test can reuse a killed server's port.
     fn address(number: u8) -> SocketAddr {
         SocketAddr::from(([127, 8, 0, number], 0))
     }
@@ -136,7 +136,7 @@ impl Process {
         Self::start(Self::address(number), Server::builder().add_service(health)).await
     }
 
-    /// When this returns, nothing listens there any more.
+    /// Stops the server and waits until its address refuses connections.
     async fn kill(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             tokio::task::spawn_blocking(move || runtime.shutdown_timeout(Duration::from_secs(5))).await.unwrap();
@@ -165,7 +165,7 @@ fn builder(planes: &[SocketAddr]) -> Builder {
     Channel::builder("xds:///checkout.shop").bootstrap(Bootstrap::parse(&bootstrap, Origin::Variable).unwrap())
 }
 
-/// Waits for what must come: a test that waits in vain fails.
+/// Awaits `future`, and fails the test on timeout.
 async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     let waited = tokio::time::timeout(Duration::from_secs(40), future).await;
     waited.unwrap_or_else(|_| panic!("it never came to this: {what}"))
@@ -213,7 +213,7 @@ async fn a_wrong_target_or_bootstrap_is_refused_with_its_mend() {
     assert!(matches!(error, ConnectError::Target(_)));
     assert_eq!(error.to_string(), "`http://checkout.shop` is not an xDS target; use `xds:///SERVICE.NAMESPACE`");
 
-    // What `connect` finds in the environment, which a test must not change.
+    // Inject the variables that `connect` reads, because a test must not change the process environment.
     let refused = |set: &str, value: &str| {
         let variable = |name: &str| (name == set).then(|| value.to_owned());
         match Channel::builder("xds:///checkout.shop").build_in(variable).unwrap_err() {
@@ -254,7 +254,7 @@ async fn a_wrong_target_or_bootstrap_is_refused_with_its_mend() {
     assert!(matches!(error, BootstrapError::Missing), "{error:?}");
 }
 
-/// Some calls at once, none of which may fail; who answered.
+/// Makes concurrent calls, all of which must succeed, and returns the endpoints that served them.
 async fn answered_by(channel: &Channel) -> Vec<SocketAddr> {
     futures::future::try_join_all((0..8).map(|_| ask(channel))).await.unwrap()
 }
@@ -264,7 +264,7 @@ async fn a_control_plane_that_is_gone_for_good_fails_no_call_and_the_next_server
     let (mut dies, lives, new) = (Process::backend(1).await, Process::backend(2).await, Process::backend(3).await);
     let (_serving, first) = watch::channel(served(1, &[dies.address, lives.address]));
     let mut gone = Process::start(Process::address(4), plane(first)).await;
-    // The next server is broken for now: it hangs up on everybody, which tells that the client looks for one.
+    // For now the fallback server closes every connection, and counts them to show that the client is failing over.
     let listener = listen(Process::address(5)).await;
     let next = listener.local_addr().unwrap();
     let (dial, dialled) = watch::channel(0u32);
@@ -309,7 +309,7 @@ async fn a_control_plane_that_is_gone_for_good_fails_no_call_and_the_next_server
     soon("its endpoints are asked", async { while !answered_by(&channel).await.contains(&new.address) {} }).await;
 }
 
-/// A network on which nobody is reached.
+/// A network that refuses every connection.
 struct Nowhere;
 
 impl Connect for Nowhere {
@@ -318,7 +318,7 @@ impl Connect for Nowhere {
     }
 }
 
-/// A channel whose control planes are out of reach.
+/// A channel whose control planes are unreachable.
 fn lost(servers: serde_json::Value) -> Builder {
     let text = serde_json::json!({"xds_servers": servers, "node": {"id": "n"}}).to_string();
     let bootstrap = Bootstrap::parse(&text, Origin::Variable).unwrap();

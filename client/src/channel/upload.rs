@@ -1,4 +1,4 @@
-//! A request's body on its way out: it respects flow control, and can start again while little has been sent.
+//! Sends a request body under HTTP/2 flow control. It can be replayed while the data sent fits the replay buffer.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
@@ -10,16 +10,16 @@ use tonic::{Status, body::Body};
 
 use crate::upstream::replay::Replay;
 
-/// A first chunk of so many bytes is handed over without asking for capacity: most requests are one small message.
+/// A first chunk up to this size is sent without reserving capacity, since most requests are one small message.
 const SMALL: usize = 16 * 1024;
 
 /// A request's body, and how far it has been sent.
 pub(super) struct Upload {
-    /// gRPC requests have no trailers; those of other protocols are dropped, as tonic's own channel would not.
+    /// Trailers are dropped, unlike in tonic's own channel. gRPC requests have none.
     body: Replay<Body>,
     /// The chunk that is being sent, and whether it is the last one.
     sending: Option<(Bytes, bool)>,
-    /// The chunk after that, if it was there already.
+    /// The next chunk, if it was already available.
     peeked: Option<Result<Bytes, Status>>,
     begun: bool,
     done: bool,
@@ -30,7 +30,7 @@ impl Upload {
         Self::over(Replay::new(body))
     }
 
-    /// One that is these chunks, and all there.
+    /// Creates a complete body from these chunks.
     pub(super) fn of(chunks: Vec<Bytes>) -> Self {
         Self::over(Replay::of(chunks))
     }
@@ -39,7 +39,7 @@ impl Upload {
         Self { body, sending: None, peeked: None, begun: false, done: false }
     }
 
-    /// All of it, if it is little and there already; asked before an attempt sends anything. Otherwise nothing is lost.
+    /// Returns the whole body if it is small and already available, without consuming it. Call before sending.
     pub(super) fn whole(&mut self) -> Option<Vec<Bytes>> {
         match self.body.whole() {
             Ok(chunks) => chunks,
@@ -50,18 +50,18 @@ impl Upload {
         }
     }
 
-    /// Whether everything has been handed over.
+    /// Whether nothing remains to be passed to h2.
     pub(super) fn is_done(&self) -> bool {
         self.done
     }
 
-    /// Goes back to the start; false if that is not possible any more.
+    /// Rewinds the body. Returns false if it is no longer replayable.
     pub(super) fn restart(&mut self) -> bool {
         (self.sending, self.peeked, self.begun, self.done) = (None, None, false, false);
         self.body.restart()
     }
 
-    /// Goes on sending in a task of its own, while the response is read. Once what this returns is dropped, it stops and
+    /// Continues sending in a separate task while the response is read. Dropping the returned sender stops the task and
     /// resets the stream, unless everything was sent.
     #[must_use]
     pub(super) fn finish(mut self, mut stream: SendStream<Bytes>) -> oneshot::Sender<()> {
@@ -80,10 +80,10 @@ impl Upload {
         wanted
     }
 
-    /// Sends until everything is sent, or the peer wants no more.
+    /// Sends until the body ends or the peer stops accepting data.
     ///
     /// # Errors
-    /// The body's own: the caller's encoder failed, say.
+    /// Returns the body's error, such as a failure of the caller's encoder.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, stream: &mut SendStream<Bytes>) -> Poll<Result<(), Status>> {
         while !self.done {
             if self.sending.is_some() {
@@ -92,12 +92,12 @@ impl Upload {
             }
             match self.poll_chunk(cx) {
                 Poll::Ready(None) => {
-                    // The peer may have reset the stream: its answer tells.
+                    // If the peer reset the stream, the response future reports it.
                     let _ = stream.send_data(Bytes::new(), true);
                     self.done = true;
                 }
                 Poll::Ready(Some(Ok(chunk))) => {
-                    // With the end in the same frame, the server answers a frame earlier.
+                    // Setting END_STREAM on the last data frame lets the server respond one frame earlier.
                     let next = self.poll_chunk(cx);
                     let last = matches!(next, Poll::Ready(None));
                     if let Poll::Ready(next) = next {

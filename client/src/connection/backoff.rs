@@ -8,20 +8,20 @@ use crate::balancer::{Balancer, Rng};
 
 const FIRST: Duration = Duration::from_millis(100);
 const FACTOR: f64 = 1.6;
-/// Short, so that a process that was restarted is back within 2 s; an attempt costs one packet.
+/// The initial cap. It is short so that a restarted process is reconnected within 2 s; an attempt costs one packet.
 const MOST: Duration = Duration::from_millis(1600);
-/// Who was waited for so long in all is not being restarted.
+/// After this much total backoff, the endpoint is assumed not to be restarting.
 const LONG: Duration = Duration::from_secs(60);
-/// The longest wait from then on: a thousand clients shall not knock at a dead machine every other second for good.
+/// The cap after `LONG`, so that a thousand clients do not dial a dead machine every two seconds indefinitely.
 const MOST_WHEN_LONG: Duration = Duration::from_secs(30);
-/// Waits differ by so much either way, so that clients do not come all at once.
+/// The relative jitter in either direction, so that clients do not all reconnect at once.
 const JITTER: f64 = 0.2;
 
-/// The waits of one endpoint.
+/// The reconnect backoff of one endpoint.
 #[derive(Debug)]
 pub(crate) struct Backoff {
     next: Duration,
-    /// All waits since the last connection.
+    /// The total backoff since the last connection.
     waited: Duration,
 }
 
@@ -30,7 +30,7 @@ impl Backoff {
         Self { next: FIRST, waited: Duration::ZERO }
     }
 
-    /// Waits before the next attempt. A long wait ends early while nothing of the balancer's serves, since callers wait with it.
+    /// Waits before the next attempt. A long wait ends early if the balancer cannot pick, since callers are waiting.
     pub(crate) async fn wait<T>(&mut self, balancer: &Balancer<T>) {
         let due = Instant::now() + self.next(balancer.rng());
         while Instant::now() < due {
@@ -41,7 +41,7 @@ impl Backoff {
         }
     }
 
-    /// The next wait: 0.1 s, then 1.6 times the last up to 1.6 s, and after a minute of them up to 30 s; each ±20%.
+    /// The next delay: 0.1 s, growing by 1.6 times up to 1.6 s, or up to 30 s after a minute in total; each ±20%.
     fn next(&mut self, rng: &Rng) -> Duration {
         let wait = self.next;
         self.waited += wait;
@@ -50,7 +50,7 @@ impl Backoff {
         wait.mul_f64(1.0 - JITTER + 2.0 * JITTER * rng.fraction())
     }
 
-    /// A connection was made.
+    /// Resets the backoff after a successful connection.
     pub(crate) fn reset(&mut self) {
         *self = Self::new();
     }

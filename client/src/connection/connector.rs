@@ -1,4 +1,4 @@
-//! How the connections of a channel are made: TCP, TLS if it is asked for, HTTP/2. Not too many at once.
+//! Opens a channel's connections: TCP, optional TLS, then HTTP/2. Limits concurrent handshakes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,17 +14,17 @@ use super::http2::{Connection, Driver, begin};
 use super::slot::Crowd;
 use super::tls::ServiceTls;
 
-/// So many connections shake hands at once. Thousands, with TLS on a small machine, would slow each other down until all are
-/// late, and so again the next time.
+/// The limit on concurrent handshakes. On a small machine, thousands of TLS handshakes would slow each other until all
+/// time out, and the same would happen on every retry.
 const AT_ONCE: usize = 64;
-/// About what so many cost this machine. Who takes longer waits for its peer: the next one need not wait for that.
+/// Roughly the local cost of `AT_ONCE` handshakes. A slower handshake is waiting for its peer and releases its permit.
 const BUSY: Duration = Duration::from_millis(50);
 
 /// Makes the connections of a channel.
 pub(crate) struct Connector {
     dial: Arc<dyn Dial>,
     tls: Option<ServiceTls>,
-    /// How long a peer may be silent that owes an answer.
+    /// How long a peer may send nothing while a response is outstanding.
     silence: Duration,
     turns: Semaphore,
 }
@@ -34,11 +34,11 @@ impl Connector {
         Self { dial, tls, silence, turns: Semaphore::new(AT_ONCE) }
     }
 
-    /// Connects, and waits until the peer has spoken HTTP/2: at most for `limit`, not counting the wait for its turn. TCP
-    /// needs none, or endpoints that are gone would hold up those that live.
+    /// Connects and waits for the peer's first HTTP/2 data, within `limit`, excluding the wait for a handshake permit.
+    /// The TCP connect needs no permit, because dead endpoints would otherwise delay live ones.
     ///
     /// # Errors
-    /// A sentence that names what failed.
+    /// Returns a message that names the failed step.
     pub(super) async fn connect(
         &self,
         address: SocketAddr,
@@ -81,7 +81,7 @@ mod tests {
     use crate::connection::memory::Memory;
     use crate::connection::settle;
 
-    /// Whether the client has spoken to this peer.
+    /// Whether the client has sent this peer any data.
     fn is_greeted(peer: &mut DuplexStream) -> bool {
         peer.read_u8().now_or_never().is_some()
     }
@@ -104,14 +104,14 @@ mod tests {
         assert!(is_greeted(&mut peers[AT_ONCE - 1]));
         assert!(!is_greeted(&mut peers[AT_ONCE]));
 
-        // One is done, and the next has its turn.
+        // One handshake completes, and the next gets its permit.
         let _server = tokio::spawn(h2::server::handshake(peers.remove(0)));
         attempts.remove(0).await.unwrap().unwrap();
         settle().await;
         assert!(is_greeted(&mut peers[AT_ONCE - 1]));
         assert!(!is_greeted(&mut peers[AT_ONCE]));
 
-        // The others' peers are silent: the last one need not wait for that.
+        // The other peers do not respond, which must not block the last handshake.
         advance(BUSY * 2).await;
         settle().await;
         assert!(is_greeted(&mut peers[AT_ONCE]));

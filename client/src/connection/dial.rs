@@ -54,7 +54,7 @@ impl Transport for TcpStream {
 
     #[cfg(target_os = "linux")]
     fn limit_silence(&self, limit: Duration) -> io::Result<()> {
-        // A lost packet is sent again after 0.2 s at the earliest: less than a second would end good connections.
+        // TCP retransmits after 0.2 s at the earliest, so a limit under one second would close healthy connections.
         socket2::SockRef::from(self).set_tcp_user_timeout(Some(limit.max(Duration::from_secs(1))))
     }
 

@@ -1,74 +1,74 @@
-//! When an endpoint needs another connection, and when it has one too many. Pure: time is handed in.
+//! Decides when to add or close connections to an endpoint. Pure: the caller supplies the time.
 //!
-//! A peer lets so many streams be open on a connection (SETTINGS_MAX_CONCURRENT_STREAMS). Another connection is opened ahead
-//! when three quarters of that are open and stay so, and as many as are missing as soon as a request waits. The last one is
-//! closed when the others could do with half of their room for half a minute.
+//! A peer limits the streams per connection (SETTINGS_MAX_CONCURRENT_STREAMS). One more connection is opened early when
+//! usage stays at three quarters of capacity, and all missing ones are opened as soon as a request waits. The last
+//! connection is closed when the load has fit in half of the others' capacity for 30 s.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// An endpoint gets so many connections at most.
+/// The maximum number of connections per endpoint.
 pub(crate) const MOST: usize = 16;
-/// Only who is near the limit for so long gets another connection.
+/// How long usage must stay near the stream limit before another connection is opened.
 const STAYS: Duration = Duration::from_millis(100);
-/// A connection that is not needed for so long is closed.
+/// How long a connection must be unneeded before it is closed.
 const IDLE: Duration = Duration::from_secs(30);
-/// How often an endpoint of several connections is looked at.
+/// How often an endpoint with several connections is re-evaluated.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// What was seen of an endpoint.
+/// A snapshot of an endpoint's stream usage.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Seen {
     /// Requests that have a stream.
     pub(crate) open: usize,
-    /// Requests that wait for one.
+    /// Requests waiting for a stream.
     pub(crate) waiting: usize,
     /// Connections, and those that are being opened.
     pub(crate) connections: usize,
-    /// How many streams each of them may have.
+    /// The stream limit per connection.
     pub(crate) limit: usize,
 }
 
-/// What to do.
+/// The next action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Look again when a request finds little room.
+    /// Re-evaluate when a request finds usage near the limit.
     Rest,
-    /// Look again then, or when a request finds none.
+    /// Re-evaluate at this time, or when a request finds no free stream.
     Until(Instant),
-    /// Open so many more, and look again.
+    /// Open this many more connections, then re-evaluate.
     Open(usize),
-    /// Close the last one, and look again.
+    /// Close the last connection, then re-evaluate.
     Close,
 }
 
-/// Whether so much is near the limit of so much room.
+/// Whether `open` streams use at least three quarters of the capacity `room`.
 pub(crate) fn is_near(open: usize, room: usize) -> bool {
     open >= room - room / 4
 }
 
-/// What an endpoint's connections have been through.
+/// The connection scaling state of one endpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Growth {
     near_since: Option<Instant>,
     idle_since: Option<Instant>,
-    /// A connection more could not be made: none is tried before.
+    /// The earliest time to open another connection after a failure.
     not_before: Option<Instant>,
 }
 
 impl Growth {
-    /// A connection more could not be made.
+    /// Records a failure to open an additional connection.
     pub(crate) fn failed(&mut self, now: Instant) {
         self.not_before = Some(now + LOOK);
     }
 
-    /// What to do now.
+    /// Returns the next action.
     pub(crate) fn step(&mut self, now: Instant, seen: Seen) -> Step {
         let Seen { open, waiting, connections, limit } = seen;
         let needed = open.saturating_add(waiting);
         let room = |connections: usize| limit.saturating_mul(connections);
-        // A peer that allows no stream allows none on another connection either.
+        // If the peer's stream limit is zero, another connection would not help.
         let near = limit > 0 && is_near(needed, room(connections)) && connections < MOST;
         let idle = connections > 1 && needed <= room(connections - 1) / 2;
         self.near_since = near.then(|| self.near_since.unwrap_or(now));
@@ -145,7 +145,7 @@ mod tests {
     }
 
     proptest! {
-        /// Under any steady demand the number of connections comes to rest, in bounds, with room for all if there may be.
+        /// Under steady demand the connection count converges within bounds, and covers the demand unless capped.
         #[test]
         fn it_comes_to_rest(demand in 0usize..5000, limit in 1usize..300) {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();

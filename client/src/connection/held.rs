@@ -1,4 +1,4 @@
-//! The connections of one endpoint that is connected: run, opened when there are too few, closed when there are too many.
+//! Drives the connections of one connected endpoint, and opens or closes connections as demand changes.
 
 use std::sync::Arc;
 
@@ -22,11 +22,11 @@ pub(super) struct Held<'a> {
     growth: Growth,
     running: FuturesUnordered<BoxFuture<'static, Run>>,
     opening: FuturesUnordered<BoxFuture<'a, Result<(Connection, Driver), String>>>,
-    /// Those that take requests, and what stops each of them when it is dropped.
+    /// The connections that accept requests, each with a sender that stops it when dropped.
     taking: Vec<(Arc<Connection>, oneshot::Sender<()>)>,
 }
 
-/// A connection that ended or, without a word, was stopped.
+/// A connection that ended, or that was stopped locally if `ended` is `None`.
 struct Run {
     connection: Arc<Connection>,
     driver: Driver,
@@ -34,7 +34,7 @@ struct Run {
 }
 
 impl<'a> Held<'a> {
-    /// With its first connection.
+    /// Creates the set from its first connection.
     pub(super) fn new(
         endpoint: &'a Endpoint<Slot>,
         balancer: &'a Balancer<Slot>,
@@ -67,11 +67,11 @@ impl<'a> Held<'a> {
         self.running.push(run.boxed());
     }
 
-    /// Runs until no connection takes requests, for the reason of the last, or the peer is silent on one of them: then it
-    /// is on all. Cancel-safe.
+    /// Runs until no connection accepts requests, and returns why the last one ended. Also returns if the peer is
+    /// unresponsive on one connection, since that applies to all. Cancel-safe.
     pub(super) async fn run(&mut self) -> Ended {
         loop {
-            // Before the look: what presses after it is told.
+            // Arm the notification before reading the usage, so that a later increase is not missed.
             self.slot().rest();
             let wake = match self.growth.step(Instant::now(), self.slot().seen(self.opening.len())) {
                 Step::Open(more) => {
@@ -120,13 +120,13 @@ impl<'a> Held<'a> {
         }
     }
 
-    /// It takes no more requests.
+    /// Stops using a connection for new requests.
     fn let_go(&mut self, connection: &Arc<Connection>) {
         self.slot().forget(connection);
         self.taking.retain(|(other, _)| !Arc::ptr_eq(other, connection));
     }
 
-    /// Takes leave of one; why it was the last, if it was.
+    /// Removes an ended connection. Returns the reason if it was the last one or the peer is unresponsive.
     fn ended(&mut self, run: Run) -> Option<Ended> {
         let Run { connection, driver, ended } = run;
         self.let_go(&connection);
@@ -150,14 +150,14 @@ impl<'a> Held<'a> {
         }
     }
 
-    /// No connection takes requests any more.
+    /// Stops using all connections for new requests.
     pub(super) fn refuse(&mut self) {
         for (connection, _stop) in self.taking.drain(..) {
             self.endpoint.transport().forget(&connection);
         }
     }
 
-    /// Lets open requests end in peace.
+    /// Closes gracefully, letting open requests finish.
     pub(super) async fn close(mut self) {
         self.refuse();
         while let Some(Run { connection, driver, ended }) = self.running.next().await {

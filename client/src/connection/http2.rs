@@ -1,4 +1,4 @@
-//! One HTTP/2 connection: made, driven, watched for a dead peer, and drained when the server says goodbye.
+//! One HTTP/2 connection: handshake, I/O, dead peer detection and draining after GOAWAY.
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
@@ -17,12 +17,12 @@ use super::liveness::{Liveness, Step};
 use super::slot::Crowd;
 use super::wire::{Traffic, Wire};
 
-/// Room for answers: per stream and per connection, so that one slow reader does not stop the others.
+/// Receive windows per stream and per connection, sized so that one slow reader does not block the others.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
-/// A connection without requests says something so often: NATs and firewalls forget who is quiet for some minutes, and the
-/// next request would go into the void.
+/// How often an idle connection sends a frame. NATs and firewalls drop flows that are idle for a few minutes, and the
+/// next request would be lost.
 const QUIET: Duration = Duration::from_secs(60);
 
 /// A connection that takes requests.
@@ -37,14 +37,14 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-/// An answer that a peer owes: while this lives, its silence is counted against it.
+/// An outstanding response. While this exists, the peer's silence counts toward the liveness timeout.
 #[derive(Debug)]
 pub(crate) struct Owed {
     traffic: Arc<Traffic>,
 }
 
 impl Owed {
-    /// Whether nothing of the request on this stream has left for a peer that may live.
+    /// Whether none of this stream's request was written to a peer that may be alive.
     pub(crate) fn is_unsent(&self, stream: StreamId) -> bool {
         stream.as_u32() > self.traffic.last_stream()
     }
@@ -57,18 +57,18 @@ impl Drop for Owed {
 }
 
 impl Connection {
-    /// Room for one more request, if the peer leaves any.
+    /// Reserves a stream, if the peer's limit allows one.
     pub(super) fn claim(&self) -> Option<Owed> {
         let traffic = Arc::clone(&self.traffic);
         traffic.ask().then(|| Owed { traffic })
     }
 
-    /// How many requests are open, and how many may be.
+    /// The number of open streams and the stream limit.
     pub(super) fn load(&self) -> (usize, usize) {
         self.traffic.load()
     }
 
-    /// Opens a stream, for which there is room.
+    /// Opens a stream that was reserved with `claim`.
     ///
     /// # Errors
     /// The connection is closed or closing: nothing was sent.
@@ -81,7 +81,7 @@ impl Connection {
 /// The side of a connection that a task must run.
 pub(crate) struct Driver {
     connection: h2::client::Connection<Wire, Bytes>,
-    /// Tells that the peer said goodbye; gone once it has, since a connection ends only without handles.
+    /// Detects GOAWAY. Dropped afterwards, because the connection closes only when no handles remain.
     probe: Option<SendRequest<Bytes>>,
     pings: Option<PingPong>,
     liveness: Liveness,
@@ -91,18 +91,18 @@ pub(crate) struct Driver {
 /// Why [`Driver::run`] returned.
 #[derive(Debug)]
 pub(crate) enum Ended {
-    /// The peer takes no new requests; run the driver on until those that are open have ended.
+    /// The peer sent GOAWAY. Keep running the driver until open requests finish.
     Goodbye,
-    /// The connection is over, for this reason.
+    /// The connection closed for this reason.
     Over(String),
-    /// The peer answers nothing any more. Whoever answers there next may be another.
+    /// The peer stopped responding. A later connection to its address may reach a different process.
     Silent,
 }
 
-/// Begins HTTP/2 over a transport, and waits until the peer has spoken it. Who owes an answer may be silent for `silence`.
+/// Performs the HTTP/2 handshake and waits for the peer's first data. `silence` is the liveness timeout.
 ///
 /// # Errors
-/// A sentence that names what failed.
+/// Returns a message that names the failed step.
 pub(crate) async fn begin(
     address: SocketAddr,
     transport: Box<dyn Transport>,
@@ -111,14 +111,14 @@ pub(crate) async fn begin(
 ) -> Result<(Connection, Driver), String> {
     let traffic = Traffic::new(crowd);
     let mut builder = h2::client::Builder::new();
-    // A guard for servers, and a count over the connection's life: frames that answer cancelled calls count, and after 1,024
-    // of them a good connection would be closed with all that is open on it.
+    // This limit protects servers and counts over the connection's lifetime. Frames for cancelled calls count toward
+    // it, so after 1,024 of them a healthy connection would be closed with all its open streams.
     builder.max_local_error_reset_streams(None);
     builder.initial_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW).enable_push(false);
     let wire = Wire::new(transport, Arc::clone(&traffic));
     let broken = |error: h2::Error| format!("{address}: HTTP/2 handshake: {error}");
     let (requests, mut connection) = builder.handshake::<_, Bytes>(wire).await.map_err(broken)?;
-    // A peer that accepts and says nothing is not connected: its settings come first, whatever it serves.
+    // Every HTTP/2 server sends SETTINGS first, so a peer that accepts and sends nothing is not connected.
     tokio::select! {
         biased;
         () = traffic.first_heard.notified() => {}
@@ -135,7 +135,7 @@ pub(crate) async fn begin(
 }
 
 impl Driver {
-    /// Runs the connection until it is over or the peer says goodbye; then it may be run on. Cancel-safe.
+    /// Drives the connection until it ends or the peer sends GOAWAY, after which it can be run again. Cancel-safe.
     pub(crate) async fn run(&mut self) -> Ended {
         loop {
             let step = self.liveness.step(Instant::now(), self.traffic.seen());
@@ -152,11 +152,11 @@ impl Driver {
                 Step::Rest => self.traffic.rest(),
                 Step::Until(_) => {}
             }
-            // What was opened between the look and the rest must not be missed.
+            // Recheck, so that a request opened between the first check and `rest` is not missed.
             if step == Step::Rest && self.liveness.step(Instant::now(), self.traffic.seen()) != Step::Rest {
                 continue;
             }
-            // Whether it was woken since the connection is quiet.
+            // Resolves to true if the idle timer caused the wakeup.
             let wake = async {
                 match step {
                     Step::Until(at) => {
@@ -180,7 +180,7 @@ impl Driver {
                         Err(error) => error.to_string(),
                     }));
                 }
-                // Its settings may have changed.
+                // The peer's SETTINGS may have changed.
                 traffic.limit(connection.max_concurrent_send_streams());
                 let said_goodbye = match probe {
                     Some(requests) => matches!(requests.poll_ready(cx), Poll::Ready(Err(_))),
@@ -193,11 +193,11 @@ impl Driver {
                 Poll::Pending
             });
             tokio::select! {
-                // What came is read before the clock: if this thread was busy, the answer may have been there for long.
+                // Read before checking timers: if this thread was busy, the response may have arrived long ago.
                 biased;
                 ended = driven => return ended,
                 pong = pong => match pong {
-                    // With now, a moment later, the answer itself could pass for something that came after it.
+                    // Use the last read time. With the slightly later `now`, the ACK could be mistaken for later data.
                     Ok(_) => self.liveness.answered(self.traffic.seen().heard),
                     Err(error) => return Ended::Over(error.to_string()),
                 },
@@ -208,10 +208,10 @@ impl Driver {
         }
     }
 
-    /// Sends the settings that hold already. gRPC servers would punish a PING. With a TCP keepalive one lost probe would end
-    /// the connection, and any silent stream on it: to Linux, the user timeout has long passed by then.
+    /// Resends the current SETTINGS as a keepalive. gRPC servers would penalize a PING. With TCP keepalive, one lost
+    /// probe would close the connection and its idle streams, as Linux considers the user timeout long expired.
     fn say_something(&mut self) {
-        // It fails while the peer has not acknowledged the last ones. Whether it lives, the next request will ask.
+        // This fails while earlier SETTINGS are unacknowledged. The next request will check liveness.
         let _ = self.connection.set_initial_window_size(STREAM_WINDOW);
     }
 
@@ -234,7 +234,7 @@ mod tests {
 
     const SILENCE: Duration = Duration::from_secs(2);
 
-    /// A connection to a server that does what it has to whenever the test lets it.
+    /// Returns a connection to a minimal h2 server, which runs only when the test yields.
     async fn connected() -> (Connection, Driver) {
         let (near, far) = tokio::io::duplex(1 << 16);
         tokio::spawn(async move {
@@ -283,7 +283,7 @@ mod tests {
         let (answered, _stream) = open(&connection).await;
         assert!(driver.run().now_or_never().is_none());
 
-        // The kernel knows of both. The runtime does not, since this thread never lets it look.
+        // The kernel sees the response and the FIN. The runtime does not, because this thread never yields to it.
         peer.write_all(OK_TO_THE_FIRST).unwrap();
         peer.shutdown(std::net::Shutdown::Write).unwrap();
         poll(&mut [PollFd::new(&near, PollFlags::RDHUP)], None).unwrap();
@@ -297,7 +297,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_answer_that_came_while_this_thread_was_busy_counts() {
-        // Were it left to chance what is looked at first, it would go well now and then.
+        // Repeat, because a random polling order would sometimes pass by chance.
         for _ in 0..20 {
             let (connection, mut driver) = connected().await;
             let _owed = connection.claim().unwrap();
@@ -308,7 +308,7 @@ mod tests {
             assert!(run.as_mut().now_or_never().is_none());
             let asked = connection.traffic.written();
             assert!(asked > before, "a PING");
-            // The server answers it, and only after its time does the client look.
+            // The server ACKs the PING, but the client is polled only after the PING timeout.
             settle().await;
             advance(SILENCE).await;
             assert!(run.as_mut().now_or_never().is_none());

@@ -1,4 +1,4 @@
-//! Keeps one endpoint connected, as long as it is wanted.
+//! The reconnect task, which keeps one endpoint connected while the balancer wants it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +17,11 @@ use crate::balancer::{Balancer, Endpoint, Status};
 /// loop.
 const LASTING: Duration = Duration::from_secs(1);
 
-/// Why a connection to a silent peer is given up.
+/// The error for a connection that failed the liveness check.
 const SILENT: &str = "the peer responded to neither a request nor a PING";
 
-/// Connects, tells the balancer, and connects again when the connection ends, until `stop` is dropped. Open requests
-/// end in peace then.
+/// Connects, reports the status to the balancer and reconnects, until the sender of `stop` is dropped. Open requests
+/// are then allowed to finish.
 pub(crate) async fn keep(
     endpoint: Arc<Endpoint<Slot>>,
     balancer: Arc<Balancer<Slot>>,
@@ -49,7 +49,7 @@ pub(crate) async fn keep(
                     _ = &mut stop => None,
                 };
                 held.refuse();
-                // The balancer hears of it before any caller does.
+                // Report to the balancer before any caller sees the failure.
                 report(match &ended {
                     Some(Ended::Silent) => Status::Down(format!("{}: {SILENT}", endpoint.address()).into()),
                     _ => Status::Connecting,
@@ -91,7 +91,7 @@ mod tests {
     use crate::connection::{Dial, Transport, settle};
     use crate::xds::model::{AssignedEndpoint, Assignment, EndpointHealth, LocalityEndpoints};
 
-    /// Counts dials, none of which is ever answered.
+    /// Counts dials, none of which ever completes.
     #[derive(Debug, Default)]
     struct Silence(AtomicUsize);
 

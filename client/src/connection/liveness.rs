@@ -1,25 +1,25 @@
-//! When a silent peer is asked whether it lives, and when it is given up. Pure: time is handed in.
+//! Decides when to PING a silent peer and when to declare it dead. Pure: the caller supplies the time.
 //!
-//! The rule: one PING when an answer is owed and nothing came for half of the time that a peer may be silent, 1 s unless said
-//! otherwise; dead if nothing comes within the other half. gRPC servers punish clients that ping often without need (three
-//! pings within five minutes without data between them, and they close the connection), so a silence is not pinged again,
-//! but for two cases: a request was opened since and a minute has passed; or five minutes have.
+//! One PING is sent when a response is outstanding and nothing has arrived for half of the silence limit (1 s by
+//! default). The peer is dead if nothing arrives in the other half. gRPC servers close the connection after three PINGs
+//! within five minutes with no data between them. The same silent period is therefore pinged again only after five
+//! minutes, or after one minute if a request was opened since the last PING.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Between two PINGs of one silence, if a request was opened since the first.
+/// The interval between PINGs in one silent period, if a request was opened since the last PING.
 const AGAIN_FOR_REQUEST: Duration = Duration::from_secs(60);
-/// Between two PINGs of one silence. Just above what gRPC servers allow.
+/// The interval between PINGs in one silent period otherwise. Just above the minimum that gRPC servers allow.
 const AGAIN: Duration = Duration::from_secs(310);
 
-/// What was seen of a connection.
+/// A snapshot of a connection's activity.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Seen {
     /// Streams that are open.
     pub(crate) open: usize,
-    /// When the last bytes came.
+    /// When data was last received.
     pub(crate) heard: Instant,
     /// When the first request was opened since then; older than `heard` if there was none.
     pub(crate) asked: Instant,
@@ -27,23 +27,23 @@ pub(crate) struct Seen {
     pub(crate) last_asked: Instant,
 }
 
-/// What to do.
+/// The next action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// No answer is owed: look again when a request is opened.
+    /// No response is outstanding. Re-evaluate when a request is opened.
     Rest,
-    /// Look again then.
+    /// Re-evaluate at this time.
     Until(Instant),
-    /// Send a PING, and look again after its time.
+    /// Send a PING, and re-evaluate after its timeout.
     Ping,
-    /// Give the connection up.
+    /// Close the connection.
     Dead,
 }
 
-/// The PINGs of one connection.
+/// The PING state of one connection.
 #[derive(Debug)]
 pub(crate) struct Liveness {
-    /// Silence that brings the PING, and how long that may stay unanswered.
+    /// Half of the silence limit: both the delay before a PING and its timeout.
     half: Duration,
     last: Option<Ping>,
 }
@@ -55,30 +55,30 @@ struct Ping {
 }
 
 impl Liveness {
-    /// Of a peer that owes an answer and may be silent for so long.
+    /// `silence` is how long the peer may send nothing while a response is outstanding.
     pub(crate) fn new(silence: Duration) -> Self {
         Self { half: silence / 2, last: None }
     }
 
-    /// The PING was answered.
+    /// Records the PING's ACK.
     pub(crate) fn answered(&mut self, now: Instant) {
         if let Some(ping) = &mut self.last {
             ping.answered.get_or_insert(now);
         }
     }
 
-    /// What to do now.
+    /// Returns the next action.
     pub(crate) fn step(&mut self, now: Instant, seen: Seen) -> Step {
         if let Some(Ping { sent, answered: None }) = self.last {
             if seen.heard > sent {
-                // Bytes are as good as the answer, which will follow them.
+                // Any data proves liveness as well as the ACK, which will follow.
                 self.answered(seen.heard);
             } else {
                 let end = sent + self.half;
                 return if now >= end { Step::Dead } else { Step::Until(end) };
             }
         }
-        // Callers that gave up do not make the peer any more alive: what was asked stays owed until something comes.
+        // A cancelled request counts as outstanding until data arrives, so cancellations cannot hide a dead peer.
         if seen.open == 0 && seen.asked <= seen.heard {
             return Step::Rest;
         }
@@ -86,7 +86,7 @@ impl Liveness {
         if let Some(Ping { sent, answered: Some(answered) }) = self.last
             && seen.heard <= answered
         {
-            // Nothing but the answer to our PING has come: it is the same silence.
+            // Only the PING's ACK has arrived, so this is the same silent period.
             let again = if seen.last_asked > sent { AGAIN_FOR_REQUEST } else { AGAIN };
             due = due.max(sent + again);
         }

@@ -1,4 +1,4 @@
-//! For tests: connections within memory, so that time can stand still.
+//! In-memory connections, so that tests can pause the clock.
 
 use std::future::ready;
 use std::io;
@@ -11,7 +11,7 @@ use tokio::io::{DuplexStream, duplex};
 
 use super::dial::{Dial, Transport};
 
-/// Holds the peers' ends of all connections, in their order.
+/// Holds the server ends of all connections, in dial order.
 #[derive(Debug, Default)]
 pub(crate) struct Memory(pub(crate) Mutex<Vec<DuplexStream>>);
 

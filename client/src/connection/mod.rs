@@ -43,7 +43,7 @@ pub(crate) fn keeper(connector: Arc<Connector>, balancer: &Arc<Balancer<Slot>>) 
     })
 }
 
-/// For tests: lets everything run that can, while time stands still.
+/// For tests: lets runnable tasks make progress without advancing the clock.
 #[cfg(test)]
 async fn settle() {
     for _ in 0..10 {

@@ -1,4 +1,4 @@
-//! Certificates and keys in PEM, from memory or from files, and what TLS makes of them.
+//! Loads PEM certificates and keys from memory or files, and builds a TLS client configuration from them.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,23 +13,23 @@ use crate::xds::bootstrap::decode;
 
 const HTTP2: &[u8] = b"h2";
 
-/// Something in PEM, and where it is.
+/// A source of PEM data, with a label for error messages.
 #[derive(Debug, Clone)]
 pub(super) enum Pem {
     Text(&'static str, Bytes),
     File(&'static str, PathBuf),
 }
 
-/// What a connection is secured with.
+/// The sources of a connection's TLS certificates and key.
 #[derive(Debug, Clone)]
 pub(super) struct Material {
-    /// The authorities that servers' certificates may come from; `None`: those that this machine trusts.
+    /// The trusted CAs. `None` uses the system's root certificates.
     pub(super) roots: Option<Pem>,
     /// This client's certificate chain and its key.
     pub(super) identity: Option<(Pem, Pem)>,
 }
 
-/// The same, read. Equal bytes make an equal configuration.
+/// The contents of a `Material`. Equal bytes produce an equal configuration.
 #[derive(Clone, PartialEq)]
 pub(super) struct Read {
     roots: Option<Bytes>,
@@ -64,7 +64,7 @@ impl Pem {
 }
 
 impl Material {
-    /// Reads files, which takes a moment.
+    /// Reads the PEM data. Blocks on file I/O.
     pub(super) fn read(&self) -> Result<Read, TlsError> {
         let roots = self.roots.as_ref().map(Pem::read).transpose()?;
         let identity = self.identity.as_ref().map(|(chain, key)| Ok((chain.read()?, key.read()?))).transpose()?;
@@ -99,7 +99,7 @@ impl Material {
     }
 }
 
-/// The authorities that this machine trusts.
+/// Loads the system's root certificates.
 fn the_machines() -> Result<RootCertStore, TlsError> {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
@@ -112,7 +112,7 @@ fn the_machines() -> Result<RootCertStore, TlsError> {
     Ok(roots)
 }
 
-/// Whether the peer agreed to HTTP/2.
+/// Whether ALPN negotiated HTTP/2.
 pub(super) fn is_http2(protocol: Option<&[u8]>) -> bool {
     protocol == Some(HTTP2)
 }

@@ -1,4 +1,4 @@
-//! One keeper for each endpoint that the balancer wants connected.
+//! Runs one reconnect task for each endpoint that the balancer wants connected.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -8,21 +8,21 @@ use tokio::sync::oneshot;
 
 use crate::balancer::{Balancer, Endpoint};
 
-/// Starts the keeper of an endpoint, which ends when the sender of its receiver is dropped.
+/// Starts an endpoint's reconnect task, which ends when the receiver's sender is dropped.
 pub(crate) type Keep<T> = Box<dyn Fn(Arc<Endpoint<T>>, oneshot::Receiver<()>) + Send>;
 
-/// The keepers of a channel. Dropped, it stops them all.
+/// The reconnect tasks of one balancer. Dropping the pool stops them all.
 pub(crate) struct Pool<T> {
     balancer: Arc<Balancer<T>>,
     keep: Keep<T>,
     kept: HashMap<SocketAddr, Kept<T>>,
-    /// The balancer's wishes that `kept` follows.
+    /// The balancer's `wanted_version` that `kept` reflects.
     version: Option<u64>,
 }
 
 struct Kept<T> {
     endpoint: Arc<Endpoint<T>>,
-    /// Dropped, it stops the keeper.
+    /// Dropping this stops the task.
     _stop: oneshot::Sender<()>,
 }
 
@@ -31,9 +31,9 @@ impl<T> Pool<T> {
         Self { balancer, keep, kept: HashMap::new(), version: None }
     }
 
-    /// Starts and stops keepers, so that exactly the endpoints that are wanted have one. In a runtime only.
+    /// Starts and stops tasks so that exactly the wanted endpoints have one. Requires a tokio runtime.
     pub(crate) fn reconcile(&mut self) {
-        // Before the wishes themselves: what changes in between is seen next time.
+        // Read the version before the endpoints, so that a change in between is picked up next time.
         let version = Some(self.balancer.wanted_version());
         if std::mem::replace(&mut self.version, version) == version {
             return;

@@ -1,17 +1,17 @@
-//! Which streams a peer may have heard of, told from the bytes that left for it. Pure.
+//! Determines from the written bytes which streams the peer may have received. Pure.
 //!
-//! h2 does not say when a request leaves. Streams are opened in the order of their ids (RFC 9113, 5.1.1), so that one number
-//! tells it for all. Nothing but the heads of frames is looked at.
+//! h2 does not report when a request is written. Streams are opened in ID order (RFC 9113, 5.1.1), so the highest
+//! written ID covers all of them. Only frame headers are parsed.
 
-/// What a client says before its first frame, in bytes (RFC 9113, 3.4).
+/// The length of the client connection preface, in bytes (RFC 9113, 3.4).
 const PREFACE: usize = 24;
-/// A frame's length, type, flags and stream, in bytes (RFC 9113, 4.1).
+/// The length of a frame header, in bytes (RFC 9113, 4.1).
 const HEAD: usize = 9;
 
-/// How far a client's side of a connection has come.
+/// The parser state for a connection's outgoing bytes.
 #[derive(Debug)]
 pub(super) struct Sent {
-    /// Bytes before the next head.
+    /// The bytes to skip before the next frame header.
     ahead: usize,
     head: [u8; HEAD],
     filled: usize,
@@ -23,7 +23,7 @@ impl Sent {
         Self { ahead: PREFACE, head: [0; HEAD], filled: 0, last_stream: 0 }
     }
 
-    /// These bytes left next.
+    /// Consumes the next written bytes.
     pub(super) fn push(&mut self, mut bytes: &[u8]) {
         while let Some([byte, rest @ ..]) = bytes.get(self.ahead..) {
             self.head[self.filled] = *byte;
@@ -37,7 +37,7 @@ impl Sent {
         self.ahead -= bytes.len();
     }
 
-    /// The highest id that has left; 0 before the first.
+    /// The highest stream ID written, or 0 if there is none.
     pub(super) fn last_stream(&self) -> u32 {
         self.last_stream
     }

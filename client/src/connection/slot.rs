@@ -1,4 +1,4 @@
-//! What the channel keeps with each endpoint: the connections that take new requests, and who waits for room on one.
+//! The channel's per-endpoint state: the connections that accept requests, and the requests waiting for a stream.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -13,13 +13,13 @@ use super::http2::{Connection, Owed};
 /// The connections to one endpoint. There is usually one, and more if the peer's concurrent stream limit requires it.
 #[derive(Debug, Default)]
 pub struct Slot {
-    /// A request takes the first that has room, so that the last ones get idle when there is less to do.
+    /// A request uses the first connection with a free stream, so that the last ones go idle when load drops.
     connections: ArcSwap<Vec<Arc<Connection>>>,
     crowd: Arc<Crowd>,
-    /// Requests that wait for room take turns.
+    /// Queues the requests that wait for a stream.
     turn: Mutex<()>,
-    /// Held by the keeper: one that is to stop must be gone before the next one begins, or its last words would come
-    /// after the other's first.
+    /// Held by the reconnect task. A stopping task must exit before its successor starts, or its last status report
+    /// could overwrite the successor's first.
     pub(super) kept: Mutex<()>,
     tally: Tally,
 }
@@ -34,27 +34,27 @@ impl Tallied for Slot {
     }
 }
 
-/// Who waits for room at an endpoint, and who looks after it.
+/// Signals between an endpoint's connections, its waiting requests and its reconnect task.
 #[derive(Debug, Default)]
 pub(crate) struct Crowd {
-    /// Requests that wait. Ordered against the counts of open streams: who begins to wait raises this and then looks for
-    /// room, who ends makes room and then looks here.
+    /// The number of waiting requests. Ordered against the open stream counts: a waiter increments this and then checks
+    /// for a free stream, while a finishing request frees its stream and then reads this.
     waiting: AtomicUsize,
     freed: Notify,
-    /// The keeper looks again only when `pressed` tells it.
+    /// Whether the reconnect task is waiting for `pressed` before it re-evaluates.
     resting: AtomicBool,
     pressed: Notify,
 }
 
 impl Crowd {
-    /// A stream has ended, or may now be opened.
+    /// Wakes a waiter because a stream may be available.
     pub(crate) fn freed(&self) {
         if self.waiting.load(SeqCst) > 0 {
             self.freed.notify_one();
         }
     }
 
-    /// There is little room.
+    /// Wakes the reconnect task because usage is near the stream limit.
     fn press(&self) {
         if self.resting.swap(false, SeqCst) {
             self.pressed.notify_one();
@@ -62,13 +62,13 @@ impl Crowd {
     }
 }
 
-/// A request that waits, until this is dropped.
+/// Counts a request as waiting until dropped.
 struct Waiting<'a>(&'a Crowd);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, SeqCst);
-        // What it was told was perhaps meant for the next one.
+        // Pass on the notification, which may have been meant for the next waiter.
         self.0.freed();
     }
 }
@@ -90,7 +90,7 @@ impl Slot {
         self.connections.load().len()
     }
 
-    /// A connection with room for one more request, and that room. Waits while there is none; `None`: it is not connected.
+    /// Reserves a stream on a connection, waiting if all are full. Returns `None` if the endpoint is not connected.
     pub(crate) async fn claim(&self) -> Option<(Arc<Connection>, Owed)> {
         if self.crowd.waiting.load(SeqCst) == 0 {
             match self.look() {
@@ -134,33 +134,33 @@ impl Slot {
         if connections.is_empty() { Claim::NotConnected } else { Claim::Full }
     }
 
-    /// What the connections tell of their streams.
+    /// The state through which connections signal free streams.
     pub(crate) fn crowd(&self) -> &Arc<Crowd> {
         &self.crowd
     }
 
-    /// Forgets a connection that turned out to be dead, or takes no more requests.
+    /// Removes a connection that is dead or no longer accepts requests.
     pub(crate) fn forget(&self, gone: &Arc<Connection>) {
         self.connections.rcu(|connections| {
             let others = connections.iter().filter(|connection| !Arc::ptr_eq(connection, gone));
             others.cloned().collect::<Vec<_>>()
         });
-        // Who waits may wait in vain now.
+        // Wake waiters, since there may be no connection left to wait for.
         self.crowd.freed();
     }
 
-    /// One more takes requests.
+    /// Adds a connection that accepts requests.
     pub(super) fn add(&self, new: &Arc<Connection>) {
         self.connections.rcu(|connections| connections.iter().chain([new]).cloned().collect::<Vec<_>>());
         self.crowd.freed();
     }
 
-    /// The one that the others could do without.
+    /// The connection to close first when load drops.
     pub(super) fn last(&self) -> Option<Arc<Connection>> {
         self.connections.load().last().cloned()
     }
 
-    /// What its keeper must know, while so many more connections are being opened.
+    /// Returns the stream usage for the reconnect task, including `opening` connections in progress.
     pub(super) fn seen(&self, opening: usize) -> Seen {
         let connections = self.connections.load();
         let loads = || connections.iter().map(|connection| connection.load());
@@ -172,7 +172,7 @@ impl Slot {
         }
     }
 
-    /// The keeper rests: it is told when there is little room.
+    /// Arms the notification that wakes the reconnect task when usage nears the stream limit.
     pub(super) fn rest(&self) {
         self.crowd.resting.store(true, SeqCst);
     }

@@ -1,5 +1,4 @@
-//! TLS to servers, over whatever bytes a [`Dial`](super::Dial) brings. HTTP/2 is agreed upon by ALPN, or there is no
-//! connection.
+//! Client TLS over any byte stream from a [`Dial`](super::Dial). The connection fails unless ALPN negotiates HTTP/2.
 
 use std::fmt;
 use std::io;
@@ -38,7 +37,7 @@ pub struct Tls {
     server_name: Option<ServerName<'static>>,
 }
 
-/// What was read last and was good, and what it came to.
+/// The last valid PEM data and the configuration built from it.
 type Last = Option<(Read, Arc<ClientConfig>)>;
 
 impl fmt::Debug for Tls {
@@ -93,7 +92,7 @@ impl Tls {
         Self::of(Material { roots: None, identity: None }).checked()
     }
 
-    /// What the bootstrap says of a management server. Its files are read when it is dialled.
+    /// Creates the settings for a management server in the bootstrap. The files are read when it is dialed.
     pub(crate) fn to_server(ca: Option<&Path>, identity: Option<&(PathBuf, PathBuf)>) -> Self {
         let file = |what, path: &Path| Pem::File(what, path.to_owned());
         Self::of(Material {
@@ -146,7 +145,7 @@ impl Tls {
         Ok(self)
     }
 
-    /// The present configuration. Its sessions are resumed as long as nothing changes.
+    /// The current configuration. It is reused while the PEM data is unchanged, so that TLS sessions can resume.
     fn config(&self) -> Result<Arc<ClientConfig>, TlsError> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let newest = self.material.read().and_then(|read| match &*last {
@@ -168,20 +167,20 @@ impl Tls {
         }
     }
 
-    /// What secures a connection now.
+    /// Returns a connector with the current certificates.
     ///
     /// # Errors
-    /// Its files are not what they should be, and never were.
+    /// Fails if the files are invalid and there is no earlier valid configuration.
     pub(crate) async fn connector(&self) -> Result<tokio_rustls::TlsConnector, TlsError> {
         let tls = self.clone();
         match tokio::task::spawn_blocking(move || tls.config()).await {
             Ok(config) => Ok(config?.into()),
-            // Only a runtime that is going down gives up such a task.
+            // A blocking task is cancelled only during runtime shutdown.
             Err(_) => Ok(self.config()?.into()),
         }
     }
 
-    /// For the endpoints of one service. `host`: its name.
+    /// Binds the settings to one service. `host` is the default server name.
     pub(crate) fn for_service(self, host: &str) -> ServiceTls {
         let of_host = || server_name(host).map_err(|error| error.to_string());
         let name = self.server_name.clone().map_or_else(of_host, Ok);
@@ -189,7 +188,7 @@ impl Tls {
     }
 }
 
-/// A name that can stand in a certificate.
+/// Parses a DNS name or IP address for certificate verification.
 pub(crate) fn server_name(name: &str) -> Result<ServerName<'static>, TlsError> {
     ServerName::try_from(name.to_owned()).map_err(|_| TlsError::Name(name.to_owned()))
 }
@@ -201,10 +200,10 @@ pub(crate) struct ServiceTls {
 }
 
 impl ServiceTls {
-    /// The same connection, secured.
+    /// Performs the TLS handshake on a connection.
     ///
     /// # Errors
-    /// The files or the name cannot be used, or the two do not agree.
+    /// Fails if the files or the server name are invalid, the handshake fails, or ALPN does not select HTTP/2.
     pub(super) async fn secure(&self, bytes: Box<dyn Transport>) -> io::Result<Box<dyn Transport>> {
         let name = self.name.clone().map_err(io::Error::other)?;
         let connector = self.tls.connector().await.map_err(io::Error::other)?;

@@ -1,4 +1,4 @@
-//! The byte stream under HTTP/2, watched: when the peer was last heard, and which requests have left for it.
+//! Instruments the byte stream under HTTP/2: records when data last arrived and which requests were written.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -15,7 +15,7 @@ use super::liveness::Seen;
 use super::sent::Sent;
 use super::slot::Crowd;
 
-/// What passes over one connection. Times are microseconds since `start`.
+/// The activity of one connection. Times are microseconds since `start`.
 #[derive(Debug)]
 pub(crate) struct Traffic {
     start: Instant,
@@ -26,18 +26,18 @@ pub(crate) struct Traffic {
     #[cfg(test)]
     written: AtomicU64,
     open: AtomicUsize,
-    /// How many streams the peer lets be open.
+    /// The peer's concurrent stream limit.
     limit: AtomicUsize,
     crowd: Arc<Crowd>,
-    /// The watcher rests until a request is opened. This and `open` are ordered against each other: the watcher raises
-    /// one and then reads the other, and so does a request.
+    /// Whether the driver is idle until a request is opened. Ordered against `open`: the driver sets this and then
+    /// reads `open`, while a request increments `open` and then reads this.
     resting: AtomicBool,
     pub(crate) opened: Notify,
     pub(crate) first_heard: Notify,
 }
 
 impl Traffic {
-    /// Nothing yet. `crowd` is told when a stream may be opened that might not before.
+    /// `crowd` is notified whenever a stream becomes available.
     pub(crate) fn new(crowd: Arc<Crowd>) -> Arc<Self> {
         Arc::new(Self {
             start: Instant::now(),
@@ -57,11 +57,11 @@ impl Traffic {
     }
 
     fn now(&self) -> u64 {
-        // Never 0, which stands for "not yet".
+        // Never 0, which means "not yet".
         self.start.elapsed().as_micros() as u64 + 1
     }
 
-    /// A request is about to be opened, unless as many are as the peer lets be: then this is false.
+    /// Reserves a stream for a request. Returns false if the peer's limit is reached.
     pub(crate) fn ask(&self) -> bool {
         let limit = self.limit.load(Relaxed);
         let more = |open: usize| (open < limit).then(|| open + 1);
@@ -79,15 +79,15 @@ impl Traffic {
         true
     }
 
-    /// A request that was asked for has ended, however.
+    /// Releases a stream reserved by `ask`, whatever the request's outcome.
     pub(crate) fn end(&self) {
         self.open.fetch_sub(1, SeqCst);
         self.crowd.freed();
     }
 
-    /// So many streams may be open from now on.
+    /// Updates the concurrent stream limit.
     pub(crate) fn limit(&self, limit: usize) {
-        // Asked at every turn, and nearly always the same.
+        // This runs on every poll and the limit rarely changes, so avoid the store.
         let before = self.limit.load(Relaxed);
         if limit != before {
             self.limit.store(limit, SeqCst);
@@ -97,12 +97,12 @@ impl Traffic {
         }
     }
 
-    /// How many requests are open, and how many may be.
+    /// The number of open streams and the stream limit.
     pub(crate) fn load(&self) -> (usize, usize) {
         (self.open.load(Relaxed), self.limit.load(Relaxed))
     }
 
-    /// The watcher will look again only when [`Traffic::opened`] tells it.
+    /// Marks the driver as idle until [`Traffic::opened`] is notified.
     pub(crate) fn rest(&self) {
         self.resting.store(true, SeqCst);
     }
@@ -117,19 +117,19 @@ impl Traffic {
         }
     }
 
-    /// The highest stream of which anything has left. Who has heard from h2 that the connection ended sees the final one.
+    /// The highest stream ID written. The value is final once h2 has reported the end of the connection.
     pub(crate) fn last_stream(&self) -> u32 {
         self.last_stream.load(Relaxed)
     }
 
-    /// How many bytes have ever left.
+    /// The total number of bytes written.
     #[cfg(test)]
     pub(crate) fn written(&self) -> u64 {
         self.written.load(Relaxed)
     }
 }
 
-/// A transport that tells its [`Traffic`].
+/// A transport that records its activity in a [`Traffic`].
 pub(crate) struct Wire {
     transport: Box<dyn Transport>,
     traffic: Arc<Traffic>,
@@ -141,7 +141,7 @@ impl Wire {
         Self { transport, traffic, sent: Sent::new() }
     }
 
-    /// So many `bytes` from the start of `bufs` have left.
+    /// Records that the first `bytes` bytes of `bufs` were written.
     fn wrote(&mut self, bufs: &[IoSlice<'_>], mut bytes: usize) {
         #[cfg(test)]
         self.traffic.written.fetch_add(bytes as u64, Relaxed);
@@ -176,7 +176,7 @@ impl AsyncWrite for Wire {
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         if self.transport.hung_up() {
-            // Dropped, not refused: at an error h2 would give up the answers that came before the end, and are yet to be read.
+            // Discard the data instead of failing: on an error, h2 would drop responses that arrived but are unread.
             return Poll::Ready(Ok(bufs.iter().map(|buf| buf.len()).sum()));
         }
         let written = ready!(Pin::new(&mut self.transport).poll_write_vectored(cx, bufs))?;

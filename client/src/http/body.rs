@@ -1,4 +1,4 @@
-//! Bodies on their way: a request's, which may break by itself or be sent again, and a response's, with which the request ends.
+//! HTTP bodies: a replayable request body, and a response body whose end finishes the request.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -19,15 +19,15 @@ use crate::orca::OrcaReport;
 use crate::upstream::in_flight::InFlight;
 use crate::upstream::replay::Replay;
 
-/// The body of a request, lent to the client below for one attempt after the other.
+/// A request body that is lent to the inner client for one attempt at a time.
 #[derive(Debug)]
 pub(super) struct RequestBody<B>(Arc<Mutex<Lent<B>>>);
 
 #[derive(Debug)]
 struct Lent<B> {
-    /// `None`: a later attempt has it.
+    /// `None` once a later attempt has taken the body.
     body: Option<Replay<B>>,
-    /// An attempt has begun to read it and has not come to its end: it cannot be taken away then.
+    /// Whether an attempt is partway through the body, which then cannot be taken for another.
     reading: bool,
 }
 
@@ -46,30 +46,30 @@ impl<B> RequestBody<B> {
         Self(Lent::new(Replay::new(body)))
     }
 
-    /// As the next attempt sends it.
+    /// Returns the body for the next attempt to send.
     pub(super) fn lend(&self) -> SentBody<B> {
         SentBody { lent: Arc::clone(&self.0), ended: false }
     }
 
-    /// Whether it failed by itself: then no endpoint is to blame.
+    /// Whether the body itself failed, which is not the endpoint's fault.
     pub(super) fn is_broken(&self) -> bool {
         lock(&self.0).body.as_ref().is_some_and(Replay::is_broken)
     }
 
-    /// Whether another attempt can send it: it was sent whole, or not at all, and little enough of it was read.
+    /// Whether another attempt can send the body: it was sent fully or not at all, and fits the replay buffer.
     pub(super) fn is_replayable(&self) -> bool {
         let lent = lock(&self.0);
         !lent.reading && lent.body.as_ref().is_some_and(Replay::is_replayable)
     }
 
-    /// No other attempt follows: nothing need be kept.
+    /// Stops buffering because no further attempt follows.
     pub(super) fn commit(&self) {
         if let Some(body) = &mut lock(&self.0).body {
             body.commit();
         }
     }
 
-    /// Goes back to the start, for another attempt; false if that is not possible.
+    /// Rewinds the body for another attempt. Returns false if it is not replayable.
     pub(super) fn restart(&mut self) -> bool {
         let body = {
             let mut lent = lock(&self.0);
@@ -96,7 +96,7 @@ impl<B: Body + Unpin> Body for SentBody<B> {
         let Self { lent, ended } = &mut *self;
         let mut lent = lock(lent);
         let Lent { body: Some(body), reading } = &mut *lent else {
-            // Nobody waits for an attempt that begins to read so late.
+            // A later attempt took the body, so this attempt's result is no longer awaited.
             return Poll::Pending;
         };
         *reading = true;
@@ -121,22 +121,22 @@ impl<B: Body + Unpin> Body for SentBody<B> {
     }
 }
 
-/// A request whose answer has begun, and what its end must tell.
+/// Tracks a request whose response has started, and reports its outcome at the end.
 #[derive(Debug)]
 pub(super) struct Guard {
     request: InFlight<Probe>,
-    /// What its end means unless it breaks off.
+    /// The outcome if the body completes.
     outcome: Outcome,
     report: Option<OrcaReport>,
-    /// Something of the body was read.
+    /// Whether any of the body was read.
     begun: bool,
-    /// Until the request's time is over, and how long that was.
+    /// The timer for the request's deadline, and the total timeout.
     limit: Option<(Pin<Box<Sleep>>, Duration)>,
 }
 
 impl Guard {
-    /// The head of the response has come. A server's error is the endpoint's fault, a client's is not. `time`: what is left
-    /// to the request, and the limit that it is left of.
+    /// Called when the response headers arrive. A 5xx status is an endpoint failure and a 4xx is not. `time` is the
+    /// remaining time and the total timeout.
     pub(super) fn new(mut request: InFlight<Probe>, status: StatusCode, time: Option<(Duration, Duration)>) -> Self {
         let outcome = if status.is_server_error() { Outcome::Failure } else { Outcome::Success };
         request.head(outcome == Outcome::Success);
@@ -144,7 +144,7 @@ impl Guard {
         Self { request, outcome, report: None, begun: false, limit }
     }
 
-    /// Something of the body was read; trailers may tell the server's load.
+    /// Records that a frame was read. Trailers may carry an ORCA load report.
     fn read(&mut self, trailers: Option<&HeaderMap>) {
         self.request.read();
         self.begun = true;
@@ -153,13 +153,13 @@ impl Guard {
         }
     }
 
-    /// The limit that has passed, if it has.
+    /// Returns the timeout if it has expired.
     fn passed(&self) -> Option<Duration> {
         let (end, limit) = self.limit.as_ref()?;
         (Instant::now() >= end.deadline()).then_some(*limit)
     }
 
-    /// Waits until the limit has passed.
+    /// Polls for the timeout to expire.
     fn poll_passed(&mut self, cx: &mut Context<'_>) -> Poll<Duration> {
         let Some((end, limit)) = &mut self.limit else { return Poll::Pending };
         end.as_mut().poll(cx).map(|()| *limit)
@@ -169,20 +169,20 @@ impl Guard {
         self.request.finish(outcome, outcome != Outcome::Failure, self.report.as_ref());
     }
 
-    /// Nobody reads on; what was answered was answered.
+    /// Finishes an abandoned response as cancelled, unless its status already made it a failure.
     fn give_up(self) {
         let outcome = if self.outcome == Outcome::Failure { Outcome::Failure } else { Outcome::Cancelled };
         self.finish(outcome);
     }
 
-    /// It broke off: its endpoint may be dead.
+    /// Records a failure and triggers a probe, since the endpoint may be dead.
     fn fail(self) {
         self.request.endpoint().transport().look_again();
         self.finish(Outcome::Failure);
     }
 
-    /// The limit passed while more was awaited. A stream may have more to say than its time lets it: whoever had begun has
-    /// not failed.
+    /// Handles a timeout while waiting for data. A stream may outlast its timeout, so this is not an endpoint failure
+    /// once the body has started.
     fn out_of_time(self) {
         if self.begun { self.give_up() } else { self.fail() }
     }
@@ -192,10 +192,10 @@ impl Guard {
 /// request's timeout expires first.
 #[derive(Debug)]
 pub struct CountedBody<R> {
-    /// Until it breaks off.
+    /// `None` after an error or timeout.
     body: Option<R>,
     address: SocketAddr,
-    /// Until the end.
+    /// `None` once the request has finished.
     guard: Option<Guard>,
 }
 
@@ -204,7 +204,7 @@ impl<R: Body> CountedBody<R> {
         let is_empty = body.is_end_stream();
         let address = guard.request.endpoint().address();
         let mut counted = Self { body: Some(body), address, guard: Some(guard) };
-        // Of a body that is empty nobody need read the end.
+        // Finish now, because the caller need not poll an empty body.
         if is_empty {
             counted.end();
         }
@@ -220,7 +220,7 @@ impl<R> CountedBody<R> {
         }
     }
 
-    /// Nothing more of it is read. `finish` says what that means.
+    /// Drops the body. `finish` records the outcome.
     fn break_off(&mut self, finish: fn(Guard)) {
         self.body = None;
         if let Some(guard) = self.guard.take() {
@@ -258,7 +258,7 @@ where
             Some(Ok(frame)) => {
                 let passed = this.guard.as_ref().and_then(Guard::passed);
                 if let Some(limit) = passed.filter(|_| frame.is_data()) {
-                    // No endpoint is to blame for a reader who is slower than the server.
+                    // A caller that reads too slowly is not the endpoint's fault.
                     this.break_off(Guard::give_up);
                     return Poll::Ready(Some(Err(HttpError::Timeout { address, limit })));
                 }

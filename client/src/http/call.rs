@@ -1,4 +1,4 @@
-//! One request: attempts until one is answered, or none may follow.
+//! Runs one HTTP request: makes attempts until one gets a final response or no retry is allowed.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,19 +30,19 @@ struct Call<S, B> {
     body: RequestBody<B>,
     hints: RequestHints,
     begun: Instant,
-    /// Until its answer ends, of whichever attempt.
+    /// The timeout across all attempts, up to the end of the response.
     limit: Option<Duration>,
-    /// Where it was sent already.
+    /// The endpoints already tried.
     tried: Vec<SocketAddr>,
     retries: Retries,
 }
 
-/// Why an attempt brought no response.
+/// An attempt that failed without a response.
 struct Failed {
     error: HttpError,
-    /// No server has done anything for it, for this reason: it may be repeated for nothing.
+    /// Set if no server processed the attempt, which makes it eligible for a transparent retry.
     untouched: Option<Untouched>,
-    /// It may be repeated if the route says so.
+    /// Whether the retry policy may retry the attempt.
     repeatable: bool,
 }
 
@@ -53,7 +53,7 @@ impl From<HttpError> for Failed {
     }
 }
 
-/// Sends a request where its route leads.
+/// Routes and sends a request.
 pub(super) async fn send<S, B, R>(
     core: Arc<Core>,
     clients: Clients<S>,
@@ -80,7 +80,7 @@ where
     Call { core, clients, routed, head, body, hints, begun, limit, tried, retries }.answer().await
 }
 
-/// What the route says of retries.
+/// The route's HTTP retry policy.
 fn retry(routed: &Routed<Probe>) -> Option<&Retry<HttpFailures>> {
     routed.forward()?.http_retry.as_ref()
 }
@@ -94,7 +94,7 @@ where
     async fn answer(mut self) -> Result<Response<CountedBody<R>>, HttpError> {
         let mut cause = Cause::First;
         loop {
-            // What is not the caller's answer ends before the wait.
+            // This scope drops a discarded response before the backoff.
             let wait = {
                 let answer = self.attempt(cause).await;
                 let untouched = answer.as_ref().err().and_then(|failed| failed.untouched);
@@ -115,14 +115,14 @@ where
         }
     }
 
-    /// How long to wait before another attempt; `None`: there may be none.
+    /// Returns the delay before a retry, or `None` if no retry is allowed.
     fn wait_after(&mut self, answer: &Result<Response<CountedBody<R>>, Failed>) -> Option<Duration> {
         let retry = retry(&self.routed)?;
         let asked = match answer {
             Ok(response) => retry.on.has_status(response.status().as_u16()),
             Err(failed) => failed.repeatable && retry.on.reset,
         };
-        // Asked first whether it can be repeated, since a retry that is allowed is taken from the budget.
+        // Check replayability first, because an allowed retry is charged to the budget.
         if !asked || !self.body.is_replayable() {
             return None;
         }
@@ -131,12 +131,12 @@ where
         (in_time && self.body.restart()).then_some(wait)
     }
 
-    /// How much of its time is left.
+    /// The time left until the request times out.
     fn left(&self) -> Option<Duration> {
         self.limit.map(|limit| limit.saturating_sub(self.begun.elapsed()))
     }
 
-    /// An endpoint for the next attempt. It changes nothing, but with `&self` the client below would have to be `Sync`.
+    /// Picks an endpoint. Takes `&mut self` only because `&self` would require the inner client to be `Sync`.
     async fn pick(&mut self) -> Result<Pick<Probe>, HttpError> {
         let left = self.left();
         let (service, cluster) = (&self.core.upstream.service, &*self.routed.cluster);
@@ -156,7 +156,7 @@ where
         }
     }
 
-    /// Has the client below send the request to an endpoint: the response, whose head is there.
+    /// Sends the request to an endpoint through the inner client, and waits for the response headers.
     async fn attempt(&mut self, cause: Cause) -> Result<Response<CountedBody<R>>, Failed> {
         let pick = self.pick().await?;
         let (picked, reason) = self.core.upstream.begin(&pick, self.tried.len() as u32 + 1, cause);
@@ -171,7 +171,7 @@ where
         let left = self.left();
         let one = retry(&self.routed).and_then(|retry| retry.per_try_timeout);
         let one = one.filter(|one| left.is_none_or(|left| *one < left));
-        // The time until the answer must have begun, and the limit that it is left of.
+        // The time left for the response to start, and the timeout that it derives from.
         let time = one.map(|one| (one, one)).or(left.zip(self.limit));
         let answer = match time {
             None => answer.await,
@@ -196,7 +196,7 @@ where
         }
     }
 
-    /// The client below failed.
+    /// Records and classifies an error from the inner client.
     fn failed(&self, flight: InFlight<Probe>, source: BoxError) -> Failed {
         let endpoint = Arc::clone(flight.endpoint());
         if self.body.is_broken() {
@@ -204,13 +204,13 @@ where
         } else {
             flight.finish(Outcome::Failure, false, None);
             if is_disconnected(&source) {
-                // It may be dead: nobody else shall be sent there before somebody has looked.
+                // The endpoint may be dead, so withdraw it until a probe succeeds.
                 self.routed.cluster.balancer.withdraw(&endpoint, Instant::now(), |_| false);
             }
             endpoint.transport().look_again();
         }
         let address = endpoint.address();
-        // Where it happens a second time it may go on so: a certificate is not trusted, say.
+        // A second connect failure at the same endpoint may be permanent, such as an untrusted certificate.
         let is_first_there = self.tried.iter().filter(|tried| **tried == address).count() == 1;
         let untouched = match is_first_there && is_unconnected(&source) {
             true => Some(Untouched::Unsent),
@@ -220,7 +220,7 @@ where
     }
 }
 
-/// An endpoint for a request, which waits for one if it may.
+/// Picks an endpoint, waiting for one if the error is transient and the pending request limit allows it.
 async fn pick(service: &Arc<str>, cluster: &Cluster<Probe>, info: &RequestInfo<'_>) -> Result<Pick<Probe>, HttpError> {
     let picked = match cluster.balancer.pick(info) {
         Err(why) if why.may_pass() => {

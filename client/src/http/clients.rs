@@ -1,4 +1,4 @@
-//! The HTTP client below the layer: one that connects to whatever a URI names, or one for each endpoint.
+//! The layer's inner HTTP client: either one that connects to the URI's address, or one per endpoint.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -12,23 +12,23 @@ use http::{HeaderValue, Request, Uri};
 use super::Probe;
 use crate::balancer::Endpoint;
 
-/// What sends a request to its endpoint.
+/// The client or clients that send requests to endpoints.
 #[derive(Debug, Clone)]
 pub(super) enum Clients<S> {
-    /// Each request's URI names the endpoint's address, and its host header the service.
+    /// One client. The URI is rewritten to the endpoint's address, and the `Host` header names the service.
     One(S),
-    /// Requests stay as they are.
+    /// One client per endpoint. Requests keep their URI.
     Each(Arc<Each<S>>),
 }
 
-/// A client for each endpoint, made when the first request goes there.
+/// A client for each endpoint, created on the endpoint's first request.
 pub(super) struct Each<S> {
     make: Box<dyn Fn(SocketAddr) -> S + Send + Sync>,
     made: Mutex<Made<S>>,
 }
 
-/// By where their endpoints are in memory, since two clusters may have one address. The weak handle keeps the place from being
-/// used again.
+/// Keyed by the endpoint's pointer, since two clusters may share a socket address. The `Weak` prevents reuse of the
+/// allocation.
 type Made<S> = HashMap<usize, (Weak<Endpoint<Probe>>, S)>;
 
 impl<S> fmt::Debug for Each<S> {
@@ -44,7 +44,7 @@ impl<S> Each<S> {
 }
 
 impl<S: Clone> Clients<S> {
-    /// The client that sends this request to `endpoint`, and the request as it wants it.
+    /// Returns the client for `endpoint`, and adapts the request to that client.
     pub(super) fn to<B>(
         &self,
         endpoint: &Arc<Endpoint<Probe>>,
@@ -83,7 +83,7 @@ impl<S: Clone> Each<S> {
         if let Some((_, client)) = made.get(&place) {
             return client.clone();
         }
-        // The clients of endpoints that are gone go with them, their idle connections too.
+        // Drop the clients of removed endpoints, which closes their idle connections.
         made.retain(|_, (of, _)| of.strong_count() > 0);
         let client = (self.make)(endpoint.address());
         made.insert(place, (Arc::downgrade(endpoint), client.clone()));

@@ -1,4 +1,4 @@
-//! Why a request has no response, or not the whole of it, and whose fault that is.
+//! HTTP request errors and their classification.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
@@ -75,7 +75,7 @@ impl HttpError {
     }
 }
 
-/// Whether a client failed since its connection is gone, or none could be made.
+/// Whether the inner client failed because its connection was lost or could not be opened.
 pub(super) fn is_disconnected(error: &BoxError) -> bool {
     let io = causes(error).find_map(|cause| cause.downcast_ref::<io::Error>());
     io.is_some_and(|error| {
@@ -94,7 +94,7 @@ pub(super) fn is_disconnected(error: &BoxError) -> bool {
     })
 }
 
-/// Whether no connection could be made, as hyper's client says it or the system: then the request reached no server.
+/// Whether hyper or the OS reports a connect failure, which means that the request reached no server.
 pub(super) fn is_unconnected(error: &BoxError) -> bool {
     causes(error).any(|cause| {
         cause.downcast_ref::<legacy::Error>().is_some_and(legacy::Error::is_connect)
@@ -102,12 +102,12 @@ pub(super) fn is_unconnected(error: &BoxError) -> bool {
     })
 }
 
-/// Whether the server says that it did nothing for the request.
+/// Whether the server indicated that it did not process the request.
 pub(super) fn is_unprocessed(error: &BoxError) -> bool {
     causes(error).any(|cause| cause.downcast_ref::<h2::Error>().is_some_and(retries::is_unprocessed))
 }
 
-/// An error and all that is behind it.
+/// Iterates over an error and its source chain.
 fn causes(error: &BoxError) -> impl Iterator<Item = &(dyn Error + 'static)> {
     let first: Option<&(dyn Error + 'static)> = Some(&**error);
     iter::successors(first, |&error| error.source())

@@ -192,7 +192,7 @@ where
     type Future = BoxFuture<'static, Result<Self::Response, HttpError>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), HttpError>> {
-        // The client below is asked by each request, once it is known where it goes.
+        // Each request waits for the inner client's readiness after its endpoint is picked.
         Poll::Ready(Ok(()))
     }
 
@@ -220,7 +220,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(2);
 
-    /// A layer to one endpoint, whose route gives a request so long, and the connections that look at the endpoint.
+    /// Returns a layer with one endpoint and a route timeout of `LIMIT`, and the network that records its probes.
     async fn limited() -> (BalanceLayer, Arc<Memory>) {
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
         let routing = Routing::with(Assignment::of("c", [address]), |forward| forward.timeout = Some(LIMIT));
@@ -231,7 +231,7 @@ mod tests {
         (layer, network)
     }
 
-    /// The body of an answer that begins after half of its time: so many words at once, then nothing more or an error.
+    /// Returns a body that starts after half of the timeout, yields `words` frames at once, then stalls or fails.
     async fn answer(
         layer: &BalanceLayer,
         words: usize,
@@ -251,9 +251,9 @@ mod tests {
         Request::get("/cart").body(Empty::new()).unwrap()
     }
 
-    /// Of the only endpoint: requests in flight, failures, and how often it was looked at.
+    /// Returns the only endpoint's requests in flight, failures and probe count.
     async fn seen((layer, network): &(BalanceLayer, Arc<Memory>)) -> (u32, u64, usize) {
-        // The clock moves once nobody has anything left to do.
+        // The paused clock advances only when all tasks are idle.
         sleep(Duration::from_millis(1)).await;
         let endpoint = layer.balancers()["c"].wanted().remove(0);
         (endpoint.in_flight(), endpoint.outcomes().1, network.0.lock().unwrap().len())
@@ -274,7 +274,7 @@ mod tests {
         let error = service.0.layer(service_fn(silent)).oneshot(get()).await.unwrap_err();
         ran_out_of_time(&error, begun);
         assert_eq!(seen(&service).await, (0, 1, 2));
-        // Whoever had begun has not failed.
+        // A timeout after the body has started is not an endpoint failure.
         for (words, expected) in [(0, (0, 1, 2)), (1, (0, 0, 1))] {
             let service = limited().await;
             let begun = Instant::now();

@@ -1,4 +1,4 @@
-//! Whether an endpoint can be reached: a TCP connection is made to it, and another one whenever there is doubt.
+//! Probes an endpoint's reachability with a TCP connection, initially and after failures or periods without success.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use crate::balancer::{Balancer, Endpoint, Status};
 use crate::connection::backoff::Backoff;
 use crate::connection::{Dial, Keep, Tallied, Tally};
 
-/// There is doubt when requests to it are open and none has succeeded for so long.
+/// An endpoint with requests in flight is probed again after this long without a success.
 const BUSY: Duration = Duration::from_secs(10);
-/// And when none has for so long, though none is open. Each look is a connection that its server takes for nothing, and logs as
-/// an error if it expects TLS: a thousand idle clients make 17 of them a second.
+/// The same for an endpoint with no requests in flight. Each probe is a wasted connection, which a TLS server logs as
+/// an error. A thousand idle clients cause 17 per second.
 const IDLE: Duration = Duration::from_secs(60);
 
 /// The HTTP layer's per-endpoint state.
@@ -28,20 +28,20 @@ impl Tallied for Probe {
         &self.tally
     }
 
-    /// The client below the layer has them.
+    /// The inner client owns the connections.
     fn connections(&self) -> usize {
         0
     }
 }
 
 impl Probe {
-    /// A request to it failed below HTTP, or had no answer in its time.
+    /// Triggers a probe after a transport error or timeout.
     pub(super) fn look_again(&self) {
         self.doubted.notify_one();
     }
 }
 
-/// Starts the tasks that look at endpoints.
+/// Starts the tasks that probe endpoints.
 pub(super) fn keeper(dial: Arc<dyn Dial>, balancer: &Arc<Balancer<Probe>>) -> Keep<Probe> {
     let balancer = Arc::clone(balancer);
     Box::new(move |endpoint, stop| {
@@ -64,11 +64,11 @@ async fn keep(endpoint: Arc<Endpoint<Probe>>, balancer: Arc<Balancer<Probe>>, di
         let limit = balancer.connect_timeout();
         let why = match timeout(limit, dial.dial(address)).await {
             Ok(Ok(connection)) => {
-                // No request will come on it.
+                // The probe connection carries no requests.
                 drop(connection);
                 backoff.reset();
                 report(Status::Ready);
-                // A doubt from before this answer is answered, too, by the next look.
+                // A failure signaled before this probe finished also triggers the next probe.
                 until_doubted(&endpoint).await;
                 continue;
             }
@@ -80,7 +80,7 @@ async fn keep(endpoint: Arc<Endpoint<Probe>>, balancer: Arc<Balancer<Probe>>, di
     }
 }
 
-/// Waits until a request to it fails, or none has succeeded for too long.
+/// Waits until a request to the endpoint fails, or none has succeeded for too long.
 async fn until_doubted(endpoint: &Endpoint<Probe>) {
     let (mut succeeded, mut since) = (endpoint.outcomes().0, Instant::now());
     loop {

@@ -1,4 +1,4 @@
-//! A circuit breaker: how many of a cluster's calls do something at once, up to a limit. It only counts.
+//! A circuit breaker that counts a cluster's concurrent waiting or retrying calls, up to a limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 #[derive(Debug)]
 pub(super) struct Breaker {
     limit: AtomicU32,
-    /// Shared with those that it counts, so that they may outlive the cluster.
+    /// Shared with the permits, so that they can outlive the cluster.
     inside: Arc<AtomicU32>,
 }
 
-/// A call that is counted, until it is dropped.
+/// A permit that counts a call until dropped.
 #[derive(Debug)]
 pub(crate) struct Passed(Arc<AtomicU32>);
 
@@ -22,15 +22,15 @@ impl Default for Breaker {
 }
 
 impl Breaker {
-    /// So many from now on; `None`: no limit.
+    /// Sets the limit. `None` means unlimited.
     pub(super) fn limit(&self, limit: Option<u32>) {
         self.limit.store(limit.unwrap_or(u32::MAX), Relaxed);
     }
 
-    /// One more.
+    /// Acquires a permit.
     ///
     /// # Errors
-    /// There are as many as may be: the limit.
+    /// Returns the limit if it is reached.
     pub(super) fn pass(&self) -> Result<Passed, u32> {
         let limit = self.limit.load(Relaxed);
         let more = |inside: u32| (inside < limit).then(|| inside + 1);

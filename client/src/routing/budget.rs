@@ -1,15 +1,15 @@
-//! The retry budget: retries are at most so many of a hundred calls, so that an overloaded service is not given more load.
+//! The retry budget: limits retries to a percentage of calls, so that they do not add to a service's overload.
 
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
-/// A retry costs this: hundredths of one.
+/// The cost of one retry. The unit is a hundredth of a retry.
 const RETRY: i64 = 100;
-/// Saved at the start, so that the first calls of a quiet client may be retried.
+/// The initial balance, so that the first calls of a low-traffic client can be retried.
 const START: i64 = 10 * RETRY;
-/// Saved at most: what bursts of failures may spend.
+/// The maximum balance, which bounds the retries in a burst of failures.
 const MOST: i64 = 1000 * RETRY;
 
-/// What a cluster has saved for retries.
+/// A cluster's retry budget.
 #[derive(Debug)]
 pub(crate) struct Budget {
     saved: AtomicI64,
@@ -22,15 +22,15 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// A call was made. Each earns so many hundredths of a retry.
+    /// Credits one call with `percent` hundredths of a retry.
     pub(crate) fn earn(&self, percent: u32) {
-        // Exceeding the most by a few calls at once does no harm.
+        // Concurrent calls may slightly exceed the maximum, which is harmless.
         if self.saved.load(Relaxed) < MOST {
             self.saved.fetch_add(percent.into(), Relaxed);
         }
     }
 
-    /// Pays for a retry, if there is enough.
+    /// Deducts one retry. Returns false if the balance is too low.
     pub(crate) fn spend(&self) -> bool {
         let spend = |saved| (saved >= RETRY).then_some(saved - RETRY);
         self.saved.fetch_update(Relaxed, Relaxed, spend).is_ok()

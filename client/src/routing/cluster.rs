@@ -1,4 +1,4 @@
-//! One cluster: its balancer, the task that keeps its connections, and what its calls share.
+//! One cluster: its balancer, the task that maintains its connections, and the limits that its calls share.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,35 +19,35 @@ use crate::load::LoadRecorder;
 use crate::xds::matching::RequestHead;
 use crate::xds::model::Assignment;
 
-/// A cluster that requests go to. Dropped, it closes its connections once they are idle.
+/// A cluster that requests are routed to. Dropping it closes its connections once they are idle.
 #[derive(Debug)]
 pub(crate) struct Cluster<T> {
     pub(crate) name: Arc<str>,
     pub(crate) balancer: Arc<Balancer<T>>,
-    /// What it has saved for retries.
+    /// The retry budget.
     pub(crate) budget: Budget,
     retry_percent: AtomicU32,
-    /// Its calls that are tried again now.
+    /// Counts the calls that are being retried.
     retrying: Breaker,
-    /// Its calls that wait for an endpoint.
+    /// Counts the calls that are waiting for an endpoint.
     waiting: Breaker,
     wanted: watch::Sender<Wanted>,
     shards: Shards<T>,
     _driver: AbortOnDrop,
 }
 
-/// What a cluster is to be.
+/// A cluster's desired configuration.
 #[derive(Debug, Clone)]
 pub(super) struct Wanted {
     pub(super) assignment: Arc<Assignment>,
-    /// The strategy that the assignment asks for: the same one as long as it asks for the same.
+    /// The strategy that the assignment selects. The instance is kept while the balancing policy is unchanged.
     pub(super) chosen: Chosen,
 }
 
-/// Makes what keeps a balancer's endpoints connected.
+/// Creates the function that starts reconnect tasks for a balancer's endpoints.
 type Keeper<T> = Box<dyn Fn(&Arc<Balancer<T>>) -> Keep<T> + Send + Sync>;
 
-/// From what a transport's clusters are made.
+/// The inputs for building a transport's clusters.
 pub(crate) struct Parts<T> {
     pub(crate) strategies: Strategies,
     pub(crate) load: LoadRecorder,
@@ -65,7 +65,7 @@ impl<T> fmt::Debug for Parts<T> {
 }
 
 impl<T: Default + Send + Sync + 'static> Cluster<T> {
-    /// Begins to connect. The `number`th of its service: each has random choices of its own. In a runtime only.
+    /// Starts connecting. `number` gives each cluster of a service its own random seed. Requires a tokio runtime.
     pub(super) fn start(name: Arc<str>, assignment: Arc<Assignment>, parts: &Arc<Parts<T>>, number: u64) -> Self {
         let seed = parts.seed.wrapping_add(number);
         let chosen = parts.strategies.choose(&assignment.balancing, parts.seed);
@@ -88,7 +88,7 @@ impl<T: Default + Send + Sync + 'static> Cluster<T> {
         cluster
     }
 
-    /// Takes a new assignment.
+    /// Applies a new assignment.
     pub(super) fn assign(&self, assignment: &Arc<Assignment>, parts: &Parts<T>) {
         let is_new = |held: &mut Wanted| {
             let is_new = !Arc::ptr_eq(&held.assignment, assignment);
@@ -117,31 +117,31 @@ impl<T: Default + Send + Sync + 'static> Cluster<T> {
     }
 }
 
-/// What of an assignment this client uses.
+/// Applies this client's subset, if any, to an assignment.
 pub(super) fn part(assignment: &Arc<Assignment>, subset: Option<&Subset>) -> Arc<Assignment> {
     subset.map_or_else(|| Arc::clone(assignment), |subset| subset.of(assignment))
 }
 
 impl<T> Cluster<T> {
-    /// Those of its shards that requests went to.
+    /// The shard clusters that requests have started.
     pub(super) fn shards(&self) -> Vec<Arc<Self>> {
         self.shards.started()
     }
 
-    /// At most so many retries for a hundred calls.
+    /// The retry budget, in retries per 100 calls.
     pub(crate) fn retry_percent(&self) -> u32 {
         self.retry_percent.load(Relaxed)
     }
 
-    /// A call of this cluster is tried again, unless as many are as may be.
+    /// Acquires a retry permit, unless `max_retries` is reached.
     pub(crate) fn retry(&self) -> Option<Passed> {
         self.retrying.pass().ok()
     }
 
-    /// A call waits for an endpoint, until this is dropped.
+    /// Acquires a permit to wait for an endpoint.
     ///
     /// # Errors
-    /// As many wait as may: so many.
+    /// Returns `max_pending_requests` if that limit is reached.
     pub(crate) fn wait(&self) -> Result<Passed, u32> {
         self.waiting.pass()
     }

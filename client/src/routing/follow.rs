@@ -1,4 +1,4 @@
-//! Carries what a name comes to into the routes and the clusters behind them, and keeps each cluster going.
+//! Applies a target's resolutions to its routes and clusters, and runs each cluster's background task.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -16,7 +16,7 @@ use crate::connection::Pool;
 use crate::xds::model::{Assignment, Resolution};
 use crate::xds::routing::{NoCluster, Routing};
 
-/// A task that ends with its owner.
+/// A task that is aborted when this handle is dropped.
 #[derive(Debug)]
 pub(crate) struct AbortOnDrop(JoinHandle<()>);
 
@@ -32,7 +32,7 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// Follows a name: what is known of it already is taken before this returns. The task that it gives follows on.
+/// Applies the current resolution before returning. The returned future applies later ones.
 pub(crate) fn follow<T: Default + Send + Sync + 'static>(
     mut resolutions: watch::Receiver<Resolution>,
     router: &Arc<Router<T>>,
@@ -42,7 +42,7 @@ pub(crate) fn follow<T: Default + Send + Sync + 'static>(
     let router = Arc::clone(router);
     clusters.apply(&resolutions.borrow_and_update(), &router);
     async move {
-        // A source that is gone leaves its last word.
+        // If the sender is dropped, its last resolution remains in effect.
         while resolutions.changed().await.is_ok() {
             clusters.apply(&resolutions.borrow_and_update(), &router);
         }
@@ -50,7 +50,7 @@ pub(crate) fn follow<T: Default + Send + Sync + 'static>(
     }
 }
 
-/// The clusters of the present routes.
+/// The clusters of the current routes.
 struct Clusters<T> {
     parts: Arc<Parts<T>>,
     held: BTreeMap<Arc<str>, Arc<Cluster<T>>>,
@@ -71,7 +71,7 @@ impl<T: Default + Send + Sync + 'static> Clusters<T> {
         }
     }
 
-    /// A cluster that stays keeps all that it has; one that left is let go.
+    /// Builds the routing table. Clusters that are still referenced keep their state; the others are released.
     fn table(&mut self, routing: &Routing) -> Table<T> {
         let mut before = std::mem::take(&mut self.held);
         let mut targets: BTreeMap<Arc<str>, Target<T>> = BTreeMap::new();
@@ -99,7 +99,7 @@ impl<T: Default + Send + Sync + 'static> Clusters<T> {
     }
 }
 
-/// Takes what a cluster is to be, keeps the connections that its balancer wants, and moves its ramps on.
+/// Applies a cluster's configuration updates, maintains the connections that its balancer wants, and advances ramps.
 pub(super) async fn drive<T: Default>(
     mut wanted: watch::Receiver<Wanted>,
     subset: Option<Subset>,
@@ -119,7 +119,7 @@ pub(super) async fn drive<T: Default>(
                     balancer.assign_by(part(&assignment, subset.as_ref()), chosen, Instant::now());
                 }
             }
-            // The balancer is held here, so that this never ends.
+            // This task holds the balancer, so the channel never closes.
             _ = changes.changed() => {}
             () = until(wake) => {}
         }

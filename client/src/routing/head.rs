@@ -1,4 +1,4 @@
-//! What routes see of an HTTP request.
+//! The view of an HTTP request that routes match on.
 
 use std::borrow::Cow;
 

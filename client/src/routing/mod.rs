@@ -33,22 +33,22 @@ use self::table::Table;
 use crate::balancer::{Balancer, PickError, Rng};
 use crate::xds::matching::RequestHead;
 
-/// Who has no deadline waits so long for the first word of a control plane. A second more than a resource may take to come:
-/// then it is known that there is none.
+/// How long a call without a deadline waits for the target to resolve. One second longer than the resource timeout, so
+/// that a missing resource is known by then.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(16);
 
-/// The routes of one service and the clusters behind them. `T` is what the transport keeps with each endpoint.
+/// The routes and clusters of one service. `T` is the transport's per-endpoint state.
 #[derive(Debug)]
 pub(crate) struct Router<T> {
     table: ArcSwap<Table<T>>,
     changed: watch::Sender<()>,
     rng: Rng,
-    /// Its channel's hash, for routes by which all of a channel's requests have the same.
+    /// The channel ID, for hash policies that give all of a channel's requests the same hash.
     channel: u64,
 }
 
 impl<T> Router<T> {
-    /// Without routes; requests wait.
+    /// Creates a router without routes. Requests wait until it has some.
     pub(crate) fn new(seed: u64) -> Self {
         let rng = Rng::new(seed);
         let channel = rng.next();
@@ -60,29 +60,29 @@ impl<T> Router<T> {
         }
     }
 
-    /// The clusters that requests may go to, by name, each before those of its shards that requests went to.
+    /// Returns the routable clusters sorted by name, each followed by its started shard clusters.
     pub(crate) fn clusters(&self) -> Vec<Arc<Cluster<T>>> {
         let table = self.table.load();
         table.clusters().flat_map(|cluster| [vec![Arc::clone(cluster)], cluster.shards()].concat()).collect()
     }
 
-    /// Their balancers, by their names.
+    /// Returns the balancers by cluster name.
     pub(crate) fn balancers(&self) -> BTreeMap<Arc<str>, Arc<Balancer<T>>> {
         let of = |cluster: Arc<Cluster<T>>| (Arc::clone(&cluster.name), Arc::clone(&cluster.balancer));
         self.clusters().into_iter().map(of).collect()
     }
 
-    /// Why no request can be sent anywhere, if that is known of all.
+    /// Returns the reason that no cluster is available, if none is.
     pub(crate) fn nothing(&self) -> Option<PickError> {
         self.table.load().nothing()
     }
 
-    /// Told at every change of the routes or the set of clusters.
+    /// Subscribes to changes of the routes or the set of clusters.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    /// Nothing is known, for this reason. What was known stays.
+    /// Updates the reason that the target is pending. Does nothing once the target is resolved.
     fn wait(&self, why: PickError) {
         if self.table.load().pending().is_some() {
             self.replace(Table::Pending(why));
@@ -96,21 +96,21 @@ impl<T> Router<T> {
 }
 
 impl<T: Default + Send + Sync + 'static> Router<T> {
-    /// Where a request goes.
+    /// Routes a request.
     ///
     /// # Errors
-    /// Nowhere, or nothing is known yet.
+    /// Fails if the request cannot be routed or the target is still pending.
     pub(crate) fn route(&self, request: &impl RequestHead) -> Result<Routed<T>, RoutingError> {
         self.table.load().route(request, self.channel, &mut || self.rng.next())
     }
 
-    /// As [`Router::route`], but waits until `end` while nothing is known.
+    /// Like [`Router::route`], but waits until `end` while the target is pending.
     ///
     /// # Errors
-    /// Nowhere, or nothing is known in time.
+    /// Fails if the request cannot be routed or the target is still pending at `end`.
     pub(crate) async fn routed(&self, request: &impl RequestHead, end: Instant) -> Result<Routed<T>, RoutingError> {
         match self.route(request) {
-            // Who need not wait does not touch the list of those who do.
+            // Only requests that must wait subscribe to changes.
             Err(why) if why.may_pass() => {
                 self.known(end).await?;
                 self.route(request)
@@ -119,10 +119,10 @@ impl<T: Default + Send + Sync + 'static> Router<T> {
         }
     }
 
-    /// Waits until `end` while nothing is known.
+    /// Waits until the target is no longer pending.
     ///
     /// # Errors
-    /// Nothing is known in time, for this reason.
+    /// Returns the reason if it is still pending at `end`.
     pub(crate) async fn known(&self, end: Instant) -> Result<(), PickError> {
         let mut changed = self.changed.subscribe();
         loop {

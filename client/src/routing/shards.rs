@@ -1,8 +1,8 @@
-//! The shards of a cluster: requests that name a part of the service's data go to the endpoints that have it.
+//! Shard routing: a request that names a shard of the service's data goes to the endpoints that hold that shard.
 //!
-//! A shard is a cluster of its own, with the same localities and what they have of it. It is started when a request first
-//! names it, so that a client connects for what it uses. A request that names none, or one that nobody has, goes to any
-//! endpoint, as behind Envoy.
+//! Each shard is a separate cluster with the same localities, restricted to the shard's endpoints. It starts on the
+//! first request that names it, so that a client connects only for the shards it uses. A request with no shard or an
+//! unknown one goes to any endpoint, as with Envoy.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +16,7 @@ use super::cluster::{Cluster, Parts};
 use crate::xds::matching::RequestHead;
 use crate::xds::model::{Assignment, Shards as Endpoints};
 
-/// By which a request names its shard.
+/// The request header that names the shard.
 const HEADER: &str = "portolan-shard";
 
 /// What a shard's locality weights are multiplied by.
@@ -25,10 +25,10 @@ const FINER: u64 = 100;
 type Started<T> = BTreeMap<Arc<str>, Arc<Cluster<T>>>;
 
 pub(super) struct Shards<T> {
-    /// The whole cluster's. Requests read it without a lock.
+    /// The parent cluster's assignment. Requests read it without a lock.
     assignment: ArcSwap<Assignment>,
     started: ArcSwap<Started<T>>,
-    /// Held while either changes.
+    /// Held while `assignment` or `started` is updated.
     changing: Mutex<()>,
     parts: Arc<Parts<T>>,
     runtime: Handle,
@@ -41,7 +41,7 @@ impl<T> fmt::Debug for Shards<T> {
 }
 
 impl<T> Shards<T> {
-    /// In a runtime only.
+    /// Requires a tokio runtime.
     pub(super) fn new(assignment: Arc<Assignment>, parts: Arc<Parts<T>>) -> Self {
         Self {
             assignment: ArcSwap::new(assignment),
@@ -57,13 +57,13 @@ impl<T> Shards<T> {
     }
 
     fn change(&self) -> MutexGuard<'_, ()> {
-        // What it guards is whole whatever panicked.
+        // A panic cannot leave the guarded state inconsistent, so poisoning is ignored.
         self.changing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl<T: Default + Send + Sync + 'static> Shards<T> {
-    /// The cluster of a request's shard; `None`: it names none that there is.
+    /// Returns the cluster of the request's shard, or `None` if the request names no existing shard.
     #[inline]
     pub(super) fn of(&self, request: &impl RequestHead) -> Option<Arc<Cluster<T>>> {
         let assignment = self.assignment.load();
@@ -75,7 +75,7 @@ impl<T: Default + Send + Sync + 'static> Shards<T> {
         self.started.load().get(name).cloned().or_else(|| self.start(name))
     }
 
-    /// Takes the whole cluster's new assignment. A shard that nobody has any more is let go.
+    /// Applies the parent cluster's new assignment, and releases shards that no longer have endpoints.
     pub(super) fn assign(&self, assignment: &Arc<Assignment>) {
         let _change = self.change();
         self.assignment.store(Arc::clone(assignment));
@@ -105,14 +105,14 @@ impl<T: Default + Send + Sync + 'static> Shards<T> {
     }
 }
 
-/// What an assignment has of a shard; `None`: nothing. A locality counts by how many of its endpoints have it.
+/// Restricts an assignment to a shard, if it exists. Scales each locality's weight by the fraction of endpoints kept.
 fn part(assignment: &Assignment, shard: &str) -> Option<Arc<Assignment>> {
     let endpoints = assignment.shards.get(shard)?;
     let mut part = Assignment { shards: Endpoints::new(), ..assignment.clone() };
     for locality in part.priorities.iter_mut().flatten() {
         let all = locality.endpoints.len().max(1) as u64;
         locality.endpoints.retain(|endpoint| endpoints.contains(&endpoint.address));
-        // In finer steps, or small weights would all be 1. Shares are reckoned in floating point: no sum can overflow.
+        // Scale up so that small weights do not all round to 1. Shares use floating point, so no sum can overflow.
         let weight = u64::from(locality.weight) * FINER * locality.endpoints.len() as u64 / all;
         locality.weight = u32::try_from(weight).unwrap_or(u32::MAX).max(1);
     }

@@ -1,4 +1,4 @@
-//! Which strategy a cluster's balancer has: the application's own word, then the control plane's, then the default.
+//! Selects a cluster's strategy: the application's choice, then the control plane's, then the default.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -42,7 +42,7 @@ impl Strategies {
         self.registered.insert(name.to_owned(), Arc::new(make));
     }
 
-    /// The strategy for a cluster that prefers these, in order. `seed`: the client's, by which it shuffles endpoints.
+    /// Selects the strategy for a cluster, given its policies in order of preference. `seed` shuffles endpoints.
     pub(super) fn choose(&self, preferred: &[Balancing], seed: u64) -> Chosen {
         let known = || preferred.iter().find_map(|balancing| self.make(balancing, seed));
         self.fixed.clone().or_else(known).unwrap_or_default()

@@ -1,13 +1,13 @@
-//! Deterministic subsetting: a client of a very large service connects to some of each locality's endpoints, and all clients
-//! together load them evenly. Pure; nothing is drawn, so that a client that starts again has the same subset.
+//! Deterministic subsetting: each client of a very large service connects to part of each locality, and together the
+//! clients load the endpoints evenly. Pure and without randomness, so a restarted client gets the same subset.
 //!
-//! Two published ways. Whoever knows the client's index among its peers gets *ringsteady* subsets (Ward, Wankadia, Guliani,
-//! "Reinventing Backend Subsetting at Google", ACM Queue 20(5), 2022): clients stand on a ring by the binary van der Corput
-//! sequence, whose every beginning is spread evenly, and take the endpoints that follow. Endpoints have no index here: their
-//! order on the ring is that of their hashes, another one for each [`LOT`] of clients, so that those who share one endpoint
-//! do not all share the next. Without an index it is rendezvous hashing by the client's name (gRPC's A68, random
-//! subsetting): the endpoints with the lowest hashes of name and address. How many clients an endpoint then has differs as in
-//! fair draws.
+//! A client with an index uses *ringsteady* subsetting (Ward, Wankadia, Guliani, "Reinventing Backend Subsetting at
+//! Google", ACM Queue 20(5), 2022). Clients are placed on a ring by the binary van der Corput sequence, every prefix of
+//! which is evenly spread, and take the endpoints that follow. Endpoints have no index here, so they are ordered by
+//! hash. The order differs for each [`LOT`] of clients, so that clients that share one endpoint do not all share the
+//! next. A client without an index uses rendezvous hashing (gRFC A68, random subsetting): it takes the endpoints with
+//! the lowest hashes of client name and address. The number of clients per endpoint then varies as with uniform random
+//! choice.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use xxhash_rust::xxh64::xxh64;
 
 use crate::xds::model::{AssignedEndpoint, Assignment, EndpointHealth, LocalityEndpoints};
 
-/// So many clients stand on one ring.
+/// The number of clients per ring.
 const LOT: u64 = 64;
 
 /// Selects the subset of each locality's endpoints that a client connects to.
@@ -58,7 +58,7 @@ impl Subset {
         Self { size: size.get(), client: Client::Index(index) }
     }
 
-    /// The assignment that this client uses; the same if none of its localities is large.
+    /// Restricts an assignment to this client's subset. Returns the same `Arc` if no locality exceeds the subset size.
     pub(crate) fn of(&self, assignment: &Arc<Assignment>) -> Arc<Assignment> {
         let is_large = |locality: &LocalityEndpoints| locality.endpoints.iter().filter(is_healthy).count() > self.size;
         if !assignment.priorities.iter().flatten().any(is_large) {
@@ -71,7 +71,7 @@ impl Subset {
         Arc::new(part)
     }
 
-    /// This client's, of more healthy endpoints than its size.
+    /// Selects this client's endpoints. Requires more healthy endpoints than the subset size.
     fn chosen(&self, endpoints: &[AssignedEndpoint]) -> Vec<AssignedEndpoint> {
         let order = match &self.client {
             Client::Name(name) => xxh64(name.as_bytes(), 0),
@@ -119,7 +119,7 @@ mod tests {
         subset.chosen(of).iter().map(|endpoint| endpoint.address).collect()
     }
 
-    /// The fewest and the most clients that an endpoint has, and the mean.
+    /// The minimum, maximum and mean number of clients per endpoint.
     fn spread(clients: &[Subset], endpoints: &[AssignedEndpoint]) -> (u32, u32, f64) {
         let mut loads: HashMap<SocketAddr, u32> = endpoints.iter().map(|endpoint| (endpoint.address, 0)).collect();
         for client in clients {
@@ -163,7 +163,7 @@ mod tests {
     }
 
     proptest! {
-        /// One endpoint that comes or goes changes at most two of a subset by index, and one by name.
+        /// Adding or removing one endpoint changes at most two members of a subset by index, and one by name.
         #[test]
         fn a_change_moves_few(n in 2u32..300, size in 1usize..60, client in 0u64..200, gone in any::<prop::sample::Index>(), by_index: bool) {
             prop_assume!(n as usize > size + 1);

@@ -1,4 +1,4 @@
-//! What a request reads: the routes, and the cluster behind each of their shares.
+//! The routing table: the routes, and the cluster for each of their weighted destinations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use crate::xds::hashing::hash;
 use crate::xds::matching::RequestHead;
 use crate::xds::routing::{Forward, NoCluster, NoRoute, Route, Routing, route};
 
-/// Immutable; replaced whole.
+/// Immutable. Updates replace the whole table.
 #[derive(Debug)]
 pub(super) enum Table<T> {
-    /// Nothing is known yet, for this reason.
+    /// The target is not resolved yet, for this reason.
     Pending(PickError),
-    /// The name comes to nothing.
+    /// The target cannot be resolved.
     NotFound(NoCluster),
     Routes(Routes<T>),
 }
@@ -25,17 +25,17 @@ pub(super) struct Routes<T> {
     routes: Arc<[Route]>,
     timeout: Option<Duration>,
     clusters: BTreeMap<Arc<str>, Target<T>>,
-    /// For each route, the cluster of each of its shares.
+    /// The clusters, indexed by route and then by weighted destination.
     targets: Box<[Box<[Target<T>]>]>,
 }
 
 /// A cluster, or why there is none.
 pub(super) type Target<T> = Result<Arc<Cluster<T>>, NoCluster>;
 
-/// Why a request is led nowhere.
+/// Why a request cannot be routed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RoutingError {
-    /// By its routes.
+    /// No route forwards the request.
     #[error(transparent)]
     Route(#[from] NoRoute),
     /// There is no endpoint.
@@ -44,26 +44,26 @@ pub(crate) enum RoutingError {
 }
 
 impl RoutingError {
-    /// Whether nothing is known yet.
+    /// Whether the error is transient because the target is still pending.
     pub(crate) fn may_pass(&self) -> bool {
         matches!(self, Self::Pick(why) if why.may_pass())
     }
 }
 
-/// Where a request goes, and what its route says of it. It keeps its cluster alive, with its connections.
+/// A request's cluster and route settings. Keeps the cluster and its connections alive.
 #[derive(Debug)]
 pub(crate) struct Routed<T> {
     pub(crate) cluster: Arc<Cluster<T>>,
-    /// As its route or its listener says; `None`: no limit.
+    /// The route's timeout, or else the Listener's. `None` means no timeout.
     pub(crate) timeout: Option<Duration>,
-    /// Its hash, by its route.
+    /// The request's hash from the route's hash policy.
     pub(crate) hash: Option<u64>,
     routes: Arc<[Route]>,
     route: usize,
 }
 
 impl<T> Routed<T> {
-    /// What the route says.
+    /// The route's forwarding action.
     pub(crate) fn forward(&self) -> Option<&Forward> {
         self.routes[self.route].forward.as_ref()
     }
@@ -93,7 +93,7 @@ impl<T> Table<T> {
         clusters.into_iter().flat_map(BTreeMap::values).filter_map(|target| target.as_ref().ok())
     }
 
-    /// Why nothing is known, if nothing is.
+    /// Returns the reason that the target is pending, if it is.
     pub(super) fn pending(&self) -> Option<PickError> {
         if let Self::Pending(why) = self { Some(why.clone()) } else { None }
     }

@@ -1,4 +1,4 @@
-//! The routes over clusters without a transport.
+//! Tests of routing to clusters, without a transport.
 
 use std::borrow::Cow;
 
@@ -29,7 +29,7 @@ fn split(weights: &[(&str, u32)]) -> Resolution {
     Resolution::Routing(Arc::new(Routing { routes, clusters, timeout: None }))
 }
 
-/// A router that follows what is sent to it, and the task that does so.
+/// Returns a router, the sender of its resolutions, and the task that applies them.
 fn router(first: Resolution) -> (Arc<Router<()>>, watch::Sender<Resolution>, AbortOnDrop) {
     let (source, resolutions) = watch::channel(first);
     let router = Arc::new(Router::new(7));
@@ -49,7 +49,7 @@ async fn a_split_is_obeyed() {
     let (router, _source, _task) = router(split(&[("stable", 90), ("canary", 10)]));
     let to_canary = (0..CALLS).filter(|_| &*router.route(&Call).unwrap().cluster.name == "canary").count();
     let canary = to_canary as f64 / f64::from(CALLS);
-    // Five standard deviations of so many fair draws.
+    // Five standard deviations at this sample size.
     assert!((canary - 0.1).abs() < 0.0025, "{canary}");
 }
 

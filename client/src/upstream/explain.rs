@@ -1,4 +1,4 @@
-//! Why the last call went where it went.
+//! Explains a channel's traffic shares and its last pick.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -89,7 +89,7 @@ impl Burden {
 impl fmt::Display for Burden {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} in flight", self.in_flight)?;
-        // What would be shown as 1.0 is not slow.
+        // Omit a slowness that would print as 1.0.
         if self.slowness >= 1.05 { write!(f, ", {:.1} times slower", self.slowness) } else { Ok(()) }
     }
 }

@@ -9,35 +9,35 @@ use crate::balancer::{Endpoint, Outcome, Pick};
 use crate::load::OpenRequest;
 use crate::orca::OrcaReport;
 
-/// Counts as in flight until it is finished or dropped. Dropped, its caller gave up: that is no failure.
+/// Counts a request as in flight until finished or dropped. Dropping it is a cancellation, not a failure.
 #[derive(Debug)]
 pub(crate) struct InFlight<T> {
     pick: Pick<T>,
     reported: OpenRequest,
     unanswered: Unanswered<T>,
     answer: Answer,
-    /// The answer's head has come, and is no error.
+    /// Whether response headers arrived and show no error.
     good: bool,
 }
 
-/// How far the answer is. Times are from the request's beginning.
+/// The progress of the response. Times are measured from the start of the request.
 #[derive(Debug, Clone, Copy)]
 enum Answer {
     Awaited,
-    /// Its head came then; whoever reads on has not had to wait.
+    /// The headers arrived at this time, and the reader has not yet had to wait for the body.
     Head(Duration),
-    /// Its head came then, and the first byte behind it is waited for: a server that streams sends the head before it has
-    /// anything to say.
+    /// The headers arrived at this time, and the reader is waiting for the first body byte. A streaming server sends
+    /// headers before it has any data.
     Quiet(Duration),
     Begun,
 }
 
-/// A request without an answer. Given up, it is a bound for its endpoint's latency: or one that hangs would look as good as
-/// ever to callers who do not wait for it.
+/// A request without a response. If it is cancelled, its elapsed time is a lower bound on the endpoint's latency.
+/// Otherwise a hung endpoint would still appear fast to callers that cancel early.
 #[derive(Debug)]
 struct Unanswered<T> {
     begun: Instant,
-    /// Until there is an answer.
+    /// `None` once a response has arrived.
     endpoint: Option<Arc<Endpoint<T>>>,
 }
 
@@ -50,7 +50,7 @@ impl<T> Drop for Unanswered<T> {
 }
 
 impl<T> InFlight<T> {
-    /// It begins now. `attempt`: which of its call's it is, from 1.
+    /// Starts tracking an attempt. `attempt` is its number within the call, from 1.
     pub(crate) fn new(pick: Pick<T>, attempt: u32) -> Self {
         let pick = pick.hold();
         let reported = OpenRequest::start(pick.endpoint().place().load.clone(), attempt);
@@ -58,12 +58,12 @@ impl<T> InFlight<T> {
         Self { pick, reported, unanswered, answer: Answer::Awaited, good: false }
     }
 
-    /// Where it goes.
+    /// The picked endpoint.
     pub(crate) fn endpoint(&self) -> &Arc<Endpoint<T>> {
         self.pick.endpoint()
     }
 
-    /// The head of the answer has come. `good`: it is no error.
+    /// Records the arrival of the response headers. `good` means that they show no error.
     pub(crate) fn head(&mut self, good: bool) {
         if good {
             self.pick.opened();
@@ -73,22 +73,22 @@ impl<T> InFlight<T> {
         self.answer = Answer::Head(self.unanswered.begun.elapsed());
     }
 
-    /// Whoever reads the answer has to wait.
+    /// Records that the reader has to wait for the body.
     pub(crate) fn waits(&mut self) {
         if let Answer::Head(after) = self.answer {
             self.answer = Answer::Quiet(after);
         }
     }
 
-    /// Bytes of the answer were read, behind its head.
+    /// Records that body data was read.
     pub(crate) fn read(&mut self) {
         let after = match self.answer {
-            // They were there before anybody looked: about as long as the head.
+            // The data was ready on the first poll, so it arrived at about the same time as the headers.
             Answer::Head(after) => after,
             Answer::Quiet(_) => self.unanswered.begun.elapsed(),
             Answer::Awaited | Answer::Begun => return,
         };
-        // Not by its head: some servers send it at once, and then begin to work.
+        // Headers alone do not count, because some servers send them before starting any work.
         if self.good {
             self.pick.accepted();
         }
@@ -96,11 +96,11 @@ impl<T> InFlight<T> {
         self.answer = Answer::Begun;
     }
 
-    /// It has ended, with what the server said of its load. `success`: as load reports have it.
+    /// Finishes the request with the server's ORCA report, if any. `success` is the result for load reports.
     pub(crate) fn finish(mut self, outcome: Outcome, success: bool, report: Option<&OrcaReport>) {
         match self.answer {
             Answer::Head(after) => self.pick.answered(after),
-            // Who said nothing more until somebody gave up has not answered.
+            // Headers followed by silence count as a response only if the request succeeded.
             Answer::Quiet(after) if outcome == Outcome::Success => self.pick.answered(after),
             Answer::Quiet(_) | Answer::Awaited | Answer::Begun => {}
         }
@@ -109,7 +109,7 @@ impl<T> InFlight<T> {
         self.pick.finish(outcome, Some(self.unanswered.begun.elapsed()), report);
     }
 
-    /// Its caller broke it off by a mistake of its own, which tells nothing of the endpoint.
+    /// Ends a request that failed through the caller's own error, without recording a latency for the endpoint.
     pub(crate) fn forget(mut self) {
         self.unanswered.endpoint = None;
     }

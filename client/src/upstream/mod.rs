@@ -27,34 +27,34 @@ use crate::connection::{Cause, Tallied};
 use crate::routing::{AbortOnDrop, PATIENCE, Parts, Router, follow};
 use crate::xds::model::{Assignment, Resolution};
 
-/// What a service comes to whose addresses do not change.
+/// Returns a constant resolution for a service with fixed addresses.
 pub(crate) fn fixed(service: &str, addresses: impl IntoIterator<Item = SocketAddr>) -> watch::Receiver<Resolution> {
-    // A source that is gone leaves its last word.
+    // The receiver keeps the value after the sender is dropped.
     let (_source, resolutions) = watch::channel(Resolution::from(Assignment::of(service, addresses)));
     resolutions
 }
 
-/// What all handles to a service share. Dropped, it lets go of the clusters.
+/// The state shared by all handles to a service. Dropping it releases the clusters.
 #[derive(Debug)]
 pub(crate) struct Upstream<T> {
-    /// The service, as messages name it.
+    /// The service name used in messages.
     pub(crate) service: Arc<str>,
     pub(crate) router: Arc<Router<T>>,
-    /// What resolves its name, if that is known.
+    /// The ADS client that resolves the service, if known.
     pub(crate) xds: Option<XdsClient>,
     last: Mutex<Option<LastPick>>,
     _driver: AbortOnDrop,
 }
 
 impl<T: Default + Send + Sync + 'static> Upstream<T> {
-    /// Follows whatever `resolutions` holds. In a runtime only.
+    /// Starts following `resolutions`. Requires a tokio runtime.
     pub(crate) fn new(
         service: &str,
         resolutions: watch::Receiver<Resolution>,
         xds: Option<XdsClient>,
         parts: Parts<T>,
     ) -> Self {
-        // Other draws than its clusters make.
+        // Invert the seed, so that the router's random sequence differs from those of its clusters.
         let router = Arc::new(Router::new(!parts.seed));
         let driver = AbortOnDrop::spawn(follow(resolutions, &router, parts));
         Self { service: service.into(), router, xds, last: Mutex::new(None), _driver: driver }
@@ -68,33 +68,33 @@ impl<T: Default + Send + Sync + 'static> Upstream<T> {
         Explanation { service: Arc::clone(&self.service), clusters, last, nothing }
     }
 
-    /// Waits until it is known what the name comes to.
+    /// Waits until the target is resolved.
     ///
     /// # Errors
-    /// It comes to nothing, or no control plane has said in time.
+    /// Fails if the target cannot be resolved or no control plane responds in time.
     pub(crate) async fn known(&self) -> Result<(), PickError> {
         self.router.known(Instant::now() + PATIENCE).await?;
         self.router.nothing().map_or(Ok(()), Err)
     }
 
-    /// Waits until an endpoint of any cluster can be sent to.
+    /// Waits until an endpoint of any cluster is ready.
     ///
     /// # Errors
-    /// None can be.
+    /// Fails if no endpoint can become ready.
     pub(crate) async fn ready(&self) -> Result<(), PickError> {
         let mut changed = self.router.changes();
         loop {
             self.known().await?;
             let clusters = self.router.clusters();
             if clusters.is_empty() {
-                // They have just gone, and it is known why; or there are none yet.
+                // Either the clusters were just removed, and `known` will return the reason, or there are none yet.
                 let _ = changed.changed().await;
                 continue;
             }
             let ready = select_ok(clusters.iter().map(|cluster| cluster.balancer.serves().boxed()));
             tokio::select! {
                 ready = ready => return ready.map(|((), _others)| ()),
-                // Other clusters may be those that get ready.
+                // The set of clusters changed, so wait on the new set.
                 _ = changed.changed() => {}
             }
         }
@@ -102,8 +102,8 @@ impl<T: Default + Send + Sync + 'static> Upstream<T> {
 }
 
 impl<T: Tallied> Upstream<T> {
-    /// An attempt begins at the endpoint that was picked for it: the `attempts`th of its request. It is counted there, and
-    /// remembered to be explained.
+    /// Records the start of attempt number `attempts` in the picked endpoint's counters, and saves the pick for
+    /// `explain`.
     pub(crate) fn begin(&self, pick: &Pick<T>, attempts: u32, cause: Cause) -> (Picked, Reason) {
         let endpoint = pick.endpoint();
         endpoint.transport().tally().count(cause);
@@ -111,7 +111,7 @@ impl<T: Tallied> Upstream<T> {
         let picked = Picked { address, locality, priority: pick.priority(), attempts };
         let pick = LastPick::new(pick, picked.clone());
         let reason = Reason::new(cause, &pick);
-        // When two requests do so at the same moment, one of them is as good as the other.
+        // Skip the update under contention, since either of two concurrent picks will do.
         if let Ok(mut last) = self.last.try_lock() {
             *last = Some(pick);
         }

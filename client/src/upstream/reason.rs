@@ -7,7 +7,7 @@ use super::explain::{Burden, LastPick};
 use super::picked::Picked;
 use crate::connection::Cause;
 
-/// Why there is an attempt, and what its endpoint was preferred to.
+/// The cause of an attempt, and the endpoint that its pick was compared with.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Reason {
     cause: Cause,
@@ -20,7 +20,7 @@ impl Reason {
         Self { cause, burden: pick.burden, preferred_to: pick.preferred_to }
     }
 
-    /// In which the attempt runs.
+    /// Creates the attempt's tracing span.
     pub(crate) fn span(&self, service: &str, picked: &Picked) -> tracing::Span {
         let Picked { address, locality, priority, attempts } = picked;
         tracing::debug_span!("attempt", service, %address, %locality, priority, attempts, reason = %self)

@@ -9,7 +9,7 @@ use futures::FutureExt as _;
 use http::HeaderMap;
 use http_body::{Body, SizeHint};
 
-/// What is kept of a body so that it can be read again.
+/// The size of the replay buffer, in bytes.
 pub(crate) const KEPT: usize = 64 * 1024;
 
 /// A body, and how far it has been read.
@@ -20,7 +20,7 @@ pub(crate) struct Replay<B> {
     kept: Vec<Bytes>,
     kept_bytes: usize,
     replayable: bool,
-    /// How many of the kept chunks were taken since the last start.
+    /// The number of buffered chunks consumed since the last restart.
     taken: usize,
     /// The body has no more chunks.
     ended: bool,
@@ -42,17 +42,17 @@ impl<B> Replay<B> {
         }
     }
 
-    /// Whether it can go back to its start.
+    /// Whether the body can be rewound.
     pub(crate) fn is_replayable(&self) -> bool {
         self.replayable
     }
 
-    /// Whether it failed by itself.
+    /// Whether the underlying body returned an error.
     pub(crate) fn is_broken(&self) -> bool {
         self.broken
     }
 
-    /// Goes back to the start; false if that is not possible any more.
+    /// Rewinds the body. Returns false if it is no longer replayable.
     pub(crate) fn restart(&mut self) -> bool {
         if self.replayable {
             self.taken = 0;
@@ -60,15 +60,15 @@ impl<B> Replay<B> {
         self.replayable
     }
 
-    /// It is read for the last time: nothing need be kept.
+    /// Stops buffering because the body will not be replayed.
     pub(crate) fn commit(&mut self) {
         self.replayable = false;
-        // What was read ahead is still to be taken.
+        // Keep the chunks that were read ahead but not yet consumed.
         self.kept.drain(..self.taken);
         self.taken = 0;
     }
 
-    /// Its trailers, if it had any; known at its end.
+    /// The body's trailers, if any. Available once the body has ended.
     pub(crate) fn trailers(&self) -> Option<&HeaderMap> {
         self.trailers.as_ref()
     }
@@ -90,17 +90,17 @@ impl<B> Replay<B> {
 }
 
 impl<B: Default> Replay<B> {
-    /// One that is these chunks, and all there.
+    /// Creates a complete body from these chunks.
     pub(crate) fn of(chunks: Vec<Bytes>) -> Self {
         Self { kept: chunks, ended: true, ..Self::new(B::default()) }
     }
 }
 
 impl<B: Body + Unpin> Replay<B> {
-    /// All of it, if it is little and there already; asked before anything is taken. Otherwise nothing is lost.
+    /// Returns the whole body without consuming it, if it is available and fits the buffer. Call before reading.
     ///
     /// # Errors
-    /// The body's own.
+    /// Returns the underlying body's error.
     pub(crate) fn whole(&mut self) -> Result<Option<Vec<Bytes>>, B::Error> {
         let read = poll_fn(|cx| {
             while !self.ended && self.kept_bytes <= KEPT {

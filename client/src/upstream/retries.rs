@@ -5,38 +5,38 @@ use std::time::Duration;
 use crate::routing::{Cluster, Passed};
 use crate::xds::model::Retry;
 
-/// Attempts of one request that reached no server. Each means that an endpoint had just died; so many at once mean something
-/// else.
+/// The limit on transparent retries per request. Each one suggests an endpoint that has just died; this many in a row
+/// indicate another problem.
 const UNTOUCHED: u32 = 16;
 
-/// Why no server has done anything for an attempt.
+/// Why no server processed an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Untouched {
-    /// No byte of it reached a living one.
+    /// No byte of the request reached a live server.
     Unsent,
-    /// One refused it, which has too much to do.
+    /// An overloaded server refused the stream.
     Refused,
 }
 
-/// What one request has had of them.
+/// The retry state of one request.
 #[derive(Debug, Default)]
 pub(crate) struct Retries {
     untouched: u32,
-    /// A refusal was forgiven.
+    /// Whether the one transparent retry of a refused stream was used.
     refused: bool,
     paid: u32,
-    /// Among those of its cluster that are tried again, from its first retry on.
+    /// The cluster's retry permit, held from the first retry on.
     among: Option<Passed>,
 }
 
 impl Retries {
-    /// Whether another may follow for nothing. After a refusal it may once, as with every gRPC client; what follows the next one
-    /// is a retry, which the route allows and the budget pays for.
+    /// Whether a transparent retry is allowed. As in all gRPC clients, a refused stream gets one. After a second
+    /// refusal, a retry needs the route's retry policy and is charged to the budget.
     pub(crate) fn is_free(&self, untouched: Untouched) -> bool {
         self.untouched < UNTOUCHED && !(self.refused && untouched == Untouched::Refused)
     }
 
-    /// The same, and it does follow.
+    /// Like `is_free`, but also counts the attempt.
     pub(crate) fn untouched(&mut self, untouched: Untouched) -> bool {
         let free = self.is_free(untouched);
         self.untouched += 1;
@@ -44,8 +44,8 @@ impl Retries {
         free
     }
 
-    /// How long to wait before another, which the cluster's budget pays for; `None`: there have been enough, of this request or
-    /// of all.
+    /// Charges a retry to the cluster's budget and returns its backoff. Returns `None` if the request's or the
+    /// cluster's retries are exhausted.
     pub(crate) fn wait<T, On>(&mut self, retry: &Retry<On>, cluster: &Cluster<T>) -> Option<Duration> {
         if self.paid >= retry.attempts {
             return None;
@@ -64,7 +64,7 @@ impl Retries {
     }
 }
 
-/// Whether an HTTP/2 server says that it did nothing for a request: it refused the stream, or left before it came to it.
+/// Whether an HTTP/2 server indicated that it did not process a request, by REFUSED_STREAM or GOAWAY.
 pub(crate) fn is_unprocessed(error: &h2::Error) -> bool {
     let refused = error.is_reset() && error.reason() == Some(h2::Reason::REFUSED_STREAM);
     error.is_remote() && (refused || error.is_go_away())

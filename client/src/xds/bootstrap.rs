@@ -222,7 +222,7 @@ struct RawServer {
     #[serde(default)]
     channel_creds: Vec<RawCreds>,
     call_creds: Option<Vec<RawCreds>>,
-    /// gRPC passes over features that are not strings.
+    /// gRPC ignores features that are not strings.
     #[serde(default)]
     server_features: Vec<Json>,
 }
@@ -231,7 +231,7 @@ struct RawServer {
 struct RawCreds {
     #[serde(rename = "type")]
     kind: String,
-    /// Of whatever shape its type wants.
+    /// The schema depends on the credential type.
     #[serde(default)]
     config: Json,
 }
@@ -353,7 +353,7 @@ impl Bootstrap {
     }
 }
 
-/// Checks fields, and names the one at fault.
+/// Validates fields, and names the invalid one in errors.
 struct Fields {
     origin: Origin,
 }
@@ -454,7 +454,7 @@ fn socket_path(uri: &str) -> Option<String> {
     (!path.is_empty()).then(|| path.to_owned())
 }
 
-/// Host and port of `HOST:PORT`, `[V6]:PORT`, or either behind `dns:`, `dns:///` and the like.
+/// Parses `HOST:PORT` or `[V6]:PORT`, optionally prefixed by a scheme such as `dns:` or `dns:///`.
 fn split_uri(uri: &str) -> Option<(&str, u16)> {
     let rest = ["dns:///", "dns:", "ipv4:", "ipv6:"].iter().find_map(|scheme| strip_scheme(uri, scheme)).unwrap_or(uri);
     let (host, port) = rest.rsplit_once(':')?;

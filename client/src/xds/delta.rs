@@ -22,11 +22,11 @@ pub struct DeltaClient {
     stream: Stream,
 }
 
-/// What was said on the stream so far.
+/// The state of the stream.
 #[derive(Debug, PartialEq, Eq)]
 enum Stream {
     Down,
-    /// It is up, but nothing was wanted yet: an empty first request would ask for everything.
+    /// Open, but nothing was sent: without subscriptions, the first request would be a wildcard.
     Silent,
     Speaking,
 }

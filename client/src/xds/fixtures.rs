@@ -83,7 +83,7 @@ pub(crate) fn listener(name: &str, routes: &str) -> Any {
     listener_of(name, &manager(RouteSpecifier::Rds(rds)))
 }
 
-/// A Listener that says that there is no such service.
+/// A Listener that signals that the service does not exist.
 pub(crate) fn absent_listener(name: &str) -> Any {
     listener_of(name, &manager(RouteSpecifier::RouteConfig(RouteConfiguration::default())))
 }
@@ -168,7 +168,7 @@ pub(crate) fn aggregate(name: &str, of: &[&str]) -> Any {
     pack(Kind::Cluster, &cluster)
 }
 
-/// An EDS cluster that wants load reports.
+/// An EDS cluster with load reporting enabled.
 pub(crate) fn reporting_cluster(name: &str) -> Any {
     pack(Kind::Cluster, &Cluster { lrs_server: this_server(), ..cluster_of(name, "") })
 }
@@ -210,7 +210,7 @@ pub(crate) fn assignment(service: &str, addresses: &[&str]) -> Any {
     assignment_of(service, vec![zone(0, "a", 1, addresses)])
 }
 
-/// The same with requests to be dropped: a numerator and a denominator of them.
+/// Like `assignment`, with a drop policy. `of` is the numerator and denominator type of the fraction to drop.
 pub(crate) fn dropping(service: &str, addresses: &[&str], category: &str, of: Option<(u32, i32)>) -> Any {
     let drop_percentage = of.map(|(numerator, denominator)| FractionalPercent { numerator, denominator });
     let drop = DropOverload { category: category.to_owned(), drop_percentage };

@@ -36,7 +36,7 @@ pub enum HashOn {
 #[derive(Debug, Clone)]
 pub struct Rewrite {
     regex: Regex,
-    /// In the words of [`Regex::replace_all`].
+    /// In the replacement syntax of [`Regex::replace_all`].
     substitution: String,
 }
 
@@ -83,7 +83,7 @@ pub fn hash(policies: &[HashPolicy], request: &impl RequestHead, channel: u64) -
     for policy in policies {
         let one = match &policy.on {
             HashOn::Channel => Some(channel),
-            // Binary headers are no text.
+            // Binary headers are not hashed.
             HashOn::Header { name, .. } if name.ends_with("-bin") => None,
             HashOn::Header { name, rewrite } => request.header(name).map(|value| {
                 let value = match rewrite {
@@ -135,7 +135,7 @@ mod tests {
         let both = Some(user.rotate_left(1) ^ cart);
         assert_eq!(of(&[on("user", None, false), on("none", None, false), on("cart", None, false)]), both);
         assert_eq!(of(&[on("user", None, true), on("cart", None, false)]), Some(user));
-        // A terminal one without a hash of its own ends it all the same, if there is one already.
+        // A terminal policy that yields no hash still ends the evaluation if an earlier one did.
         assert_eq!(of(&[on("user", None, false), on("none", None, true), on("cart", None, false)]), Some(user));
         let channel = HashPolicy { on: HashOn::Channel, terminal: false };
         assert_eq!(of(&[channel, on("cart", None, false)]), Some(84 ^ cart));

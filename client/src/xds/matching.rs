@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use regex::{Regex, RegexBuilder};
 
-/// What a regular expression may take when it is compiled, in bytes: a route's are short, and come from outside.
+/// The size limit of a compiled regular expression, in bytes. Route patterns are short and are external input.
 pub(super) const LARGEST_REGEX: usize = 256 << 10;
 
 /// The parts of a request that routes match on.
@@ -107,14 +107,14 @@ impl FullRegex {
     /// # Errors
     /// Returns the compile error as one line.
     pub fn new(text: &str) -> Result<Self, String> {
-        // Alone first: what is wrong alone, such as an unbalanced bracket, may be right between the anchors.
+        // Compile the bare pattern first: an invalid one, such as `a)(b`, may become valid inside the anchors.
         let compile = |text: &str| RegexBuilder::new(text).size_limit(LARGEST_REGEX).build();
         let compiled = compile(text).and_then(|_| compile(&format!(r"\A(?:{text})\z")));
         compiled.map(Self).map_err(|error| in_one_line(&error))
     }
 }
 
-/// What is wrong with a regular expression.
+/// Formats a regular expression error as one line.
 pub(super) fn in_one_line(error: &regex::Error) -> String {
     error.to_string().split_whitespace().collect::<Vec<_>>().join(" ")
 }
@@ -150,7 +150,7 @@ pub enum HeaderValueMatch {
 impl HeaderMatch {
     fn fits(&self, request: &impl RequestHead) -> bool {
         let value = match self.name.as_str() {
-            // Binary headers are no text.
+            // Binary headers are treated as absent.
             name if name.ends_with("-bin") => None,
             name => request.header(name),
         };
@@ -203,7 +203,7 @@ mod tests {
             assert!(!exact.fits(never) && !any_case.fits(never), "{exact:?}");
         }
         assert!(text(Pattern::Contains(String::new())).fits(""));
-        // A byte in the middle of a letter is no end of a prefix.
+        // A prefix length that falls inside a multi-byte character does not match.
         assert!(!text(Pattern::Prefix("/a".to_owned())).fits("/ä"));
     }
 

@@ -1,6 +1,6 @@
-//! From a target's Listener to its endpoints: one [`Resolution`] out of the four resources, made whole or not at all.
+//! Resolves a target from its Listener down to its endpoints. A [`Resolution`] is built only from complete inputs.
 //!
-//! Only reads what the stream's state machine holds.
+//! This module only reads the resources that the ADS state machine has cached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use super::routing::{NoCluster, Route, Routing};
 use super::sotw::SotwClient;
 use super::target::Target;
 
-/// How a resource stands.
+/// The cache status of a resource.
 pub(super) enum Found<'a> {
     Good(&'a Decoded),
-    /// There is none, and why.
+    /// The resource is unavailable, for this reason.
     Missing(String),
-    /// Its answer has not come.
+    /// The resource has not arrived yet.
     Awaited,
 }
 
-/// What a routing was made from.
+/// The resources that a `Routing` was built from.
 #[derive(Debug, Clone)]
 pub(super) struct Inputs {
     listener: Arc<Listener>,
@@ -32,7 +32,7 @@ pub(super) struct Inputs {
     clusters: BTreeMap<Arc<str>, Result<Vec<Part>, NoCluster>>,
 }
 
-/// What an assignment was made from: the cluster itself, or each cluster of an aggregate that is there, in order.
+/// One input of an assignment: the cluster itself, or one available leaf of an aggregate cluster.
 #[derive(Debug, Clone)]
 struct Part {
     name: Arc<str>,
@@ -41,7 +41,7 @@ struct Part {
 }
 
 impl Part {
-    /// As load reports name it.
+    /// The EDS service name used in load reports.
     fn eds_service(&self) -> Arc<str> {
         match &self.cluster.discovery {
             Discovery::Eds(service) => service.as_str().into(),
@@ -80,29 +80,29 @@ impl Inputs {
     }
 }
 
-/// So many clusters stand in each other at most, the leaf with them: as in gRPC.
+/// The maximum nesting depth of aggregate clusters, including the leaf, as in gRPC.
 const DEEPEST: usize = 16;
 
-/// What a cluster turned out to be.
+/// A resolved cluster.
 enum Discovered<'a> {
     Leaf(Part),
     Aggregate(&'a [Arc<str>]),
 }
 
-/// What a cluster is made of.
+/// The leaves collected for a cluster.
 #[derive(Default)]
 struct Collected {
     parts: Vec<Part>,
-    /// Why one of its clusters is not among them.
+    /// Why the first missing leaf is not in `parts`.
     missing: Option<NoCluster>,
     seen: BTreeSet<Arc<str>>,
 }
 
-/// Why there is no routing, or no assignment.
+/// Why a routing or an assignment cannot be built.
 enum Stop {
-    /// Something has not come.
+    /// A resource has not arrived yet.
     Awaited,
-    /// Nothing will come.
+    /// A resource is missing or invalid.
     NotFound(NoCluster),
 }
 
@@ -115,7 +115,7 @@ impl<'a> Resolver<'a> {
         Self { held }
     }
 
-    /// The clusters that a target's routes lead to, aggregates and theirs, as far as that is known.
+    /// The clusters that a target's routes reference, including the known children of aggregates.
     pub(super) fn clusters(&self, target: &Target) -> BTreeSet<String> {
         let mut clusters = BTreeSet::new();
         let Ok((listener, named)) = self.listener(target) else { return clusters };
@@ -132,13 +132,13 @@ impl<'a> Resolver<'a> {
         clusters
     }
 
-    /// Whether something that a target needs has not come.
+    /// Whether the target is still waiting for a resource.
     pub(super) fn is_incomplete(&self, target: &Target) -> bool {
         matches!(self.inputs(target), Err(Stop::Awaited))
     }
 
-    /// What a target comes to; `None`: it is incomplete, or made from the same inputs as before. `before`: what it came to
-    /// until now, and from which inputs.
+    /// Resolves a target. Returns `None` if it is incomplete or its inputs are unchanged. `before` holds the previous
+    /// inputs and resolution.
     pub(super) fn resolve(
         &self,
         target: &Target,
@@ -157,7 +157,7 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// All that a target needs. A cluster that there is none of fails its own calls; without any there is no service.
+    /// Collects a target's resources. A missing cluster fails only its own calls; if all are missing, the target fails.
     fn inputs(&self, target: &Target) -> Result<Inputs, Stop> {
         let (listener, named) = self.listener(target)?;
         let mut clusters = BTreeMap::new();
@@ -175,14 +175,14 @@ impl<'a> Resolver<'a> {
         if clusters.values().all(Result::is_err)
             && let Some(Err(missing)) = clusters.values().next()
         {
-            // Whoever is out of reach may have one: what there was stands.
+            // An unreachable server may have one of the clusters, so the previous resolution remains in effect.
             let hidden = self.clusters(target).iter().any(|name| self.held.is_out_of_reach(name));
             return Err(if hidden { Stop::Awaited } else { Stop::NotFound(missing.clone()) });
         }
         Ok(Inputs { listener, routes: named, clusters })
     }
 
-    /// An aggregate is as good as those of its clusters that are there; it must have one.
+    /// Returns a cluster's available leaves. An aggregate needs at least one.
     fn parts(&self, name: &Arc<str>) -> Result<Vec<Part>, Stop> {
         let mut collected = Collected::default();
         self.collect(name, &mut Vec::new(), &mut collected)?;
@@ -192,7 +192,7 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// Collects the parts of a cluster: what comes twice counts where it came first. `above`: the aggregates that it is in.
+    /// Collects a cluster's leaves. A duplicate keeps its first position. `above` lists the enclosing aggregates.
     fn collect<'n>(&self, name: &'n Arc<str>, above: &mut Vec<&'n str>, collected: &mut Collected) -> Result<(), Stop>
     where
         'a: 'n,
@@ -236,7 +236,7 @@ impl<'a> Resolver<'a> {
         Ok(Discovered::Leaf(Part { name: Arc::clone(name), cluster, endpoints }))
     }
 
-    /// The Listener, and the RouteConfiguration if it is one of its own.
+    /// Returns the Listener and, unless its routes are inline, the RouteConfiguration.
     fn listener(&self, target: &Target) -> Result<(Arc<Listener>, Option<Arc<RouteConfig>>), Stop> {
         let Decoded::Listener(listener) = self.need(Kind::Listener, target.listener())? else {
             return Err(Stop::Awaited);
@@ -281,13 +281,13 @@ fn routes<'r>(
     Err(not_found(kind, name, reason))
 }
 
-/// The clusters that routes lead to, some of them perhaps more than once.
+/// The clusters that the routes reference, possibly with duplicates.
 fn names(routes: &[Route]) -> impl Iterator<Item = &Arc<str>> {
     let forwards = routes.iter().filter_map(|route| route.forward.as_ref());
     forwards.flat_map(|forward| &forward.clusters).map(|share| &share.cluster)
 }
 
-/// An assignment that would be made from the same parts as before is kept.
+/// Builds the routing, reusing each assignment whose inputs are unchanged.
 fn routing(target: &Target, inputs: &Inputs, before: (Option<&Inputs>, &Resolution)) -> Option<Routing> {
     let kept = |name: &Arc<str>, parts: &[Part]| {
         let (Some(inputs), Resolution::Routing(routing)) = before else { return None };
@@ -306,8 +306,8 @@ fn routing(target: &Target, inputs: &Inputs, before: (Option<&Inputs>, &Resoluti
     })
 }
 
-/// Of an aggregate, the priorities of its clusters in a row. What else is said of a cluster is the first one's: its limits
-/// hold for all of them together, since they are one to whoever calls.
+/// Builds an assignment. An aggregate concatenates the priorities of its leaves and takes its other settings from the
+/// first leaf. Those limits apply to all leaves together, since callers see a single cluster.
 fn assignment(name: &Arc<str>, parts: &[Part]) -> Assignment {
     let Some(first) = parts.first() else {
         return Assignment { cluster: Arc::clone(name), ..Assignment::default() };
@@ -347,7 +347,7 @@ fn assignment(name: &Arc<str>, parts: &[Part]) -> Assignment {
     }
 }
 
-/// Those of all parts together.
+/// Merges the shards of all parts.
 fn shards(parts: &[Part]) -> Shards {
     let mut shards = Shards::new();
     for (name, endpoints) in parts.iter().flat_map(|part| &part.endpoints.shards) {

@@ -97,13 +97,13 @@ impl Forward {
         }
     }
 
-    /// The index of the cluster that a draw falls on: by weight.
+    /// Selects a cluster's index at random, by weight.
     fn share(&self, draw: &mut impl FnMut() -> u64) -> usize {
         if self.clusters.len() == 1 {
             return 0;
         }
         let sum: u64 = self.clusters.iter().map(|share| u64::from(share.weight)).sum();
-        // Below the sum: the product's upper half is.
+        // The upper 64 bits of the product are always less than `sum`.
         let at = ((u128::from(draw()) * u128::from(sum)) >> 64) as u64;
         let mut until = 0;
         let ends = self.clusters.iter().position(|share| {
@@ -190,7 +190,7 @@ mod tests {
             let clusters = weights.iter().map(|weight| Share { cluster: "c".into(), weight: *weight }).collect();
             let forward = Forward { clusters, ..Forward::to("c") };
             let mut seen = vec![0u32; weights.len()];
-            // Draws that are spread evenly: each cluster must get its part, to within one draw at either end.
+            // With evenly spaced draws, each cluster must get its share to within one draw at either end.
             const DRAWS: u64 = 1 << 14;
             for i in 0..DRAWS {
                 seen[forward.share(&mut || i * (u64::MAX / DRAWS))] += 1;

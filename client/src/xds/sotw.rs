@@ -36,9 +36,9 @@ pub struct ServerIndex(pub usize);
 pub struct SotwClient {
     targets: BTreeMap<Target, TargetState>,
     changed: BTreeSet<Target>,
-    /// In which session the resources of an authority are asked for.
+    /// The index of the session that requests each authority's resources.
     authorities: BTreeMap<String, usize>,
-    /// The first has the names without an authority.
+    /// The first session handles names without an authority.
     sessions: Vec<Session>,
 }
 
@@ -61,7 +61,7 @@ struct StreamState {
 #[derive(Debug)]
 struct TargetState {
     resolution: Resolution,
-    /// What the resolution was made from, so that it is not made again from the same.
+    /// The inputs of `resolution`, kept to avoid rebuilding it when they are unchanged.
     inputs: Option<Inputs>,
 }
 
@@ -71,9 +71,9 @@ struct TypeState {
     version: String,
     /// The last nonce on this stream.
     nonce: String,
-    /// The names that were asked for on this stream; `None`: nothing was.
+    /// The names last requested on this stream; `None` before the first request.
     asked: Option<BTreeSet<String>>,
-    /// The answer that is owed to the last response.
+    /// The pending ACK or NACK for the last response.
     owed: Option<Result<(), String>>,
     entries: BTreeMap<String, Entry>,
 }
@@ -82,11 +82,11 @@ struct TypeState {
 #[derive(Debug, Default)]
 struct Entry {
     good: Option<Good>,
-    /// Why there is nothing good; `None`: it is awaited.
+    /// Why there is no valid resource; `None` while it is awaited.
     missing: Option<Missing>,
-    /// The version that was refused last, and why, if nothing good came after it.
+    /// The last NACKed version and its error, unless a valid version followed.
     refused: Option<(String, String)>,
-    /// A whole response of the stream left it out, though its server had given it before.
+    /// Whether a full-state response on this stream omitted the resource, though the same server had sent it before.
     left_out: bool,
 }
 
@@ -96,14 +96,14 @@ struct Good {
     version: String,
     content: Decoded,
     server: ServerIndex,
-    /// Whether this stream gave it.
+    /// Whether the resource arrived on the current stream.
     on_stream: bool,
 }
 
 #[derive(Debug)]
 enum Missing {
     Absent,
-    /// No server that could give it has been reached for too long.
+    /// The resource timed out while none of its servers was reachable.
     OutOfReach,
     Rejected(String),
 }
@@ -238,7 +238,7 @@ impl Session {
             }
             let error = state.owed.take().and_then(Result::err);
             let names: BTreeSet<String> = state.entries.keys().cloned().collect();
-            // On a new stream, the version says "I hold all of this": only if that is so.
+            // On a new stream, a version claims that all named resources are cached, so send it only if they are.
             let holds_all = state.entries.values().all(|entry| entry.good.is_some());
             let version_info = if state.asked.is_some() || holds_all { state.version.clone() } else { String::new() };
             let request = DiscoveryRequest {
@@ -259,7 +259,7 @@ impl Session {
     /// Returns a request for probing another server on a separate stream, while the current stream stays open.
     #[must_use]
     pub fn probe(&self) -> DiscoveryRequest {
-        // Without names it would ask for everything.
+        // A request without names would be a wildcard.
         let wanted = Kind::ALL.into_iter().find(|kind| !self.types[*kind as usize].entries.is_empty());
         let kind = wanted.unwrap_or(Kind::Listener);
         DiscoveryRequest {
@@ -333,7 +333,7 @@ impl Session {
 impl SotwClient {
     /// Updates subscriptions and resolutions to match the cached resources.
     pub fn settle(&mut self) {
-        // A resolution that became complete lets go of what the one before it used.
+        // Repeat, because a completed resolution releases the resources that the previous one used.
         loop {
             self.subscribe_all();
             if !self.resolve() {
@@ -342,7 +342,7 @@ impl SotwClient {
         }
     }
 
-    /// A resource can name others, so from the Listeners downwards.
+    /// Updates subscriptions from the Listeners downward, because each resource type references the next.
     fn subscribe_all(&mut self) {
         self.subscribe(Kind::Listener, self.targets.keys().map(|target| target.listener().to_owned()).collect());
 
@@ -361,7 +361,7 @@ impl SotwClient {
         for (target, state) in &self.targets {
             let resolver = Resolver::new(self);
             clusters.extend(resolver.clusters(target));
-            // Until the next resolution is complete, the present one's clusters are kept: they serve on.
+            // Keep the current clusters, which continue to serve until the next resolution is complete.
             if let Resolution::Routing(routing) = &state.resolution
                 && resolver.is_incomplete(target)
             {
@@ -399,7 +399,7 @@ impl SotwClient {
         self.sessions.iter().flat_map(move |session| &session.types[kind as usize].entries)
     }
 
-    /// Resolves each target anew from the resources that changed; whether any did. What is incomplete keeps what it was.
+    /// Re-resolves the targets whose inputs changed, and returns whether any did. Incomplete targets are unchanged.
     fn resolve(&mut self) -> bool {
         let resolver = Resolver::new(self);
         let anew = |(target, state): (&Target, &TargetState)| {
@@ -420,12 +420,12 @@ impl SotwClient {
         any
     }
 
-    /// Whether none of the servers that a resource is asked of can be reached now.
+    /// Whether the session for this resource currently has no stream.
     pub(super) fn is_out_of_reach(&self, name: &str) -> bool {
         self.session_of(name).is_some_and(|session| self.sessions[session].stream.is_none())
     }
 
-    /// How a resource stands, for the resolver.
+    /// Returns a resource's cache status for the resolver.
     pub(super) fn find(&self, kind: Kind, name: &str) -> Found<'_> {
         let Some(session) = self.session_of(name) else {
             return Found::Missing("its authority is not defined in the bootstrap".into());
@@ -447,8 +447,8 @@ impl SotwClient {
 }
 
 impl TypeState {
-    /// Takes the resources of a response; returns the names that it gave, and the errors. `None`: not every name could be
-    /// read, so that nothing can be said to be left out.
+    /// Applies a response's resources, and returns their names and the errors. The names are `None` if any could not be
+    /// read, because omissions then cannot be determined.
     fn take(
         &mut self,
         kind: Kind,
@@ -489,9 +489,9 @@ impl TypeState {
         (all_named.then_some(given), errors)
     }
 
-    /// Takes note of what a whole response leaves out. What this stream gave is gone. What this server gave on an earlier
-    /// stream may only not be known to it again yet, after a restart: that is left to the driver's clock. What another
-    /// server gave says nothing.
+    /// Handles resources that a full-state response omits. One received on this stream is deleted. One from an earlier
+    /// stream to this server is left to the driver's timeout, since a restarted server may not have loaded it yet. One
+    /// from another server is kept.
     fn leave_out(&mut self, given: &BTreeSet<String>, server: ServerIndex) {
         for (_, entry) in self.entries.iter_mut().filter(|(name, _)| !given.contains(*name)) {
             match &entry.good {
@@ -508,7 +508,7 @@ impl Entry {
         (self.missing, self.refused) = (None, None);
         let version = version.to_owned();
         match &mut self.good {
-            // The same again keeps its `Arc`s, so that nothing is resolved anew.
+            // An unchanged resource keeps its `Arc`s, so that nothing is re-resolved.
             Some(good) if good.raw == raw => (good.version, good.server, good.on_stream) = (version, server, true),
             good => *good = Some(Good { raw, version, content, server, on_stream: true }),
         }

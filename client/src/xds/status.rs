@@ -1,6 +1,6 @@
-//! What an ADS client holds and what it refused, as tools for client status discovery (CSDS) read it.
+//! Formats an ADS client's accepted and NACKed resources for the Client Status Discovery Service (CSDS).
 //!
-//! There is no clock here: times are left out.
+//! This module has no clock, so timestamps are omitted.
 
 use envoy_types::pb::envoy::admin::v3::{ClientResourceStatus, UpdateFailureState};
 use envoy_types::pb::envoy::config::core::v3::Node;
@@ -10,16 +10,16 @@ use envoy_types::pb::google::protobuf::Any;
 
 use super::resources::Kind;
 
-/// How a subscribed resource stands.
+/// The status of a subscribed resource.
 #[derive(Debug)]
 pub(super) struct Standing<'a> {
     pub(super) kind: Kind,
     pub(super) name: &'a str,
-    /// What is in use, and its version.
+    /// The resource in use, and its version.
     pub(super) good: Option<(&'a Any, &'a str)>,
-    /// It is known that the server does not have it.
+    /// Whether the resource is known not to exist on the server.
     pub(super) absent: bool,
-    /// The last refusal, if nothing good came after it: the version, and why.
+    /// The last NACKed version and its error, unless a valid version followed.
     pub(super) refused: Option<(&'a str, &'a str)>,
 }
 
@@ -48,7 +48,7 @@ impl Standing<'_> {
     }
 }
 
-/// The answer to a tool that asks for everything.
+/// Builds the CSDS response for all resources.
 pub(super) fn response<'a>(node: &Node, resources: impl Iterator<Item = Standing<'a>>) -> ClientStatusResponse {
     let generic_xds_configs = resources.map(|resource| resource.config()).collect();
     let config = ClientConfig { node: Some(node.clone()), generic_xds_configs, ..ClientConfig::default() };

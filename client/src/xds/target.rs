@@ -33,7 +33,7 @@ impl Target {
         &self.listener
     }
 
-    /// The same name with a Listener called by `template`, in which `%s` stands for the name.
+    /// Sets the Listener name from `template`, replacing `%s` with the target's name.
     pub(super) fn listened(self, template: &str) -> Self {
         Self { listener: template.replace("%s", &self.name).into(), ..self }
     }
@@ -105,7 +105,7 @@ pub(super) fn authority_of(resource: &str) -> Option<&str> {
     Some(rest.strip_prefix("//").and_then(|rest| rest.split('/').next()).unwrap_or_default())
 }
 
-/// How an authority's Listeners are called, unless its bootstrap says otherwise: gRPC's rule.
+/// gRPC's default Listener name template for an authority, used unless the bootstrap sets one.
 pub(super) fn default_template(authority: &str) -> String {
     format!("xdstp://{authority}/envoy.config.listener.v3.Listener/%s")
 }

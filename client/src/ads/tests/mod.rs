@@ -47,7 +47,7 @@ fn watch(client: &XdsClient, name: &str) -> watch::Receiver<Resolution> {
     client.watch(format!("xds:///{name}").parse().unwrap())
 }
 
-/// Gives `l` → `r` → `c` → `c` with one endpoint, and hears the last acknowledgement.
+/// Sends `l` → `r` → `c` → `c` with one endpoint, and waits for the last ACK.
 async fn give_all(ads: &mut Ads, version: &str, address: &str) {
     give_all_of(ads, version, cluster("c", ""), address).await;
 }
@@ -476,7 +476,7 @@ async fn load_is_reported_as_the_server_asks() {
     load.dropped(&"lb".into());
     load.finished(true);
     load.finished(false);
-    // A control plane that was away asks late: what was counted meanwhile is in the first report.
+    // If the control plane requests reports late, the first report includes everything counted so far.
     tokio::time::sleep(Duration::from_secs(60)).await;
     let asked = Instant::now();
     lrs.say(LoadStatsResponse {
@@ -505,7 +505,7 @@ async fn load_is_reported_as_the_server_asks() {
     let [repeats] = line.load_metric_stats.as_slice() else { panic!("{line:?}") };
     assert_eq!((repeats.metric_name.as_str(), repeats.num_requests_finished_with_metric), (REPEATS, 1));
 
-    // The cluster wants no reports any more: the stream ends, the ADS stream does not.
+    // Disabling the cluster's load reports closes the LRS stream but not the ADS stream.
     ads.give(Kind::Cluster, "2", vec![cluster("c", "")]);
     lrs.closed().await;
     ads.answer_to(Kind::Cluster, "2").await;

@@ -1,5 +1,5 @@
-//! A scripted control plane: it takes ADS and LRS streams, and the test says what it answers. Connections are pipes in
-//! memory, so that time can stand still.
+//! A scripted control plane: it accepts ADS and LRS streams, and the test supplies the responses. Connections are
+//! in-memory pipes, so that tests can pause the clock.
 
 use std::collections::HashMap;
 use std::io;
@@ -29,7 +29,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::ads::dial::{Connect, Stream};
 use crate::xds::resources::Kind;
 
-/// The addresses at which something listens.
+/// An in-memory network of listeners, by address.
 #[derive(Default)]
 pub(super) struct Network {
     listeners: Mutex<HashMap<String, mpsc::UnboundedSender<DuplexStream>>>,
@@ -54,12 +54,12 @@ impl Network {
         self.dialled.lock().unwrap().get(address).copied().unwrap_or(0)
     }
 
-    /// New connections to it are refused.
+    /// Refuses new connections to the address.
     pub(super) fn silence(&self, address: &str) {
         self.listeners.lock().unwrap().remove(address);
     }
 
-    /// A process that hangs: it is connected to, and does nothing. Returns the connections.
+    /// Simulates a hung process that accepts connections and never responds. Returns the connections.
     pub(super) fn frozen(&self, address: &str) -> mpsc::UnboundedReceiver<DuplexStream> {
         let (listener, connections) = mpsc::unbounded_channel();
         self.listeners.lock().unwrap().insert(address.to_owned(), listener);
@@ -82,7 +82,7 @@ impl Network {
     }
 }
 
-/// What the streams of a control plane hand to the test.
+/// Returns the gRPC service and the `Plane` through which the test receives its streams.
 pub(super) fn services() -> (Service, Plane) {
     let ((ads, ads_streams), (lrs, lrs_streams)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
     (Service { ads, lrs }, Plane { ads: ads_streams, lrs: lrs_streams })
@@ -94,14 +94,14 @@ pub(super) struct Plane {
     lrs: mpsc::UnboundedReceiver<Peer<LoadStatsRequest, LoadStatsResponse>>,
 }
 
-/// The test's end of a stream. Dropped, the stream ends.
+/// The test's end of a stream. Dropping it ends the stream.
 pub(super) struct Peer<Q, R> {
     pub(super) authorization: Option<String>,
     requests: Streaming<Q>,
     responses: mpsc::UnboundedSender<Result<R, Status>>,
 }
 
-/// Time stands still while anything moves: this passes only when nothing ever will.
+/// A paused clock advances only when all tasks are idle, so this times out only if the future is stuck.
 async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(300), future).await.unwrap_or_else(|_| panic!("{what} never came"))
 }
@@ -146,7 +146,7 @@ impl Peer<DiscoveryRequest, DiscoveryResponse> {
         });
     }
 
-    /// Hears requests up to the one that answers this version of this kind.
+    /// Reads requests until the ACK or NACK for this resource type and version.
     pub(super) async fn answer_to(&mut self, kind: Kind, version: &str) -> DiscoveryRequest {
         loop {
             let request = self.hear().await;

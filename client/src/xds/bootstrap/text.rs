@@ -1,5 +1,5 @@
-//! Reads a bootstrap as editors save it and people type it: any Unicode encoding of Windows, any letter case in field
-//! names, and stray spaces.
+//! Parses a hand-edited bootstrap leniently: it accepts the Unicode encodings that Windows editors use, any letter case
+//! in field names, and stray spaces.
 
 use std::io;
 
@@ -56,7 +56,7 @@ pub(super) fn deserialize<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
     let written: Json = serde_json::from_str(text).map_err(|error| with_hint(error, text))?;
     let mut normal = written.clone();
     normalize(&mut normal);
-    // Only errors in text have a line and a column.
+    // Parse the original text if possible, because only then do errors have a line and column.
     if normal == written { serde_json::from_str(text) } else { serde_json::from_value(normal) }
 }
 

@@ -118,8 +118,8 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// A server that follows the requests knows, at every moment of a stream, exactly what is wanted; and each response that
-    /// it may send is answered on its nonce.
+    /// A server that applies the requests always has exactly the client's subscriptions, and each ACK or NACK carries
+    /// the nonce of its response.
     #[test]
     fn the_server_always_knows_what_is_wanted(steps in proptest::collection::vec(step(), 0..60)) {
         let mut client = client();

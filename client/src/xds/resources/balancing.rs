@@ -1,7 +1,7 @@
-//! `Cluster.load_balancing_policy`: how endpoints share requests, as the first policies of the list that are known say.
+//! Decodes `Cluster.load_balancing_policy`, selecting the first supported policy in the list.
 //!
-//! A policy of a name that is nobody's here may be one that the application registered: it is kept, and those behind it as
-//! well, since only the channel knows.
+//! An unrecognized policy name may be a strategy that the application registered. Only the channel knows, so the name
+//! is kept along with the fallbacks after it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,13 +23,13 @@ use crate::xds::balancing::{Lookup, Ring, TableSize, Weighting};
 use crate::xds::model::{Balancing, Warmup};
 
 const POLICIES: &str = "type.googleapis.com/envoy.extensions.load_balancing_policies.";
-/// Policies that stand in no package of Envoy's come in one of these, by their name.
+/// The wrapper types for custom policies, which are identified by name.
 const STRUCTS: [&str; 2] =
     ["type.googleapis.com/xds.type.v3.TypedStruct", "type.googleapis.com/udpa.type.v1.TypedStruct"];
-/// The package of our own.
+/// The name prefix of Portolan's policies.
 const OURS: &str = "portolan.";
 
-/// Policies nest no deeper.
+/// The maximum nesting depth of policies.
 const DEEPEST: u32 = 16;
 
 /// A policy by name.
@@ -41,10 +41,10 @@ pub(super) struct TypedStruct {
     pub(super) value: Option<Struct>,
 }
 
-/// What a list comes to.
+/// A decoded policy list.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(super) struct Policy {
-    /// The most preferred first; the last one is always ours, unless none is.
+    /// In order of preference. A built-in policy, if there is one, is always last.
     pub(super) balancing: Vec<Balancing>,
     pub(super) warmup: Warmup,
 }
@@ -55,16 +55,16 @@ impl Policy {
     }
 }
 
-/// A policy that ours does the work of.
+/// A policy that this client may be able to implement.
 enum Known {
     One(Balancing, Warmup),
     Several(Policy),
-    /// Whether it is known depends on what is registered.
+    /// Supported only if a strategy is registered under this name.
     Perhaps(Arc<str>),
 }
 
-/// How a cluster wants its requests shared. Where nothing is said, round robin is meant, as in Envoy: even load, which the
-/// default gives.
+/// Decodes a cluster's load balancing policy. As in Envoy, an unset policy means round robin. That asks for even load,
+/// which the default strategy provides.
 pub(super) fn validate(proto: &Proto) -> Result<Policy, Invalid> {
     match &proto.load_balancing_policy {
         Some(list) => first_known(list, 0).map_err(|invalid| invalid.below("load_balancing_policy")),
@@ -157,7 +157,7 @@ fn take(config: &Any, depth: u32) -> Option<Result<Known, Invalid>> {
     })
 }
 
-/// The name is what stands behind the type URL's last slash. Ours have no settings: any is refused.
+/// The name follows the type URL's last slash. Portolan's policies have no settings, so any setting is rejected.
 fn named(proto: &TypedStruct) -> Result<Known, Invalid> {
     let name = proto.type_url.rsplit('/').next().unwrap_or_default();
     if name.is_empty() {
@@ -193,7 +193,7 @@ fn choices(policy: &LeastRequest) -> Result<(), Invalid> {
 }
 
 fn weighting(proto: &ClientSideWeightedRoundRobin) -> Result<Weighting, Invalid> {
-    /// gRPC takes less for this.
+    /// gRPC raises shorter update periods to this value.
     const SHORTEST_UPDATE: Duration = Duration::from_millis(100);
     if proto.enable_oob_load_report.as_ref().is_some_and(|enabled| enabled.value) {
         return Err(Invalid::new("enable_oob_load_report", "not supported yet"));
@@ -224,10 +224,10 @@ fn hash_ring(proto: &RingHash) -> Result<Ring, Invalid> {
     })
 }
 
-/// A ring's least size to gRPC where nothing is said.
+/// gRPC's default minimum ring size.
 const GRPCS_RING: u32 = 1024;
 
-/// A ring of what may be given; `known`: by a hash function that we have.
+/// Validates the optional ring sizes. `known` is whether the hash function is supported.
 fn ring(known: bool, least: Option<UInt64Value>, most: Option<UInt64Value>) -> Result<Ring, Invalid> {
     if !known {
         return Err(Invalid::new("hash_function", "unsupported value (must be XX_HASH)"));
@@ -260,7 +260,7 @@ fn table_size(given: Option<UInt64Value>) -> Result<Option<TableSize>, Invalid> 
     TableSize::new(given.value).map(Some).ok_or_else(|| Invalid::new("table_size", problem()))
 }
 
-/// How much an endpoint may have in flight, in percent of the mean.
+/// The limit on an endpoint's requests in flight, in percent of the mean.
 fn bound(proto: Option<&ConsistentHashingLbConfig>) -> Result<Option<u32>, Invalid> {
     match proto.and_then(|config| config.hash_balance_factor).map(|factor| factor.value) {
         Some(0..=99) => Err(Invalid::new("consistent_hashing_lb_config.hash_balance_factor", "must be at least 100")),
@@ -268,7 +268,7 @@ fn bound(proto: Option<&ConsistentHashingLbConfig>) -> Result<Option<u32>, Inval
     }
 }
 
-/// What stands beside `lb_policy`: the same fields in another message.
+/// Decodes the slow start settings that accompany `lb_policy`, which have the same fields in another message type.
 fn legacy_slow_start(config: Option<&LbConfig>) -> Result<Warmup, Invalid> {
     let (field, given) = match config {
         Some(LbConfig::RoundRobinLbConfig(config)) => ("round_robin_lb_config", &config.slow_start_config),

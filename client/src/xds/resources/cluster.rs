@@ -19,7 +19,7 @@ use crate::xds::model::{Assignment, Balancing, Failback, OutlierDetection, Warmu
 const AGGREGATE: &str = "envoy.clusters.aggregate";
 const AGGREGATE_CONFIG: &str = "type.googleapis.com/envoy.extensions.clusters.aggregate.v3.ClusterConfig";
 
-/// Retries for a hundred calls where nothing is said.
+/// The default retry budget, in retries per 100 calls.
 const RETRY_PERCENT: u32 = 20;
 
 /// The `filter_metadata` key of Portolan's Cluster metadata.
@@ -91,7 +91,7 @@ fn validate(proto: &Proto) -> Result<Cluster, Invalid> {
         retry_percent: default.map_or(Ok(RETRY_PERCENT), retry_percent)?,
         max_requests: limit(|thresholds| thresholds.max_requests),
         max_pending_requests: limit(|thresholds| thresholds.max_pending_requests),
-        // A budget stands in its place, as in Envoy.
+        // A retry budget overrides `max_retries`, as in Envoy.
         max_retries: limit(|it| it.max_retries.filter(|_| it.retry_budget.is_none())),
         connect_timeout: connect_timeout(proto)?,
         outlier_detection,
@@ -141,7 +141,7 @@ fn retry_percent(thresholds: &Thresholds) -> Result<u32, Invalid> {
     }
 }
 
-/// What our own metadata says by this name.
+/// Looks up a field in the cluster's Portolan metadata.
 fn ours<'p>(proto: &'p Proto, name: &str) -> Option<&'p Option<ValueKind>> {
     let metadata = proto.metadata.as_ref()?.filter_metadata.get(METADATA_FILTER)?;
     metadata.fields.get(name).map(|value| &value.kind)
@@ -171,7 +171,7 @@ fn failback(proto: &Proto) -> Result<Failback, Invalid> {
 }
 
 fn milliseconds(proto: &Proto, name: &str) -> Result<Option<Duration>, Invalid> {
-    // A day: longer is a mistake, and larger doubles lose their milliseconds.
+    // One day. A longer value is a configuration error, and larger doubles lose millisecond precision.
     const LONGEST: f64 = 86_400_000.0;
     match ours(proto, name) {
         None => Ok(None),

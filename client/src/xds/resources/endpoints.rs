@@ -29,7 +29,7 @@ pub struct Endpoints {
     pub drops: Arc<[DropOverload]>,
 }
 
-/// Envoy's `overprovisioning_factor` where an assignment names none.
+/// Envoy's default `overprovisioning_factor`.
 const OVERPROVISIONING: u32 = 140;
 
 pub(super) fn decode(bytes: &[u8]) -> Result<(String, Result<Endpoints, Invalid>), Invalid> {
@@ -71,7 +71,7 @@ fn validate(proto: &ClusterLoadAssignment) -> Result<Endpoints, Invalid> {
     })
 }
 
-/// Those that drop anything.
+/// Decodes the drop categories, omitting those with a zero fraction.
 fn drop_overloads(proto: &[ProtoDrop]) -> Result<Arc<[DropOverload]>, Invalid> {
     let mut drops = Vec::new();
     for (i, proto) in proto.iter().enumerate() {
@@ -104,7 +104,7 @@ fn check_priority(priority: u32, localities: &[LocalityEndpoints]) -> Result<(),
     Ok(())
 }
 
-/// A locality; `None` if it has no weight and is passed over.
+/// Decodes a locality. Returns `None` to skip one without weight.
 fn locality(
     proto: &LocalityLbEndpoints,
     addresses: &mut HashSet<SocketAddr>,
@@ -162,7 +162,7 @@ fn endpoint(proto: &LbEndpoint) -> Result<AssignedEndpoint, Invalid> {
     Ok(AssignedEndpoint { address, weight, health })
 }
 
-/// The shard that an endpoint has, by its metadata.
+/// The endpoint's shard, from its metadata.
 fn shard(proto: &LbEndpoint) -> Option<&str> {
     let said = proto.metadata.as_ref()?.filter_metadata.get("envoy.lb")?.fields.get("shard")?;
     match &said.kind {

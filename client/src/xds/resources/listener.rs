@@ -74,7 +74,7 @@ fn connection_manager(manager: &HttpConnectionManager) -> Result<Listener, Inval
     Ok(Listener { routes, timeout })
 }
 
-/// The router must end the chain, and be all that is in it but filters marked optional.
+/// The router filter must be last, and all other filters must be optional.
 fn filters(filters: &[HttpFilter]) -> Result<(), Invalid> {
     let mut routers = 0;
     for (i, filter) in filters.iter().enumerate() {

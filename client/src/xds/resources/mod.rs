@@ -109,7 +109,7 @@ impl Invalid {
         Self { field: field.into(), problem: problem.into() }
     }
 
-    /// The same, below `field`.
+    /// Prefixes the error's field path with `field`.
     pub(crate) fn below(self, field: impl fmt::Display) -> Self {
         let field = if self.field.is_empty() { field.to_string() } else { format!("{field}.{}", self.field) };
         Self { field, ..self }
@@ -159,7 +159,7 @@ fn parse<M: Message + Default>(field: &str, bytes: &[u8]) -> Result<M, Invalid> 
     M::decode(bytes).map_err(|error| Invalid::new(field, format!("cannot be parsed: {error}")))
 }
 
-/// Parses what an `Any` of this type holds.
+/// Parses the message in an `Any`, which must have this type URL.
 fn parse_any<M: Message + Default>(field: &str, any: &Any, type_url: &str) -> Result<M, Invalid> {
     if any.type_url != type_url {
         return Err(Invalid::new(field, format!("unsupported type `{}`; expected `{type_url}`", any.type_url)));
@@ -177,7 +177,7 @@ fn duration(field: &str, proto: &ProtoDuration) -> Result<Duration, Invalid> {
     }
 }
 
-/// A fraction that must be there, in parts of a million and at most all of them.
+/// Converts a required fraction to parts per million, capped at one million.
 fn per_million(field: &str, proto: Option<&FractionalPercent>) -> Result<u32, Invalid> {
     let fraction = proto.ok_or_else(|| Invalid::new(field, "must be set"))?;
     let one = match DenominatorType::try_from(fraction.denominator) {
@@ -189,7 +189,7 @@ fn per_million(field: &str, proto: Option<&FractionalPercent>) -> Result<u32, In
     Ok(fraction.numerator.saturating_mul(one).min(1_000_000))
 }
 
-/// Refuses a configuration source other than this stream.
+/// Rejects a config source other than `ads` or `self`.
 fn must_be_this_stream(field: &str, source: Option<&ConfigSource>) -> Result<(), Invalid> {
     match source.and_then(|source| source.config_source_specifier.as_ref()) {
         Some(ConfigSourceSpecifier::Ads(_) | ConfigSourceSpecifier::Self_(_)) => Ok(()),

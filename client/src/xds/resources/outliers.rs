@@ -1,6 +1,6 @@
-//! `Cluster.outlier_detection`: when an endpoint is taken for broken. What is not said is as TrafficPolicy's defaults.
+//! Decodes `Cluster.outlier_detection`. Unset fields take the defaults of TrafficPolicy.
 //!
-//! Errors of the gateway and of the local side are not told apart from others, so that their fields are not read.
+//! Gateway and local-origin errors are not distinguished from other errors, so their fields are ignored.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use envoy_types::pb::google::protobuf::{Duration as ProtoDuration, UInt32Value};
 use super::{Invalid, duration};
 use crate::xds::model::{OutlierDetection, PeerRule};
 
-/// `whole_locality`: the metadata's word, which has no field of its own.
+/// `whole_locality` comes from the cluster's metadata, because the proto has no field for it.
 pub(super) fn validate(proto: Option<&Proto>, whole_locality: Option<bool>) -> Result<OutlierDetection, Invalid> {
     let default = OutlierDetection::default();
     let eject_whole_locality = whole_locality.unwrap_or(default.eject_whole_locality);
@@ -18,7 +18,7 @@ pub(super) fn validate(proto: Option<&Proto>, whole_locality: Option<bool>) -> R
     let enforced = percent("enforcing_consecutive_5xx", proto.enforcing_consecutive_5xx, 100)?;
     let errors = number(proto.consecutive_5xx, default.consecutive_errors);
     Ok(OutlierDetection {
-        // As in Envoy, either 0 ejects nobody.
+        // As in Envoy, setting either field to 0 disables this rule.
         consecutive_errors: if enforced == 0 || errors == 0 { u32::MAX } else { errors },
         interval: time("interval", proto.interval.as_ref(), default.interval)?,
         base_ejection_time: time("base_ejection_time", proto.base_ejection_time.as_ref(), default.base_ejection_time)?,

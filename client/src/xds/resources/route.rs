@@ -20,7 +20,7 @@ use crate::xds::matching::{FullRegex, HeaderMatch, HeaderValueMatch, Pattern, Ro
 use crate::xds::model::{HttpFailures, Retry};
 use crate::xds::routing::{Forward, Route, Share};
 
-/// The filter state that stands for the channel, as gRPC calls it.
+/// gRPC's filter state key for the channel ID.
 const CHANNEL_ID: &str = "io.grpc.channel_id";
 
 /// A RouteConfiguration.
@@ -73,7 +73,7 @@ impl Domain {
         }
     }
 
-    /// How well it fits a host in lower case: its kind, then its length. A `*` stands for at least one character.
+    /// Ranks a match with a lower-case host by pattern kind, then length. A `*` matches at least one character.
     fn fit(&self, host: &str) -> Option<(u8, usize)> {
         match self {
             Self::Everything => Some((0, 0)),
@@ -140,7 +140,7 @@ fn virtual_host(proto: &ProtoHost, optional: &[&str]) -> Result<VirtualHost, Inv
     Ok(VirtualHost { domains, routes: routes.into() })
 }
 
-/// A route; `None`: gRPC passes it over.
+/// Decodes a route. Returns `None` for one that gRPC skips.
 fn route(proto: &ProtoRoute, host: &ProtoHost, optional: &[&str]) -> Result<Option<Route>, Invalid> {
     let matcher = proto.r#match.as_ref().ok_or_else(|| Invalid::new("match", "must be set"))?;
     if !matcher.query_parameters.is_empty() {
@@ -157,8 +157,8 @@ fn route(proto: &ProtoRoute, host: &ProtoHost, optional: &[&str]) -> Result<Opti
     Ok(Some(Route { matches, forward }))
 }
 
-/// Paths that no gRPC method has are kept as well: they fit none, and HTTP has them. For its sake `path_separated_prefix`
-/// is read, too, which gRPC refuses.
+/// Paths that cannot match a gRPC method are kept, because HTTP requests may match them. `path_separated_prefix`, which
+/// gRPC rejects, is also supported for HTTP.
 fn route_match(proto: &ProtoMatch) -> Result<RouteMatch, Invalid> {
     let ignore_case = proto.case_sensitive.as_ref().is_some_and(|sensitive| !sensitive.value);
     let path = match &proto.path_specifier {
@@ -167,7 +167,7 @@ fn route_match(proto: &ProtoMatch) -> Result<RouteMatch, Invalid> {
             TextMatch { pattern: Pattern::PathPrefix(prefix.clone()), ignore_case }
         }
         Some(PathSpecifier::Path(path)) => TextMatch { pattern: Pattern::Exact(path.clone()), ignore_case },
-        // A regular expression says itself which case it wants.
+        // A regular expression controls its own case sensitivity.
         Some(PathSpecifier::SafeRegex(it)) => TextMatch { pattern: regex("safe_regex", it)?, ignore_case: false },
         Some(_) | None => return Err(Invalid::new("", "invalid path specifier")),
     };
@@ -225,12 +225,12 @@ fn regex(field: &str, proto: &RegexMatcher) -> Result<Pattern, Invalid> {
     FullRegex::new(&proto.regex).map(Pattern::Regex).map_err(invalid)
 }
 
-/// Its default; there is no runtime here that could say otherwise.
+/// Uses the fraction's default value, since the client has no Envoy runtime to override it.
 fn fraction(proto: &RuntimeFractionalPercent) -> Result<u32, Invalid> {
     per_million("runtime_fraction.default_value", proto.default_value.as_ref())
 }
 
-/// Where a route leads; `None`: it is passed over.
+/// Decodes a route's action. Returns `None` if the route is skipped.
 fn forward(action: &RouteAction, host: &ProtoHost, optional: &[&str]) -> Result<Option<Forward>, Invalid> {
     let clusters = match &action.cluster_specifier {
         Some(ClusterSpecifier::Cluster(name)) if !name.is_empty() => {
@@ -259,7 +259,7 @@ fn forward(action: &RouteAction, host: &ProtoHost, optional: &[&str]) -> Result<
     Ok(Some(Forward { clusters, timeout: timeout(action)?, retry, http_retry, hash }))
 }
 
-/// `None`: gRPC passes it over.
+/// Returns `None` for a policy that gRPC skips.
 fn hash_policy(proto: &ProtoHash) -> Result<Option<HashPolicy>, Invalid> {
     let on = match &proto.policy_specifier {
         Some(PolicySpecifier::Header(header)) if header.header_name.is_empty() => {
@@ -278,7 +278,7 @@ fn hash_policy(proto: &ProtoHash) -> Result<Option<HashPolicy>, Invalid> {
     Ok(Some(HashPolicy { on, terminal: proto.terminal }))
 }
 
-/// The clusters with weight.
+/// Returns the clusters with a positive weight.
 fn shares(weighted: &WeightedCluster) -> Result<Vec<Share>, Invalid> {
     let mut shares = Vec::with_capacity(weighted.clusters.len());
     let mut sum = 0u64;
@@ -300,7 +300,7 @@ fn shares(weighted: &WeightedCluster) -> Result<Vec<Share>, Invalid> {
     }
 }
 
-/// gRPC's `max_stream_duration` before Envoy's `timeout`.
+/// gRPC's `max_stream_duration` takes precedence over Envoy's `timeout`.
 fn timeout(action: &RouteAction) -> Result<Option<Duration>, Invalid> {
     if let Some(stream) = &action.max_stream_duration {
         if let Some(header) = &stream.grpc_timeout_header_max {
@@ -313,7 +313,7 @@ fn timeout(action: &RouteAction) -> Result<Option<Duration>, Invalid> {
     action.timeout.as_ref().map(|timeout| duration("route.timeout", timeout)).transpose()
 }
 
-/// The retries of gRPC, by its status alone, and those of HTTP. `None`: there is nothing of its own to retry on.
+/// Decodes the gRPC and HTTP retry policies. Each is `None` if `retry_on` has no condition for that protocol.
 fn retries(proto: &RetryPolicy) -> Result<(Option<Retry>, Option<Retry<HttpFailures>>), Invalid> {
     let statuses = proto.retry_on.split(',').filter_map(|word| match word.trim() {
         "cancelled" => Some(1),
@@ -356,7 +356,7 @@ fn retries(proto: &RetryPolicy) -> Result<(Option<Retry>, Option<Retry<HttpFailu
     ))
 }
 
-/// As Envoy reads its words for HTTP. Those for what reached no server say nothing more: that is tried again in any case.
+/// Reads the HTTP `retry_on` conditions as Envoy does. Those for unsent requests are ignored: these always retry.
 fn http_failures(proto: &RetryPolicy) -> HttpFailures {
     let mut failures = HttpFailures::default();
     for word in proto.retry_on.split(',').map(str::trim) {
@@ -370,7 +370,7 @@ fn http_failures(proto: &RetryPolicy) -> HttpFailures {
             }
             _ => {}
         }
-        // Without an answer, a proxy would say 502 or 503.
+        // A proxy would turn a missing response into a 502 or 503.
         failures.reset |= matches!(word, "reset" | "5xx" | "gateway-error");
     }
     failures

@@ -1,11 +1,11 @@
-//! The state machine against a correct server, after whatever happened before.
+//! Property test: after any event history, the state machine converges with a correct server.
 
 use super::tests::{addresses, client, now, requests, response, target};
 use super::*;
 use crate::xds::fixtures::*;
 use proptest::prelude::*;
 
-/// A server's world: which services exist, and an endpoint each.
+/// A server's state: the existing services, with one endpoint each.
 #[derive(Debug, Clone, Default)]
 struct World {
     services: BTreeMap<u8, u8>,
@@ -50,7 +50,7 @@ impl Server {
         client.received(response(kind, &nonce, &nonce, resources));
     }
 
-    /// Hears and answers until neither side has anything to say.
+    /// Exchanges requests and responses until neither side has more to send.
     fn serve(&mut self, client: &mut SotwClient, world: &World) {
         for _ in 0..20 {
             let heard = requests(client);
@@ -114,7 +114,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// Whatever happened before: once a correct server was heard out, each target is what that server's world says.
+    /// After any history, a full exchange with a correct server leaves each target matching that server's state.
     #[test]
     fn after_any_history_the_client_agrees_with_its_server(steps in proptest::collection::vec(step(), 0..50)) {
         let mut client = client();
@@ -147,7 +147,7 @@ proptest! {
                 }
             }
         }
-        // A new server: its answers are all that counts.
+        // Connect to a new server, whose responses alone must determine the result.
         client.connected(ServerIndex(7), false);
         Server::default().serve(&mut client, &world);
         for service in watched {

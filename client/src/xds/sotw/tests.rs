@@ -16,7 +16,7 @@ pub(super) fn client() -> SotwClient {
     SotwClient::new(&Node { id: "n".to_owned(), ..Node::default() }, BTreeMap::new())
 }
 
-/// What these tests say and hear is of the first session.
+/// Test shortcuts that operate on the first session.
 impl SotwClient {
     pub(super) fn connected(&mut self, server: ServerIndex, keeps_deleted: bool) {
         self.sessions[0].connected(server, keeps_deleted);
@@ -356,7 +356,7 @@ fn a_broken_stream_changes_nothing_and_the_next_one_takes_up_its_versions() {
     assert!(again[0].node.is_some() && again[1].node.is_none());
     assert_eq!(client.unanswered().count(), 0, "it is all held");
 
-    // Something that is not held: a version would say that it is.
+    // One resource is not cached, so the request must omit the version, which would claim that it is.
     client.disconnected();
     client.watch(target("m"));
     client.connected(ServerIndex(0), false);
@@ -450,7 +450,7 @@ fn who_cannot_be_asked_is_not_waited_for_where_others_serve() {
     };
     assert_eq!(give_up(&mut client), [(Kind::Cluster, FAR.to_owned())]);
     assert_eq!(addresses(&now(&client, "l")), ["10.0.0.1:80"]);
-    // Where nobody else serves, what there was stands.
+    // If no other cluster is available, the previous resolution remains in effect.
     client.received(response(Kind::RouteConfiguration, "2", "e", vec![routes("r", "xdstp://east/C/d")]));
     assert_eq!(give_up(&mut client).len(), 1);
     assert_eq!(addresses(&now(&client, "l")), ["10.0.0.1:80"]);

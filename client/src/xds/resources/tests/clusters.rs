@@ -1,4 +1,4 @@
-//! Clusters: what a balancer must know, and what is refused.
+//! Tests of Cluster decoding and validation.
 
 use super::*;
 use crate::xds::balancing::{Lookup, Ring, Weighting};

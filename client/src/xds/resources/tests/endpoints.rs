@@ -1,4 +1,4 @@
-//! Assignments: localities, priorities, health, and what is refused.
+//! Tests of ClusterLoadAssignment decoding and validation: localities, priorities and health.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What is taken and what is refused, by table: one resource, and either what it comes to or the error's text.
+//! Table-driven decoding tests: each case is one resource and its decoded value or error message.
 
 use std::time::Duration;
 
@@ -132,7 +132,7 @@ proptest! {
         }
     }
 
-    /// Good resources with some bytes changed come further in than noise.
+    /// Mutated valid resources reach deeper into the decoder than random bytes.
     #[test]
     fn broken_resources_never_panic(which in 0usize..5, changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6)) {
         let (kind, mut any) = good().swap_remove(which);

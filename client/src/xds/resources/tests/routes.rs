@@ -1,4 +1,4 @@
-//! RouteConfigurations: which are taken, and where their calls go.
+//! Tests of RouteConfiguration validation and route matching.
 
 use envoy_types::pb::envoy::config::core::v3::TypedExtensionConfig;
 use envoy_types::pb::envoy::config::route::v3::ClusterSpecifierPlugin;
@@ -35,7 +35,7 @@ fn the_best_pattern_wins_exact_then_suffix_then_prefix_then_everything() {
         ("checkout.bank", "checkout.*"),
         ("checks.bank", "check*"),
         ("cart.bank", "*"),
-        // A star stands for at least one character.
+        // A `*` matches at least one character.
         (".shop", "*"),
     ] {
         let route = &routes.find(name).unwrap().routes[0];
@@ -66,7 +66,7 @@ fn forward(any: &Any) -> Forward {
     the_route(any).forward.expect("it leads somewhere")
 }
 
-/// What a request with this path and these headers is led to; `-` nowhere, `!` by a route that leads nowhere.
+/// Returns the cluster for this path and these headers: `-` if no route matches, `!` if the route does not forward.
 fn led(config: &RouteConfig, path: &str, headers: &[(&str, &str)]) -> String {
     struct Head<'a>(&'a str, &'a [(&'a str, &'a str)]);
     impl RequestHead for Head<'_> {

@@ -1,4 +1,4 @@
-//! Settings of the strategies that hash and that weigh: taken as gRPC takes them, or refused.
+//! Tests that hashing and weighting settings are accepted or rejected as in gRPC.
 
 use envoy_types::pb::envoy::config::cluster::v3::cluster::{
     LbConfig, LeastRequestLbConfig, MaglevLbConfig, RingHashLbConfig, RoundRobinLbConfig,

@@ -1,4 +1,4 @@
-//! What routes and aggregate clusters come to, once all that they name is known.
+//! Tests of how routes and aggregate clusters resolve once all referenced resources have arrived.
 
 use super::*;
 
@@ -58,7 +58,7 @@ fn routes_are_taken_when_all_their_clusters_are_known_and_the_old_ones_serve_unt
     assert_eq!(routing(&client).clusters.keys().map(|name| &**name).collect::<Vec<_>>(), ["a", "b"]);
     assert_eq!(brief(&requests(&mut client)), ["CDS v=2 n=x [a,b]", "EDS v=3 n=z [a,b]"], "c is let go");
 
-    // What changes in one cluster leaves the other as it is.
+    // An update to one cluster leaves the other unchanged.
     let before = routing(&client);
     client.received(response(Kind::ClusterLoadAssignment, "4", "w", vec![assignment("b", &["10.0.0.4:80"])]));
     let after = routing(&client);
@@ -85,7 +85,7 @@ fn a_cluster_that_is_not_there_fails_its_own_calls_alone() {
     assert_eq!(not_found(&client, "l").0, "Cluster `a`", "without any cluster there is no service");
 }
 
-/// A client whose routes lead to the cluster `all`, which these resources make.
+/// Returns a client that routes to the cluster `all`, which these resources define.
 fn aggregated(clusters: Vec<Any>) -> SotwClient {
     let mut client = client();
     client.watch(target("l"));
@@ -95,7 +95,7 @@ fn aggregated(clusters: Vec<Any>) -> SotwClient {
     requests(&mut client);
     client.received(response(Kind::RouteConfiguration, "1", "r", vec![routes("r", "all")]));
     requests(&mut client);
-    // What an aggregate names is asked for once it is known, and the whole is given again.
+    // An aggregate's children are requested only after it arrives, so resend the full set for each level.
     for _ in 0..=clusters.len() {
         client.received(response(Kind::Cluster, "1", "c", clusters.clone()));
         requests(&mut client);
@@ -125,7 +125,7 @@ fn an_aggregates_clusters_are_its_priorities_in_order() {
     assert_eq!(&**made.cluster_of(2), "far");
     assert_eq!(made.drops.iter().map(|drops| drops.len()).collect::<Vec<_>>(), [0, 0, 1], "each as its cluster says");
 
-    // One that goes away leaves the others; without any there is no service.
+    // Removing one leaf keeps the others. With none left, the target is not found.
     client.received(response(
         Kind::Cluster,
         "3",
@@ -147,7 +147,7 @@ fn an_aggregate_that_holds_itself_or_nests_too_deep_is_none() {
     client.received(response(Kind::ClusterLoadAssignment, "1", "e", vec![assignment("b", &["10.0.0.1:80"])]));
     assert_eq!(addresses(&now(&client, "l")), ["10.0.0.1:80"]);
 
-    // `all` holds 1, which holds 2, and so on; the last is no aggregate.
+    // `all` contains 1, which contains 2, and so on. The last is a leaf.
     let chain = |last: usize| {
         let name = |i: usize| if i == 0 { "all".to_owned() } else { i.to_string() };
         let mut clusters: Vec<Any> = (0..last).map(|i| aggregate(&name(i), &[&name(i + 1)])).collect();
