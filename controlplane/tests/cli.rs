@@ -98,6 +98,7 @@ fn wrong_usage_is_status_2_with_the_mend() {
     for command in ["endpoints", "loads", "explain"] {
         fails(at, &[command, "shop/checkout"], 2, "`shop/checkout` is not a service: expected SERVICE.NAMESPACE");
     }
+    fails(at, &["explain", "cluster=east-a", "--record", "r.json"], 2, "--record needs a service");
     fails(at, &["explain", "region=east"], 2, "expected a service or cluster=NAME");
     fails(at, &["drain", "us-east", "--reason", "x"], 2, "expected region=NAME, cluster=NAME or zone=NAME");
 }
@@ -180,6 +181,8 @@ fn a_control_plane_as_a_process() {
     assert!(ask(&["status"]).contains("\neast-a *  east    fresh"), "{}", ask(&["status"]));
     assert_eq!(ask(&["services"]), "SERVICE  PORTS  READY  CLUSTERS  DEMAND  UTIL  WATCHED\n");
     fails(at, &["loads", "checkout.shop", "--address", admin], 1, "unknown service `checkout.shop`");
+    fails(at, &["explain", "checkout.shop", "--record", "r.json", "--address", admin], 1, "unknown service");
+    assert!(!at.join("r.json").exists());
     let status: serde_json::Value = serde_json::from_str(&ask(&["status", "-o", "json"])).unwrap();
     assert_eq!(status["cluster"], "east-a");
     assert!(
