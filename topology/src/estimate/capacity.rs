@@ -19,7 +19,7 @@ const SLOTS: usize = 30 * SECOND;
 /// A rate is sustained if it holds for this many slots.
 const SUSTAINED: usize = 2 * SECOND;
 /// A rate is carried without trouble if it holds for this many slots.
-const CARRIED: usize = 10 * SECOND;
+const CARRIED: usize = 5 * SECOND;
 /// Successes collapse in deep overload, so one overload lowers the estimate to no less than this fraction.
 const LARGEST_FALL: f64 = 0.7;
 const EXPIRY: Duration = Duration::from_secs(3600);
@@ -70,7 +70,7 @@ pub(super) struct Pressure {
     pub(super) unproven: bool,
     /// Whether a learned capacity says that it is too much.
     pub(super) predicted: bool,
-    /// Its load in the last second, as a fraction of that load.
+    /// Its load in the last second, as a fraction of the most that it has served.
     pub(super) latest: f64,
     /// The fraction of that load that it served, if it seems to have been at its limit.
     pub(super) fits: Option<f64>,
@@ -228,18 +228,19 @@ impl Capacity {
 
     /// How its recent load compares with what it, and `all` of the service's destinations, are known to carry. A path that
     /// flaps also fails and recovers in turn, but at a load that it has carried before. `offered` is one source's calls per
-    /// second, which may be too recent to show in the slots.
+    /// second, which may be too recent to show in the slots. It is too high just after a report.
     pub(super) fn pressure<'a>(&self, offered: f64, all: impl Iterator<Item = &'a Self>) -> Pressure {
         let Some(Slot { weight, remote, .. }) = self.slots.0.back() else { return Pressure::default() };
         let proven = |capacity: &Self| capacity.proven.as_ref().map_or(0.0, |it| it.per_endpoint);
-        let (load, served) = (self.peak(Slot::load).max((offered + remote) / weight), self.peak(Slot::served));
+        let (load, served) =
+            (self.peak(Slot::load).max((offered / P.unproven_load + remote) / weight), self.peak(Slot::served));
         // The peak of a steady load is about two standard deviations above its mean.
         let chance = 2.0 * deviation(load, *weight);
         let near_peak = load * P.unproven_load >= proven(self) && 2.0 * load >= all.map(proven).fold(0.0, f64::max);
         let predicted = near_peak && self.learned.as_ref().is_some_and(|it| load * P.unproven_load >= it.per_endpoint);
         let unproven = predicted || (near_peak && load - chance >= P.unproven_load * proven(self));
         let fits = (predicted || (unproven && served < load - chance)).then_some((served / load).min(1.0));
-        let latest = self.complete().take(SECOND).map(Slot::load).sum::<f64>() / SECOND as f64 / load;
+        let latest = self.complete().take(SECOND).map(Slot::load).sum::<f64>() / SECOND as f64 / served;
         Pressure { near_peak, unproven, predicted, latest, fits }
     }
 

@@ -144,7 +144,9 @@ impl Recovery<'_> {
         let (signal, good, bad) = self.hypotheses(path, avoided);
         let (run, strength) = (path.run.calls, path.run.calls.favors(signal, good, bad));
         let (variance, open) = path.callers.turnover;
-        let streams = variance < P.turnover * open;
+        // Few reports can show little variance by chance.
+        let has_lasted = avoided.step.is_some() && self.scope.now >= path.run.since + 2 * P.persistence;
+        let streams = has_lasted && variance < P.turnover * open / 2.0;
         let is_worse = |signal, strength| {
             !(streams && signal == Signal::Latency) && run.at_best().against(self.elsewhere, signal).is_worse(strength)
         };

@@ -179,7 +179,7 @@ impl Split {
         // A few streams on the other side look like slow calls in every report.
         let (variance, open) = turnover(self.others(paths).map(|(_, path)| path));
         let is_shared = self.signal() == Signal::Errors || variance >= 2.0 * P.turnover * open;
-        if is_current && is_shared && now >= self.started + P.persistence {
+        if is_current && is_shared && (here.fails_altogether() || now >= self.started + P.persistence) {
             if !here.fails_altogether() && as_bad.iter().any(|to| self.share_before(to) == 0.0) {
                 // Each further tier is less likely to help, and costs more.
                 self.small = P.smallest_split.max(self.small / 2.0);

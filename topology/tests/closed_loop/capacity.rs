@@ -2,7 +2,7 @@
 
 use portolan_topology::feedback::CapacitySource;
 
-use crate::faults::failing;
+use crate::faults::{SLOW, failing};
 use crate::run::Run;
 use crate::world::{DT, World};
 use crate::{each_seed, expect};
@@ -50,6 +50,29 @@ fn the_heavier_failover_region_is_small() {
             cools_down(&mut run, CapacitySource::Learned)
         });
     }
+}
+
+/// The first source to get a verdict leaves, and the overload then ends during the other's split.
+#[test]
+fn two_quiet_sources_overload_a_small_failover_region() {
+    each_seed(|seed| {
+        let world = World::new(&[&[15, 15], &[1, 1], &[15, 15]], &[70, 30], seed);
+        let mut run = Run::new(world.with_capacity(10.0).with_callers(0, 2, 46.0).with_callers(1, 2, 46.0));
+        run.run(20.0).world.zones[..2].iter_mut().for_each(|zone| zone.ready = 0);
+        expect!(run, run.run(40.0).peak(35.0..60.0), < 1.0);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_slow_zone_is_not_taken_for_a_small_one() {
+    each_seed(|seed| {
+        let mut run = Run::new(World::standard(900.0, seed));
+        run.run(3.0).world.zones[0].fault = SLOW;
+        expect!(run, run.run(30.0).feedback.estimates.len(), == 0);
+        expect!(run, run.fraction(18.0..33.0, |calls| calls.fast), > 0.95);
+        Ok(())
+    });
 }
 
 fn three_even_zones(seed: u64, rate: f64) -> World {
