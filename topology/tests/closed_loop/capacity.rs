@@ -59,7 +59,7 @@ fn two_quiet_sources_overload_a_small_failover_region() {
         let world = World::new(&[&[15, 15], &[1, 1], &[15, 15]], &[70, 30], seed);
         let mut run = Run::new(world.with_capacity(10.0).with_callers(0, 2, 46.0).with_callers(1, 2, 46.0));
         run.run(20.0).world.zones[..2].iter_mut().for_each(|zone| zone.ready = 0);
-        expect!(run, run.run(40.0).peak(35.0..60.0), < 1.0);
+        expect!(run, run.run(40.0).success(35.0..60.0), >= 0.99);
         Ok(())
     });
 }
