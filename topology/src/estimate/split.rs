@@ -160,6 +160,8 @@ impl Split {
         if self.symptom.shows_in(here) <= -P.decision || self.symptom.shows_in(latest) <= -P.verdict {
             return Some(Finding::Ended);
         }
+        // Overload spares no caller.
+        let overloaded = overloaded && self.for_all == Some(true);
         let as_bad = self.as_bad(here, paths, false);
         let is_current = self.symptom.shows_in(latest) > 0.0;
         if self.signal() == Signal::Latency && self.piles_up(there, overloaded, paths, now) {
@@ -172,7 +174,8 @@ impl Split {
         // the calls are caused by them.
         let fails = |path: &Path| path.callers.runs().any(|(_, run)| run.fails_altogether());
         let is_own = self.is_partial() && !self.suspects(paths).any(|path| fails(path) || path.history.was_excused());
-        let follows = !overloaded && self.grown.is_some_and(|differed| differed + self.shrinkage(paths) >= P.decision);
+        let needed = if self.for_all == Some(true) { P.decision } else { P.hint };
+        let follows = !overloaded && self.grown.is_some_and(|differed| differed + self.shrinkage(paths) >= needed);
         if is_own || follows || alternatives.iter().all(|to| self.capped.contains_key(to) || as_bad.contains(to)) {
             return Some(Finding::Fruitless);
         }
@@ -204,7 +207,7 @@ impl Split {
             self.symptom.comparison.level = here.level(signal);
         }
         let for_all = self.suspects(paths).filter_map(|path| path.callers.are_all_affected(signal, reference)).min();
-        if self.grown.is_none() || self.for_all.is_none() {
+        if self.grown.is_none() || self.for_all.is_none() || for_all == Some(false) {
             self.for_all = for_all;
         }
     }
