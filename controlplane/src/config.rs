@@ -20,11 +20,11 @@ use crate::publishing::PublisherFrom;
 use crate::source::Source;
 pub use crate::xds_common::options::{ReportMode, StatusScope, XdsOptions};
 
-/// Everything that a control plane must be told.
+/// The required settings of a control plane.
 pub struct Config {
-    /// The cluster that it is in.
+    /// The cluster that this control plane runs in.
     pub cluster: ClusterName,
-    /// Which of the cluster's control planes it is.
+    /// The name of this replica.
     pub node: NodeName,
     /// The topology.
     pub topology: TopologyFrom,
@@ -38,9 +38,9 @@ pub struct Config {
     pub xds: XdsPort,
     /// A second port for xDS clients, in plain text.
     pub plaintext: Option<PlaintextPort>,
-    /// All nodes of the cluster with the addresses of their peer ports, this one included; empty: it is the only one.
+    /// All replicas of the cluster, including this one, with their peer addresses. Empty for a single replica.
     pub nodes: Vec<(NodeName, String)>,
-    /// How it is decided which of them publishes.
+    /// How the publisher is elected among the replicas.
     pub publisher: PublisherFrom,
     /// Where the admin interface listens.
     pub admin: SocketAddr,
@@ -66,7 +66,7 @@ pub struct Options {
 pub enum TopologyFrom {
     /// A file that is watched.
     File(PathBuf),
-    /// Handed in: for tests and simulations.
+    /// Supplied by the caller, for tests and simulations.
     Given(watch::Receiver<Arc<Topology>>),
 }
 
@@ -76,25 +76,25 @@ pub enum SourceFrom {
     Files(PathBuf),
     /// A Kubernetes API server.
     Kube(KubeConfig),
-    /// Handed in: for tests and simulations.
+    /// Supplied by the caller, for tests and simulations.
     Given(Source),
 }
 
 /// The port for xDS clients.
 #[derive(Debug, Clone, Copy)]
 pub struct XdsPort {
-    /// Where it listens.
+    /// The listen address.
     pub address: SocketAddr,
-    /// Whether clients must show a certificate; `None`: plain text, for a trial on one machine.
+    /// Whether clients must present a certificate. `None` serves plaintext, for a trial on one machine.
     pub tls: Option<ClientCertificates>,
 }
 
 /// A plain-text port for xDS clients.
 #[derive(Debug, Clone)]
 pub struct PlaintextPort {
-    /// Where it listens.
+    /// The listen address.
     pub address: SocketAddr,
-    /// Who may use it.
+    /// The networks that may connect.
     pub from: Vec<Network>,
 }
 
@@ -105,7 +105,7 @@ pub struct Network {
     prefix: u8,
 }
 
-/// Why a text is not a network.
+/// The error for a string that is not a valid IP network.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not a network: expected ADDRESS/BITS, such as 10.0.0.0/8")]
 pub struct NetworkError {

@@ -6,32 +6,32 @@ use std::sync::Arc;
 use portolan_topology::names::ServiceId;
 use portolan_topology::service::{Export, LocalServices};
 
-/// The namespace and name of a Service that every cluster has, and that is another thing in each: its own API server.
+/// The namespace and name of the API server's Service. Every cluster has one, but each is a different service.
 pub(crate) const API_SERVER: (&str, &str) = ("default", "kubernetes");
 
-/// Which services the other clusters are told of.
+/// The services that are exported to other clusters.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Exports {
-    /// Whether everything that says so has been read: until then absence means nothing.
+    /// Whether all exports have been read. Until then, a missing entry does not mean that a service is unexported.
     pub(crate) synced: bool,
-    /// Whether services without an entry are told of, too.
+    /// Whether services without an entry are also exported.
     pub(crate) all: bool,
-    /// What is to be said of each service that Kubernetes exports, as the Multi-Cluster Services API wants it.
+    /// The Multi-Cluster Services API properties to gossip for each service that Kubernetes exports.
     pub(crate) services: Arc<BTreeMap<ServiceId, Export>>,
 }
 
 impl Exports {
-    /// Everything, of which nothing is known but what the source shows: where there is no Kubernetes.
+    /// Exports all services, without Multi-Cluster Services properties. Used without Kubernetes.
     pub(crate) fn everything() -> Self {
         Self { synced: true, all: true, services: Arc::default() }
     }
 
-    /// Whether the others are told of the service `id`.
+    /// Whether the service `id` is exported.
     pub(crate) fn contains(&self, id: &ServiceId) -> bool {
         if self.all { (id.namespace(), id.name()) != API_SERVER } else { self.services.contains_key(id) }
     }
 
-    /// The part of `services` that the others are told of.
+    /// The exported subset of `services`.
     pub(crate) fn of(&self, services: &Arc<LocalServices>) -> Arc<LocalServices> {
         if self.synced && services.services.keys().all(|id| self.contains(id)) {
             return services.clone();

@@ -18,24 +18,24 @@ use crate::source::Changes;
 use crate::tasks;
 use crate::xds::clients::ClientsRegistry;
 
-/// How often refusing clients are counted: one that refuses and accepts by turns must not gossip each time.
+/// The interval for counting clients that NACK, so that one that alternates ACK and NACK does not flood gossip.
 const COUNT_EVERY: Duration = Duration::from_secs(2);
 
-/// Where it comes from.
+/// The inputs of the gossiped state.
 pub(crate) struct Inputs {
-    /// What is said of the services that are exported.
+    /// The exported services and their properties.
     pub(crate) exports: watch::Receiver<Arc<Exports>>,
-    /// What its clients ask for.
+    /// The request rates of this cluster's clients.
     pub(crate) demand: watch::Receiver<Arc<Demand>>,
-    /// How many of its clients refuse what they were sent.
+    /// The number of this cluster's clients that NACK their configuration.
     pub(crate) nacked: watch::Receiver<u32>,
-    /// The topology in force.
+    /// The topology in effect.
     pub(crate) topology: watch::Receiver<Arc<Topology>>,
-    /// Where the cluster stands in the policy group.
+    /// The cluster's status in the Raft group.
     pub(crate) policy: watch::Receiver<policy::Standing>,
 }
 
-/// What is told besides the services, always the newest, until nobody listens.
+/// Publishes the latest state to gossip, except for the services, until all receivers are dropped.
 pub(crate) fn start(of: Inputs) -> watch::Receiver<Arc<Local>> {
     let Inputs { mut exports, mut demand, mut nacked, mut topology, mut policy } = of;
     let (slot, receiver) = watch::channel(Arc::default());
@@ -52,7 +52,7 @@ pub(crate) fn start(of: Inputs) -> watch::Receiver<Arc<Local>> {
                 nacked: *nacked.borrow_and_update(),
                 topology_hash: topology.borrow_and_update().hash,
                 policy: standing(&policy.borrow_and_update()),
-                // A control plane that ends says nothing of its cluster's endpoints.
+                // A control plane that shuts down does not imply that its cluster's endpoints have failed.
                 failed: false,
             };
             slot.send_replace(Arc::new(local));
@@ -70,7 +70,7 @@ pub(crate) fn start(of: Inputs) -> watch::Receiver<Arc<Local>> {
     receiver
 }
 
-/// The `services` that are exported, as they are published, until nobody listens.
+/// Publishes the exported subset of `services` in the form sent to other clusters, until all receivers are dropped.
 pub(crate) fn exported(mut services: Changes, mut exports: watch::Receiver<Arc<Exports>>) -> Changes {
     let slot = tracked::Sender::<LocalServices, ServiceId>::default();
     let receiver = slot.subscribe();
@@ -123,7 +123,7 @@ fn standing(standing: &policy::Standing) -> Option<PolicyStanding> {
     standing.role.map(|role| PolicyStanding { revision: standing.revision, role })
 }
 
-/// Keeps in `slot` how many of `clients` refuse what they were sent, until nobody listens.
+/// Keeps `slot` updated with the number of `clients` that NACK their configuration, until its receivers are dropped.
 pub(crate) async fn count_nacked(clients: Arc<ClientsRegistry>, slot: watch::Sender<u32>) {
     loop {
         tokio::select! {

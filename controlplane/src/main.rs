@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-/// Thousands of streams make and free small pieces all the time; the system's allocator keeps more of them, for longer.
+/// Thousands of streams constantly make small allocations, and the system allocator retains more of that memory.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -28,7 +28,7 @@ pub struct Addresses {
     pub metrics: SocketAddr,
 }
 
-/// A port that cannot be opened.
+/// The error for a port that cannot be opened.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen at {address} for {purpose}: {source}; give another address with {flag}")]
 pub struct PortError {
@@ -38,7 +38,7 @@ pub struct PortError {
     source: io::Error,
 }
 
-/// Opens a port; says where it is, which matters where port 0 was asked for.
+/// Opens a listener and returns its bound address, which differs from `address` if the port is 0.
 pub(crate) async fn open(
     net: &dyn Net,
     address: SocketAddr,
@@ -51,7 +51,7 @@ pub(crate) async fn open(
     Ok((listener, bound))
 }
 
-/// A listener that lets in certain networks alone.
+/// A listener that accepts connections only from the given networks.
 pub(crate) struct Only {
     pub(crate) listener: Box<dyn Listener>,
     pub(crate) from: Vec<Network>,
@@ -75,7 +75,7 @@ impl Listener for Only {
     }
 }
 
-/// Lets axum accept from a listener of ours.
+/// Adapts a [`Listener`] for axum.
 pub(crate) struct Http(pub(crate) Box<dyn Listener>);
 
 impl axum::serve::Listener for Http {
@@ -88,7 +88,7 @@ impl axum::serve::Listener for Http {
                 Ok(accepted) => return accepted,
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
-                    // Out of file descriptors it would fail again at once.
+                    // Back off: if file descriptors are exhausted, an immediate retry would fail again.
                     tokio::time::sleep(std::time::Duration::from_millis(50)).await;
                 }
             }

@@ -13,22 +13,22 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::kube::lease::{Claim, Lease, Standing, Timing};
 use crate::tasks::Tasks;
 
-/// How it is decided which node publishes.
+/// How the publisher is elected.
 pub enum PublisherFrom {
-    /// This one does: there is no other, and none will come.
+    /// This replica always publishes. The cluster must never have another replica.
     Always,
-    /// Whoever holds a Lease that somebody else asks for: for tests and simulations.
+    /// The holder of a Lease that the caller manages publishes. For tests and simulations.
     Given {
-        /// How the Lease stands.
+        /// The status of the Lease.
         standing: watch::Receiver<Standing>,
-        /// By which name it is asked for.
+        /// The holder identity with which this replica claims the Lease.
         identity: String,
     },
-    /// Whoever holds this Lease.
+    /// The holder of this Kubernetes Lease publishes.
     Lease(kube::Client, Box<Claim>),
 }
 
-/// The election under way.
+/// A running publisher election.
 pub(crate) struct Publishing {
     election: Arc<watch::Sender<Election>>,
     lease: Option<Lease>,
@@ -36,7 +36,7 @@ pub(crate) struct Publishing {
 }
 
 impl Publishing {
-    /// Begins; what comes of it is in the returned slot. `only`: no other node of the cluster is known.
+    /// Starts the election, and returns a receiver for its result. `only` means that no other replica is known.
     pub(crate) fn start(from: PublisherFrom, only: bool) -> (Self, watch::Receiver<Election>) {
         let (standing, identity, lease) = match from {
             PublisherFrom::Always => {
@@ -58,7 +58,7 @@ impl Publishing {
         (Self { election, lease, _following: Some(following) }, receiver)
     }
 
-    /// Ends it in order: first this node publishes no more, then another may.
+    /// Stops publishing, and only then releases the Lease to another replica.
     pub(crate) async fn stop(self, federation: &Federation) {
         drop(self._following);
         self.election.send_replace(Election::Another(None));
@@ -69,9 +69,9 @@ impl Publishing {
     }
 }
 
-/// Keeps `election` what the Lease says.
+/// Updates `election` from the status of the Lease.
 async fn follow(mut standing: watch::Receiver<Standing>, identity: String, election: Arc<watch::Sender<Election>>) {
-    // Whoever of this node's name holds the Lease after this process did is a later life of it, not an earlier one.
+    // Once this process has held the Lease, another holder with the same replica name must be a newer process.
     let mut held = false;
     loop {
         let now = elected(&standing.borrow_and_update(), &identity, &election.borrow(), held);
@@ -83,8 +83,8 @@ async fn follow(mut standing: watch::Receiver<Standing>, identity: String, elect
     }
 }
 
-/// Before anything is known of the Lease. An API server that is away must not silence the only node. It counts as elected
-/// for as long as the Lease of an earlier life of its own would keep others away.
+/// The state before the Lease is read. A single replica must publish even if the API server is unreachable. It counts
+/// as elected for one Lease duration, the time for which its previous process's Lease would exclude other replicas.
 fn first(only: bool) -> Election {
     if only {
         Election::Us { until: Some(Instant::now() + Timing::default().duration) }
@@ -93,13 +93,13 @@ fn first(only: bool) -> Election {
     }
 }
 
-/// What a Lease says of who publishes. `held`: whether this process has held it.
+/// Derives the publisher from the status of the Lease. `held` is whether this process has ever held it.
 fn elected(standing: &Standing, identity: &str, before: &Election, held: bool) -> Election {
     let holder = standing.holder.as_deref();
     match before {
         _ if standing.mine => Election::Us { until: None },
-        // It lapsed, and nobody else is known to hold it: an API server that is away stops nobody from publishing, but it
-        // does not say either that nobody else does.
+        // The Lease has expired and no other holder is known. An unreachable API server must not stop publishing, but
+        // this replica cannot be sure that it is the only publisher.
         Election::Us { until: None } if holder == Some(identity) => Election::Us { until: Some(Instant::now()) },
         Election::Us { .. }
             if holder.is_none_or(|it| it == identity || (!held && node_of(it) == node_of(identity))) =>
@@ -110,7 +110,7 @@ fn elected(standing: &Standing, identity: &str, before: &Election, held: bool) -
     }
 }
 
-/// The name by which a node claims the Lease: unique among its lives, since the Lease of the last one must run out first.
+/// A replica's holder identity for the Lease. It is unique per process, so the previous process's Lease expires first.
 #[must_use]
 pub fn identity(node: &NodeName, life: u64) -> String {
     format!("{node}_{life:016x}")

@@ -7,10 +7,10 @@ use std::time::Duration;
 use portolan_federation::Federation;
 use tokio::sync::watch;
 
-/// How long readiness waits for the publisher. It covers an election, and a negative answer in the cluster DNS's cache.
+/// How long readiness waits for the publisher. It covers an election and a cached negative answer in cluster DNS.
 const CATCH_UP: Duration = Duration::from_secs(35);
 
-/// What must be done before clients may be sent here.
+/// The startup tasks that must finish before this replica is ready for clients.
 #[derive(Debug, Clone)]
 pub struct Readiness {
     left: Arc<watch::Sender<BTreeSet<&'static str>>>,
@@ -59,7 +59,7 @@ impl Readiness {
 
     /// Returns once everything is done.
     pub async fn wait(&self) {
-        // We hold the sender, so that it cannot be gone.
+        // This cannot fail, because `self` holds the sender.
         let _ = self.left.subscribe().wait_for(BTreeSet::is_empty).await;
     }
 }

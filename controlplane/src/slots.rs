@@ -4,7 +4,7 @@ use std::future::pending;
 
 use tokio::sync::watch;
 
-/// Waits for the next value; a slot that nobody fills any more never has one.
+/// Waits for the next value. Never returns if the sender has been dropped.
 pub(crate) async fn changed<T>(slot: &mut watch::Receiver<T>) {
     if slot.changed().await.is_err() {
         pending().await

@@ -13,7 +13,7 @@ use crate::catalog::observer::{Observer, Replanned};
 
 /// The upper bounds of the buckets, in seconds.
 const BUCKETS: [f64; 14] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 30.0];
-/// How long the start of a change is kept at least.
+/// The minimum time for which a change's start time is kept.
 const KEEP: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]

@@ -16,34 +16,34 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::tasks;
 
-/// How often the file is looked at: it is small, and looking finds every kind of replacement.
+/// The polling interval. The file is small, and polling detects every way of replacing it.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// Why a topology file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TopologyError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("{}: cannot read the topology file: {source}; see --topology", file.display())]
     Unreadable {
         /// The file.
         file: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: io::Error,
     },
-    /// It is wrong.
+    /// The file is invalid.
     #[error(transparent)]
     Refused(#[from] Diagnostics),
-    /// It does not have our cluster.
+    /// The topology does not list this control plane's cluster.
     #[error("{file}: cluster `{cluster}`, which this control plane serves, is not in the topology; expected {known}")]
     NotOurs {
         /// The file.
         file: String,
-        /// Our cluster.
+        /// This control plane's cluster.
         cluster: ClusterName,
-        /// The clusters that it has, and the one that may be meant.
+        /// The clusters that the topology lists, and the closest match if there is one.
         known: String,
     },
-    /// It has another name than the topology in force.
+    /// The topology's name differs from that of the topology in effect.
     #[error(
         "{file}: `metadata.name` is `{name}`; expected `{in_force}`, the trust domain of the running control planes. \
          Restore the name, or give every cluster a certificate for `{name}` and restart all control planes"
@@ -51,22 +51,22 @@ pub enum TopologyError {
     Renamed {
         /// The file.
         file: String,
-        /// Its new name.
+        /// The name in the file.
         name: String,
-        /// The name in force.
+        /// The name in effect.
         in_force: String,
     },
 }
 
-/// How the file is.
+/// The status of the topology file.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TopologyStatus {
     /// The file's name.
     pub file: String,
-    /// Why the file as it is now was refused, if it was: the topology in force is an older one.
+    /// Why the file's current content was rejected, if it was. The last valid topology then remains in effect.
     pub error: Option<String>,
-    /// What is probably not meant in the one in force.
+    /// Warnings about the topology in effect.
     pub warnings: Vec<String>,
 }
 
@@ -80,7 +80,7 @@ pub struct TopologyFile {
 }
 
 impl TopologyFile {
-    /// Reads the file, which must be good, and watches it from then on.
+    /// Reads the file, which must be valid, and starts watching it.
     pub fn start(file: PathBuf, cluster: ClusterName) -> Result<Self, TopologyError> {
         let name = file.display().to_string();
         let mut text = read(&file)?;
@@ -128,7 +128,7 @@ impl TopologyFile {
         Ok(Self { topology, extension, status, _task: task })
     }
 
-    /// The topology in force.
+    /// The topology in effect.
     #[must_use]
     pub fn topology(&self) -> watch::Receiver<Arc<Topology>> {
         self.topology.clone()
@@ -140,7 +140,7 @@ impl TopologyFile {
         self.extension.clone()
     }
 
-    /// How the file is.
+    /// The status of the topology file.
     #[must_use]
     pub fn status(&self) -> watch::Receiver<Arc<TopologyStatus>> {
         self.status.clone()
@@ -169,7 +169,7 @@ fn check_extended(
     Ok((topology, extension, warnings))
 }
 
-/// Certificates and gossip go by the topology's name: it cannot change under those who run.
+/// Rejects a change of the topology's name at run time, because certificates and gossip depend on it.
 fn keeps_name(file: &str, new: &Topology, in_force: &Topology) -> Result<(), TopologyError> {
     if new.name == in_force.name {
         return Ok(());

@@ -1,10 +1,10 @@
-//! How long ago endpoints came, and what that means for what is served: a new one is held back, then warms up. Pure.
+//! Tracks when endpoints first became ready, and applies warm-up: a new endpoint is held back, then ramps up. Pure.
 //!
-//! At most half of a locality is held, the newest: those that have been there must not bear what was meant for many more.
-//! So the oldest of a service that starts serve at once.
+//! At most half of a locality's ready endpoints are held, newest first, so that the others are not overloaded. The
+//! oldest endpoints of a starting service therefore serve at once.
 //!
-//! New is what was not listed before, or has never been ready since it was. What stands in the first list of a service that
-//! is read is not new: a restarted control plane would hold everything back. A restart forgets who was new.
+//! An endpoint is new if it was not listed before, or has not been ready since it was added. Endpoints in a service's
+//! first list are not new, or a restarted control plane would hold back all of them. Arrival times are not persisted.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -17,16 +17,16 @@ use portolan_topology::service::{Endpoint, EndpointCounts, EndpointsByZone, Heal
 
 use super::assemble::Assembled;
 
-/// What came longer ago is not new, whatever a policy says.
+/// An endpoint that arrived longer ago than this is not new, regardless of policy.
 const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
 
-/// Shares grow by steps of this part of the window, so that other changes in between move nothing.
+/// Shares grow in this many steps per window, so that replanning between steps does not move traffic.
 const STEPS: u32 = 20;
 
-/// No step is shorter.
+/// The minimum duration of a step.
 const SHORTEST_STEP: Duration = Duration::from_secs(1);
 
-/// The endpoints that came while somebody was looking.
+/// The endpoints that were added while this control plane was watching their list.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Arrivals {
     ports: HashMap<ServicePort, HashMap<(ClusterName, SocketAddr), Arrival>>,
@@ -39,14 +39,14 @@ enum Arrival {
     At(Duration),
 }
 
-/// What is left of a service's endpoints and what they bear, and when that changes by itself.
+/// A service's endpoints and weights after warm-up is applied, and the time until the next warm-up step.
 pub(super) struct Aged {
     pub(super) assembled: Assembled,
     pub(super) changes_in: Duration,
 }
 
 impl Arrivals {
-    /// Compares two versions of a service of our own cluster, whose source is synced.
+    /// Records arrivals between two versions of a local service. The source must be synced.
     pub(super) fn local(
         &mut self,
         cluster: &ClusterName,
@@ -62,7 +62,7 @@ impl Arrivals {
         }
     }
 
-    /// Compares two versions of another cluster's list. A list that is not whole tells nobody who is new.
+    /// Records arrivals between two versions of a remote list, unless the earlier version was incomplete.
     pub(super) fn remote(
         &mut self,
         (cluster, port): &(ClusterName, ServicePort),
@@ -70,7 +70,7 @@ impl Arrivals {
         list: Option<&RemoteList>,
         now: Duration,
     ) {
-        // Who was new goes with a list that nobody wants any more.
+        // Dropping a list also drops its arrivals.
         if let Some(before) = before.filter(|before| before.synced || list.is_none()) {
             let nothing = EndpointsByZone::default();
             self.note(port.clone(), cluster, &before.endpoints, list.map_or(&nothing, |list| &list.endpoints), now);
@@ -108,7 +108,7 @@ impl Arrivals {
         }
     }
 
-    /// What `warmup` makes of a service port's endpoints. `None`: none of them is new.
+    /// Applies `warmup` to a service port's endpoints. Returns `None` if none of them is new.
     pub(super) fn age(
         &self,
         assembled: &Assembled,
@@ -147,8 +147,8 @@ impl Arrivals {
     }
 }
 
-/// The part of its share that an endpoint of this age bears, and how long until that is another. One that should still
-/// be held bears as much as at the end of its hold.
+/// The fraction of its full share that an endpoint of this age gets, and the time until the next step. An endpoint that
+/// serves during its hold period gets the fraction for the end of that period.
 fn step(warmup: &Warmup, age: Duration) -> (f64, Duration) {
     let step = (warmup.window / STEPS).max(SHORTEST_STEP);
     let Some(warming) = age.checked_sub(warmup.hold) else {
@@ -161,14 +161,14 @@ fn step(warmup: &Warmup, age: Duration) -> (f64, Duration) {
 }
 
 impl Aged {
-    /// As if they were not listed: what is held is no loss, and no capacity.
+    /// Treats `held` endpoints as unlisted, so that they count neither as failures nor as capacity.
     fn leave_out(&mut self, locality: &Locality, held: &[Endpoint]) {
         let Assembled { view, endpoints, .. } = &mut self.assembled;
         let (Some(listed), Some(facts)) = (endpoints.get_mut(locality), view.localities.get_mut(locality)) else {
             return;
         };
         listed.retain(|endpoint| held.iter().all(|held| held.address != endpoint.address));
-        // Its facts may know of fewer than are listed already.
+        // The gossiped counts may already be lower than those of the list.
         let (left, counts) = (EndpointCounts::of(listed), facts.endpoints);
         let ready = counts.ready.min(left.ready);
         facts.recount(EndpointCounts {
@@ -199,14 +199,14 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(1_000_000);
 
-    /// `10.0.0.1:80`, with `!` for one that is not ready.
+    /// Parses `10.0.0.1:80`. A trailing `!` means not ready.
     fn endpoint(text: &str) -> Endpoint {
         let health = if text.ends_with('!') { Health::NotReady } else { Health::Ready };
         Endpoint { health, ..ready(text.trim_end_matches('!')) }
     }
 
-    /// What the planner sees of a zone that lists `now`, a second after it listed `before`. Each endpoint is good for
-    /// 100 requests a second, and new ones are held for a minute.
+    /// The planner's view of a zone one second after its list changed from `before` to `now`. Each endpoint can serve
+    /// 100 requests per second, and new ones are held for a minute.
     fn seen(before: &[&str], now: &[&str]) -> LocalityFacts {
         let place = place("a");
         let list = |texts: &[&str]| -> Vec<Endpoint> { texts.iter().map(|text| endpoint(text)).collect() };

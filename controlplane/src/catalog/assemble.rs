@@ -1,5 +1,5 @@
-//! The join: one service port everywhere, as the planner's view, with the endpoints that can be served. Pure, except
-//! that a recovery is as old as it is at the moment.
+//! Joins the local and remote state of one service port into the planner's view and the endpoints that can be served.
+//! Pure, except that it reads the clock for the age of a recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -16,27 +16,27 @@ use super::ports::Reference;
 use super::ports::counts::{RemotePort, fewer};
 use super::served::NameScope;
 
-/// A service port as a client somewhere may see it.
+/// One service port, as seen from a client's locality.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Assembled {
     /// The planner's input.
     pub(super) view: ServiceView,
     /// What can be served, by the locality under which the client sees it; sorted by address, never empty.
     pub(super) endpoints: BTreeMap<Locality, Vec<Endpoint>>,
-    /// Localities that facts tell of and whose endpoints are not here yet.
+    /// Localities that are known from gossip, but whose endpoints have not arrived.
     pub(super) waiting: BTreeSet<Locality>,
-    /// Whether one of those can serve calls.
+    /// Whether one of the `waiting` localities can serve calls.
     pub(super) awaits_serving: bool,
     /// The other ports whose lists are needed, such as the numbers that other clusters have for this one.
     pub(super) other_ports: BTreeSet<u16>,
 }
 
-/// Whether localities whose endpoints are not here yet stand in the view.
+/// Whether the view includes localities whose endpoints have not arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Waiting {
-    /// They are left out: they cannot be served.
+    /// Excluded, because they cannot be served.
     LeftOut,
-    /// They stand in it: somebody asks what would be served.
+    /// Included, to compute what would be served once the endpoints arrive.
     Counted,
 }
 
@@ -65,12 +65,12 @@ pub(super) fn assemble(inputs: &Inputs, key: &PlanKey, waiting: Waiting) -> Asse
         && let Some(service) = inputs.local.services.get(&key.service)
         && let Some(endpoints) = join.number_in(&service.ports).and_then(|port| service.endpoints.get(&port))
     {
-        // Our own part counts as others are told of it.
+        // Local endpoints are counted the same way as they are gossiped.
         join.zones(&inputs.cluster, endpoints, |_, listed| {
             Some(Fact { endpoints: listed, capacity: service.capacity_of(listed), ..Fact::default() })
         });
     }
-    // Facts may be missing of a cluster that has not been heard since a restart: lists on disk still tell of it.
+    // A cluster that has not gossiped since a restart may still have endpoint lists on disk.
     let told = inputs.others().map(|cluster| &cluster.name);
     let clusters: BTreeSet<&ClusterName> =
         told.chain(inputs.topology.clusters().map(|cluster| &cluster.name)).collect();
@@ -135,8 +135,8 @@ impl Join<'_> {
         self.made.waiting.insert(locality);
     }
 
-    /// Adds endpoints that are here, with the `fact` that goes with a zone and its list. Those of a cluster that the
-    /// topology does not know have no locality.
+    /// Adds listed endpoints. `fact` returns the gossiped state for a zone and its listed counts. Clusters that are not
+    /// in the topology have no locality and are skipped.
     fn zones(
         &mut self,
         cluster: &ClusterName,
@@ -151,7 +151,7 @@ impl Join<'_> {
         }
     }
 
-    /// Adds to what the view knows of a locality.
+    /// Adds counts and capacity to a locality of the view.
     fn count(&mut self, locality: &Locality, listed: EndpointCounts, fact: Option<&Fact>) {
         let counts = fact.map_or(listed, |fact| fewer(fact.endpoints, listed));
         let facts = self.made.view.localities.entry(locality.clone()).or_default();
@@ -201,7 +201,7 @@ impl Join<'_> {
         client.is_some_and(|client| client.network != cluster.network)
     }
 
-    /// Adds a cluster of another network: its zones are planned by their facts, and served as its gateways.
+    /// Adds a cluster on another network. Its zones are planned from gossiped state, and its gateways are served.
     fn gateways(&mut self, cluster: &Cluster, facts: &BTreeMap<Option<ZoneName>, Fact>) {
         let zones = || facts.iter().filter(|(_, fact)| fact.endpoints.total > 0);
         if zones().next().is_none() {
@@ -219,8 +219,8 @@ impl Join<'_> {
         let endpoints: Vec<_> = resolved
             .map(|address| Endpoint { address: *address, weight: NonZeroU32::MIN, health, shard: None })
             .collect();
-        // Without a gateway in the file the planner says that there is no route; with one that does not resolve yet
-        // we wait.
+        // If the topology lists no gateway, the planner reports that there is no route. If a gateway has not resolved
+        // yet, the locality is marked as waiting.
         let cannot_be_served = endpoints.is_empty() && !cluster.gateways.is_empty();
         if !cannot_be_served || self.keep_waiting {
             for (zone, fact) in zones() {
@@ -238,7 +238,7 @@ impl Join<'_> {
 
     fn finish(mut self) -> Assembled {
         for endpoints in self.made.endpoints.values_mut() {
-            // Ready sorts before the others, so that of one address twice in a cluster the ready one stays.
+            // Ready sorts first, so deduplication keeps the ready entry of an address that is listed twice.
             endpoints.sort_by_key(|endpoint| (endpoint.address, endpoint.health));
             endpoints.dedup_by_key(|endpoint| endpoint.address);
         }
@@ -253,7 +253,7 @@ fn add(sum: &mut EndpointCounts, more: EndpointCounts) {
     sum.ready_weight = sum.ready_weight.saturating_add(more.ready_weight);
 }
 
-/// Adds a fact's capacity and age. The younger recovery counts: a locality ramps as its last part does.
+/// Merges gossiped capacity and recovery age. The latest recovery determines the locality's ramp.
 fn merge_fact(facts: &mut LocalityFacts, fact: &Fact) {
     if let Some(capacity) = fact.capacity {
         facts.capacity = Some(facts.capacity.unwrap_or(0.0) + capacity);
@@ -292,7 +292,7 @@ spec:
     - {name: three, zones: [e3], network: three, gateways: ['203.0.113.3:15443'], controlPlane: {address: d.test}}
 ";
 
-    /// `checkout.shop` with the ports 80 and 90: these clusters tell of two endpoints in a zone each, of which one is ready.
+    /// `checkout.shop` with ports 80 and 90. Each (cluster, zone) in `told` gossips two endpoints, one of them ready.
     fn inputs(told: &[(&str, &str)]) -> Inputs {
         let ports = [80, 90].map(|number| Port { number, name: Some(format!("port-{number}")) });
         let endpoints = EndpointCounts { total: 2, ready: 1, draining: 0, ready_weight: 1 };

@@ -42,12 +42,12 @@ impl Backlog {
         }
     }
 
-    /// Takes `service` out of turn, and returns since when it has waited.
+    /// Removes `service` from the backlog, and returns the time at which it was queued.
     pub(super) fn remove(&mut self, service: &ServiceId) -> Option<Duration> {
         self.waiting.remove(service).map(|(_, since)| since)
     }
 
-    /// The next service, and since when it has waited.
+    /// Returns the next service and the time at which it was queued.
     pub(super) fn pop(&mut self) -> Option<(ServiceId, Duration)> {
         self.turn = (self.turn + 1) % BULK_TURN;
         let order =

@@ -1,5 +1,5 @@
-//! The catalog's heart: questions, the plans that answer them, and what must be planned again when something changes.
-//! Pure and synchronous: snapshots and time are handed in, answers go out through latest-wins slots.
+//! The catalog's state machine: subscribed queries, their plans, and which services to replan after a change. Pure and
+//! synchronous: the caller passes in snapshots and time, and answers are published on `watch` channels.
 
 mod reconcile;
 
@@ -39,17 +39,17 @@ use super::{policies, schedule};
 /// new inputs get their turn between batches.
 const BATCH: usize = 2000;
 
-/// For how long the pace of a plan is remembered that nobody asks for.
+/// How long the ramp state of a plan without subscribers is kept.
 const REMEMBERED: Duration = Duration::from_secs(3600);
 
-/// After so long without anybody asking a plan goes on as after a restart: longer than the ramps' defaults, so that
-/// whatever began meanwhile counts as done.
+/// After this long without subscribers, a plan resumes as it does after a restart. This exceeds the default ramp
+/// durations, so a ramp that began in the meantime counts as complete.
 const UNWATCHED: Duration = Duration::from_secs(600);
 
-/// How often questions that nobody asks any more are looked for, and whether the wall clock was set.
+/// The interval for removing queries without subscribers and for detecting changes of the wall clock.
 const SWEEP: Duration = Duration::from_secs(10);
 
-/// What a plan is made for: one port of one service, for clients in one locality.
+/// Identifies a plan: one port of one service, for clients in one locality.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PlanKey {
@@ -57,43 +57,43 @@ pub struct PlanKey {
     pub service: ServiceId,
     /// The port's number.
     pub port: u16,
-    /// How far the name reaches.
+    /// Whether the name covers the federation or one cluster.
     pub scope: NameScope,
-    /// Where the client is.
+    /// The client's locality.
     pub client: Locality,
 }
 
 impl PlanKey {
-    /// What the lists of its endpoints are called by.
+    /// The key of the plan's endpoint lists.
     pub(super) fn service_port(&self) -> ServicePort {
         ServicePort { service: self.service.clone(), port: self.port }
     }
 }
 
-/// What `explain` shows: the plan that clients there have, or would have, and what is not in it.
+/// The output of `explain`: the plan that a locality's clients get or would get, and what it omits.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Explanation {
     /// The port's number.
     pub port: u16,
-    /// What is served, or would be.
+    /// The plan that is served, or would be.
     pub plan: Plan,
-    /// Whether some client there is served this.
+    /// Whether a client in the locality subscribes to this plan.
     pub watched: bool,
-    /// Addresses that stand in a nearer locality too.
+    /// Addresses that are also listed in a nearer locality.
     pub duplicates: Vec<Duplicate>,
-    /// Localities whose endpoints have been asked for and are not here yet.
+    /// Localities whose endpoints were requested but have not arrived.
     pub waiting: BTreeSet<Locality>,
 }
 
-/// The endpoints of one port that are here.
+/// The endpoints of one port that this control plane has.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Listed {
     /// The port's number.
     pub port: u16,
     /// By locality, sorted by address.
     pub endpoints: BTreeMap<Locality, Vec<Endpoint>>,
-    /// Localities whose endpoints are not here.
+    /// Localities whose endpoints have not arrived.
     pub waiting: BTreeSet<Locality>,
 }
 
@@ -105,7 +105,7 @@ pub(crate) struct Subscription {
     pub(crate) modes: Modes,
 }
 
-/// A plan as remembered: its pace, and when somebody last asked.
+/// A plan's saved ramp state, and when it last had a subscriber.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Remembered {
     pub(super) paced: Paced,
@@ -113,7 +113,7 @@ pub(super) struct Remembered {
 }
 
 impl Remembered {
-    /// What a plan that somebody asks for again goes on from.
+    /// The ramp state to resume from when the plan gets a subscriber again.
     fn resumed(&self, now: Duration) -> Paced {
         let paced = self.paced.clone();
         if now.saturating_sub(self.used) < UNWATCHED { paced } else { paced.after_restart(now) }
@@ -127,9 +127,9 @@ pub(super) struct Core {
     settled: bool,
     /// The wall-clock period for which the plans have the right Drains; see [`schedule::period`].
     period: Range<Duration>,
-    /// When questions that nobody asks any more are looked for next.
+    /// When queries without subscribers are next removed.
     sweep: Duration,
-    /// The questions, each with the slot of its answer.
+    /// The subscribed queries, each with the channel for its answer.
     slots: BTreeMap<ServiceId, HashMap<Query, watch::Sender<Served>>>,
     pub(super) plans: Plans,
     remembered: HashMap<PlanKey, Remembered>,
@@ -149,7 +149,7 @@ pub(super) struct Core {
 }
 
 impl Core {
-    /// A catalog over `inputs` that goes on from what was `remembered` before a restart. All times are since the Unix epoch, by one clock.
+    /// Creates a catalog that resumes the `remembered` plans. All times are since the Unix epoch, on the same clock.
     pub(super) fn new(inputs: Inputs, remembered: HashMap<PlanKey, Remembered>, now: Duration) -> Self {
         Self {
             period: schedule::period(inputs.policy.as_deref(), now),
@@ -175,12 +175,12 @@ impl Core {
         }
     }
 
-    /// What the plans are made from.
+    /// The planner's inputs.
     pub(super) fn inputs(&self) -> &Inputs {
         &self.planner.inputs
     }
 
-    /// Takes over whole snapshots, and plans a batch of what they concern.
+    /// Replaces all inputs, and plans one batch of the affected services.
     #[cfg(test)]
     pub(super) fn update(&mut self, inputs: Inputs, now: Duration) {
         self.take_local(&inputs.local, &Selection::all(), now);
@@ -192,7 +192,7 @@ impl Core {
         self.assert_reconciled(&local, now);
     }
 
-    /// Takes over the topology, policy, demand and gateways of `new`.
+    /// Applies the topology, policy, demand and gateways of `new`.
     pub(super) fn take_settings(&mut self, new: Inputs, now: Duration) {
         let Inputs { topology, policy, demand, gateways, .. } = new;
         let old = self.inputs();
@@ -216,7 +216,7 @@ impl Core {
         (inputs.topology, inputs.demand, inputs.gateways) = (topology, demand, gateways);
     }
 
-    /// Takes over the local services, which differ only `among` the selected ones.
+    /// Applies the local services. Only those selected by `among` may have changed.
     pub(super) fn take_local(&mut self, new: &LocalServices, among: &Selection<ServiceId>, now: Duration) {
         if among.is_empty() {
             return;
@@ -236,7 +236,7 @@ impl Core {
         }
     }
 
-    /// The state of the other clusters in the inputs has changed, and only `among` the selected parts.
+    /// Queues the services affected by a change of the remote state. Only the parts in `among` may have changed.
     pub(super) fn remote_changed(&mut self, among: &Selection<Part>, now: Duration) {
         if among.is_empty() {
             return;
@@ -320,15 +320,15 @@ impl Core {
         self.planner.basis(key, further_regions.unwrap_or_default(), now)
     }
 
-    /// The wall clock reads `wall` now. It may be set while we run: it says which drains are in force, and nothing else.
+    /// Records that the wall clock reads `wall`. That clock may jump, so it only decides which Drains are in effect.
     pub(super) fn read_wall(&mut self, wall: Duration, now: Duration) {
-        // Plans may have been made by the previous reading, after its period ended.
+        // Plans may have been computed from the previous reading after its period ended.
         self.follow_schedule(now);
         self.planner.wall = (wall, now);
         self.follow_schedule(now);
     }
 
-    /// Does what the time asks for, and plans a batch.
+    /// Handles due timers and plans one batch.
     pub(super) fn tick(&mut self, now: Duration) {
         self.queue_due(now);
         self.work(now);
@@ -366,14 +366,14 @@ impl Core {
         times.fold(self.sweep, Duration::min)
     }
 
-    /// Adds a question, or finds it; its slot has an answer at once.
+    /// Subscribes to `query`. The receiver has an answer immediately.
     pub(super) fn watch(&mut self, query: Query, now: Duration) -> watch::Receiver<Served> {
         let slot = self.slots.get(&query.service).and_then(|slots| slots.get(&query));
-        // One that nobody held for a moment begins again, with its pace as it was.
+        // A query that has lost all subscribers is planned again below, and keeps its ramp state.
         if let Some(slot) = slot.filter(|slot| slot.receiver_count() > 0) {
             return slot.subscribe();
         }
-        // The plan is made anew for this question alone. What is due in it must reach the others, too.
+        // The replan below updates only this query, so first apply pending changes to the service's other queries.
         self.queue_due(now);
         if let Some(since) = self.backlog.remove(&query.service) {
             self.answer_again(query.service.clone(), since, now);
@@ -396,19 +396,19 @@ impl Core {
         self.plans.wanted()
     }
 
-    /// The pace of one plan, to go on from after a restart. It was used `now` if it is watched.
+    /// The ramp state of one plan, for resuming after a restart. A watched plan counts as used at `now`.
     pub(super) fn remembered(&self, key: &PlanKey, now: Duration) -> Option<Remembered> {
         let watched = self.plans.get(key).map(|plan| Remembered { paced: plan.paced.clone(), used: now });
         watched.or_else(|| self.remembered.get(key).cloned())
     }
 
-    /// The same of every plan.
+    /// The ramp state of every plan.
     pub(super) fn to_remember(&self, now: Duration) -> BTreeMap<PlanKey, Remembered> {
         let keys = self.plans.iter().map(|(key, _)| key).chain(self.remembered.keys());
         keys.filter_map(|key| Some((key.clone(), self.remembered(key, now)?))).collect()
     }
 
-    /// What a client is served under `query`, or would be; `None` if the name means nothing.
+    /// Explains the plan that is or would be served for `query`. `None` if the name does not resolve.
     pub(super) fn explain(&self, query: &Query, now: Duration) -> Option<Explanation> {
         let Meaning::Port(port) = self.resolve(query, now) else { return None };
         let key = plan_key(query, port);
@@ -427,7 +427,7 @@ impl Core {
         Some(Explanation { port, plan, watched: false, duplicates: planned.duplicates, waiting })
     }
 
-    /// The addresses that stand in two localities of some plan.
+    /// The addresses that are listed in two localities of some plan.
     pub(super) fn duplicates(&self) -> BTreeMap<ServiceId, BTreeSet<Duplicate>> {
         let mut duplicates: BTreeMap<ServiceId, BTreeSet<Duplicate>> = BTreeMap::new();
         for (key, planned) in self.plans.iter().filter(|(_, planned)| !planned.duplicates.is_empty()) {
@@ -436,14 +436,14 @@ impl Core {
         duplicates
     }
 
-    /// What `query` is answered from, without a plan.
+    /// The endpoints for `query`, without running the planner.
     pub(super) fn endpoints(&self, query: &Query, now: Duration) -> Option<Listed> {
         let Meaning::Port(port) = self.resolve(query, now) else { return None };
         let Assembled { endpoints, waiting, .. } = assemble(self.inputs(), &plan_key(query, port), Waiting::LeftOut);
         Some(Listed { port, endpoints, waiting })
     }
 
-    /// The services that somebody asks for.
+    /// The services that have subscribers.
     pub(super) fn watched(&self) -> BTreeSet<ServiceId> {
         self.slots.keys().cloned().collect()
     }
@@ -463,7 +463,7 @@ impl Core {
         self.plans.publish_wanted();
     }
 
-    /// Plans a service that has waited `since` then, and updates its answers. Returns how many localities its plans have.
+    /// Replans a service that was queued at `since`, and updates its answers. Returns the number of planned localities.
     fn answer_again(&mut self, service: ServiceId, since: Duration, now: Duration) -> usize {
         let Some(slots) = self.slots.remove(&service) else { return 0 };
         let localities = self.replan(&service, slots.keys(), since, now);
@@ -557,7 +557,7 @@ impl Core {
             if waiting == Waiting::Counted || !missing.iter().any(|locality| horizon.contains(&locality.region)) {
                 return self.pace(key, &wanted, &complete, horizon, false, now);
             }
-            // Until the lists within the horizon have arrived, the plan uses only endpoints that are here.
+            // Until all lists in the standby set have arrived, the plan uses only the endpoints received so far.
             let awaits_share =
                 wanted.priorities.iter().flatten().any(|it| it.share > 0.0 && missing.contains(&it.locality));
             let listed: &Prepared = listed.get_or_init(|| self.planner.prepare(first, now, Waiting::LeftOut));
@@ -592,12 +592,12 @@ impl Core {
         horizon.extend(in_use.map(|place| place.locality.region.clone()));
         let waiting: BTreeSet<_> =
             assembled.waiting.iter().filter(|it| horizon.contains(&it.region)).cloned().collect();
-        // A plan on its way may still name what is gone.
+        // A plan that is still ramping may name localities that have no endpoints left.
         let listed =
             horizon::trim(&paced.plan, |it| horizon.contains(&it.region) && assembled.endpoints.contains_key(it));
         let served = serve(key, listed, assembled, policy, before.map(|planned| planned.served.as_ref()));
-        // The wait begins with the first who needs the lists. If it began anew with each question, a client could be
-        // told of a cluster and then get no answer about it.
+        // The timeout starts when the first plan needs the lists. If each query restarted it, a client could be sent an
+        // xDS cluster and then get no answer when it subscribes to that cluster.
         let since = self.plans.wanted_since(&key.service_port()).unwrap_or(now);
         let withheld_until = if served.endpoints.is_empty() && !waiting.is_empty() {
             Some(since + SETTLE)
@@ -632,7 +632,7 @@ impl Core {
         }
     }
 
-    /// Lets go of questions that nobody asks any more, and of plans that answer none.
+    /// Removes queries without subscribers, and plans that no query uses.
     fn forget(&mut self, now: Duration) {
         for (service, slots) in &mut self.slots {
             if slots.extract_if(|_, slot| slot.receiver_count() == 0).count() > 0 {
@@ -656,8 +656,8 @@ impl Core {
     }
 }
 
-/// The plan that clients in any cluster are on their way to under `policy`, as far as is known here, and the view that
-/// it is made from: no ramp is in it.
+/// The target plan, without ramps, for clients in any cluster under `policy`, and the view that it is computed from.
+/// Both use the state known to this control plane.
 #[must_use]
 pub fn intended(inputs: &Inputs, key: &PlanKey, policy: &EffectivePolicy) -> (Plan, ServiceView) {
     let view = assemble(inputs, key, Waiting::Counted).view;
@@ -668,7 +668,7 @@ fn plan_key(query: &Query, port: u16) -> PlanKey {
     PlanKey { service: query.service.clone(), port, scope: query.scope, client: query.client.clone() }
 }
 
-/// `plan` with its endpoints. Those that did not change are the same allocation as `before`.
+/// Combines `plan` with its endpoints. Unchanged endpoint lists share their allocation with `before`.
 fn serve(
     key: &PlanKey,
     mut plan: Plan,
@@ -676,7 +676,7 @@ fn serve(
     policy: &EffectivePolicy,
     before: Option<&ServedService>,
 ) -> ServedService {
-    // The share of a locality that was left out is everybody else's at once.
+    // The share of an omitted locality is redistributed to the others immediately.
     if let Some(first) = plan.priorities.first_mut() {
         let sum: f64 = first.iter().map(|planned| planned.share).sum();
         if sum > 0.0 && (sum - 1.0).abs() > 1e-9 {
@@ -697,13 +697,13 @@ fn serve(
     ServedService { port: key.port, plan, endpoints, policy }
 }
 
-/// A time since the Unix epoch as the moment that it is.
+/// Converts a duration since the Unix epoch to a timestamp.
 pub(super) fn timestamp(since_epoch: Duration) -> Timestamp {
     let seconds = i64::try_from(since_epoch.as_secs()).unwrap_or(i64::MAX);
     Timestamp::new(seconds, since_epoch.subsec_nanos().cast_signed()).unwrap_or(Timestamp::MAX)
 }
 
-/// A moment as the time since the Unix epoch; `None` before it.
+/// Converts a timestamp to a duration since the Unix epoch. `None` if it is before the epoch.
 pub(super) fn since_epoch(moment: Timestamp) -> Option<Duration> {
     Duration::try_from(moment.as_duration()).ok()
 }

@@ -1,6 +1,6 @@
-//! An address stands in one locality of an assignment: the nearer tier keeps it. gRPC clients refuse an assignment
-//! that names one twice, and two clusters that list the same pod have overlapping address ranges, which somebody must
-//! be told of.
+//! Keeps each address in only one locality of an assignment: the one in the nearer tier. gRPC clients NACK an
+//! assignment that lists an address twice. Duplicates are reported, because they mean that two clusters have
+//! overlapping address ranges.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
@@ -24,18 +24,18 @@ pub struct Duplicate {
     pub dropped: Locality,
 }
 
-/// Whether any address stands in two localities.
+/// Whether any address is listed in two localities.
 pub(super) fn has_duplicates(endpoints: &BTreeMap<Locality, Vec<Endpoint>>) -> bool {
     let mut seen = HashSet::with_capacity(endpoints.values().map(Vec::len).sum());
     !endpoints.values().flatten().all(|endpoint| seen.insert(endpoint.address))
 }
 
-/// Takes each address that stands twice away from the farther locality, as `plan` ranks them, and from the counts.
+/// Removes each duplicate address from the farther locality, as ranked by `plan`, and updates the counts.
 pub(super) fn keep_nearest(assembled: &mut Assembled, plan: &Plan) -> Vec<Duplicate> {
     let mut ranked: Vec<_> =
         plan.priorities.iter().flatten().map(|planned| (&planned.tier, &planned.locality)).collect();
     ranked.sort();
-    // What the plan leaves out is farthest.
+    // Localities that the plan omits rank last.
     let omitted = assembled.endpoints.keys().filter(|locality| !ranked.iter().any(|(_, ranked)| ranked == locality));
     let order: Vec<Locality> = ranked.iter().map(|(_, locality)| *locality).chain(omitted).cloned().collect();
     let mut holders: HashMap<SocketAddr, Locality> = HashMap::new();
@@ -58,7 +58,7 @@ pub(super) fn keep_nearest(assembled: &mut Assembled, plan: &Plan) -> Vec<Duplic
         if dropped.is_empty() {
             continue;
         }
-        // Gateways are none of their cluster's endpoints, and all its zones are behind them.
+        // Gateways are not counted as endpoints, and they represent all zones of their cluster.
         let gateways =
             plan.priorities.iter().flatten().any(|one| one.locality == locality && one.route == Route::Gateway);
         let is_it = |place: &Locality| if gateways { place.cluster == locality.cluster } else { *place == locality };
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
     use crate::resources::fixtures::{place, place_in, ready, topology};
 
-    /// These places with these addresses, each good for 100 requests a second.
+    /// A service with these localities and addresses. Each endpoint can serve 100 requests per second.
     fn assembled(places: &[(Locality, &[&str])]) -> Assembled {
         let facts = |endpoints: &Vec<Endpoint>| {
             let capacity = Some(100.0 * endpoints.len() as f64);

@@ -1,4 +1,4 @@
-//! What each cluster's calls have shown about a service, and how that becomes the planner's [`Feedback`]. Pure.
+//! Merges each cluster's path limits and capacity estimates into the planner's [`Feedback`]. Pure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::policies::Index;
 use super::served::NameScope;
 use crate::overrides::Active;
 
-/// What one cluster has found out about one service. Clusters gossip it as JSON.
+/// One cluster's measurements of one service. Clusters gossip them as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Findings {
@@ -28,7 +28,7 @@ pub(crate) struct Findings {
     pub(crate) local_demand: Vec<(Option<ZoneName>, f64)>,
 }
 
-/// What one cluster has found out about one port.
+/// One cluster's path limits and capacity estimates for one port.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PortFindings {
@@ -54,7 +54,7 @@ pub(crate) struct Controls {
 }
 
 impl Controls {
-    /// `index` is that of [`Controls::policy`].
+    /// The modes of a service port. `index` must be the index of [`Controls::policy`].
     pub(super) fn modes(&self, index: &Index, service: &ServiceId, port: Option<&str>, sharded: bool) -> Modes {
         let mut relevant = Extended::from(index.relevant(&self.policy, service));
         let extensions =
@@ -152,7 +152,7 @@ impl AllFindings {
                 feedback.fixed.remove(cluster);
             }
             for (source, limits) in &port.limits {
-                // This control plane judges the paths of the clients that it serves, which may be in a sibling cluster.
+                // This control plane evaluates the paths of its own clients, which may be in a sibling cluster.
                 if *cluster == inputs.cluster {
                     feedback
                         .limits
@@ -189,7 +189,7 @@ mod tests {
         let (mut inputs, mut all, id) = (World::new().inputs, AllFindings::default(), service("checkout.shop"));
         all.set(cluster("east-a"), &id, findings("e1/east-a", Estimate::new(50.0, Reported), true));
         all.set(cluster("west-a"), &id, findings("w1/west-a", Estimate::new(90.0, Learned), true));
-        // It also claims a limit for clients that are not its own.
+        // east-b also reports a limit for another cluster's clients.
         all.set(cluster("east-b"), &id, findings("e2/east-a", Estimate::new(120.0, Learned), false));
         let key = PlanKey { service: id, port: 80, scope: NameScope::Federation, client: place("e1/east-a") };
         let feedback = all.feedback(&inputs, &key, Modes::default());

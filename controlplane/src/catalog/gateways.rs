@@ -1,4 +1,4 @@
-//! What gateways' names resolve to: clients get addresses, never names, so the control plane asks the resolver for them.
+//! Resolves the DNS names of gateways, because clients are only sent IP addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ fn needed(topology: &Topology, own: &ClusterName) -> BTreeSet<String> {
     others.flat_map(|cluster| cluster.gateways.iter().cloned()).collect()
 }
 
-/// Keeps `resolved` up to date, until nobody listens. A name that stops resolving keeps its last addresses.
+/// Updates `resolved` until its receivers are dropped. A name that stops resolving keeps its last addresses.
 pub(super) async fn run(
     own: ClusterName,
     net: Arc<dyn Net>,

@@ -1,5 +1,5 @@
-//! The regions that a client is served: those that it uses, and those that it needs to fail over without a control plane.
-//! Endpoint lists are fetched only from these. The horizon widens as standby regions come into use. Pure.
+//! The standby set (`Horizon`): the regions that a client uses, and those it needs to fail over without a control
+//! plane. Only these are served and have their endpoint lists fetched. The set grows as standbys come into use. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,12 +9,12 @@ use portolan_topology::plan::{Plan, PlannedLocality, Reason, Tier};
 use portolan_topology::view::{Liveness, ServiceView};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// How many usable regions stand by, besides those in use and the named failover targets.
+/// The minimum number of usable standby regions, besides those in use and the named failover targets.
 const STANDBY_REGIONS: usize = 2;
 
 pub(super) type Horizon = BTreeSet<RegionName>;
 
-/// The horizon of `plan`. A region with a limited path stays in it, so that the estimator goes on watching that path.
+/// The standby set of `plan`. A region with a limited path stays in it, so that the estimator keeps watching that path.
 pub(super) fn of(plan: &Plan, view: &ServiceView, limits: Option<&BTreeMap<Locality, Limit>>) -> Horizon {
     let (home, places) = (&plan.client.region, || plan.priorities.iter().flatten());
     let is_limited = |place: &PlannedLocality| limits.is_some_and(|limits| limits.contains_key(&place.locality));
@@ -36,7 +36,7 @@ pub(super) fn of(plan: &Plan, view: &ServiceView, limits: Option<&BTreeMap<Local
     let seed = xxh3_64(home.as_str().as_bytes());
     for priority in &plan.priorities {
         let mut regions: Vec<&RegionName> = priority.iter().map(|place| &place.locality.region).collect();
-        // Each region chooses other ones among those that are equally far.
+        // The hash is seeded by the client's region, so that regions choose different standbys among equidistant ones.
         regions.sort_by_cached_key(|region| xxh3_64_with_seed(region.as_str().as_bytes(), seed));
         for region in regions {
             if standbys >= STANDBY_REGIONS && ready >= needed {

@@ -1,4 +1,4 @@
-//! Everything that the catalog joins, and what a change of the remote state means.
+//! The catalog's inputs, and the classification of changes to the remote state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -18,17 +18,17 @@ pub type Demand = BTreeMap<(ServiceId, Option<ZoneName>), f64>;
 /// The catalog's inputs at one moment.
 #[derive(Debug, Clone)]
 pub struct Inputs {
-    /// Our own cluster.
+    /// The local cluster.
     pub cluster: ClusterName,
-    /// The topology in force.
+    /// The topology in effect.
     pub topology: Arc<Topology>,
-    /// What our own source shows.
+    /// The services discovered by the local source.
     pub local: Arc<LocalServices>,
-    /// What the other clusters tell.
+    /// The state received from other clusters.
     pub remote: Arc<Remote>,
     /// The policy objects; `None` until they are loaded.
     pub policy: Option<Arc<PolicySet>>,
-    /// What our own clients ask for.
+    /// The request rates of this cluster's clients.
     pub demand: Arc<Demand>,
     /// What the gateways' names resolve to, by `HOST:PORT`.
     pub gateways: Arc<BTreeMap<String, Vec<SocketAddr>>>,
@@ -43,20 +43,20 @@ impl Inputs {
 
 /// A change of the other clusters' state.
 pub(super) enum RemoteChange {
-    /// A cluster has come or gone, or is trusted differently. That concerns every service: it decides what is absent.
+    /// A cluster was added or removed, or its liveness or completeness changed. Any service may become absent or known.
     Trust(ClusterName),
     Endpoints(ServiceId),
     Demand(ServiceId),
-    /// A list, with what it was.
+    /// An endpoint list changed. Includes the previous version.
     List((ClusterName, ServicePort), Option<Arc<RemoteList>>),
 }
 
-/// As much of the previous remote state as it takes to tell what a change means.
+/// The part of the previous remote state that is needed to classify a change.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     trust: BTreeMap<ClusterName, (Liveness, bool)>,
     lists: BTreeMap<(ClusterName, ServicePort), Arc<RemoteList>>,
-    /// All of it, while changes come without their parts.
+    /// The complete previous state, kept only while updates do not name the changed parts.
     whole: Option<Arc<Remote>>,
 }
 
@@ -66,7 +66,7 @@ impl Seen {
         Self { trust, lists: remote.lists.clone(), whole: Some(remote.clone()) }
     }
 
-    /// Takes the state `now`, which differs only `among` the selected parts.
+    /// Records the state `now` and returns the changes. Only the parts in `among` may have changed.
     pub(super) fn update(&mut self, now: &Arc<Remote>, among: &Selection<Part>) -> Vec<RemoteChange> {
         let before = std::mem::replace(&mut self.whole, among.keys().is_none().then(|| now.clone()));
         let parts = among.keys().cloned().unwrap_or_else(|| {

@@ -1,4 +1,4 @@
-//! The catalog at work: takes snapshots from the streams, wakes for timers, remembers plans on disk.
+//! Drives the catalog: reads the input streams, runs its timers, and persists plans.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -33,21 +33,21 @@ use super::{Demand, Inputs, gateways, memory};
 use crate::slots::changed;
 use crate::tasks::{self, Tasks};
 
-/// How long changes to plans gather before they are written.
+/// How long changes to plans are batched before they are written.
 const SAVE_AFTER: Duration = Duration::from_secs(2);
 
 /// Where the catalog's inputs come from.
 #[derive(Debug, Clone)]
 pub struct Streams {
-    /// The topology in force.
+    /// The topology in effect.
     pub topology: watch::Receiver<Arc<Topology>>,
-    /// What our own source shows.
+    /// The services discovered by the local source.
     pub local: watch::Receiver<Arc<LocalServices>>,
-    /// What the other clusters tell.
+    /// The state received from other clusters.
     pub remote: watch::Receiver<Arc<Remote>>,
     /// The policy objects; `None` until they are loaded.
     pub policy: watch::Receiver<Option<Arc<PolicySet>>>,
-    /// What our own clients ask for.
+    /// The request rates of this cluster's clients.
     pub demand: watch::Receiver<Arc<Demand>>,
 }
 
@@ -55,23 +55,23 @@ pub struct Streams {
 pub struct LiveCatalog {
     cluster: ClusterName,
     core: Mutex<Core>,
-    /// The state of the other clusters, which the core has only while it is [`Locked`], and what it has otherwise.
+    /// The remote state. The core holds it only while [`Locked`] or during a step, and holds `no_remote` otherwise.
     remote: watch::Receiver<Arc<Remote>>,
     no_remote: Arc<Remote>,
     /// The same state with its changes. Each step reads both together, so no plan uses a change that the core has not seen.
     remote_changes: Mutex<tracked::Receiver<Remote, Part>>,
     clock: Clock,
-    /// What our own source showed before a restart, until it has been read whole again.
+    /// The local services from before a restart, kept until the source has synced.
     last: Mutex<Option<Last>>,
-    /// A question came: timers may have changed.
+    /// Wakes the main loop after a new query, findings or controls, because timers may have changed.
     asked: Notify,
-    /// Something may have changed that is kept on disk.
+    /// Wakes the writer when persisted state may have changed.
     unsaved: Notify,
     disk: Arc<dyn Disk>,
 }
 
-/// The core, with the state of the other clusters lent to it. That is too large for a second copy, and a snapshot that was
-/// kept would make the federation copy it at each change. The federation's next change waits for this to be dropped.
+/// The locked core, with the remote state borrowed. That state is too large to copy, and keeping a snapshot would force
+/// the federation to copy it on every change. The federation's next change blocks until this guard is dropped.
 struct Locked<'a> {
     core: MutexGuard<'a, Core>,
     no_remote: &'a Arc<Remote>,
@@ -98,11 +98,11 @@ impl Drop for Locked<'_> {
     }
 }
 
-/// Wall time that never jumps: the wall clock as it was at the start, advanced by tokio's.
+/// A monotonic clock: the wall time at startup plus the time elapsed on tokio's clock.
 struct Clock {
     origin: Duration,
     started: Instant,
-    /// The wall clock itself: people say by it when a drain begins and ends.
+    /// The real wall clock, to which the start and end times of Drains refer.
     wall: Box<dyn Fn() -> Timestamp + Send + Sync>,
 }
 
@@ -117,8 +117,8 @@ impl Clock {
 }
 
 impl LiveCatalog {
-    /// A catalog over what the streams hold now, going on from the plans and the own services that `disk` remembers. `wall`
-    /// reads the wall clock. It stands still until [`LiveCatalog::run`] drives it.
+    /// Creates a catalog from the streams' current values, and restores plans and local services from `disk`. `wall`
+    /// reads the wall clock. The catalog follows its inputs and timers only while [`LiveCatalog::run`] is running.
     pub fn new(
         cluster: ClusterName,
         streams: &Streams,
@@ -159,31 +159,31 @@ impl LiveCatalog {
         self.core.lock().wanted()
     }
 
-    /// What a client is served under `query`, or would be; `None` if the name means nothing.
+    /// Explains the plan that is or would be served for `query`. `None` if the name does not resolve.
     #[must_use]
     pub fn explain(&self, query: &Query) -> Option<Explanation> {
         self.lock().explain(query, self.clock.now())
     }
 
-    /// The endpoints that are here of what `query` names, and its port; `None` if it means nothing.
+    /// The port and the available endpoints for `query`. `None` if the name does not resolve.
     #[must_use]
     pub fn endpoints(&self, query: &Query) -> Option<Listed> {
         self.lock().endpoints(query, self.clock.now())
     }
 
-    /// The addresses that stand in two localities, by service.
+    /// The addresses that are listed in two localities, by service.
     #[must_use]
     pub fn duplicates(&self) -> BTreeMap<ServiceId, BTreeSet<Duplicate>> {
         self.core.lock().duplicates()
     }
 
-    /// The services that somebody asks for.
+    /// The services that have subscribers.
     #[must_use]
     pub fn watched(&self) -> BTreeSet<ServiceId> {
         self.core.lock().watched()
     }
 
-    /// When our own services were saved as they are served, while that is what they were before a restart.
+    /// When the local services restored from disk were saved. `None` if there are none, or once the source has synced.
     #[must_use]
     pub fn remembered_from(&self) -> Option<Timestamp> {
         self.last.lock().as_ref().map(|last| last.saved)
@@ -201,13 +201,13 @@ impl LiveCatalog {
         self.lock().inputs().clone()
     }
 
-    /// Replaces the findings of clusters, and plans the services again whose findings differ.
+    /// Replaces the findings of clusters, and replans the services whose findings changed.
     pub(crate) fn set_findings(&self, findings: Vec<(ClusterName, ServiceId, Findings)>) {
         self.step(|core, now| core.set_findings(findings, now));
         self.asked.notify_one();
     }
 
-    /// Replaces the modes and local overrides, and plans the services again that they concern.
+    /// Replaces the modes and local overrides, and replans the affected services.
     pub(crate) fn set_controls(&self, controls: Controls) {
         self.step(|core, now| core.set_controls(controls, now));
         self.asked.notify_one();
@@ -264,11 +264,11 @@ impl LiveCatalog {
         Locked { core, no_remote: &self.no_remote, _remote: remote }
     }
 
-    /// Runs a `step` that may plan, and tells the observers.
+    /// Runs a `step` that may plan, and reports the planning time to the observers.
     fn step<R>(&self, step: impl FnOnce(&mut Core, Duration) -> R) -> R {
         let mut core = self.core.lock();
         self.remote_changes.lock().read(|remote, changed| {
-            // Read under the lock, so that the core is never told an earlier time than before.
+            // Read the clock under the lock, so that the core's time never goes backward.
             let (now, replans) = (self.clock.now(), core.replans);
             core.planner.inputs.remote = remote.clone();
             core.remote_changed(&changed, now);
@@ -282,7 +282,7 @@ impl LiveCatalog {
         })
     }
 
-    /// Answers anew whenever something changes, until `shutdown`. Plans are on disk when it returns.
+    /// Updates the answers whenever an input changes, until `shutdown`. Plans are on disk when it returns.
     pub async fn run(self: Arc<Self>, streams: Streams, net: Arc<dyn Net>, shutdown: CancellationToken) {
         let (local, remote) = (streams.local.clone().into(), streams.remote.clone().into());
         self.follow(streams, local, remote, net, shutdown).await;
@@ -301,7 +301,7 @@ impl LiveCatalog {
         let (resolved, mut gateways) = watch::channel(Arc::default());
         let resolver = gateways::run(self.cluster.clone(), net, streams.topology.clone(), resolved);
         let _resolver = Tasks::current().spawn_finite("gateway resolver", resolver);
-        // Beside this loop: a volume that hangs holds up no change.
+        // The writer is a separate task, so that a hung volume does not delay updates.
         let ended = CancellationToken::new();
         let keeper = tasks::spawn("catalog writer", self.clone().keep(ended.clone()));
         let ended = ended.drop_guard();
@@ -356,7 +356,7 @@ impl LiveCatalog {
         }
     }
 
-    /// Writes what changes, some time after it did, and all that is left once this has `ended`.
+    /// Persists changes in delayed batches, and writes the final state once `ended` is cancelled.
     async fn keep(self: Arc<Self>, ended: CancellationToken) {
         let mut saver = Some(Saver::new(self.disk.clone(), self.clock.now()));
         let gathered = async || {
@@ -376,14 +376,14 @@ impl LiveCatalog {
     }
 }
 
-/// What our own source shows. Before it has been read whole, what it showed `last` stands for what it does not show yet.
+/// The local services. Until the source has synced, the restored services in `last` fill in for the missing ones.
 fn completed(shown: Arc<LocalServices>, last: &mut Option<Last>) -> Arc<LocalServices> {
     if shown.synced {
         *last = None;
     }
     let Some(last) = last else { return shown };
-    // What was shown with endpoints is the source's own to change and take back. Without any, its slices may be in a file that
-    // cannot be read yet.
+    // Once the source lists a service with endpoints, the restored copy is dropped. If it lists the service without
+    // endpoints, the EndpointSlices may be in a file that is not readable yet.
     let has_endpoints = |service: &Arc<LocalService>| {
         service.endpoints.values().any(|zones| zones.values().any(|endpoints| !endpoints.is_empty()))
     };

@@ -1,5 +1,5 @@
-//! What the catalog remembers over a restart: the pace of each plan, and what our own source showed last. Each is a
-//! JSON record with a format version, followed by its changes.
+//! The catalog's persistent state: each plan's ramp state, and the last known local services. Each is stored as a JSON
+//! record with a format version, followed by its changes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -20,7 +20,7 @@ use super::core::{PlanKey, Remembered};
 
 pub(crate) const FORMAT: u32 = 1;
 
-/// A record, and what it means to be without.
+/// A record's name, and the consequence of losing it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Record {
     pub(crate) name: &'static str,
@@ -32,7 +32,7 @@ pub(super) const PLANS: Record =
 pub(super) const SERVICES: Record =
     Record { name: "services", lost: "after a restart, local endpoints are not served until the source has synced" };
 
-/// Why a record cannot be used. The catalog goes on without it.
+/// Why a record cannot be used. The catalog continues without it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MemoryError {
     #[error("cannot read the record `{}` of the data directory; {}", .0.name, .0.lost)]
@@ -148,10 +148,10 @@ pub(super) fn load_plans(disk: &dyn Disk) -> Result<HashMap<PlanKey, Remembered>
     Ok(entries.into_values().map(remembered).collect())
 }
 
-/// What our own source showed last.
+/// The local services as last stored.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Last {
-    /// When that was written.
+    /// When they were written.
     pub(super) saved: Timestamp,
     pub(super) services: BTreeMap<ServiceId, Arc<LocalService>>,
 }
@@ -164,7 +164,7 @@ struct Services {
     removed: Vec<ServiceId>,
 }
 
-/// The same to be written, an entry at a time: all services, or those that have changed.
+/// The write side of [`Services`], serialized one entry at a time: all services, or those that have changed.
 #[derive(Serialize)]
 pub(super) struct ServicesNow {
     format: u32,

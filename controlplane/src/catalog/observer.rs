@@ -17,7 +17,7 @@ pub(crate) struct Replanned {
     pub(crate) waited: Duration,
 }
 
-/// Is called under the catalog's lock, and must not block.
+/// Called under the catalog's lock, so implementations must not block.
 pub(crate) trait Observer: Send + Sync {
     /// The changes of one service, before its subscribers are woken.
     fn replanned(&self, changes: &[Replanned]);

@@ -48,11 +48,11 @@ pub(super) struct Prepared {
     /// The demand for the cluster-local name, by source, unless it is in the view.
     pub(super) local_demand: BTreeMap<Locality, f64>,
     pub(super) duplicates: Vec<Duplicate>,
-    /// When a warm-up next changes them.
+    /// The time until the next warm-up step changes these inputs.
     pub(super) changes_in: Option<Duration>,
     /// Whether terminating endpoints are served as ready.
     pub(super) terminating: bool,
-    /// The regions that are in every horizon, because only their lists show who has the port.
+    /// The regions that are in every standby set, because only their lists show which pods have the port.
     listed_regions: Horizon,
 }
 
@@ -76,7 +76,7 @@ pub(crate) struct Planner {
     pub(super) findings: AllFindings,
     pub(super) controls: Controls,
     pub(super) arrivals: Arrivals,
-    /// What the wall clock read last, and when that was.
+    /// The last wall clock reading, and the catalog time at which it was taken.
     pub(super) wall: (Duration, Duration),
     /// The indexes of the policy in `inputs` and of that in `controls`, which arrive separately.
     index: Arc<Index>,
@@ -125,7 +125,7 @@ impl Planner {
         let Inputs { cluster, topology, .. } = &self.inputs;
         let port = port_name(&self.inputs, key);
         let mut policy = self.policy(&key.service, port, now);
-        // What the cluster's own Service says stands where no policy says anything.
+        // The local Service's warm-up annotation applies unless a policy sets `warmup`.
         let annotated = || self.inputs.local.services.get(&key.service)?.warmup;
         let window = |window| Warmup { window, ..Warmup::default() };
         policy.warmup = policy.warmup.or_else(|| annotated().map(window));

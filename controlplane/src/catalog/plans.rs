@@ -1,5 +1,5 @@
-//! The plans in force, with what follows from all of them: which endpoint lists of other clusters they need, and which
-//! is due first. Both are kept as plans come and go, so that no change costs a look at every plan. Pure.
+//! The plans in effect, with two indexes: the remote endpoint lists that they need, and their next timers. Both are
+//! updated incrementally, so that a change does not scan all plans. Pure.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::core::PlanKey;
 use super::distinct::Duplicate;
 use super::served::{NameScope, ServedService};
 
-/// A plan, and what is served of it.
+/// A plan and the answer that is served from it.
 pub(super) struct Planned {
     /// A hash of the plan that `paced` is moving toward.
     pub(super) target: u64,
@@ -32,7 +32,7 @@ pub(super) struct Planned {
     pub(super) further_regions: usize,
     /// The other ports whose lists it needs.
     pub(super) other_ports: BTreeSet<u16>,
-    /// Endpoints that it needs are not here, and the wait for it is not over: questions are left unanswered.
+    /// Whether queries are left unanswered, because required endpoints are missing and the timeout has not passed.
     pub(super) unanswered: bool,
 }
 
@@ -43,24 +43,24 @@ impl Planned {
     }
 }
 
-/// All plans that answer questions.
+/// The plans of all subscribed queries.
 pub(super) struct Plans {
-    /// Our own cluster, whose endpoints need no list.
+    /// The local cluster, whose endpoints need no list.
     cluster: ClusterName,
     plans: HashMap<PlanKey, Planned>,
-    /// The plans that wake, by when.
+    /// The plans that have a timer, ordered by its deadline.
     wakes: BTreeSet<(Duration, PlanKey)>,
     /// The lists that plans need: since when, and from which regions.
     needed: HashMap<ServicePort, (Duration, Selection<RegionName>)>,
-    /// The same lists, as those who fetch them see it, without and with their regions.
+    /// The needed lists as published to the tasks that fetch them, without and with their regions.
     wanted: watch::Sender<BTreeSet<ServicePort>>,
     wanted_from: watch::Sender<Wanted>,
-    /// The lists that are out of date in those two.
+    /// The lists whose changes have not been published to `wanted` and `wanted_from`.
     unpublished: Vec<ServicePort>,
 }
 
 impl Plans {
-    /// No plans, in the control plane of `cluster`.
+    /// An empty set of plans for the control plane of `cluster`.
     pub(super) fn new(cluster: ClusterName) -> Self {
         Self {
             cluster,
@@ -100,7 +100,7 @@ impl Plans {
         self.wakes.first().map(|(at, _)| *at)
     }
 
-    /// Puts a plan in force, in place of the one before it. [`Plans::publish_wanted`] tells of the lists that it needs.
+    /// Adds or replaces a plan. Call [`Plans::publish_wanted`] afterward to publish the lists that it needs.
     pub(super) fn insert(&mut self, key: PlanKey, planned: Planned, now: Duration) {
         for list in needed_lists(&self.cluster, &key, &planned) {
             let (_, regions) = self.needed.entry(list.clone()).or_insert_with(|| (now, Selection::default()));
@@ -121,7 +121,7 @@ impl Plans {
         }
     }
 
-    /// Tells of the lists that new plans need: of all together, since each telling wakes those who fetch them.
+    /// Publishes all newly needed lists in one update, because each update wakes the tasks that fetch them.
     pub(super) fn publish_wanted(&mut self) {
         if !self.unpublished.is_empty() {
             let regions =
@@ -133,8 +133,8 @@ impl Plans {
         }
     }
 
-    /// The services of which a plan is due. It is due once: a plan that no question leads to any more is not made anew,
-    /// and would be due again and again.
+    /// Returns the services that have a due plan, and clears those timers. A plan that no query resolves to is not
+    /// recomputed, and would otherwise stay due forever.
     pub(super) fn take_due(&mut self, now: Duration) -> BTreeSet<ServiceId> {
         let mut services = BTreeSet::new();
         while self.next_wake().is_some_and(|at| at <= now)
@@ -148,7 +148,7 @@ impl Plans {
         services
     }
 
-    /// Takes out the plans that are not `used`. This does look at every plan.
+    /// Removes and returns the plans that are not `used`. Unlike other updates, this scans all plans.
     pub(super) fn take_unused(&mut self, used: &HashSet<PlanKey>) -> Vec<(PlanKey, Planned)> {
         let unused = self.plans.extract_if(|key, _| !used.contains(key)).collect();
         self.wakes.retain(|(_, key)| used.contains(key));

@@ -52,7 +52,7 @@ impl Index {
     }
 }
 
-/// Whether a service is a target, before or now, of an object that differs.
+/// Returns a test for whether a service is targeted by the old or new version of a changed object.
 pub(super) fn concerned(before: &PolicySet, now: &PolicySet) -> impl Fn(&ServiceId) -> bool + use<> {
     let objects = changes(&before.objects, &now.objects, PartialEq::eq).flat_map(|change| [change.before, change.now]);
     let changed: BTreeSet<Target> = objects.flatten().flat_map(|stored| targets(&stored.object)).collect();

@@ -11,7 +11,7 @@ use portolan_topology::service::Port;
 
 use super::inputs::Inputs;
 
-/// The service's ports in each cluster that has it: the own cluster first, then the others by name.
+/// The service's ports in each cluster that has it: the local cluster first, then the others by name.
 pub(super) fn by_cluster<'a>(
     inputs: &'a Inputs,
     service: &ServiceId,

@@ -1,6 +1,6 @@
-//! What a name means now: which port of which service, or nothing, or not known yet. Absence is said only when it is
-//! known: our own source is synced, policy is loaded, and each other cluster was heard or is known dead, or `settle`
-//! is over. Nor is a name answered from other clusters while nothing is known of our own.
+//! Resolves a name to a service port, to absent, or to not yet known. A name is absent only once the local source has
+//! synced, and either policy is loaded and every other cluster has reported or failed, or `settle` has passed. Until
+//! `settle`, a name is also not resolved from other clusters while the local cluster's services are unknown.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use super::inputs::Inputs;
 use super::ports::{self, Reference};
 use super::served::{NameScope, PortRef, Query};
 
-/// The longest wait for other clusters before an unknown name is called absent.
+/// The longest wait for other clusters before an unknown name is reported as absent.
 pub(super) const SETTLE: Duration = Duration::from_secs(30);
 
 /// The longest that a first answer waits for the endpoints of other clusters that it needs.
 pub(super) const FIRST_ANSWER: Duration = Duration::from_secs(5);
 
-/// What a name means.
+/// The result of resolving a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Meaning {
     Port(u16),
@@ -27,7 +27,7 @@ pub(super) enum Meaning {
     NotYet,
 }
 
-/// What `query` names. `age` is since this control plane's start.
+/// Resolves `query`. `age` is the time since this control plane started.
 pub(super) fn resolve(inputs: &Inputs, query: &Query, age: Duration) -> Meaning {
     if age < SETTLE && is_own_unknown(inputs, query) {
         return Meaning::NotYet;
@@ -39,15 +39,15 @@ pub(super) fn resolve(inputs: &Inputs, query: &Query, age: Duration) -> Meaning 
     }
 }
 
-/// Whether `query` may mean endpoints of our own cluster while nothing is known of it, not even from before a restart: the
-/// other clusters' alone would take clients away from the nearest.
+/// Whether `query` covers the local cluster and no local services are known, not even from before a restart. An answer
+/// with only remote endpoints would then move clients away from their nearest ones.
 fn is_own_unknown(inputs: &Inputs, query: &Query) -> bool {
     let in_scope = query.scope == NameScope::Federation || query.client.cluster == inputs.cluster;
     in_scope && !inputs.local.synced && inputs.local.services.is_empty()
 }
 
-/// The port, from the nearest that has the service: our own source, then the other clusters by name, then lists that
-/// outlived the facts they came with.
+/// Finds the port number in the local source, then in other clusters by name, and finally in endpoint lists that have
+/// outlived their gossiped state.
 fn find(inputs: &Inputs, query: &Query) -> Option<u16> {
     let in_scope = |cluster: &ClusterName| query.scope == NameScope::Federation || *cluster == query.client.cluster;
     let mut clusters = ports::by_cluster(inputs, &query.service).filter(|(cluster, _)| in_scope(cluster));
@@ -73,7 +73,7 @@ fn find(inputs: &Inputs, query: &Query) -> Option<u16> {
     })
 }
 
-/// What the port of `key` is called, by the nearest cluster that has it: our own, then the others by name.
+/// The name of `key`'s port in the nearest cluster that has it: the local cluster first, then the others by name.
 pub fn port_name<'a>(inputs: &'a Inputs, key: &PlanKey) -> Option<&'a str> {
     Reference::find(inputs, &key.service, key.port)?.port.name.as_deref()
 }
@@ -100,7 +100,7 @@ fn heard(inputs: &Inputs, name: &ClusterName) -> bool {
 fn absence_is_known(inputs: &Inputs, query: &Query, age: Duration) -> bool {
     let settled = age >= SETTLE;
     match query.scope {
-        // What our own source has not shown yet is never called absent, however long that takes.
+        // A name is never absent before the local source has synced, however long that takes.
         NameScope::Cluster if query.client.cluster == inputs.cluster => inputs.local.synced,
         NameScope::Cluster => heard(inputs, &query.client.cluster) || settled,
         NameScope::Federation => inputs.local.synced && ((inputs.policy.is_some() && all_heard(inputs)) || settled),

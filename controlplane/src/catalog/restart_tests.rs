@@ -1,4 +1,4 @@
-//! What a plan goes on from when its control plane, or who asked for it, has been away.
+//! How a plan resumes after a control plane restart, or after a period without subscribers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -19,7 +19,7 @@ pub(super) struct Saver {
     disk: Arc<dyn Disk>,
     plans: Writer,
     services: Writer,
-    /// When each is written at the latest, and at the earliest.
+    /// The latest time for the next write of plans, and the earliest for that of services.
     confirm_at: Duration,
     services_at: Duration,
 }
@@ -55,7 +55,7 @@ impl Saver {
         Some(this)
     }
 
-    /// The plans to write, and whether they are all.
+    /// The plans to write, and whether they are the complete set.
     fn take_plans(&mut self, core: &mut Core, now: Duration, last: bool) -> Option<(bool, Plans)> {
         let changed = std::mem::take(&mut core.unsaved_plans);
         if changed.is_empty() && !last && now < self.confirm_at {

@@ -1,4 +1,4 @@
-//! What the catalog hands to those who serve it: one latest-wins slot per question.
+//! The catalog's interface to the xDS server: one `watch` channel per query, which holds the latest answer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use portolan_topology::service::{Endpoint, Health};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-/// A question: what does a client there get under that name?
+/// A request for the plan and endpoints of a service port, for clients in one locality.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Query {
     /// The service.
@@ -19,7 +19,7 @@ pub struct Query {
     pub port: PortRef,
     /// The whole federation's endpoints, or one cluster's.
     pub scope: NameScope,
-    /// Where the client is: its cluster (which may be a sibling of ours), region and zone.
+    /// The client's cluster (which may be a sibling cluster), region and zone.
     pub client: Locality,
 }
 
@@ -27,7 +27,7 @@ pub struct Query {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum PortRef {
-    /// The service's first.
+    /// The service's first port.
     First,
     /// By number.
     Number(u16),
@@ -35,7 +35,7 @@ pub enum PortRef {
     Name(String),
 }
 
-/// How far a name reaches.
+/// The clusters that a name covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum NameScope {
@@ -45,27 +45,27 @@ pub enum NameScope {
     Cluster,
 }
 
-/// The answer, as of now.
+/// The current answer to a query.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Served {
-    /// Nothing can be said yet: neither that it exists nor that it does not. Leave the client with what it has.
+    /// It is not yet known whether the service exists. The client keeps its current configuration.
     NotYet,
     /// Known not to exist.
     Absent,
-    /// Here it is.
+    /// The service exists, with this plan and these endpoints.
     Present(Arc<ServedService>),
 }
 
-/// A service as one kind of client gets it.
+/// A service as served to the clients in one locality.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ServedService {
     /// The port's number.
     pub port: u16,
-    /// The paced plan: what is served.
+    /// The plan that is served, with ramps applied.
     pub plan: Plan,
-    /// The endpoints of each locality that the plan names, sorted by address. An address stands in one locality only.
+    /// The endpoints of each locality in the plan, sorted by address. An address appears in only one locality.
     pub endpoints: BTreeMap<Locality, Arc<Vec<Endpoint>>>,
-    /// The policy in force.
+    /// The policy in effect.
     pub policy: Arc<EffectivePolicy>,
 }
 
@@ -78,15 +78,15 @@ impl ServedService {
         listed.any(|endpoints| endpoints.iter().any(|endpoint| endpoint.health == Health::Ready))
     }
 
-    /// Whether an endpoint of it has a shard.
+    /// Whether any endpoint has a shard.
     #[must_use]
     pub fn is_sharded(&self) -> bool {
         self.endpoints.values().any(|endpoints| endpoints.iter().any(|endpoint| endpoint.shard.is_some()))
     }
 }
 
-/// Answers questions, and goes on answering them as things change.
+/// Answers queries, and updates the answers as the inputs change.
 pub trait Catalog: Send + Sync + 'static {
-    /// A slot that always holds the newest answer. It lives while somebody holds the receiver.
+    /// Subscribes to `query`. The receiver always holds the latest answer, and keeps the subscription alive.
     fn watch(&self, query: Query) -> watch::Receiver<Served>;
 }

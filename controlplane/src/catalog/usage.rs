@@ -55,7 +55,7 @@ pub(crate) fn usages(
             let zones = cluster.services.get(id).into_iter().flat_map(|service| &service.zones);
             zones.map(|(zone, fact)| (&cluster.name, zone, fact.endpoints, fact.capacity))
         });
-        // A locality without a figure of its own takes the lowest of the others.
+        // A locality without an estimate uses the lowest estimate of the other localities.
         let inferred = estimates.values().map(|estimate| estimate.per_endpoint).reduce(f64::min);
         for (cluster, zone, counts, annotated) in local.chain(remote) {
             let estimate = || estimates.get(&inputs.topology.locality(cluster, zone.as_ref())?);

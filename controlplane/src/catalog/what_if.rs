@@ -42,7 +42,7 @@ pub(crate) struct Question {
     pub(crate) detail: bool,
 }
 
-/// What decides other clusters' plans, and is not an input of this cluster's.
+/// State that affects other clusters' plans but is not among this cluster's planner inputs.
 #[derive(Debug, Default)]
 pub(crate) struct Context {
     /// The local services that other clusters can use.
@@ -51,7 +51,7 @@ pub(crate) struct Context {
     pub(crate) overrides: Vec<LocalOverride>,
 }
 
-/// Why a question has no answer.
+/// Why a prediction failed.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(crate) enum Error {
     #[error("{0}")]

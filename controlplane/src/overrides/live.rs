@@ -1,4 +1,4 @@
-//! Keeps this replica's overrides in step with the clock, the disk, the other replicas and the other clusters.
+//! Expires and persists this replica's overrides, and synchronizes them with other replicas and clusters.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,9 +27,9 @@ use crate::tasks;
 const NAME: &str = "overrides";
 /// How often the time left of active overrides is shared with the other replicas.
 const SHARE_EVERY: Millis = 1_000;
-/// How often it is gossiped to the other clusters.
+/// How often the time left is gossiped to the other clusters.
 const GOSSIP_EVERY: Millis = 10_000;
-/// How often it is saved. A restart with a clock that was set back extends an override by at most this and the downtime.
+/// How often the time left is saved. A restart with the clock set back adds at most this plus the downtime.
 const SAVE_EVERY: Millis = 60_000;
 /// How long a failed write waits before it is retried.
 const RETRY: Duration = Duration::from_secs(5);
@@ -48,7 +48,7 @@ pub(crate) struct Overrides {
 pub(crate) struct Outcome {
     /// The other replicas that have not confirmed it.
     pub(crate) unconfirmed: Vec<NodeName>,
-    /// Why it is not on this replica's disk.
+    /// The error, if the change was not written to this replica's disk.
     pub(crate) unsaved: Option<String>,
 }
 
@@ -71,7 +71,7 @@ struct State {
     rng: StdRng,
     /// The set's IDs when it was last published, and whether each had ended.
     published: Vec<(String, bool)>,
-    /// Of the suspensions that have become known since [`Overrides::take_resets`].
+    /// The resets of the suspensions seen since the last call of [`Overrides::take_resets`].
     resets: Vec<Reset>,
     gossiped_at: Millis,
     saved_at: Millis,
@@ -229,8 +229,8 @@ impl Inner {
         }
     }
 
-    /// Whether another replica has begun or ended an override. A new count of the time left waits for the next regular
-    /// merge: answering it at once would make the replicas answer each other without end.
+    /// Whether another replica has begun or ended an override. An update of only the time left waits for the next
+    /// regular merge, because merging it at once would make the replicas trigger each other endlessly.
     fn is_news(&self, shared: &Snapshot<NodeName>, before: &Snapshot<NodeName>) -> bool {
         let state = self.state.lock();
         shared.changes(before, NAME).into_iter().any(|(replica, id, payload)| {
@@ -266,7 +266,7 @@ impl Inner {
         }
     }
 
-    /// Passes the set on to the catalog, the other replicas, the other clusters and the disk.
+    /// Publishes the set to the catalog, the other replicas, the other clusters and the disk.
     fn publish(&self, state: &mut State, now: Millis) {
         state.set.expire(now);
         let new = state.set.resets(now).filter(|(id, _)| state.published.iter().all(|(known, _)| known != id));

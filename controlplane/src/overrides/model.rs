@@ -78,7 +78,7 @@ pub enum Mechanism {
     CapacityEstimate,
 }
 
-/// The order to discard what a mechanism has learned. Every suspension gives it once, however briefly it lasts.
+/// A request to discard a mechanism's learned state. Every suspension issues one, however briefly it lasts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Reset {
     pub(crate) mechanism: Mechanism,
@@ -176,7 +176,7 @@ impl fmt::Display for LocalOverride {
     }
 }
 
-/// `text` with spaces for its control characters, which a terminal would obey.
+/// Replaces the control characters in `text` with spaces, so that a terminal does not interpret them.
 pub(crate) fn one_line(text: &str) -> String {
     text.replace(char::is_control, " ")
 }

@@ -111,7 +111,7 @@ impl Set {
                 if spec.is_none() {
                     own.spec = None;
                 }
-                // A record is older when it is read than when it was written, so the earlier expiry is the better one.
+                // Transit delay makes a received expiry too late, so the earlier expiry is more accurate.
                 let earlier = expires < own.expires.saturating_sub(TOLERANCE);
                 let better = if own.estimated == estimated { earlier } else { own.estimated };
                 if better {
@@ -123,7 +123,7 @@ impl Set {
 
     /// Turns expired overrides into tombstones, and drops old tombstones.
     pub(super) fn expire(&mut self, now: Millis) {
-        // An estimated expiry must not end the override on a replica that knows better.
+        // An estimated expiry creates no tombstone, which would end the override on replicas that know the exact one.
         for entry in self.0.values_mut().filter(|entry| entry.expires <= now && !entry.estimated) {
             entry.spec = None;
         }

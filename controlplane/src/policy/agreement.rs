@@ -30,7 +30,7 @@ struct Fingerprint {
     hash: u64,
 }
 
-/// Why another control plane's revision does not mean the same policy as ours.
+/// Why another control plane's revisions do not identify the same policy as this replica's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mismatch {
     /// It belongs to another Raft group.

@@ -103,7 +103,7 @@ fn read(bytes: &[u8]) -> Result<Arc<Machine>, String> {
         return Err(format!("expected apiVersion {API_VERSION} and kind {KIND}; was it taken with a newer version?"));
     }
     let set = backup.policy.set();
-    // The log continues after the revision, and JSON readers know no integer above 2^53.
+    // The log continues after this revision, and JSON parsers cannot represent integers above 2^53 exactly.
     if set.revision >= 1 << 52 || backup.policy.history().any(|change| change.revision > set.revision) {
         return Err("its revisions are inconsistent; use an unmodified backup".to_owned());
     }

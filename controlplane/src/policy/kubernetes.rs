@@ -1,5 +1,5 @@
-//! Policy objects that the cluster's Kubernetes has: the same checks as for those that people write here, in the cluster's
-//! name, and how each stands.
+//! Validates and writes policy from Kubernetes custom resources, and reports its status. The checks are those of the
+//! admin API, and this cluster is the owner.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::refusal::without_places;
 use super::{PolicyService, Refusal, WriteOptions, Writer};
 
 impl PolicyService {
-    /// Reads an object as Kubernetes has it, and checks it against the topology in force.
+    /// Parses a custom resource and validates it against the topology in effect.
     pub(crate) fn read_object(&self, key: &str, object: &Value) -> Result<Extended<PolicyObject>, Refusal> {
         let topology = self.topology.borrow().clone();
         let objects =
@@ -23,24 +23,24 @@ impl PolicyService {
         }
     }
 
-    /// Writes or removes in the name of our cluster's Kubernetes.
+    /// Writes or deletes objects with this cluster's Kubernetes as their owner.
     pub(crate) async fn write_for_kubernetes(&self, change: Extended<PolicyChange>) -> Result<(), Refusal> {
         let owner = Owner::Kubernetes(self.cluster.clone());
         let by = owner.to_string();
         let writer = || Writer { owner: owner.clone(), by: by.clone(), token: None };
-        // An object that another owns is looked at again every few seconds: that must not load the Raft leader.
+        // Dry run first: an object with another owner is retried every few seconds, and must not load the Raft leader.
         let foretold = WriteOptions { dry_run: true, ..WriteOptions::default() };
         self.write(change.clone(), &foretold, writer()).await?;
         self.write(change, &WriteOptions::default(), writer()).await.map(drop)
     }
 
-    /// How each object stands, by key: what `status` of `portolan policy get` says.
+    /// The status of each object by key, as `portolan policy get` shows it.
     pub(crate) async fn policy_statuses(&self) -> BTreeMap<String, Value> {
         let statuses = self.read(false, |known| {
             let statuses = known.all().into_iter().map(|object| object["status"].clone());
             known.set.objects.keys().cloned().zip(statuses).collect()
         });
-        // Nothing is asked of the leader: reading what this node has applied has no way to fail.
+        // A local read does not contact the leader, so it cannot fail.
         statuses.await.unwrap_or_default()
     }
 }

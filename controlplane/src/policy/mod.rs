@@ -50,7 +50,7 @@ impl PolicyService {
         self.federation.policy()
     }
 
-    /// Refuses unless the topology lets this cluster change policy. The Raft leader checks that, too.
+    /// Fails unless the topology lets this cluster change policy. The Raft leader also checks this.
     fn check_writer(&self) -> Result<(), Refusal> {
         let extension = self.federation.topology_extension();
         if extension.may_write_policy(&self.cluster) {
@@ -66,7 +66,7 @@ impl PolicyService {
         Err(Refusal::new(Class::Forbidden, "NotWriter", error).with("clusters", writers))
     }
 
-    /// Reads what this node has applied.
+    /// Reads the policy that this replica has applied.
     pub(crate) async fn read<T>(&self, consistent: bool, read: impl FnOnce(Known<'_>) -> T) -> Result<T, Refusal> {
         let policy = self.raft();
         if consistent {

@@ -6,7 +6,7 @@ use portolan_federation::policy::{Reason, RecoveryError, WriteError};
 use portolan_topology::diagnostic::Diagnostics;
 use serde_json::Value;
 
-/// A request that is refused, or that failed.
+/// The error of a rejected or failed request.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     pub(crate) class: Class,
@@ -30,22 +30,22 @@ impl Refusal {
         Self { class, reason, error: error.to_string(), details: Vec::new() }
     }
 
-    /// What was sent makes no sense.
+    /// The request is invalid.
     pub(crate) fn invalid(error: impl ToString) -> Self {
         Self::new(Class::Invalid, "Invalid", error)
     }
 
-    /// What it is about does not exist.
+    /// The requested object does not exist.
     pub(crate) fn not_found(error: impl ToString) -> Self {
         Self::new(Class::NotFound, "NotFound", error)
     }
 
-    /// It does not fit how things are now.
+    /// The request conflicts with the current state.
     pub(crate) fn conflict(reason: &'static str, error: impl ToString) -> Self {
         Self::new(Class::Conflict, reason, error)
     }
 
-    /// Its reason, in one word for programs.
+    /// The machine-readable reason, as one word.
     pub(crate) fn reason(&self) -> &'static str {
         self.reason
     }
@@ -56,7 +56,7 @@ impl Refusal {
         self
     }
 
-    /// Adds a field to the answer.
+    /// Adds a field to the response.
     pub(crate) fn with(mut self, field: &'static str, value: impl Into<Value>) -> Self {
         self.details.push((field, value.into()));
         self
@@ -99,7 +99,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// The mistakes of an object that no person wrote as a text: its places would tell nobody anything.
+/// Formats validation errors without line and column numbers, which are meaningless for a generated document.
 pub(crate) fn without_places(mistakes: &Diagnostics) -> Refusal {
     let said = mistakes.iter().map(|mistake| {
         let expected = mistake.expected.iter().map(|expected| format!("; expected {expected}"));

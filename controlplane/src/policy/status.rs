@@ -1,5 +1,4 @@
-//! Policy objects as people read them back: what they wrote, and what is known of how it stands. What is not known is
-//! left out, never guessed. Pure.
+//! Renders policy objects with their status. Unknown values are omitted, never guessed. Pure.
 
 use std::collections::BTreeMap;
 
@@ -21,16 +20,16 @@ use crate::catalog::Inputs;
 
 /// What an object's status is made from.
 pub(crate) struct Known<'a> {
-    /// What our own cluster has applied.
+    /// The policy that this cluster has applied.
     pub(crate) set: &'a Extended<PolicySet>,
     /// The changes of an object, by its key, oldest first.
     pub(super) history: &'a dyn Fn(&str) -> Vec<Change>,
     pub(super) inputs: &'a Inputs,
-    /// What the other clusters are told of our own services.
+    /// The local services that are exported to other clusters.
     pub(super) exported: &'a LocalServices,
-    /// The clusters whose revisions do not mean the same policy as ours.
+    /// The clusters whose revisions do not identify the same policy as this cluster's.
     pub(super) mismatches: &'a BTreeMap<ClusterName, Mismatch>,
-    /// How many clients of our own cluster refuse what they were sent.
+    /// The number of this cluster's clients that NACK their configuration.
     pub(super) nacked: u32,
     pub(super) now: Timestamp,
 }
@@ -50,7 +49,7 @@ struct Status {
     clusters: Vec<ClusterStatus>,
 }
 
-/// How far a Drain has got.
+/// The progress of a Drain.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct DrainStatus {
@@ -70,8 +69,8 @@ struct Condition {
     message: Option<String>,
 }
 
-/// A cluster, the policy revision that it has applied, and how many of its clients refuse what they were sent; both once
-/// it has said so.
+/// A cluster's applied policy revision, and the number of its clients that NACK their configuration. Each is omitted
+/// until the cluster has reported it.
 #[derive(Serialize)]
 struct ClusterStatus {
     name: ClusterName,
@@ -88,7 +87,7 @@ impl Known<'_> {
         self.set.objects.iter().map(|(key, stored)| self.object(key, stored, &conflicts)).collect()
     }
 
-    /// One object; `None`: it does not exist.
+    /// One object, or `None` if it does not exist.
     pub(crate) fn one(&self, key: &str) -> Option<Value> {
         Some(self.object(key, self.set.objects.get(key)?, &conflicts(self.set)))
     }
@@ -164,7 +163,7 @@ fn accepted(conflicts: &[Conflict]) -> Condition {
     Condition { kind: "Accepted", status: "False", reason: "Conflicted", message: Some(said.join("; ")) }
 }
 
-/// What a conflict means, in words.
+/// Describes a conflict for a status message.
 pub(super) fn conflict(conflict: &Conflict) -> String {
     let target = match &conflict.target {
         TargetRef::Service { name, section_name: None } => format!("Service {name}"),
@@ -205,8 +204,8 @@ fn programmed<'a>(
     condition("True", "AllClusters", None)
 }
 
-/// Whether everything that the Drain is for is done: what is in its scope may be switched off. The clients of a cluster
-/// that may not know of it yet may still be sent there; so `programmed` is about the clusters that are not dead.
+/// The `Drained` condition: whether the scope can be shut down. A cluster that has not applied the Drain may still send
+/// its clients there, so `programmed` must cover every cluster that has not failed.
 fn drained(spec: &DrainSpec, progress: &Progress, programmed: &Condition) -> Condition {
     let no = |reason, message| Condition { kind: "Drained", status: "False", reason, message };
     match progress.phase {
@@ -270,12 +269,12 @@ spec:
         )
     }
 
-    /// The objects' status, `texts` written at the revisions 1, 2, … while `use1-b` has said that it applied `told`.
+    /// The statuses of `texts`, written at revisions 1, 2, …, when `use1-b` reports `told` as its applied revision.
     fn statuses(texts: &[String], told: Option<u64>) -> Vec<Value> {
         statuses_while(Liveness::Fresh, texts, told)
     }
 
-    /// The same while `use1-b` is in this state.
+    /// Like `statuses`, with `use1-b` in the state `liveness`.
     fn statuses_while(liveness: Liveness, texts: &[String], told: Option<u64>) -> Vec<Value> {
         let (topology, _) = Topology::parse("topology", TOPOLOGY).unwrap();
         let mut set = PolicySet::default();

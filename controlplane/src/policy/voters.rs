@@ -9,7 +9,7 @@ use portolan_topology::topology::Topology;
 use super::{PolicyService, Refusal, Writer};
 
 impl PolicyService {
-    /// Makes exactly the clusters that the topology marks the voters.
+    /// Sets the Raft voters to exactly the clusters that the topology marks as voters.
     pub(crate) async fn set_voters_from_topology(&self, writer: &Writer) -> Result<VotersChanged, Refusal> {
         self.check_writer()?;
         let topology = self.topology.borrow().clone();

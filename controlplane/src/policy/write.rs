@@ -22,10 +22,10 @@ use crate::catalog::Inputs;
 /// The largest change, as JSON. Version 0.1.0 receives it in one message, and gRPC accepts 4 MB.
 const LARGEST_CHANGE: usize = 2 << 20;
 
-/// How often a Drain is validated again because another was committed first. Each round has a winner.
+/// How many times a Drain is validated when others commit first. One concurrent write succeeds in each round.
 const ATTEMPTS: usize = 100;
 
-/// How a write is to be done.
+/// The options of a policy write.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct WriteOptions {
@@ -37,26 +37,26 @@ pub(crate) struct WriteOptions {
     pub(crate) file: Option<String>,
 }
 
-/// In whose name a write is.
+/// The identity behind a write.
 #[derive(Clone)]
 pub(crate) struct Writer {
-    /// Who alone may change what is written.
+    /// The owner of the written objects. No other owner may change them.
     pub(crate) owner: Owner,
-    /// Who asks, for the history.
+    /// The requester, as recorded in the history.
     pub(crate) by: String,
     /// The name of the admin API token that was verified, if tokens are required.
     pub(crate) token: Option<String>,
 }
 
-/// What a write came to, or would.
+/// The result of a write, or the predicted result of a dry run.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Written {
-    /// Policy's revision after it.
+    /// The policy revision after the write.
     pub(super) revision: u64,
     dry_run: bool,
     objects: Vec<WrittenObject>,
-    /// What is odd but taken.
+    /// Problems that did not prevent the write.
     warnings: Vec<String>,
 }
 
@@ -80,7 +80,7 @@ impl PolicyService {
         self.write(objects.map(PolicyChange::Apply), options, writer).await
     }
 
-    /// Checks a change against how things are, and writes it.
+    /// Validates a change against the current state, and writes it.
     pub(crate) async fn write(
         &self,
         change: impl Into<Extended<PolicyChange>>,
@@ -145,7 +145,7 @@ impl PolicyService {
         let take_over = self.are_abandoned(&before, &change, &owner);
         let expected_revision = options.expect_revision;
         let mut command = change.map(|change| Command { change, expected_revision, owner, take_over, by, at });
-        // The leader adds the cluster.
+        // The leader adds the cluster's identity.
         command.verified.get_or_insert_default().token = token;
         check_size(&command)?;
         let outcome = if dry_run {
@@ -180,7 +180,7 @@ impl PolicyService {
         }
     }
 
-    /// Whether what `change` names and another owns has an owner that cannot speak for it any more.
+    /// Whether `change` touches objects of other owners, all of which have given up ownership.
     fn are_abandoned(&self, set: &PolicySet, change: &PolicyChange, writer: &Owner) -> bool {
         let inputs = self.catalog.inputs();
         let abandoned = |owner: &Owner| match owner {
@@ -190,11 +190,11 @@ impl PolicyService {
         let keys = change.keys();
         let owners = keys.iter().filter_map(|key| set.objects.get(key)).map(|stored| &stored.owner);
         let mut others = owners.filter(|owner| *owner != writer).peekable();
-        // Nobody's to take over: then nobody's is, whoever writes it meanwhile.
+        // Request no takeover if there is nothing to take over, so that a concurrent write keeps its owner.
         others.peek().is_some() && others.all(abandoned)
     }
 
-    /// Refuses Drains that would leave a service nothing, and warns of those that say that they know.
+    /// Rejects Drains that would leave a service without ready endpoints. Forced Drains only get a warning.
     fn check_reach(&self, after: &PolicySet, objects: &[PolicyObject], now: Timestamp) -> Result<Vec<String>, Refusal> {
         let inputs = self.catalog.inputs();
         let (forced, careful): (Vec<&Drain>, Vec<&Drain>) = drains(objects).partition(|drain| drain.spec.force);
@@ -247,8 +247,8 @@ impl PolicyService {
     }
 }
 
-/// Whether the cluster is no config cluster any more, and does not take itself for one. A living one may, by another
-/// topology than ours: the two would take the objects from each other for as long as their files differ.
+/// Whether `cluster` has stopped being a config cluster and knows it. A live cluster with a different topology may
+/// still act as one, and the two owners would take the objects from each other until their topologies match.
 fn has_given_up(inputs: &Inputs, cluster: &ClusterName) -> bool {
     let topology = &inputs.topology;
     let agrees = || match inputs.remote.clusters.get(cluster) {
@@ -276,7 +276,7 @@ fn left_nothing(stranded: &BTreeMap<ServiceId, String>) -> String {
     format!("the drain leaves {which} without other ready endpoints, so the drained endpoints would keep serving")
 }
 
-/// The set as it will be. A new object is younger than all others.
+/// The set after `change`. A new object counts as newer than all existing ones.
 pub(super) fn preview(before: &PolicySet, change: &PolicyChange) -> PolicySet {
     let mut after = before.clone();
     match change {
@@ -297,14 +297,14 @@ pub(super) fn preview(before: &PolicySet, change: &PolicyChange) -> PolicySet {
     after
 }
 
-/// Refuses an extension unless every cluster is known to read it. An older one would store the object without it.
+/// Rejects an extension unless every cluster is known to read it. An older one would store the object without it.
 fn check_readable(key: &str, extension: Extension, fleet: &Fleet) -> Result<(), Refusal> {
     let what = format!("sets `{}`", extension.fields().join("` and `"));
     let instead = "set the default of each cluster with `serve --path-health` and `--capacity-estimate`";
     check_feature(key, POLICY_FEEDBACK_FIELDS, &what, instead, fleet)
 }
 
-/// Refuses a Drain of a zone whose name some cluster may be unable to read. Its Raft log would stop at that entry.
+/// Rejects a Drain of a zone whose name some cluster may be unable to read. Its Raft log would stop at that entry.
 fn check_zone(object: &PolicyObject, fleet: &Fleet) -> Result<(), Refusal> {
     let PolicyObject::Drain(drain) = object else { return Ok(()) };
     match &drain.spec.scope {
@@ -378,7 +378,7 @@ mod tests {
             let names = ["use1-a", "use1-b", "euw1-a", "usw1-a", "gone"];
             names.into_iter().filter(|name| has_given_up(inputs, &name.parse().unwrap())).collect::<Vec<_>>()
         };
-        // Ours, one that is dead, and one that the topology does not have.
+        // The local cluster, a failed one, and one that is not in the topology.
         assert_eq!(gave_up(&inputs), ["use1-a", "usw1-a", "gone"]);
         let hash = Some(inputs.topology.hash);
         for other in Arc::make_mut(&mut inputs.remote).clusters.values_mut() {

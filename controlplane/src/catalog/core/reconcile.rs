@@ -1,4 +1,4 @@
-//! The safety net under incremental updates: recomputes each watched service in turn, and repairs what differs. Pure.
+//! Checks the incremental updates: recomputes each watched service in turn, and repairs any difference. Pure.
 //!
 //! Served shares depend on their history and on the time, so the comparison is between targets. Every repair is a bug.
 
@@ -21,7 +21,7 @@ use crate::catalog::plans::Planned;
 const STEP: Duration = Duration::from_millis(500);
 /// Every service is in one of this many consecutive batches.
 const STEPS: usize = 100;
-/// The pacer may leave a smaller difference of a share for later, or for good.
+/// The pacer may defer a smaller change of a share, or never apply it.
 const SHARE_TOLERANCE: f64 = 0.02;
 
 /// The order in which the watched services are checked.
@@ -86,7 +86,7 @@ impl Core {
         assert_eq!(self.repairs, 0);
     }
 
-    /// What about `service` is not as its inputs say.
+    /// Names the part of the state of `service` that does not match its inputs, if any.
     fn difference(&self, service: &ServiceId, source: Option<&LocalServices>, now: Duration) -> Option<&'static str> {
         let copy = &self.inputs().local;
         if source.is_some_and(|it| (it.synced, it.services.get(service)) != (copy.synced, copy.services.get(service))) {
@@ -103,7 +103,7 @@ impl Core {
     }
 }
 
-/// How the plan that is `held` differs from one that was made just now.
+/// How the `held` plan differs from a freshly computed one.
 fn compare(held: &Planned, fresh: &Planned) -> Option<&'static str> {
     // The two may list different standby regions, because the horizon includes the regions in use.
     let mut endpoints = fresh.served.endpoints.iter();

@@ -69,7 +69,7 @@ impl<'a> RemotePort<'a> {
         self.service.zones.get(zone).is_some_and(|fact| fact.endpoints.total > 0 && fact.endpoints.ready == 0)
     }
 
-    /// The first port, if its list is needed to tell whether a gossiped loss concerns this port.
+    /// The first port, if its list is needed to determine whether a gossiped loss affects this port.
     pub(in crate::catalog) fn also_needs(&self) -> Option<u16> {
         let list = self.list.filter(|_| self.number != self.first)?;
         self.service.zones.keys().any(|zone| self.is_lost(zone) && has_ready(list, zone)).then_some(self.first)
@@ -95,9 +95,9 @@ fn has_ready(list: &RemoteList, zone: &Option<ZoneName>) -> bool {
     list.endpoints.get(zone).into_iter().flatten().any(|endpoint| endpoint.health == Health::Ready)
 }
 
-/// Gossip and lists arrive separately, and the one with fewer endpoints counts: gossip reports a failure before the list
-/// does, and nothing can be served before it is listed. Endpoints that are listed only as a last resort are not gossiped, and
-/// must not make the locality look half dead.
+/// Gossip and lists arrive separately, so use the counts with fewer ready endpoints: gossip reports a failure first,
+/// and an endpoint cannot be served before it is listed. Endpoints that are listed only as a last resort are not
+/// gossiped, and must not lower the locality's ready ratio.
 pub(in crate::catalog) fn fewer(gossiped: EndpointCounts, listed: EndpointCounts) -> EndpointCounts {
     let fewer = if gossiped.ready < listed.ready { gossiped } else { listed };
     EndpointCounts { total: gossiped.total.min(listed.total).max(fewer.ready), ..fewer }

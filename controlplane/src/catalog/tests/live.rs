@@ -1,4 +1,4 @@
-//! The catalog at work, on paused time.
+//! Tests of `LiveCatalog`, in simulated time.
 
 use std::sync::Arc;
 
@@ -144,14 +144,14 @@ async fn after_a_restart_the_own_services_are_served_as_they_were_until_the_sour
     assert_eq!(catalog.remembered_from(), None);
     end.await;
 
-    // The API server is away: the source shows nothing, and the other clusters are known from disk.
+    // The API server is unreachable: the source is empty, and the other clusters' state comes from disk.
     world.inputs.local = Arc::default();
     let (slots, catalog, end) = start(&world);
     assert_eq!(catalog.remembered_from(), Some(wall));
     let mut answer = catalog.watch(query("a.shop", "e1/east-a"));
     let served = ["0 e1/east-a 100% 10.0.0.1:80 10.0.0.2:80 10.0.0.3:80 10.0.0.4:80!", "1 w1/west-a 0% 10.2.0.1:80"];
     assert_eq!(shown(&answer.borrow_and_update()), served);
-    // One that ends before it has read anything forgets nothing.
+    // Stopping before the source has synced must not erase the stored services.
     end.await;
     drop(slots);
     let (slots, catalog, end) = start(&world);

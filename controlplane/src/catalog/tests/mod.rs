@@ -48,7 +48,7 @@ async fn a_recovery_is_as_old_for_whoever_asks_late() {
         let facts = told.services.values_mut().flat_map(|service| service.zones.values_mut());
         facts.for_each(|fact| fact.recovering = Some(back));
     });
-    // The hold-down is over, and half of the ramp.
+    // The hold-down and half of the ramp have passed.
     tokio::time::advance(seconds(61)).await;
     assert_eq!(
         world.shown(query("a.shop", "e1/east-a")),
@@ -172,11 +172,11 @@ fn who_asks_later_for_what_is_not_here_waits_no_longer_than_the_first() {
     let by_number = |client| Query { port: PortRef::Number(80), ..query("b.shop", client) };
     let mut answers = vec![world.watch(query("b.shop", "e1/east-a"))];
     world.wait(SETTLE - seconds(1));
-    // As a client that was told of the service asks for its cluster, and another in the next zone.
+    // A client that was sent the service subscribes to its xDS cluster, and so does a client in another zone.
     answers.extend([by_number("e1/east-a"), by_number("e2/east-a")].map(|query| world.watch(query)));
     assert!(answers.iter().all(|answer| shown(&answer.borrow()) == ["?"]));
     assert_eq!(world.core.next_tick(), world.now + seconds(1));
-    // Even if a question is faster than the timer, those before it are answered.
+    // A query that arrives before the due timer fires also triggers the answers to the earlier queries.
     world.now += seconds(1);
     answers.push(world.watch(by_number("e1/east-b")));
     assert!(answers.iter().all(|answer| shown(&answer.borrow()).is_empty()), "nothing of it can be reached");
@@ -199,7 +199,7 @@ fn lists_outlive_a_restart_during_a_partition() {
     assert_eq!(shown(&answer.borrow()), ["0 w1/west-a 100% 10.2.0.1:80"]);
     world.wait(SETTLE * 10);
     assert_eq!(shown(&answer.borrow()), ["0 w1/west-a 100% 10.2.0.1:80"]);
-    // It is the federation's to say when a list has nothing left: it believes facts before emptiness.
+    // The catalog serves a list until the federation empties it, even if gossip omits the service.
     world.told("west-a", |told| told.complete = true);
     assert_eq!(shown(&answer.borrow()), ["0 w1/west-a 100% 10.2.0.1:80"]);
     world.list("west-a", "b.shop", list(zones(&[])));
@@ -215,7 +215,7 @@ fn a_last_resort_is_served_last_and_weighs_on_nothing() {
     let served = world::present(&world.watch(query("a.shop", "w1/west-a")).borrow());
     let planned = &served.plan.priorities[0][0];
     assert_eq!((&planned.locality, planned.ready, planned.total, planned.share), (&place("w1/west-a"), 1, 1, 1.0));
-    // Where nothing but a last resort is left, it comes after everything else, and takes no calls.
+    // A locality with only last-resort endpoints has the lowest priority and gets no calls.
     world.told("west-a", |told| told.services.clear());
     world.list("west-a", "a.shop", list(zones(&[("w1", &["10.2.0.2:80!", "10.2.0.3:80!"])])));
     let answer = world.watch(query("a.shop", "w1/west-a"));
@@ -266,7 +266,7 @@ fn another_network_is_reached_through_its_gateways() {
     let mut world = World::new();
     world.facts("far-a", "a.shop", &[("f1", &["192.168.0.1:80", "192.168.0.2:80!"])]);
     assert_eq!(world.shown(query("a.shop", "e1/east-a")), ["0 far/far-a 100% 203.0.113.1:15443"]);
-    // From there, the pods themselves; our own cluster has no gateway and no route.
+    // Clients in far-a get its pods directly. east-a has no gateway, so they have no route to it.
     world.local("a.shop", &[("e1", &["10.0.0.1:80"])]);
     world.list("far-a", "a.shop", list(zones(&[("f1", &["192.168.0.1:80", "192.168.0.2:80!"])])));
     assert_eq!(world.shown(query("a.shop", "f1/far-a")), ["0 f1/far-a 100% 192.168.0.1:80 192.168.0.2:80!"]);
@@ -319,13 +319,13 @@ fn what_nobody_asks_any_more_is_let_go() {
     world.wait(seconds(10));
     assert_eq!(world.wanted(), [].into());
     assert_eq!(world.core.watched(), [].into());
-    // Its pace is remembered for a while.
+    // The plan's ramp state is kept for a while.
     assert_eq!(world.core.to_remember(world.now).len(), 1);
     world.wait(seconds(2 * 3600));
     assert_eq!(world.core.to_remember(world.now).len(), 0);
 }
 
-/// `a.shop` in `east-a`, which is drained from then on by the wall clock, and in `west-a`.
+/// `a.shop` runs in `east-a` and `west-a`. A Drain of `east-a` starts at the wall time `begins`.
 fn drained_from(begins: Duration) -> World {
     let mut world = World::new();
     world.local("a.shop", &[("e1", &["10.0.0.1:80"])]);
@@ -355,7 +355,7 @@ fn drained_from(begins: Duration) -> World {
     world
 }
 
-/// Lets a minute pass with every tick that is due: the way in and out may take a few.
+/// Advances one minute and runs every due tick, because a drain or restore may take several.
 fn a_minute_passes(world: &mut World) {
     let end = world.now + seconds(60);
     while world.now < end {

@@ -19,7 +19,7 @@ fn ports(text: &str) -> Vec<Port> {
     text.split(' ').map(port).collect()
 }
 
-/// The own cluster has no endpoints. Each port of `west-a` has one, whose target port is the port's number.
+/// The local cluster has no endpoints. Each port of `west-a` has one, whose target port is the port's number.
 fn world(east: &str, west: &str) -> World {
     let mut world = World::new();
     let endpoints = ports(east).iter().map(|port| (port.number, zones(&[]))).collect();

@@ -1,4 +1,4 @@
-//! Whatever happens, what is served can be served, and what is kept about all plans agrees with them.
+//! Property tests: every answer is a valid assignment, and the indexes of the plans match the plans.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -15,10 +15,10 @@ use super::*;
 /// Endpoints by zone, as text.
 type InZones = Vec<(&'static str, Vec<String>)>;
 
-/// The same as the world takes it.
+/// `InZones` in the borrowed form that `World` accepts.
 type Borrowed<'a> = [(&'a str, &'a [&'a str])];
 
-/// Something that happens to the one service there is.
+/// An event that affects the test's only service.
 #[derive(Debug, Clone)]
 enum Event {
     Local(InZones),
@@ -28,7 +28,7 @@ enum Event {
     Wait(u64),
 }
 
-/// Few addresses, so that they meet.
+/// Draws from a small address range, so that duplicates occur.
 fn addresses() -> impl Strategy<Value = Vec<String>> {
     let address =
         (0..8_u8, any::<bool>()).prop_map(|(last, ready)| format!("10.0.0.{last}:80{}", if ready { "" } else { "!" }));
@@ -152,7 +152,7 @@ proptest! {
         let own = cluster("east-a");
         let mut answers = Vec::new();
         for (question, event) in steps {
-            // Two are held at a time, so that plans come and go.
+            // Keep only two subscriptions, so that plans are added and removed.
             answers.truncate(1);
             answers.insert(0, world.watch(question));
             apply(&mut world, event);

@@ -60,7 +60,7 @@ fn set_timeout(world: &mut World, of: Option<usize>, seconds: u64) {
     set.objects.insert(stored.object.key(), stored);
 }
 
-/// How many times `change` has a service planned.
+/// The number of replans that `change` causes.
 fn replans(world: &mut World, change: impl FnOnce(&mut World)) -> u64 {
     let before = world.core.replans;
     change(world);

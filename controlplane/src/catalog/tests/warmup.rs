@@ -8,7 +8,7 @@ use super::world::{World, query, shown};
 use super::*;
 
 impl World {
-    /// Puts `a.shop` under a policy of this spec.
+    /// Applies a TrafficPolicy with this spec to `a.shop`.
     pub(super) fn policy(&mut self, spec: &str) {
         let text = format!(
             "{{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {{name: p, namespace: shop}}, \
@@ -22,10 +22,10 @@ impl World {
     }
 }
 
-/// Ten seconds of hold, then twenty from a tenth; both zones alike.
+/// A 10 s hold, then a 20 s ramp that starts at 10%. Both zones are in the same tier.
 const SPEC: &str = "locality: {preference: Region}, loadBalancer: {warmup: {hold: 10s, window: 20s}}";
 
-/// A world under that policy, with one endpoint in each of two zones.
+/// A world with the `SPEC` policy and one endpoint in each of two zones.
 fn world() -> World {
     let mut world = World::new();
     world.local("a.shop", &[("e1", &["10.0.0.1:80"]), ("e2", &["10.0.0.2:80"])]);
@@ -34,7 +34,7 @@ fn world() -> World {
     world
 }
 
-/// Lets time pass second by second, as the live catalog does by its wakes.
+/// Advances time in one-second ticks, as the live catalog's timers do.
 fn pass(world: &mut World, time: u64) {
     for _ in 0..time {
         world.wait(seconds(1));
@@ -79,14 +79,14 @@ fn at_most_half_of_a_zone_is_held() {
     let mut world = world();
     let answer = world.watch(query("a.shop", "e1/east-a"));
     let now = |zone: usize| shown(&answer.borrow())[zone].clone();
-    // One that has been there, and four new ones, of which the two that came last wait.
+    // One existing endpoint and four new ones. The two newest are held.
     let e1 = ["10.0.0.1:80", "10.0.0.5:80", "10.0.0.6:80", "10.0.0.4:80", "10.0.0.3:80"];
     for known in [3, 5] {
         world.local("a.shop", &[("e1", &e1[..known]), ("e2", &["10.0.0.2:80"])]);
         pass(&mut world, 1);
     }
     assert!(now(0).ends_with("% 10.0.0.1:80 10.0.0.5:80 10.0.0.6:80"), "{}", now(0));
-    // A zone of a single one has it at once.
+    // A zone's only endpoint is never held.
     world.local("a.shop", &[("e1", &["10.0.0.1:80"]), ("e2", &["10.0.0.9:80"])]);
     assert!(now(1).ends_with("% 10.0.0.9:80"), "{}", now(1));
     pass(&mut world, 60);
@@ -99,10 +99,10 @@ fn what_was_there_before_somebody_looked_is_not_new() {
     world.restart();
     let whole = ["0 e1/east-a 50% 10.0.0.1:80", "0 e2/east-a 50% 10.0.0.2:80"];
     assert_eq!(world.shown(query("a.shop", "e1/east-a")), whole);
-    // Nor is the first list of another cluster.
+    // Endpoints in another cluster's first list are not new either.
     world.remote("east-b", "a.shop", &[("e1", &["10.1.0.1:80"])]);
     assert_eq!(world.shown(query("a.shop", "e1/east-a")).len(), 3);
-    // What that lists later is.
+    // Endpoints added to that list later are new.
     world.remote("east-b", "a.shop", &[("e1", &["10.1.0.1:80", "10.1.0.2:80"])]);
     let east_b = |world: &mut World| world.shown(query("a.shop", "e1/east-a"))[1].clone();
     assert_eq!(east_b(&mut world), "0 e1/east-b 33% 10.1.0.1:80");

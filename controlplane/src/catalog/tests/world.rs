@@ -1,5 +1,5 @@
-//! A small federation to ask questions of: our own cluster `east-a`, another in the same zones, one in another region,
-//! and one on another network.
+//! A small test federation: the local cluster `east-a`, one cluster in the same zones, one in another region, and one
+//! on another network.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::num::NonZeroU32;
@@ -41,7 +41,7 @@ spec:
     east: [{region: west, weight: 1}]
 ";
 
-/// Long after the epoch, as a wall clock is.
+/// A realistic wall time, long after the epoch.
 pub(in crate::catalog) const START: Duration = Duration::from_secs(1_800_000_000);
 
 pub(in crate::catalog) fn topology() -> Arc<Topology> {
@@ -92,7 +92,7 @@ pub(in crate::catalog) fn local_service(name: &str, endpoints: EndpointsByZone) 
     LocalService { id: service(name), ports, endpoints: [(80, endpoints)].into(), capacity: None, warmup: None }
 }
 
-/// What a cluster tells of itself: everything, and it has been heard.
+/// A fresh cluster that has gossiped its complete state and has no services.
 pub(in crate::catalog) fn silent(name: &str) -> RemoteCluster {
     RemoteCluster {
         name: cluster(name),
@@ -108,7 +108,7 @@ pub(in crate::catalog) fn silent(name: &str) -> RemoteCluster {
     }
 }
 
-/// The facts that go with a list.
+/// The gossiped state that matches an endpoint list.
 pub(in crate::catalog) fn facts(endpoints: &EndpointsByZone) -> RemoteService {
     let fact = |endpoints: &Vec<Endpoint>| Fact { endpoints: EndpointCounts::of(endpoints), ..Fact::default() };
     RemoteService {
@@ -130,7 +130,7 @@ pub(in crate::catalog) fn query(name: &str, client: &str) -> Query {
     Query { service: service(name), port: PortRef::First, scope: NameScope::Federation, client: place(client) }
 }
 
-/// The catalog's core with its inputs, for tests that change one after another.
+/// The catalog's core and its inputs, for tests that change the inputs step by step.
 pub(in crate::catalog) struct World {
     pub(in crate::catalog) inputs: Inputs,
     pub(in crate::catalog) core: Core,
@@ -138,7 +138,7 @@ pub(in crate::catalog) struct World {
 }
 
 impl World {
-    /// Everybody is heard and has nothing.
+    /// Every cluster has reported, and none has services.
     pub(in crate::catalog) fn new() -> Self {
         let remote = Remote {
             clusters: ["east-b", "west-a", "far-a"].map(|name| (cluster(name), Arc::new(silent(name)))).into(),
@@ -156,7 +156,7 @@ impl World {
         Self { core: Core::new(inputs.clone(), HashMap::new(), START), inputs, now: START }
     }
 
-    /// Starts again from the inputs as they are, as after a restart.
+    /// Simulates a restart with the current inputs and no saved plans.
     pub(in crate::catalog) fn restart(&mut self) {
         self.core = Core::new(self.inputs.clone(), HashMap::new(), self.now);
     }
@@ -185,7 +185,7 @@ impl World {
         self.apply();
     }
 
-    /// Changes what another cluster tells.
+    /// Changes another cluster's gossiped state.
     pub(in crate::catalog) fn told(&mut self, name: &str, change: impl FnOnce(&mut RemoteCluster)) {
         let mut remote = self.inputs.remote.as_ref().clone();
         let mut told = remote.clusters[&cluster(name)].as_ref().clone();
@@ -209,7 +209,7 @@ impl World {
         self.apply();
     }
 
-    /// Facts and list at once.
+    /// Sets both the gossiped state and the endpoint list.
     pub(in crate::catalog) fn remote(&mut self, name: &str, of: &str, endpoints: &[(&str, &[&str])]) {
         self.facts(name, of, endpoints);
         self.list(name, of, list(zones(endpoints)));
@@ -219,7 +219,7 @@ impl World {
         self.core.watch(query, self.now)
     }
 
-    /// What is served, one line a locality: priority, share and endpoints.
+    /// The answer to `query`, with one line per locality: priority, share and endpoints.
     pub(in crate::catalog) fn shown(&mut self, query: Query) -> Vec<String> {
         shown(&self.watch(query).borrow())
     }

@@ -1,4 +1,4 @@
-//! Checks the scopes of a question, and expands `each-zone` and its relatives into one case per scope.
+//! Validates the scopes of a what-if request, and expands each `each-*` value into one case per scope.
 
 use std::fmt;
 use std::str::FromStr;
@@ -106,7 +106,7 @@ fn names(kind: &str, topology: &Topology) -> Vec<String> {
     }
 }
 
-/// Refuses a scope that names nothing in `topology`, or several zones.
+/// Rejects a scope that matches nothing in `topology`, or that matches several zones.
 pub(crate) fn check_scope(scope: &Scope, topology: &Topology) -> Result<(), Error> {
     let (kind, name, found) = match scope {
         Scope::Region(name) => ("region", name.as_str(), usize::from(topology.region(name).is_some())),

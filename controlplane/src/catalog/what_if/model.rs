@@ -59,11 +59,11 @@ pub(crate) struct Summary {
     pub(crate) demand: f64,
     /// The part of the demand that has no endpoints.
     pub(crate) unserved: f64,
-    /// That of the busiest locality.
+    /// The utilization of the busiest locality.
     pub(crate) utilization: Option<f64>,
 }
 
-/// How a service fares, from best to worst.
+/// The predicted result for a service, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Outcome {

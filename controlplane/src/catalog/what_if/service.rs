@@ -32,9 +32,9 @@ pub(super) struct Service<'a> {
     topology: &'a Topology,
     /// Whether this cluster has endpoints that it does not export.
     private: bool,
-    /// The clusters whose clients have other inputs than the rest, this one first, with their local drains.
+    /// The clusters that need their own solve, with their local drains. The local cluster comes first.
     exceptions: Vec<(&'a ClusterName, Vec<ActiveDrain>)>,
-    /// The requests per second that saturate each locality. No change affects a locality that remains.
+    /// The requests per second that saturate each locality. A change does not alter a surviving locality's capacity.
     capacities: BTreeMap<Locality, (f64, CapacitySource)>,
 }
 
@@ -57,7 +57,7 @@ impl<'a> Service<'a> {
     ) -> Option<Self> {
         let inputs = &planner.inputs;
         let (cluster, topology) = (&inputs.cluster, inputs.topology.as_ref());
-        // Demand is not reported by port, so one port stands for the service.
+        // Demand is not reported by port, so one port represents the service.
         let numbers = || ports::by_cluster(inputs, id).flat_map(|(_, ports)| ports).map(|port| port.number);
         let port = numbers().find(|port| planner.findings.is_called(inputs, id, *port)).or_else(|| numbers().next())?;
         let client = topology.locality(cluster, None)?;
@@ -66,7 +66,7 @@ impl<'a> Service<'a> {
         let view = &mut prepared.assembled.view;
         view.demand.retain(|source, _| view.liveness.get(&source.cluster) != Some(&Liveness::Failed));
 
-        // An estimate that the plan does not follow still says what the endpoints can serve.
+        // Use capacity estimates for utilization even if the plan does not enforce them.
         let observed = prepared.modes.capacity == Mode::Observe;
         let estimates = observed.then(|| planner.findings.estimates(inputs, id, Some(port)));
         let enforced = estimates.map(|estimates| mem::replace(&mut prepared.feedback.estimates, estimates));
@@ -124,7 +124,7 @@ impl<'a> Service<'a> {
             facts.recount(EndpointCounts { total: facts.endpoints.total, ..EndpointCounts::default() });
         }
         let ends = |source: &Locality| change.lost_demand == LostDemand::Ends && contains(&change.lose, source);
-        // Calls that cannot leave their cluster end with it.
+        // Calls that cannot leave their cluster end when the cluster is lost.
         let is_gone = |source: &Locality| cover(&change.lose, &source.cluster, self.topology);
         let is_private = |source: &Locality| self.private && source.cluster == *self.cluster;
         view.demand.retain(|source, _| !(ends(source) || (is_private(source) && is_gone(source))));
@@ -168,7 +168,7 @@ impl<'a> Service<'a> {
     }
 
     fn outcome(&self, summary: &Summary, localities: &BTreeMap<Locality, Figures>, change: &Change) -> Outcome {
-        // A private service goes with its cluster, as for the safety check of a Drain.
+        // Losing or draining a private service's whole cluster is not a problem, as in a Drain's safety check.
         let applies = |scopes: &[Scope]| !(self.private && cover(scopes, self.cluster, self.topology));
         // Without demand, every ready locality counts as used.
         let is_used = |it: &Figures| if summary.demand > 0.0 { it.share > ROUNDING } else { it.ready > 0 };
@@ -187,7 +187,7 @@ impl<'a> Service<'a> {
         }
     }
 
-    /// The service after `change`, beside `before`.
+    /// Evaluates `change` and compares the result with `before`.
     pub(super) fn compare(&mut self, before: &Evaluation, change: &Change, with_flows: bool) -> ServicePrediction {
         let after = self.evaluate(change);
         let target = self.target();
@@ -217,7 +217,7 @@ impl<'a> Service<'a> {
         }
     }
 
-    /// The mean over the service's ready pods.
+    /// The mean capacity of the service's ready pods.
     fn capacity_per_pod(&self) -> Option<f64> {
         let localities = &self.prepared.assembled.view.localities;
         let ready = |locality| localities.get(locality).map_or(0.0, |facts| f64::from(facts.endpoints.ready));

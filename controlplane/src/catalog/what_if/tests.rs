@@ -12,8 +12,8 @@ use crate::policy::preview::with_objects;
 
 const SERVICE: &str = "cart.shop";
 
-/// Two pods in each of `e1`, `e2` and `w1`, each of which serves `capacity` calls a second. The clients in each zone make
-/// 100. No client subscribes.
+/// Two pods in each of `e1`, `e2` and `w1`, each of which serves `capacity` calls per second. The clients in each zone
+/// make 100 calls per second. No client subscribes.
 fn world(capacity: Option<u32>) -> World {
     let mut world = World::new();
     world.local(SERVICE, &[("e1", &["10.0.0.1:80", "10.0.0.2:80"]), ("e2", &["10.0.0.3:80", "10.0.0.4:80"])]);

@@ -124,7 +124,7 @@ fn renewed(mut spec: DrainSpec, Renewal { percent, over, lease }: &Renewal) -> R
     let end = Timestamp::now() + lease.0;
     spec.end_time = Some(end);
     (spec.percent, spec.over, spec.start_time) = match percent {
-        // A Drain cannot take nothing. This one is pending until its last millisecond, and has the whole drill's safety check.
+        // A Drain cannot have 0%. This one is pending until its last millisecond, and gets a full drain's safety check.
         0 => (100, lease.0, Some(end - Duration::from_millis(1))),
         percent => (*percent, ramp(*over)?, None),
     };

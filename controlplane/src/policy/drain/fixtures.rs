@@ -1,4 +1,4 @@
-//! Drains, and somewhere to drain, for tests.
+//! Test fixtures: Drains, and catalog inputs to apply them to.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ spec:
         - {name: usw1-a, network: us, controlPlane: {address: 127.0.0.4}}
 ";
 
-/// `ready` is where checkout.shop has a ready endpoint: `CLUSTER/ZONE`. Ours is `use1-a`.
+/// `ready` lists each `CLUSTER/ZONE` where checkout.shop has a ready endpoint. The local cluster is `use1-a`.
 pub(crate) fn inputs(ready: &[&str], failed: &[&str]) -> Inputs {
     let id: ServiceId = "checkout.shop".parse().unwrap();
     let ports = vec![Port { number: 80, name: None }];

@@ -1,4 +1,4 @@
-//! Validates a local drain as a Drain is validated, and words the command that turns a refused Drain into a local one.
+//! Validates a local drain like a Drain, and builds the command that retries a rejected Drain as a local drain.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,7 +34,7 @@ impl PolicyService {
                 let error = format!("a local drain has no `{field}`: it starts at once, and ends after `duration`");
                 return Err(Refusal::invalid(error));
             }
-            // Unlike a Drain, it needs no reason and has no ramp by default: it is for emergencies.
+            // A local drain is for emergencies, so unlike a Drain it needs no reason and has no ramp by default.
             if fields.get("reason").is_none_or(Value::is_string) {
                 fields.insert("reason".to_owned(), json!("none"));
             }
@@ -51,7 +51,7 @@ impl PolicyService {
         Ok((Override { name, effect, services, reason, by, at: Timestamp::now() }, warnings))
     }
 
-    /// Refuses a service that no cluster is known to have.
+    /// Rejects a service that no cluster is known to have.
     pub(crate) fn require_services(&self, services: &[ServiceId]) -> Result<(), Refusal> {
         let inputs = self.catalog.inputs();
         let remote = inputs.remote.clusters.values().flat_map(|cluster| cluster.services.keys());
@@ -65,7 +65,7 @@ impl PolicyService {
         Err(Refusal::not_found(format!("unknown service `{unknown}`; {fix}")))
     }
 
-    /// Refuses a drain that leaves this cluster's clients no endpoints of some service, or warns if it is forced.
+    /// Rejects a drain that leaves this cluster's clients without endpoints for a service. A forced drain only warns.
     fn check_local_reach(&self, drain: &Drain, active: &Active) -> Result<Vec<String>, Refusal> {
         let set = self.raft().set().borrow().clone();
         let after = with_drains(&set, active.0.iter().filter_map(as_drain).chain([drain.clone()]));
@@ -150,7 +150,7 @@ fn as_drain(local: &Override) -> Option<Drain> {
     Some(Drain { name: local.name.clone(), spec })
 }
 
-/// The command that drains from `now` on what `spec` would. `given` is that spec as it was sent, without defaults.
+/// The `drain --local` command equivalent to `spec`, starting at `now`. `given` is the spec as sent, without defaults.
 pub(super) fn command(spec: &DrainSpec, given: &Value, now: Timestamp) -> String {
     let mut flags: Vec<_> = spec.services.iter().flatten().map(|service| ("service", service.to_string())).collect();
     flags.extend((spec.percent < 100).then(|| ("percent", spec.percent.to_string())));

@@ -83,8 +83,8 @@ fn spec_of(body: &[u8]) -> Result<Value, Refusal> {
         .map_err(|error| Refusal::invalid(format!("the body is not a Drain spec in JSON: {error}")))
 }
 
-/// The name of what a Drain is for. So one for the same services of a place changes what is there, and one for others
-/// stands beside it and gives nothing back.
+/// Derives a Drain's name from its scope and services. A drain of the same scope and services replaces the existing
+/// one. A drain of other services is a separate object, so it does not undo the first.
 fn name(spec: &Value) -> Option<String> {
     let mut scope = spec["scope"].as_object()?.iter();
     let (kind, name) = scope.find_map(|(kind, name)| Some((kind, name.as_str()?)))?;
@@ -100,7 +100,7 @@ fn name(spec: &Value) -> Option<String> {
     if services.is_empty() {
         return Some(name);
     }
-    // Their own names may be longer than an object's.
+    // The service names are hashed, because they may exceed the length limit of an object name.
     let hash = xxh3_64(Vec::from_iter(services).join(" ").as_bytes()) >> 32;
     Some(format!("{name}-{hash:08x}"))
 }

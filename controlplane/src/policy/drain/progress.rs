@@ -1,9 +1,9 @@
-//! How far a Drain has got: its phase, how much of its scope is taken away by now, and what clients everywhere still
-//! send there. Pure.
+//! A Drain's progress: its phase, the percentage of its scope that is drained, and the traffic that clients in all
+//! clusters still send there. Pure.
 //!
-//! Nothing here is measured at the endpoints: the rest is what the plans leave of the demand that every cluster tells.
-//! A ramp is linear, so that it needs no plan's past: it began when the Drain was last told to drain otherwise or when
-//! it starts, whichever is later.
+//! The remaining traffic is not measured at the endpoints. It is computed from the plans and each cluster's reported
+//! demand. Ramps are linear, so no plan history is needed: a ramp begins at the Drain's start time or at the last
+//! change of its drain settings, whichever is later.
 
 use std::time::Duration;
 
@@ -21,36 +21,36 @@ use super::reach::{Stranded, stranded_at};
 use crate::catalog::served::NameScope;
 use crate::catalog::{Inputs, PlanKey, intended, port_name};
 
-/// Where a Drain is on its way.
+/// The phase of a Drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(crate) enum Phase {
-    /// Its start is yet to come.
+    /// The start time has not been reached.
     Pending,
-    /// On its way out.
+    /// Traffic is moving out of the scope.
     Ramping,
-    /// All that it takes is taken.
+    /// The Drain has reached its full percentage.
     Complete,
-    /// It has ended and gives back.
+    /// The Drain has ended, and traffic is returning.
     Restoring,
-    /// Over.
+    /// The Drain has ended and has no effect.
     Ended,
 }
 
-/// How far a Drain has got.
+/// The progress of a Drain.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Progress {
     pub(crate) phase: Phase,
-    /// How much of the scope's capacity is taken away now, 0 to the Drain's own percent.
+    /// The percentage of the scope's capacity that is drained, from 0 to the Drain's `percent`.
     pub(crate) percent: u32,
-    /// First attempts per second that still go to the scope, of clients in every cluster; `None`: no cluster tells of
-    /// any demand for its services.
+    /// First attempts per second that clients in all clusters still send to the scope. `None` if no cluster reports
+    /// demand for the Drain's services.
     pub(crate) remaining: Option<f64>,
-    /// Services that it leaves nothing: what is drained serves them on.
+    /// Services that have no other ready endpoints, so their drained endpoints keep serving.
     pub(crate) stranded: Vec<Stranded>,
 }
 
-/// Since when `drain`, stored as `stored`, drains as it does now. Another reason or another end to come leaves its ramp
-/// alone; one that was over begins anew. `history` has its changes, oldest first.
+/// When `drain`, stored as `stored`, got its current drain settings. Changing the reason or a future end time does not
+/// restart the ramp, but reactivating an ended Drain does. `history` lists its changes, oldest first.
 pub(crate) fn drains_since(drain: &Drain, stored: &StoredPolicy, history: &[Change]) -> Timestamp {
     let mut since = stored.at;
     for change in history.iter().rev().filter(|change| change.revision < stored.revision) {
@@ -70,8 +70,8 @@ fn drains_alike(a: &DrainSpec, b: &DrainSpec) -> bool {
     (&a.scope, &a.services, a.percent, a.over, a.start_time) == (&b.scope, &b.services, b.percent, b.over, b.start_time)
 }
 
-/// How far `drain`, which is in `set`, has got; `since` is what [`drains_since`] says, and `exported` what the other
-/// clusters are told of our own services.
+/// The progress of `drain`, which is in `set`. `since` is the result of [`drains_since`], and `exported` holds the
+/// local services that are exported to other clusters.
 pub(crate) fn progress(
     inputs: &Inputs,
     exported: &LocalServices,
@@ -87,7 +87,7 @@ pub(crate) fn progress(
     Progress { phase, percent, remaining: remaining(inputs, set, drain, taken, now), stranded }
 }
 
-/// The phase, and the fraction of its own percent that the Drain takes now.
+/// The phase, and the fraction of the Drain's `percent` that is in effect at `now`.
 fn way(spec: &DrainSpec, since: Timestamp, now: Timestamp) -> (Phase, f64) {
     let start = spec.start_time.map_or(since, |start| start.max(since));
     if now < start {
@@ -104,7 +104,7 @@ fn way(spec: &DrainSpec, since: Timestamp, now: Timestamp) -> (Phase, f64) {
     }
 }
 
-/// How much of a ramp over `over` is gone after `elapsed`.
+/// The completed fraction of a ramp of duration `over` after `elapsed`.
 fn fraction(elapsed: Duration, over: Duration) -> f64 {
     if over.is_zero() { 1.0 } else { (elapsed.as_secs_f64() / over.as_secs_f64()).min(1.0) }
 }
@@ -132,8 +132,8 @@ fn share(inputs: &Inputs, key: &PlanKey, policy: &EffectivePolicy, scope: &Scope
     first.map(|place| place.share * part(place, &view, policy, scope)).sum()
 }
 
-/// The part of what `place` gets that goes to `scope`. A cluster behind gateways is one place with all its zones: each
-/// counts by the ready endpoints that drains leave it, or by all of them where drains leave the cluster nothing.
+/// The fraction of `place`'s traffic that goes to `scope`. A cluster behind gateways is planned as one locality. Its
+/// zones are weighted by their undrained ready endpoints, or by all ready endpoints if the whole cluster is drained.
 fn part(place: &PlannedLocality, view: &ServiceView, policy: &EffectivePolicy, scope: &Scope) -> f64 {
     if place.route == Route::Direct {
         return if scope.contains(&place.locality) { 1.0 } else { 0.0 };
@@ -151,7 +151,7 @@ fn part(place: &PlannedLocality, view: &ServiceView, policy: &EffectivePolicy, s
     inside as f64 / all.max(1) as f64
 }
 
-/// First attempts per second of every cluster's clients, by service and where they are.
+/// First attempts per second of every cluster's clients, by service and client locality.
 fn demand(inputs: &Inputs) -> impl Iterator<Item = (&ServiceId, Locality, f64)> {
     let others = inputs.remote.clusters.values().filter(|cluster| cluster.name != inputs.cluster);
     let all = others.map(|cluster| (&cluster.name, &cluster.demand)).chain([(&inputs.cluster, inputs.demand.as_ref())]);
@@ -163,7 +163,7 @@ fn demand(inputs: &Inputs) -> impl Iterator<Item = (&ServiceId, Locality, f64)> 
     })
 }
 
-/// The port that stands for the service: demand is not told by port.
+/// The port that represents the service, because demand is not reported by port.
 fn port(inputs: &Inputs, service: &ServiceId) -> Option<u16> {
     let here = inputs.local.services.get(service).and_then(|service| service.ports.first());
     let elsewhere = || inputs.remote.clusters.values().find_map(|cluster| cluster.services.get(service)?.ports.first());
@@ -181,8 +181,8 @@ mod tests {
         Timestamp::from_second(second).unwrap()
     }
 
-    /// A drain of us-east's zone a, written at second 0, as it stands at second `now`; both zones have an endpoint and
-    /// zone a's clients ask for 100 a second.
+    /// The progress at second `now` of a drain of zone a that was written at second 0. Both zones have one endpoint,
+    /// and zone a's clients send 100 requests per second.
     fn progress_at(now: i64, spec: impl FnOnce(&mut DrainSpec)) -> Progress {
         let mut inputs = inputs(&["use1-a/a", "use1-a/b"], &[]);
         inputs.demand = Arc::new([(("checkout.shop".parse().unwrap(), Some("a".parse().unwrap())), 100.0)].into());
@@ -222,7 +222,7 @@ mod tests {
         check(130, |spec| spec.end_time = Some(at(80)), Phase::Ended, 0, 100.0);
     }
 
-    /// What is said of a Drain that was written at second 0 as `first` has it, and at second 50 as `then` has it.
+    /// `drains_since` for a Drain written at second 0 with the edit `first`, and at second 50 with the edit `then`.
     fn since(first: impl FnOnce(&mut DrainSpec), then: impl FnOnce(&mut DrainSpec)) -> Timestamp {
         let (mut before, mut after) = (drain("zone=a"), drain("zone=a"));
         first(&mut before.spec);
@@ -241,7 +241,7 @@ mod tests {
         assert_eq!(since(|_| (), |spec| spec.reason = "another".to_owned()), at(0));
         assert_eq!(since(|_| (), |spec| spec.end_time = Some(at(60))), at(0));
         assert_eq!(since(|spec| spec.end_time = Some(at(60)), |_| ()), at(0));
-        // It was over, and is in force again.
+        // The Drain had ended, and the second write reactivates it.
         assert_eq!(since(|spec| spec.end_time = Some(at(50)), |_| ()), at(50));
     }
 
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn a_part_of_the_capacity_counts_as_a_part() {
-        // Half of the zone's capacity carries, at 1.4 times its load, seven tenths of it.
+        // With 140% overprovisioning, half of the zone's capacity keeps 70% of its traffic.
         check(100, |spec| spec.percent = 50, Phase::Complete, 50, 70.0);
     }
 
@@ -264,7 +264,7 @@ mod tests {
     fn what_goes_through_gateways_counts_by_the_zones_behind_them() {
         let mut inputs = inputs(&["use1-a/a", "use1-a/b", "euw1-a/c"], &[]);
         Arc::make_mut(&mut inputs.topology).regions[0].clusters[0].gateways = vec!["203.0.113.1:15443".to_owned()];
-        // The clients in euw1-a have nothing of their own.
+        // euw1-a has clients but no endpoints.
         for europe in Arc::make_mut(&mut inputs.remote).clusters.values_mut() {
             let europe = Arc::make_mut(europe);
             europe.services.clear();

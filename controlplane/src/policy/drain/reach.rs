@@ -1,10 +1,10 @@
-//! What a drain would leave nothing: services whose every ready endpoint stands in a drained scope. Pure.
+//! Finds the services that a drain would strand: those whose ready endpoints are all in drained scopes. Pure.
 //!
-//! Such a service's drained endpoints serve on, so the drain would not do what it is for. Clients reach what is on
-//! their own network, and other networks through gateways: a service may be left nothing on one network alone.
+//! The drained endpoints of such a service keep serving, which defeats the drain. Clients reach their own network
+//! directly and other networks through gateways, so a service may be stranded on only some networks.
 //!
-//! A service that is not exported has clients in its own cluster alone, who can go to another zone of it and nowhere
-//! else. So it holds up a drain of a zone, but none of the whole cluster: there it serves them on.
+//! An unexported service has clients only in its own cluster, and they can only fail over to its other zones. It can
+//! therefore block a drain of a zone, but not a drain of the whole cluster, during which it keeps serving them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,11 +18,11 @@ use portolan_topology::view::Liveness;
 
 use crate::catalog::Inputs;
 
-/// A service that would be left nothing.
+/// A service that would have no ready endpoints outside the drained scopes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Stranded {
     pub(crate) service: ServiceId,
-    /// Whose clients, by network; empty: everybody's who had something.
+    /// The networks of the affected clients. Empty if all clients that had endpoints are affected.
     pub(crate) networks: Vec<NetworkName>,
 }
 
@@ -37,8 +37,8 @@ impl fmt::Display for Stranded {
     }
 }
 
-/// The services that `drains`, which are in `after`, would leave nothing at some moment from `now` on, though without
-/// them they have something. `exported` is what the other clusters are told of our own services.
+/// The services that `drains`, which are in `after`, would strand at any time from `now` on, and that have endpoints
+/// without those drains. `exported` holds the local services that are exported to other clusters.
 pub(crate) fn stranded(
     inputs: &Inputs,
     exported: &LocalServices,
@@ -46,7 +46,7 @@ pub(crate) fn stranded(
     drains: &[&Drain],
     now: Timestamp,
 ) -> Vec<Stranded> {
-    // More is drained when a drain starts. When one ends, a cluster may be drained in part that was drained as a whole.
+    // Check end times as well as start times: an end can turn a fully drained cluster into a partly drained one.
     let times = all_drains(after).flat_map(|drain| [drain.spec.start_time, drain.spec.end_time]).flatten();
     let moments: BTreeSet<Timestamp> = times.filter(|at| *at > now).chain([now]).collect();
     let mut found = BTreeMap::new();
@@ -56,7 +56,7 @@ pub(crate) fn stranded(
     found.into_values().collect()
 }
 
-/// The services that `drains` leave nothing at one moment.
+/// The services that `drains` strand at the time `at`.
 pub(crate) fn stranded_at(
     inputs: &Inputs,
     exported: &LocalServices,
@@ -73,14 +73,14 @@ pub(crate) fn stranded_at(
     let old: Vec<&DrainSpec> = all_drains(after).filter(|old| !replaced(old)).map(|drain| &drain.spec).collect();
     let new: Vec<&DrainSpec> = drains.iter().map(|drain| &drain.spec).collect();
     for (service, mut ready) in ready_places(inputs) {
-        // Before the exports are read, a service without one may have clients everywhere.
+        // Until the exports have synced, any service may have clients in other clusters.
         let is_private = exported.synced && !exported.services.contains_key(&service);
         if is_private && is_own_cluster_drained(inputs, after, &service, at) {
             ready.retain(|place| place.cluster != inputs.cluster);
         }
         let locality = after.effective(&service, None, at).locality;
         let drained = |place: &Locality, by: &[&DrainSpec]| by.iter().any(|drain| takes(drain, &service, place, at));
-        // Whether clients of each network that have something now keep some of it.
+        // For each network whose clients have endpoints, whether they keep any under the new drains.
         let keeps = networks.iter().copied().filter_map(|network| {
             let has = |place: &&Locality| usable(&inputs.topology, network, place, &locality) && !drained(place, &old);
             let mut has = ready.iter().filter(has).peekable();
@@ -97,7 +97,7 @@ pub(crate) fn stranded_at(
     stranded
 }
 
-/// The services that a drain names and that nobody tells of.
+/// The services that a drain names but that no cluster is known to have.
 pub(crate) fn unknown_services<'a>(inputs: &Inputs, drain: &'a DrainSpec) -> Vec<&'a ServiceId> {
     let told = |service: &ServiceId| {
         inputs.local.services.contains_key(service)
@@ -106,7 +106,7 @@ pub(crate) fn unknown_services<'a>(inputs: &Inputs, drain: &'a DrainSpec) -> Vec
     drain.services.iter().flatten().filter(|service| !told(service)).collect()
 }
 
-/// Where each service that anybody tells of has ready endpoints.
+/// The localities in which each known service has ready endpoints.
 fn ready_places(inputs: &Inputs) -> BTreeMap<ServiceId, BTreeSet<Locality>> {
     let mut places: BTreeMap<ServiceId, BTreeSet<Locality>> = BTreeMap::new();
     let mut add = |service: &ServiceId, place: Option<Locality>| {
@@ -139,7 +139,7 @@ fn all_drains(set: &PolicySet) -> impl Iterator<Item = &Drain> {
     })
 }
 
-/// Whether drains that are not for some services alone take all of our own cluster away from `service` at that moment.
+/// Whether drains without a `services` list fully drain every zone of the local cluster for `service` at `at`.
 fn is_own_cluster_drained(inputs: &Inputs, set: &PolicySet, service: &ServiceId, at: Timestamp) -> bool {
     let zones = inputs.topology.cluster(&inputs.cluster).into_iter().flat_map(|own| &own.zones);
     let mut places = zones.filter_map(|zone| inputs.topology.locality(&inputs.cluster, Some(zone)));
@@ -147,7 +147,7 @@ fn is_own_cluster_drained(inputs: &Inputs, set: &PolicySet, service: &ServiceId,
     places.all(|place| drains().any(|drain| takes(drain, service, &place, at)))
 }
 
-/// Whether the drain takes the place away from the service altogether at that moment.
+/// Whether `drain` removes 100% of `place` for `service` at the time `at`.
 fn takes(drain: &DrainSpec, service: &ServiceId, place: &Locality, at: Timestamp) -> bool {
     drain.percent == 100 && drain.is_active(service, at) && drain.scope.contains(place)
 }
@@ -167,7 +167,7 @@ mod tests {
     use super::super::fixtures::{drain, inputs, set};
     use super::*;
 
-    /// What `new` would leave nothing beside the drains in force, as `SERVICE (…)`.
+    /// The services that `new` would strand together with the drains `in_force`, formatted as `SERVICE (…)`.
     fn left(inputs: &Inputs, exported: &LocalServices, in_force: &[Drain], new: &Drain) -> Vec<String> {
         let all: Vec<Drain> = in_force.iter().chain([new]).cloned().collect();
         let now = Timestamp::from_second(1_000).unwrap();
@@ -241,15 +241,15 @@ mod tests {
         check(&["use1-a/a"], &[], drain("region=us-east"), &[]);
         check(&["use1-a/a"], &[drain("zone=b")], drain("zone=a"), &[]);
         check(&["use1-a/a"], &[], drain("zone=a"), &["checkout.shop"]);
-        // Once the other zone is back, no more than a zone is drained.
+        // After the drain of zone b ends, only zone a is drained.
         let end_time = Some(Timestamp::from_second(2_000).unwrap());
         let until = Drain { spec: DrainSpec { end_time, ..drain("zone=b").spec }, ..drain("zone=b") };
         check(&["use1-a/a"], &[until], drain("zone=a"), &["checkout.shop"]);
-        // Its clients stay where it alone is drained.
+        // A drain of only this service leaves its clients in the cluster.
         let services = Some(vec!["checkout.shop".parse().unwrap()]);
         let named = DrainSpec { services, ..drain("cluster=use1-a").spec };
         check(&["use1-a/a"], &[], Drain { name: "x".to_owned(), spec: named }, &["checkout.shop"]);
-        // What another cluster exports under that name has clients everywhere.
+        // Another cluster exports a service of the same name, so it may have clients everywhere.
         check(&["use1-a/a", "use1-b/b"], &[], drain("region=us-east"), &["checkout.shop"]);
     }
 
