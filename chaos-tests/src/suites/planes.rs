@@ -37,7 +37,7 @@ pub(super) const LEARNER: usize = 3;
 /// The clusters. Each is alone in a region of the same name.
 const CLUSTERS: [&str; 4] = ["east", "north", "south", "west"];
 
-/// What a check is given.
+/// The environment of a check.
 #[derive(Debug, Clone)]
 pub(super) struct Lab {
     /// The build under test.

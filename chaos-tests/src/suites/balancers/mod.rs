@@ -81,7 +81,7 @@ impl Strategy {
         }
     }
 
-    /// The `loadBalancer` of its TrafficPolicy.
+    /// The `loadBalancer` field of the strategy's TrafficPolicy.
     fn policy(self) -> Value {
         match self {
             Self::GoRoundRobin => json!({"type": "RoundRobin"}),
@@ -96,7 +96,7 @@ impl Strategy {
 #[serde(rename_all = "kebab-case")]
 enum Speeds {
     Equal,
-    /// Every fourth takes twice as long.
+    /// Every fourth backend takes twice as long.
     SomeSlow,
 }
 
@@ -110,7 +110,7 @@ impl Speeds {
         }
     }
 
-    /// How many times as long as a fast one the backend with this index takes.
+    /// The service time of the backend with this index, as a multiple of a fast backend's.
     fn slowness(self, backend: usize) -> u32 {
         if self == Self::SomeSlow && backend % 4 == 3 { 2 } else { 1 }
     }
@@ -122,7 +122,7 @@ impl Speeds {
 struct Series {
     strategy: &'static str,
     speeds: Speeds,
-    /// By falling fleet size, up to the first that misses the objective.
+    /// In descending order of fleet size, up to the first size that misses the objective.
     points: Vec<Point>,
 }
 

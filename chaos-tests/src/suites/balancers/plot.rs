@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use super::{OBJECTIVE_MS, SIZES, Series, Speeds, Strategy};
 
-/// By strategy. They differ for readers with color blindness too.
+/// One color per strategy, distinguishable for readers with color blindness.
 const COLORS: [&str; 6] = ["#777777", "#e69f00", "#d55e00", "#cc79a7", "#56b4e9", "#0072b2"];
 /// The range of the latency axis in milliseconds. Higher values are drawn at the top.
 const LOWEST: f64 = 300.0;

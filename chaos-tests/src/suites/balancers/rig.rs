@@ -190,8 +190,8 @@ async fn connected(clients: &[Source]) -> anyhow::Result<()> {
     try_join_all(clients.iter().map(first_call)).await.map(drop)
 }
 
-/// A random backend for each client, as kube-proxy chooses. Luck decides much, so this is the median of many draws by the
-/// utilization of the busiest backends.
+/// A random backend for each client, as kube-proxy chooses. Results vary widely, so this returns the median of many
+/// draws, ranked by the utilization of the busiest backends.
 fn median_assignment(backends: usize, speeds: Speeds, random: &mut StdRng) -> Vec<usize> {
     const DRAWS: usize = 101;
     let draw = |_| (0..CLIENTS).map(|_| random.random_range(0..backends)).collect();

@@ -20,7 +20,7 @@ use crate::clients::piped::Piped;
 use crate::measure::{Backend, BackendId, Call, Client, ClientId, Record};
 use crate::suites::checks::eventually;
 
-/// Between two calls of a client.
+/// The interval between two calls of a client.
 const PERIOD: Duration = Duration::from_millis(40);
 /// The deadline that `load.sh` gives the clients.
 const DEADLINE: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub(super) struct Calls {
     pub failures: String,
 }
 
-/// Stops calling when it is dropped.
+/// The load generator. Dropping it stops the calls.
 pub(super) struct Load {
     service: ServiceId,
     began: Instant,
@@ -49,7 +49,7 @@ impl Load {
         Self { service, began: Instant::now(), calls: Arc::default(), tasks, stop }
     }
 
-    /// The time in the record.
+    /// The current time on the record's clock.
     pub(super) fn now(&self) -> Duration {
         self.began.elapsed()
     }
@@ -57,7 +57,7 @@ impl Load {
     /// Adds the client on `node` whose FIFOs are in `directory`. Its calls are recorded after the first that succeeds.
     pub(super) async fn add(&self, node: &str, directory: &Path) -> anyhow::Result<()> {
         let mut open = pipe::OpenOptions::new();
-        // Neither waits for the Pod to open its end.
+        // In read-write mode, opening a FIFO does not wait for the Pod to open its end.
         #[cfg(target_os = "linux")]
         open.read_write(true);
         let (input, output) = (open.open_sender(directory.join("in"))?, open.open_receiver(directory.join("out"))?);

@@ -66,7 +66,7 @@ async fn restart(lab: Lab) -> anyhow::Result<()> {
 
     planes.start(&[0, 1]).await?;
     planes.barrier(&[0, 1]).await?;
-    // Until its first append has failed, it does not know that the disk is full, and forwards writes to the leader.
+    // Until an append fails, the voter does not know that its disk is full, and forwards writes to the leader.
     let is_reported = || async {
         let status = planes.admin(FULL).get("status").await?;
         Ok(status["policy"]["trouble"].as_str().is_some_and(|trouble| trouble.contains("space")).then_some(()))

@@ -123,7 +123,7 @@ impl Rig {
     async fn cut_power(&mut self, mut writers: JoinSet<anyhow::Result<()>>) -> anyhow::Result<()> {
         self.planes.kill(&VOTERS).await?;
         try_join_all(self.volumes.iter().map(Volume::cut_power)).await?;
-        // Only now, so that an acknowledgement that was sent just before the cut is counted.
+        // Stop the writers last, so that an acknowledgement that was sent just before the cut is counted.
         writers.shutdown().await;
         Ok(())
     }

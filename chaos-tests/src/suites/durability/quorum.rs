@@ -92,7 +92,7 @@ pub(super) async fn until_status(planes: &Planes, asked: &[usize], no_quorum: bo
     let each = asked.iter().map(|&plane| async move {
         let what = format!("status at {} {} a quorum", planes.name(plane), if no_quorum { "lacks" } else { "has" });
         eventually(&what, PATIENCE, || async {
-            // Each look starts a process.
+            // Poll less often, because each poll starts a process.
             tokio::time::sleep(Duration::from_millis(200)).await;
             Ok((planes.command(plane, &["status"]).await?.contains(NO_QUORUM) == no_quorum).then_some(()))
         })

@@ -12,7 +12,7 @@ use crate::suites::checks::{Check, eventually};
 use crate::suites::planes::{LEARNER, Lab, PATIENCE, Planes, VOTERS, report};
 use crate::suites::policies::{self, Batch};
 
-/// The way out of the drain that finishes. If a recovery restarted it, it would be `Ramping` for this long.
+/// The ramp duration of the drain that finishes. If a recovery restarted it, it would be `Ramping` for this long.
 const FINISHED_OVER: &str = "10s";
 const FINISHED: &str = "Drain/region-north";
 
@@ -166,7 +166,7 @@ async fn populate(planes: &Planes) -> anyhow::Result<Stored> {
     Stored::read(admin).await
 }
 
-/// The policy of a control plane, without what depends on the moment or on other clusters.
+/// The policy of a control plane, without the fields that depend on the current time or on other clusters.
 #[derive(Debug, PartialEq)]
 struct Stored {
     revision: u64,

@@ -57,7 +57,7 @@ impl Volume {
 
 impl Drop for Volume {
     fn drop(&mut self) {
-        // A mount that stays ends with the namespace.
+        // If unmounting fails, the mount is removed with the namespace.
         let _ = std::process::Command::new("umount").arg("--lazy").args([&self.directory, &self.backing]).output();
     }
 }

@@ -1,5 +1,5 @@
-//! What a client is told before it starts: what `portolan bootstrap` prints, as it is. An Envoy that stands beside its client
-//! gets a listener of its own with it, and one that speaks the state of the world what it cannot ask for.
+//! Client bootstrap files, built on the output of `portolan bootstrap`. A sidecar Envoy also gets a static listener
+//! and, with state-of-the-world xDS, the clusters that it cannot request by name.
 
 use std::net::SocketAddr;
 
@@ -12,25 +12,25 @@ use super::routes;
 use super::security::Security;
 use crate::clients::envoy::{listener, over_ads, type_url};
 
-/// The zone that every client of the suite lives in.
+/// The zone of every client in the suite.
 pub(super) const ZONE: &str = "us-east-1a";
-/// Whose names clients may use, too.
+/// The authority of `xdstp` names.
 const AUTHORITY: &str = "portolan.test";
 
-/// A client's control plane, and who the client is.
+/// A client's identity and its connection to the control plane.
 #[derive(Debug, Clone)]
 pub(super) struct Connection {
     /// `node.id`.
     pub node: String,
-    /// The control plane.
+    /// The control plane's xDS address.
     pub server: SocketAddr,
-    /// How to talk to it.
+    /// The transport security of the xDS connection.
     pub security: Security,
-    /// What the client calls; `None`: the service of its own.
+    /// The service to call, or `None` for the client's own service.
     pub service: Option<ServiceId>,
-    /// How the client says what it wants.
+    /// How the client names the service.
     pub names: Names,
-    /// Whether an Envoy asks for nothing but endpoints, and not over ADS.
+    /// Whether an Envoy uses only standalone EDS, without ADS.
     pub endpoints_alone: bool,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Connection {
 pub(super) enum Names {
     /// `xds:///checkout.shop`
     Short,
-    /// `xds://AUTHORITY/checkout.shop`, asked for as an `xdstp` name.
+    /// `xds://AUTHORITY/checkout.shop`, requested as an `xdstp` name.
     OfAuthority,
 }
 
@@ -53,7 +53,7 @@ impl Connection {
     }
 }
 
-/// What `portolan bootstrap KIND` prints for the client `node`, told what else `flags` say.
+/// The output of `portolan bootstrap KIND` for the client `node`, with additional `flags`.
 pub(super) async fn printed(
     federation: &Federation,
     kind: &str,
@@ -75,7 +75,7 @@ pub(super) async fn printed(
     serde_json::from_str(&text).with_context(|| format!("`portolan bootstrap {kind}` did not print JSON"))
 }
 
-/// The same from the topology file: the control plane may not be there yet.
+/// Like [`printed`], but reads the topology file, because the control plane may not be running yet.
 async fn for_client(federation: &Federation, kind: &str, to: &Connection, flags: &[&str]) -> anyhow::Result<Value> {
     let (topology, server) = (federation.paths.topology().display().to_string(), to.server.to_string());
     let place = ["--topology", &topology, "--server", &server];
@@ -83,7 +83,7 @@ async fn for_client(federation: &Federation, kind: &str, to: &Connection, flags:
     printed(federation, kind, &to.node, to.security, &flags).await
 }
 
-/// gRPC's.
+/// The bootstrap of a gRPC client or server.
 pub(super) async fn grpc(federation: &Federation, connection: &Connection) -> anyhow::Result<Value> {
     let mut bootstrap = for_client(federation, "grpc", connection, &[]).await?;
     if connection.names == Names::OfAuthority {
@@ -93,18 +93,18 @@ pub(super) async fn grpc(federation: &Federation, connection: &Connection) -> an
     Ok(bootstrap)
 }
 
-/// The two ends of an Envoy that stands beside its client.
+/// The listening addresses of a sidecar Envoy.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EnvoyPorts {
-    /// Where it takes calls.
+    /// The listener for calls.
     pub listen: SocketAddr,
-    /// Its admin interface.
+    /// The admin interface.
     pub admin: SocketAddr,
 }
 
-/// Envoy's. Its listener takes every call to `service`. Routes and endpoints come over ADS; the cluster too with `delta`, on
-/// demand and by name. In the state of the world Envoy cannot ask for a cluster by name, so that it stands here, and with it
-/// those to which routes lead later.
+/// The bootstrap of a sidecar Envoy, whose listener sends every call to `service`. Routes and endpoints come over ADS.
+/// With `delta`, clusters do too, on demand. With state-of-the-world xDS, Envoy cannot request a cluster by name, so
+/// the service's cluster and those that later routes refer to are static.
 pub(super) async fn envoy(
     federation: &Federation,
     connection: &Connection,
@@ -130,7 +130,7 @@ pub(super) async fn envoy(
     Ok(bootstrap)
 }
 
-/// Route and cluster are its own, and the endpoints come from `EndpointDiscoveryService`, as `docs/envoy.md` shows it.
+/// Uses a static route and cluster, with endpoints from `EndpointDiscoveryService`, as in `docs/envoy.md`.
 fn without_ads(mut bootstrap: Value, listen: SocketAddr, service: &str, delta: bool) -> anyhow::Result<Value> {
     bootstrap.as_object_mut().context("the bootstrap is not a JSON object")?.remove("dynamic_resources");
     let api_type = if delta { "DELTA_GRPC" } else { "GRPC" };
@@ -151,12 +151,12 @@ fn without_ads(mut bootstrap: Value, listen: SocketAddr, service: &str, delta: b
     Ok(bootstrap)
 }
 
-/// Envoy's other variant of ADS, which `portolan bootstrap` does not print.
+/// Switches Envoy to state-of-the-world ADS, which `portolan bootstrap` does not print.
 pub(super) fn speak_the_state_of_the_world(bootstrap: &mut Value) {
     bootstrap["dynamic_resources"]["ads_config"]["api_type"] = json!("GRPC");
 }
 
-/// As Portolan describes a cluster to an Envoy.
+/// A static cluster, configured like one that Portolan serves to Envoy.
 fn cluster(service: &str) -> Value {
     const HTTP_OPTIONS: &str = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
     json!({

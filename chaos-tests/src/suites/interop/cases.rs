@@ -1,4 +1,4 @@
-//! What happens to the clients, and what must hold: the same steps for all at once, each client judged by itself.
+//! The test cases. All clients go through the same steps at the same time, and each is evaluated separately.
 
 mod eds_alone;
 mod effects;
@@ -20,26 +20,26 @@ use super::player::Player;
 use crate::runner::run::Interrupts;
 use crate::terminal::Terminal;
 
-/// How long anything may take that has no time of its own: backoffs on both sides, on a busy machine.
+/// The default timeout. It allows for backoff in both client and control plane on a busy machine.
 pub(super) const WITHIN: Duration = Duration::from_secs(30);
-/// How long a change may take to reach the clients. One that misses a resource goes on without it after 15 s: that must be told
-/// from this.
+/// How long a change may take to reach the clients. It is shorter than the 15 s after which a client stops waiting for
+/// a missing resource, so that the two cases can be distinguished.
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(10);
-/// The time over which it is looked where calls go now.
+/// The window of recent calls that shows where traffic currently goes.
 pub(super) const NOW: Duration = Duration::from_millis(800);
-/// Calls behind a share.
+/// The sample size for measuring a traffic share.
 pub(super) const SHARE_CALLS: u64 = 2_000;
-/// That a client works at all.
+/// The number of calls that shows that a client works.
 const FEW_CALLS: u64 = 50;
 
-/// The backends of the clients' cluster, of their own zone, of the other zone of their cluster, and of one elsewhere.
+/// Name prefixes of the backends in the clients' cluster, their zone, the cluster's other zone, and a remote cluster.
 const HOME: &str = "echo-use1";
 pub(super) const OWN_ZONE: &str = "echo-use1-us-east-1a";
 pub(super) const OTHER_ZONE: &str = "echo-use1-us-east-1b";
 pub(super) const WEST: &str = "echo-usw2";
 
-/// Plays everything, or as much as goes; what was found of each player. `grpcurl` is that tool's folder, or why it cannot be
-/// had.
+/// Runs the test cases until one returns an error, and returns each player's outcome. `grpcurl` is that tool's
+/// directory, or its installation error.
 pub(super) async fn play(
     players: Vec<Player>,
     federation: &mut Federation,
@@ -53,7 +53,7 @@ pub(super) async fn play(
         () = interrupts.next() => Err(anyhow::anyhow!("interrupted")),
     };
     if let Err(error) = played {
-        // What was found until then stands.
+        // The results so far are kept.
         for player in &mut play.players {
             player.found("completes all test cases", false, format!("{error:#}"));
         }
@@ -78,7 +78,7 @@ impl Play<'_> {
         self.take_every_policy().await?;
         self.fail_over_in_part().await?;
         self.obey_policies().await?;
-        // Long after the last change of them: endpoints that come and go too often are held back for a while.
+        // Runs long after the last endpoint change, because flapping endpoints are held back for a while.
         self.lose_every_endpoint().await?;
         self.show_status(grpcurl).await?;
         self.ask_for_endpoints_alone().await?;
@@ -86,7 +86,7 @@ impl Play<'_> {
         self.delete_the_services().await?;
         self.follow_routes().await?;
         self.lose_the_control_plane().await?;
-        // Clients call something else in it; the next step starts them anew in any case.
+        // This step leaves clients calling another service. The next step restarts them.
         self.call_what_does_not_exist().await?;
         self.refuse_and_recover().await?;
         self.lose_the_region().await
@@ -103,7 +103,7 @@ impl Play<'_> {
         self.players.into_iter().map(Player::outcome).collect()
     }
 
-    /// One line for each check since the last time.
+    /// Prints one line for each check that has not been printed yet.
     fn tell(&mut self) {
         for player in &mut self.players {
             for check in player.checks.iter().skip(player.told) {
@@ -114,12 +114,12 @@ impl Play<'_> {
     }
 }
 
-/// Whether a change reached somebody, and soon enough.
+/// Whether a change reached a client within [`FOLLOWS_WITHIN`].
 pub(super) fn in_time(took: Option<Duration>) -> bool {
     took.is_some_and(|took| took < FOLLOWS_WITHIN)
 }
 
-/// The begin of a long reason, on one line.
+/// The start of a long error message, on one line.
 fn first_words(reason: &str) -> String {
     let line = reason.split_whitespace().collect::<Vec<_>>().join(" ");
     match line.char_indices().nth(140) {

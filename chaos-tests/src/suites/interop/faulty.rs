@@ -1,4 +1,4 @@
-//! A backend that fails or is slow when it is told to. Each client gets its own, so that what arrives there is that client's.
+//! A backend that fails or responds slowly on demand. Each client has its own, so calls are counted per client.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,41 +15,41 @@ use crate::echo::echo_server::{Echo, EchoServer};
 use crate::echo::{CallReply, CallRequest};
 use crate::sockets;
 
-/// Its name, and the one in its slow answers.
+/// The backend name in normal replies, and in slow replies.
 pub(super) const NAME: &str = "faulty";
 pub(super) const LATE: &str = "late";
-/// Well within a caller's own deadline: only a policy ends such a call.
+/// Well within a caller's own deadline, so only a policy's timeout ends a slow call.
 const SLOW: Duration = Duration::from_secs(2);
 
-/// What is wrong with it.
+/// A fault to inject.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Fault {
-    /// It answers UNAVAILABLE.
+    /// Every call returns UNAVAILABLE.
     Fails,
-    /// The same to every second call, for which nobody ejects it.
+    /// Every second call returns UNAVAILABLE, which does not cause an ejection.
     FailsByTurns,
-    /// It answers after [`SLOW`].
+    /// Every call is answered after [`SLOW`].
     Slow,
 }
 
-/// It listens until it is dropped.
+/// A running backend. Dropping it stops the server.
 pub(super) struct Faulty {
     state: Arc<Mutex<State>>,
     _server: AbortOnDropHandle<()>,
 }
 
-/// Since the fault was set.
+/// The current fault, and the counters since it was set.
 #[derive(Default)]
 struct State {
     fault: Option<Fault>,
     calls: u64,
     hit: u64,
-    /// Each open call holds one more of it.
+    /// Each call in flight holds a clone.
     open: Arc<()>,
 }
 
 impl Faulty {
-    /// Nothing is wrong with it yet.
+    /// Starts a backend without a fault.
     pub(super) fn start(address: SocketAddr) -> anyhow::Result<Self> {
         let listener = sockets::listen(address).with_context(|| format!("cannot listen on {address}"))?;
         let state = Arc::new(Mutex::new(State::default()));
@@ -64,7 +64,7 @@ impl Faulty {
         Ok(Self { state, _server: server })
     }
 
-    /// Says what is wrong from now on; calls are counted anew.
+    /// Sets the fault and resets the counters.
     pub(super) fn set(&self, fault: Option<Fault>) {
         *self.state.lock() = State { fault, ..State::default() };
     }
@@ -74,7 +74,7 @@ impl Faulty {
         self.state.lock().hit
     }
 
-    /// How many calls wait for their answer.
+    /// How many calls are in flight.
     pub(super) fn open(&self) -> usize {
         Arc::strong_count(&self.state.lock().open) - 1
     }
@@ -83,7 +83,7 @@ impl Faulty {
 struct Answering(Arc<Mutex<State>>);
 
 impl Answering {
-    /// Counts a call: the fault that hits it, and what it holds while it is open.
+    /// Counts a call. Returns the fault to inject, and a guard to hold while the call is in flight.
     fn begin(&self) -> (Option<Fault>, Arc<()>) {
         let mut state = self.0.lock();
         state.calls += 1;

@@ -1,5 +1,5 @@
-//! The federation that the clients run on: three regions with real control planes and backends. Each client has a service
-//! of its own over the same pods, so that what one does is told from what another does.
+//! The federation under test: three regions with real control planes and backends. Each client has its own service on
+//! the same pods, so that the clients' traffic can be distinguished.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -31,38 +31,38 @@ use crate::scenario::{Scenario, Service, Target};
 /// The services' port.
 pub(super) const PORT: u16 = 8080;
 pub(super) const TOPOLOGY: &str = include_str!("../../../interop/topology.yaml");
-/// The cluster that the clients live in.
+/// The clients' cluster.
 const HOME: &str = "use1";
-/// How long the policy group may take to be born.
+/// How long the Raft group may take to form.
 const POLICY_WITHIN: Duration = Duration::from_secs(40);
-/// How long the clients' control plane may take to hear of another cluster's service, and how often it is asked.
+/// How long the clients' control plane may take to learn of a remote service, and the polling interval.
 const HEARD_WITHIN: Duration = Duration::from_secs(30);
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// Everything but the clients.
+/// The control planes, backends and manifests.
 pub(super) struct Federation {
-    /// For whatever else is started.
+    /// Allocates addresses for additional processes.
     pub addresses: Addresses,
-    /// The run's folder.
+    /// The paths in the run's directory.
     pub paths: RunPaths,
-    /// The program.
+    /// The `portolan` binary.
     pub portolan: Portolan,
     fleet: Fleet,
     site: Arc<Site>,
     policy: PolicyWriter,
-    /// By backend: its readiness; `None`: its pod is gone.
+    /// The readiness of each backend, or `None` if its pod is deleted.
     readiness: BTreeMap<String, Option<Readiness>>,
-    /// Services on the backends.
+    /// The clients' services, which use all backends.
     services: Vec<ServiceId>,
-    /// Whether they exist.
+    /// Whether `services` currently exist.
     offered: bool,
-    /// Services on those backends alone whose names begin so.
+    /// Additional services, each with the name prefix of its backends.
     parts: BTreeMap<ServiceId, &'static str>,
-    /// Services that are an xDS server each.
+    /// Services that each consist of one xDS server.
     servers: BTreeMap<ServiceId, SocketAddr>,
-    /// By service: one more pod of it, in the clients' zone.
+    /// The address of each service's faulty pod in the clients' zone.
     faulty: BTreeMap<ServiceId, SocketAddr>,
-    /// More manifests of the clients' cluster, by file name.
+    /// Additional manifests of the clients' cluster, by file name.
     published: BTreeMap<String, String>,
     written: BTreeMap<ClusterName, BTreeMap<String, String>>,
 }
@@ -73,11 +73,11 @@ pub(super) struct Federation {
 pub(super) struct Seen {
     /// `node.id`.
     pub node: String,
-    /// What the client says that it is.
+    /// The client's user agent.
     pub user_agent: String,
     /// The identity in its certificate.
     pub identity: Option<String>,
-    /// By type.
+    /// By resource type.
     pub subscriptions: BTreeMap<String, SeenSubscription>,
 }
 
@@ -86,24 +86,24 @@ pub(super) struct Seen {
 pub(super) struct SeenSubscription {
     /// `SYNCED`, `STALE`, `NACKED`, `NOT_SENT`.
     pub state: String,
-    /// The version that the client has.
+    /// The version that the client last ACKed.
     pub accepted: String,
-    /// Why it was refused.
+    /// The error message of the NACK.
     pub nack: Option<String>,
 }
 
 impl Seen {
-    /// Whether it took everything.
+    /// Whether the client has subscriptions and all are synced.
     pub(super) fn is_synced(&self) -> bool {
         self.subscriptions.values().all(|it| it.state == "SYNCED") && !self.subscriptions.is_empty()
     }
 
-    /// The version of its routes that it has.
+    /// The route version that the client last ACKed.
     pub(super) fn routes(&self) -> Option<&str> {
         Some(self.subscriptions.get("RDS")?.accepted.as_str())
     }
 
-    /// Why it refused something.
+    /// The error message of a NACKed subscription, if any.
     pub(super) fn nack(&self) -> Option<&str> {
         self.subscriptions.values().find(|it| it.state == "NACKED")?.nack.as_deref()
     }
@@ -115,7 +115,7 @@ struct SeenClients {
 }
 
 impl Federation {
-    /// Lays it out in `folder` for `subjects`. Nothing runs yet.
+    /// Prepares the federation for `subjects` in `folder`, without starting any process.
     pub(super) async fn new(folder: &Path, subjects: &[&'static Subject], seed: u64) -> anyhow::Result<Self> {
         let (topology, _) = Topology::parse("chaos-tests/interop/topology.yaml", TOPOLOGY)?;
         let echo = Service {
@@ -181,19 +181,19 @@ impl Federation {
         })
     }
 
-    /// Starts everything, and gives the suite's services a policy under which they move fast.
+    /// Starts all processes, and applies a policy with fast failback to the suite's services.
     pub(super) async fn start(&mut self) -> anyhow::Result<()> {
         self.write()?;
         self.fleet.start().await?;
         self.apply("{failback: {ramp: 1s, holdDown: 1s}}").await
     }
 
-    /// Applies the `locality` part of the policy of all services.
+    /// Applies a policy with this `locality` field to all services.
     pub(super) async fn apply(&self, locality: &str) -> anyhow::Result<()> {
         self.apply_with(locality, "").await
     }
 
-    /// The same with `others`, as [`policies::document`] takes them.
+    /// Like [`Self::apply`], with `others` as in [`policies::document`].
     pub(super) async fn apply_with(&self, locality: &str, others: &str) -> anyhow::Result<()> {
         let document = policies::document(locality, others);
         let deadline = Instant::now() + POLICY_WITHIN;
@@ -201,7 +201,7 @@ impl Federation {
         Ok(())
     }
 
-    /// Says what the backends are from now on whose names begin so.
+    /// Sets the readiness of the backends whose names start with `prefix`. `None` deletes their pods.
     pub(super) fn set(&mut self, prefix: &str, readiness: Option<Readiness>) -> anyhow::Result<()> {
         for (_, now) in self.readiness.iter_mut().filter(|(name, _)| name.starts_with(prefix)) {
             *now = readiness;
@@ -209,20 +209,20 @@ impl Federation {
         self.write()
     }
 
-    /// Says which services have a faulty backend in the clients' zone from now on, and where. It is listed as ready.
+    /// Sets the faulty backend of each service. It is listed as ready in the clients' zone.
     pub(super) fn list_faulty(&mut self, backends: BTreeMap<ServiceId, SocketAddr>) -> anyhow::Result<()> {
         self.faulty = backends;
         self.write()
     }
 
-    /// Deletes the clients' services in every cluster, or makes them again as they were.
+    /// Deletes the clients' services in every cluster, or re-creates them unchanged.
     pub(super) fn offer(&mut self, offered: bool) -> anyhow::Result<()> {
         self.offered = offered;
         self.write()
     }
 
-    /// Makes one more service, on the `backends` whose names begin so: in their clusters alone, and ready whatever is said of
-    /// them elsewhere.
+    /// Creates a service on the backends whose names start with `backends`. It exists only in their clusters, and its
+    /// endpoints are ready regardless of [`Self::set`].
     pub(super) fn offer_part(&mut self, service: &str, backends: &'static str) -> anyhow::Result<()> {
         let known = self.site.backends.iter().any(|backend| backend.name.starts_with(backends));
         anyhow::ensure!(known, "no backend name starts with {backends}");
@@ -230,13 +230,13 @@ impl Federation {
         self.write()
     }
 
-    /// Deletes such a service.
+    /// Deletes a service that [`Self::offer_part`] created.
     pub(super) fn withdraw_part(&mut self, service: &str) -> anyhow::Result<()> {
         self.parts.remove(&ServiceId::new(service, NAMESPACE)?);
         self.write()
     }
 
-    /// Waits until the clients' control plane knows of such services, wherever they are.
+    /// Waits until the clients' control plane knows every service that [`Self::offer_part`] created.
     pub(super) async fn until_heard(&self) -> anyhow::Result<()> {
         let deadline = Instant::now() + HEARD_WITHIN;
         loop {
@@ -248,13 +248,13 @@ impl Federation {
         }
     }
 
-    /// Writes one more manifest to the clients' cluster, or another text to one.
+    /// Creates or replaces a manifest in the clients' cluster.
     pub(super) fn publish(&mut self, file: &str, text: String) -> anyhow::Result<()> {
         self.published.insert(file.to_owned(), text);
         self.write()
     }
 
-    /// Takes such a manifest away.
+    /// Deletes a manifest that [`Self::publish`] wrote.
     pub(super) fn unpublish(&mut self, file: &str) -> anyhow::Result<()> {
         self.published.remove(file);
         self.write()
@@ -267,7 +267,7 @@ impl Federation {
         Ok(())
     }
 
-    /// Starts it again, and waits until it is ready.
+    /// Restarts the control plane of the clients' cluster, and waits until it is ready.
     pub(super) async fn restart_plane(&mut self) -> anyhow::Result<()> {
         let home = self.home_alone()?;
         self.fleet.restart(&home).await
@@ -284,17 +284,17 @@ impl Federation {
         Ok(())
     }
 
-    /// Who is connected to the clients' control plane.
+    /// The xDS streams of the clients' control plane.
     pub(super) async fn clients(&self) -> anyhow::Result<Vec<Seen>> {
         Ok(self.ask::<SeenClients>(&["clients"]).await?.clients)
     }
 
-    /// What clients of the clients' control plane report of a service.
+    /// The load that the clients' control plane has received for `service`.
     pub(super) async fn loads(&self, service: &ServiceId) -> anyhow::Result<Loads> {
         self.ask(&["loads", &service.to_string()]).await
     }
 
-    /// What a command of `portolan` says of the clients' control plane.
+    /// Runs a `portolan` command against the clients' control plane and parses its JSON output.
     async fn ask<T: DeserializeOwned>(&self, command: &[&str]) -> anyhow::Result<T> {
         let address = self.home()?.admin.to_string();
         let home = ["-o", "json", "--address", &address];
@@ -302,7 +302,7 @@ impl Federation {
         serde_json::from_str(&said).with_context(|| format!("`portolan {}`", command.join(" ")))
     }
 
-    /// How the subject reaches the clients' control plane.
+    /// The settings with which `node` connects to the clients' control plane.
     pub(super) fn connection(&self, node: String, security: Security) -> anyhow::Result<Connection> {
         let home = self.home()?;
         let server = match security {
@@ -312,7 +312,7 @@ impl Federation {
         Ok(Connection { node, server, security, service: None, names: Names::Short, endpoints_alone: false })
     }
 
-    /// Where the clients' control plane serves xDS over TLS.
+    /// The clients' control plane.
     pub(super) fn home(&self) -> anyhow::Result<&ControlPlaneSite> {
         self.site
             .control_planes

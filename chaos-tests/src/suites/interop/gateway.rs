@@ -1,6 +1,6 @@
-//! Envoys as gateways, one for each variant of ADS: on the bootstrap that `portolan bootstrap envoy` prints, they serve what
-//! the Gateway API's objects say, over HTTPS, follow a route to a new backend, go on without their control plane and with it
-//! again, and get a new certificate while a connection is open. The same happens to all at once, and each is judged by itself.
+//! Envoy gateways, one for each ADS variant, started from the output of `portolan bootstrap envoy`. They must serve
+//! Gateway API objects over HTTPS, follow a route to a new backend, survive a control plane restart, and rotate a
+//! certificate without closing connections. All go through the steps together, and each is evaluated separately.
 
 mod connection;
 mod objects;
@@ -32,15 +32,15 @@ use connection::{Connection, Pair};
 use objects::{Echo, SHARD_POD};
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// By what calls name their shard.
+/// The request header that selects a shard.
 const SHARD_HEADER: &str = "portolan-shard";
 
-/// An Envoy that is a gateway, and calls through it.
+/// An Envoy gateway, and the counts of calls through it.
 struct Gateway {
     name: &'static str,
     delta: bool,
     listen: SocketAddr,
-    /// Where it listens without TLS.
+    /// The plaintext listener.
     plain: SocketAddr,
     process: Option<Process>,
     checks: Vec<Check>,
@@ -49,8 +49,8 @@ struct Gateway {
     sharded: Tally,
 }
 
-/// Plays all of it with the Envoy in `folder`, over each of `variants` (whether it is delta); `service` is one of the
-/// federation. What was found of each.
+/// Runs the gateway cases with the Envoy in `folder`, once for each of `variants` (true for delta xDS). `service` is a
+/// federated service. Returns each gateway's checks.
 pub(super) async fn play(
     federation: &mut Federation,
     folder: &Path,
@@ -90,7 +90,7 @@ pub(super) async fn play(
     Ok(gateways.into_iter().map(|gateway| gateway.checks).collect())
 }
 
-/// Calls by zone, by shard and by weight.
+/// Checks routing by zone, by shard and by weight.
 async fn share(gateways: &mut [Gateway], pair: &Pair) -> anyhow::Result<()> {
     let mut calls = Vec::new();
     for gateway in &*gateways {
@@ -121,7 +121,7 @@ async fn share(gateways: &mut [Gateway], pair: &Pair) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A route leads to a backend that no route named before: calls follow, and none fails.
+/// Points a route at a backend that no route has used before. Calls must follow, and none may fail.
 async fn move_a_route(federation: &mut Federation, gateways: &mut [Gateway]) -> anyhow::Result<()> {
     until(gateways, |gateway| gateway.echo.recent(NOW).answers() > 20).await;
     let marks = mark(gateways);
@@ -131,8 +131,8 @@ async fn move_a_route(federation: &mut Federation, gateways: &mut [Gateway]) -> 
     Ok(())
 }
 
-/// The route changes again while the control plane is dead. Once that is back, gateways go on from what they have: calls follow,
-/// and none fails.
+/// Changes the route while the control plane is down. After its restart, gateways resume with their existing resources.
+/// Calls must follow, and none may fail.
 async fn move_it_back_unseen(
     federation: &mut Federation,
     gateways: &mut [Gateway],
@@ -142,7 +142,7 @@ async fn move_it_back_unseen(
     federation.kill_plane().await?;
     objects::lead(federation, gateways, Echo::Federated(service))?;
     federation.restart_plane().await?;
-    // An Envoy tries to connect less and less often, which is no fault of what it is served: each has its time from then on.
+    // Measure from each gateway's reconnection, to exclude Envoy's reconnect backoff.
     let took = join_all(gateways.iter().map(async |gateway| {
         until_connected(federation, gateway).await?;
         anyhow::Ok(until_one(gateway, |gateway| goes(gateway, |now| now.percent_from(OWN_ZONE) >= 95.0)).await)
@@ -152,13 +152,13 @@ async fn move_it_back_unseen(
     Ok(())
 }
 
-/// Whether calls go `there` now.
+/// Whether the gateway's recent calls satisfy `there`.
 fn goes(gateway: &Gateway, there: impl Fn(&Counts) -> bool) -> bool {
     let now = gateway.echo.recent(NOW);
     now.answers() > 0 && there(&now)
 }
 
-/// Notes under `check` whether each gateway's calls soon went where they should, and none failed since `marks`.
+/// Records under `check` whether each gateway's calls moved in time, with no failure since `marks`.
 fn followed(gateways: &mut [Gateway], marks: &[Counts], took: Vec<Option<Duration>>, check: &'static str) {
     for ((gateway, mark), took) in gateways.iter_mut().zip(marks).zip(took) {
         let since = gateway.echo.total().since(mark);
@@ -170,7 +170,7 @@ fn followed(gateways: &mut [Gateway], marks: &[Counts], took: Vec<Option<Duratio
     }
 }
 
-/// New connections get the new certificate; `open` ones, and the calls on them, go on.
+/// New connections must get the new certificate, while the `open` connections and their calls continue.
 async fn renew_the_certificate(
     federation: &mut Federation,
     gateways: &mut [Gateway],
@@ -199,12 +199,12 @@ async fn renew_the_certificate(
     Ok(())
 }
 
-/// A connection to each that got `pair`, and how long that took.
+/// Connects to each gateway until it presents `pair`. Returns each connection and how long it took.
 async fn connect(gateways: &[Gateway], pair: &Pair) -> Vec<anyhow::Result<(Connection, Duration)>> {
     join_all(gateways.iter().map(|gateway| gateway.connection(pair))).await
 }
 
-/// Waits until the control plane sees it.
+/// Waits until the control plane lists the gateway as a client, or the timeout passes.
 async fn until_connected(federation: &Federation, gateway: &Gateway) -> anyhow::Result<()> {
     let deadline = Instant::now() + 2 * WITHIN;
     while Instant::now() < deadline && !federation.clients().await?.iter().any(|seen| seen.node == gateway.name) {
@@ -213,12 +213,12 @@ async fn until_connected(federation: &Federation, gateway: &Gateway) -> anyhow::
     Ok(())
 }
 
-/// What became of each gateway's calls until now.
+/// A snapshot of each gateway's call counts.
 fn mark(gateways: &[Gateway]) -> Vec<Counts> {
     gateways.iter().map(|gateway| gateway.echo.total()).collect()
 }
 
-/// Waits until it holds for each, or until the time is over; how long each took.
+/// Waits until `holds` is true for each gateway, or the timeout passes. Returns how long each took.
 async fn until(gateways: &[Gateway], holds: impl Fn(&Gateway) -> bool) -> Vec<Option<Duration>> {
     join_all(gateways.iter().map(|gateway| until_one(gateway, &holds))).await
 }
@@ -252,7 +252,7 @@ impl Gateway {
 
     async fn start(&mut self, federation: &mut Federation, folder: &Path) -> anyhow::Result<()> {
         let admin = federation.addresses.port(self.listen.ip(), None)?.to_string();
-        // Where the control plane is, that says itself.
+        // `portolan bootstrap` gets the xDS address from the admin API.
         let asked = federation.home()?.admin.to_string();
         let gateway = format!("{NAMESPACE}/{}", self.name);
         let flags = ["--address", &asked, "--gateway", &gateway, "--admin-listen", &admin];
@@ -279,12 +279,12 @@ impl Gateway {
         self.checks.push(Check { name, passed, detail });
     }
 
-    /// Begins to call `host`.
+    /// Starts calling `host`.
     fn call(&self, host: &str, pair: &Pair, tally: &Tally) -> anyhow::Result<AbortOnDropHandle<()>> {
         Ok(call_over(tally.clone(), self.channel(host, pair)?, ("lane", 2)))
     }
 
-    /// To `host`, over TLS.
+    /// A TLS channel to `host`.
     fn channel(&self, host: &str, pair: &Pair) -> anyhow::Result<Channel> {
         let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(&pair.chain)).domain_name(host);
         let endpoint =
@@ -292,7 +292,7 @@ impl Gateway {
         Ok(endpoint.tls_config(tls)?.connect_lazy())
     }
 
-    /// A connection whose certificate is `pair`, and on which a request was answered; tried until there is one.
+    /// Retries until a connection presents the certificate `pair` and a request on it succeeds.
     async fn connection(&self, pair: &Pair) -> anyhow::Result<(Connection, Duration)> {
         let began = Instant::now();
         loop {

@@ -1,4 +1,4 @@
-//! Whether the load that a client reports to its control plane is what it did. Only reads.
+//! Compares a client's load reports with the calls that it made.
 
 use std::time::Duration;
 
@@ -8,22 +8,22 @@ use super::subject::{Kind, Lack, Subject};
 use super::tally::Counts;
 use crate::backend::load_report::IN_FLIGHT;
 
-/// How far the reported rate may be from the real one, in percent.
+/// The tolerance of the reported rate, in percent.
 const RATE_WITHIN: f64 = 15.0;
-/// How far the shares of localities may be apart, in points.
+/// The tolerance of each locality's share, in percentage points.
 const SHARE_WITHIN: f64 = 5.0;
 
-/// What a client did.
+/// The calls that a client made in a period.
 #[derive(Debug)]
 pub(super) struct Called {
-    /// Its calls.
+    /// The call counts.
     pub counts: Counts,
-    /// In this time.
+    /// The length of the period.
     pub over: Duration,
 }
 
-/// Whether `reported` says what was `called`, with what backends say of themselves, and from an Envoy each backend; what was
-/// found.
+/// Returns whether `reported` matches `called`, and a description. The report must include backend metrics if the
+/// client supports them, and every endpoint if the client is Envoy.
 #[expect(clippy::cast_precision_loss, reason = "counts of one run")]
 pub(super) fn judge(reported: &Loads, called: &Called, subject: &Subject) -> (bool, String) {
     let rate = called.counts.answers() as f64 / called.over.as_secs_f64();
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
     use crate::suites::interop::subject;
 
-    /// 100 calls a second over 20 s, of which `west` percent went to another cluster, reported with `metrics`.
+    /// Evaluates a report of 100 calls a second, with `west` percent remote, against an actual 80/20 split over 20 s.
     fn judged(client: &str, west: f64, metrics: &serde_json::Value) -> bool {
         let place =
             |region: &str, zone: &str, cluster: &str| json!({"region": region, "zone": zone, "cluster": cluster});

@@ -41,24 +41,24 @@ use crate::runner::folder::{RunFolder, keep_logs};
 use crate::runner::run::Interrupts;
 use crate::terminal::Terminal;
 
-/// What is run, and where.
+/// The options of the suite.
 #[derive(Debug)]
 pub struct Options {
     /// The clients.
     pub subjects: Subjects,
-    /// Where they are installed.
+    /// The directory in which the clients are installed.
     pub cache: PathBuf,
-    /// Where the report goes.
+    /// The directory for the report.
     pub report: PathBuf,
-    /// The start of the run's random choices.
+    /// The seed of the run's random choices.
     pub seed: u64,
 }
 
-/// Some of the clients that the suite knows.
+/// A selection of the suite's clients.
 #[derive(Debug)]
 pub struct Subjects(Vec<&'static Subject>);
 
-/// Those whose names begin with one of `only`; all, if that is empty.
+/// The clients whose names start with one of `only`, or all clients if `only` is empty.
 pub fn subjects(only: &[String]) -> Result<Subjects, String> {
     let known = || subject::ALL.iter().map(|subject| subject.client);
     if let Some(unknown) = only.iter().find(|wanted| !known().any(|name| name.starts_with(wanted.as_str()))) {
@@ -76,7 +76,7 @@ pub fn cache() -> Result<PathBuf, String> {
     crate::clients::cache()
 }
 
-/// Runs the suite; whether every check of each client held. Says what was found, however it went.
+/// Runs the suite; returns whether every check of every client passed. Prints the results in either case.
 pub async fn run(options: Options, terminal: &Terminal) -> anyhow::Result<bool> {
     let began = Instant::now();
     let Subjects(subjects) = &options.subjects;
@@ -136,7 +136,7 @@ async fn install_and_play(
     outcomes
 }
 
-/// Installs every recipe that some subject needs, and grpcurl's, all at once; errors as text, since several subjects may share one.
+/// Installs the subjects' recipes and grpcurl concurrently. Errors are strings, because subjects may share a recipe.
 async fn install_all(
     subjects: &[&'static Subject],
     cache: &Path,

@@ -1,4 +1,4 @@
-//! What the suite found: lines for people while it runs, a report, and one JSON line for each client and version.
+//! The suite's results: progress lines, a report, and one JSON line for each client and version.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,50 +11,50 @@ use crate::terminal::{Terminal, Tone};
 /// One check of one subject.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(super) struct Check {
-    /// What was to hold.
+    /// The expected behavior.
     pub name: &'static str,
-    /// Whether it did.
+    /// Whether the check passed.
     pub passed: bool,
-    /// What was seen.
+    /// The observed behavior.
     pub detail: String,
 }
 
 impl Check {
-    /// One line, for people.
+    /// Prints the result on one line.
     pub(super) fn say(&self, subject: &str, terminal: &Terminal) {
         let mark = if self.passed { terminal.tone("✓", Tone::Good) } else { terminal.tone("✗", Tone::Bad) };
         terminal.say(&format!("{mark} {subject}: {}: {}", self.name, self.detail));
     }
 }
 
-/// A time, as details tell it.
+/// Formats a duration for a check's detail.
 pub(super) fn seconds(duration: Duration) -> String {
     format!("{:.1} s", duration.as_secs_f64())
 }
 
-/// Everything of one subject.
+/// All results of one subject.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Outcome {
-    /// Its name.
+    /// The client's name.
     pub client: &'static str,
-    /// What people call it.
+    /// The display name.
     pub title: String,
-    /// The version that it said it has; the one that was to be installed if it never ran.
+    /// The version that the client reported, or the expected version if it never ran.
     pub version: String,
     /// How many of its calls were answered.
     pub calls: u64,
-    /// What was checked.
+    /// The results of its checks.
     pub checks: Vec<Check>,
 }
 
-/// Fewer answered calls prove nothing.
+/// The minimum number of answered calls for a client to pass.
 pub(super) const CALLS_AT_LEAST: u64 = 1_000;
-/// Nor do fewer checks that held.
+/// The minimum number of passed checks for a client to pass.
 const PASSED_AT_LEAST: usize = 5;
 
 impl Outcome {
-    /// Of a subject that could not be had or did not run.
+    /// The outcome of a subject that could not be installed or started.
     pub(super) fn never_ran(subject: &Subject, error: String) -> Self {
         let check = Check { name: "can be installed and started", passed: false, detail: error };
         Self {
@@ -67,7 +67,7 @@ impl Outcome {
     }
 }
 
-/// The last lines: one for each client and version, whatever protocols it was run with.
+/// A final output line. There is one for each client and version, summed over its protocol variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Summary {
     client: &'static str,
@@ -78,7 +78,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    /// Of all outcomes, in their order.
+    /// Summarizes `outcomes`, preserving their order.
     pub(super) fn all(outcomes: &[Outcome]) -> Vec<Self> {
         let mut places = BTreeMap::new();
         let mut summaries: Vec<Self> = Vec::new();
@@ -96,7 +96,7 @@ impl Summary {
         summaries
     }
 
-    /// Whether everything held.
+    /// Whether no check failed, and there were enough checks and calls.
     pub(super) fn held(&self) -> bool {
         self.failed == 0 && self.passed >= PASSED_AT_LEAST && self.calls >= CALLS_AT_LEAST
     }

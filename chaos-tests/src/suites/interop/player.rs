@@ -1,4 +1,4 @@
-//! One subject at work: its processes, its calls, and what was found.
+//! A subject under test: its processes, its calls and its results.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,35 +28,35 @@ use crate::echo::echo_client::EchoClient;
 use crate::runner::portolan::Portolan;
 use crate::runner::process::{Launch, Process};
 
-/// Calls a second of each client.
+/// Calls per second of each client.
 pub(super) const RATE: f64 = 100.0;
 /// The deadline of a call.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A line that a program of ours prints.
+/// An output line of one of the suite's client or server programs.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 enum Line {
-    /// The version of its client; the first line, before any call.
+    /// The gRPC library's version. This is the first line, before any call.
     Introduction { version: String },
-    /// Whether an xDS server serves.
+    /// Whether an xDS server is serving.
     Mode { serving: bool },
-    /// What became of calls.
+    /// The results of calls.
     Counts(Counts),
 }
 
-/// One subject.
+/// A subject under test.
 #[derive(Debug)]
 pub(super) struct Player {
-    /// Which.
+    /// The subject's description.
     pub subject: &'static Subject,
-    /// The version that it says it has.
+    /// The version that the subject reported.
     pub version: String,
-    /// What became of its calls.
+    /// The results of its calls.
     pub tally: Tally,
-    /// What was found.
+    /// The results of its checks.
     pub checks: Vec<Check>,
-    /// How many of these people were told.
+    /// How many of `checks` have been printed.
     pub told: usize,
     folder: PathBuf,
     running: Option<Running>,
@@ -64,7 +64,7 @@ pub(super) struct Player {
     calls: Option<AbortOnDropHandle<()>>,
 }
 
-/// The version that a program said it has, and when.
+/// The version that a program reported, and when.
 type Introduced = (String, Instant);
 
 /// A started subject.
@@ -78,7 +78,7 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// Whether it does what it was started for.
+    /// Whether a server is serving, or a client had a successful call in the last 2 s.
     pub(super) fn works(&self, kind: Kind) -> bool {
         match kind {
             Kind::Server(_) => self.serving.load(Ordering::Relaxed),
@@ -86,7 +86,7 @@ impl Running {
         }
     }
 
-    /// What became of its calls.
+    /// The results of its calls.
     pub(super) fn tally(&self) -> &Tally {
         &self.tally
     }
@@ -96,7 +96,7 @@ impl Running {
         self.tally.total().answers()
     }
 
-    /// Why calls failed.
+    /// The most frequent errors of its calls.
     pub(super) fn errors(&self) -> String {
         self.tally.total().errors()
     }
@@ -109,9 +109,9 @@ impl Running {
 }
 
 impl Player {
-    /// The subject whose client is made in `folder`.
+    /// Creates a player for `subject`, which is installed in `folder`.
     pub(super) async fn new(subject: &'static Subject, folder: PathBuf) -> anyhow::Result<Self> {
-        // Programs of ours say it when they start.
+        // The suite's own programs print their version at startup.
         let version = match subject.kind {
             Kind::Envoy { .. } => envoy_version(&folder).await?,
             Kind::Caller(_) | Kind::Server(_) => String::new(),
@@ -120,14 +120,14 @@ impl Player {
         Ok(Self { subject, version, tally, checks: Vec::new(), told: 0, folder, running: None, calls: None })
     }
 
-    /// Starts it over `connection`; its calls count.
+    /// Starts the subject with `connection`. Its calls are added to the player's tally.
     pub(super) async fn start(&mut self, federation: &mut Federation, connection: Connection) -> anyhow::Result<()> {
         let running = self.launch(federation, connection, self.tally.clone(), None).await?;
         self.running = Some(running);
         Ok(())
     }
 
-    /// Starts a second one beside it, for a look; its calls count apart.
+    /// Starts a second, temporary process of the subject, with a separate tally.
     pub(super) async fn probe(&self, federation: &mut Federation, connection: Connection) -> anyhow::Result<Running> {
         let host = federation.addresses.host();
         let listen = federation.addresses.port(host, None)?;
@@ -141,17 +141,17 @@ impl Player {
         }
     }
 
-    /// The folder with its program.
+    /// The directory in which the subject is installed.
     pub(super) fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Notes what was found.
+    /// Records the result of a check.
     pub(super) fn found(&mut self, check: &'static str, passed: bool, detail: impl Into<String>) {
         self.checks.push(Check { name: check, passed, detail: detail.into() });
     }
 
-    /// What was found of it.
+    /// Converts the player into its results.
     pub(super) fn outcome(self) -> Outcome {
         let Self { subject, version, tally, checks, .. } = self;
         let version = if version.is_empty() { subject.version.to_owned() } else { version };
@@ -159,14 +159,14 @@ impl Player {
         Outcome { client, title, version, calls, checks }
     }
 
-    /// Takes over the version that the program says it has.
+    /// Stores the version that the program reported.
     pub(super) fn learn_version(&mut self) {
         if let Some((version, _)) = self.introduced() {
             self.version = version;
         }
     }
 
-    /// For how long its program has been calling; `None`: it does not yet, or is none of ours.
+    /// The time since the program reported its version and began calling. `None` before that, and for Envoy.
     pub(super) fn calls_for(&self) -> Option<Duration> {
         self.introduced().map(|(_, at)| at.elapsed())
     }
@@ -175,7 +175,7 @@ impl Player {
         self.running.as_ref()?.introduced.lock().clone()
     }
 
-    /// Whether its process runs; notes it if that ended by itself.
+    /// Whether the process is running. Records a failed check if it exited on its own.
     pub(super) fn runs(&mut self) -> bool {
         let Some(running) = &mut self.running else { return false };
         let Err(ended) = running.process.check() else { return true };
@@ -184,7 +184,7 @@ impl Player {
         false
     }
 
-    /// Begins to call an xDS server, by its service's name.
+    /// Starts calling an xDS server by its service name.
     pub(super) fn call_server(&mut self, bootstrap: &Path) -> anyhow::Result<()> {
         let caller = Caller::connect(&format!("xds:///{}", self.subject.service()?), bootstrap)?;
         self.calls = Some(call_steadily(self.tally.clone(), move || {
@@ -246,7 +246,7 @@ impl Player {
     }
 }
 
-/// A program that dies with this one.
+/// Launches a program under a supervisor, which kills it when this process exits.
 pub(super) fn supervised(
     portolan: &Portolan,
     program: PathBuf,
@@ -266,7 +266,7 @@ pub(super) fn supervised(
     }
 }
 
-/// Takes in what a program prints.
+/// Parses a program's standard output.
 fn read(
     stdout: ChildStdout,
     tally: Tally,
@@ -280,14 +280,14 @@ fn read(
                 Ok(Line::Introduction { version }) => *introduced.lock() = Some((version, Instant::now())),
                 Ok(Line::Mode { serving: now }) => serving.store(now, Ordering::Relaxed),
                 Ok(Line::Counts(counts)) => tally.add(counts),
-                // Libraries print what they like; it is no answer.
+                // gRPC libraries may print their own output.
                 Err(_) => tracing::debug!(line, "unexpected output line"),
             }
         }
     }))
 }
 
-/// Calls at the suite's rate, whatever becomes of earlier calls.
+/// Calls at [`RATE`], without waiting for earlier calls.
 fn call_steadily<F>(tally: Tally, mut call: impl FnMut() -> F + Send + 'static) -> AbortOnDropHandle<()>
 where
     F: Future<Output = Result<String, tonic::Status>> + Send + 'static,
@@ -309,12 +309,12 @@ where
     }))
 }
 
-/// Calls an address that knows nothing of xDS.
+/// Calls `address` directly, without xDS.
 fn call_plainly(tally: Tally, address: std::net::SocketAddr) -> anyhow::Result<AbortOnDropHandle<()>> {
     Ok(call_over(tally, Channel::from_shared(format!("http://{address}"))?.connect_lazy(), ("lane", 2)))
 }
 
-/// Calls over a channel at the suite's rate; in one of so many this header says `blue`.
+/// Calls over `channel` at [`RATE`]. One in `one_in` calls sets `header` to `blue`.
 pub(super) fn call_over(
     tally: Tally,
     channel: Channel,
@@ -335,7 +335,7 @@ pub(super) fn call_over(
     })
 }
 
-/// As Envoy says it: `envoy  version: HASH/1.40.0/Clean/RELEASE/BoringSSL`.
+/// Parses Envoy's version from `envoy  version: HASH/1.40.0/Clean/RELEASE/BoringSSL`.
 async fn envoy_version(folder: &Path) -> anyhow::Result<String> {
     let output = Command::new(folder.join(envoy::PROGRAM)).arg("--version").output().await;
     let output = output.context("cannot run Envoy")?;

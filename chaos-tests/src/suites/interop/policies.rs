@@ -1,11 +1,11 @@
-//! The one TrafficPolicy that the suite writes: it is for the services of all clients.
+//! The suite's only TrafficPolicy, which applies to the services of all clients.
 
 use portolan_topology::policy::Strategy;
 
 use super::subject::NAMESPACE;
 use crate::scenario::API_VERSION;
 
-/// It, with this `locality` part, and with `others`: a line each, as they stand in a `spec`.
+/// The policy with this `locality` field. `others` holds further lines of the `spec`, already indented.
 pub(super) fn document(locality: &str, others: &str) -> String {
     format!(
         "apiVersion: {API_VERSION}
@@ -18,7 +18,7 @@ spec:
     )
 }
 
-/// What a policy can tell clients beside their endpoints, all of it: this load balancer, and limits that no call comes near.
+/// `spec` lines with every client setting: this load balancer, and limits that no call comes near.
 pub(super) fn everything(strategy: Strategy, timeout_seconds: usize) -> String {
     let block = match (strategy, strategy.keyed_by()) {
         (_, Some(block)) => &format!(", {block}: {{header: lane}}"),

@@ -1,8 +1,7 @@
-//! A relay between clients and their control plane that spoils what it is told to spoil: how a NACK is provoked from a
-//! client of a server that never sends what the client would refuse. It can also keep from the control plane what the clients
-//! are, as if they were of a kind that nobody knows.
+//! An xDS relay that corrupts responses on demand, to provoke NACKs that the control plane never causes by itself. It
+//! can also hide the clients' user agents, so that the control plane treats them as unrecognized clients.
 //!
-//! It understands ADS alone, in plain text on the clients' side, with mutual TLS on the other.
+//! It supports only ADS, with plaintext toward the clients and mTLS toward the control plane.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -30,24 +29,24 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::sockets;
 
-/// What is spoiled.
+/// The resource type to corrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Spoiled {
-    /// Nothing: responses pass as they are.
+    /// Responses pass unchanged.
     Nothing,
-    /// Endpoint assignments: a priority is missing and weights are zero, which every client refuses.
+    /// Endpoint assignments skip a priority and have zero weights, which every client NACKs.
     Assignments,
-    /// Listeners: what they say is no message at all.
+    /// Listeners are replaced with invalid protobuf.
     Listeners,
 }
 
 const ASSIGNMENT: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment";
 const LISTENER: &str = "type.googleapis.com/envoy.config.listener.v3.Listener";
 
-/// A running relay; ends when dropped.
+/// A running relay. Dropping it stops the server.
 #[derive(Debug)]
 pub(super) struct Relay {
-    /// Where it listens.
+    /// The listening address.
     pub address: SocketAddr,
     spoiled: watch::Sender<Spoiled>,
     nameless: watch::Sender<bool>,
@@ -83,17 +82,17 @@ impl Relay {
         Ok(Self { address, spoiled, nameless, streams, _server: server })
     }
 
-    /// Spoils from now on.
+    /// Sets what to corrupt in subsequent responses.
     pub(super) fn spoil(&self, what: Spoiled) {
         self.spoiled.send_replace(what);
     }
 
-    /// Keeps from the control plane what clients are (`user_agent_name`), or does so no more.
+    /// Sets whether `user_agent_name` is removed from requests.
     pub(super) fn hide_names(&self, hidden: bool) {
         self.nameless.send_replace(hidden);
     }
 
-    /// Breaks every stream; clients come back.
+    /// Closes every stream, which makes the clients reconnect.
     pub(super) fn break_streams(&self) {
         self.streams.send_replace(CancellationToken::new()).cancel();
     }
@@ -109,7 +108,7 @@ struct Relaying {
 type Responses<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl Relaying {
-    /// What clients ask, without their names while these are hidden.
+    /// The client's requests, without the user agent while it is hidden.
     fn asked<T, N>(&self, requests: Streaming<T>, node: N) -> impl Stream<Item = T> + Send + use<T, N>
     where
         T: Send + 'static,
@@ -126,7 +125,7 @@ impl Relaying {
         })
     }
 
-    /// The upstream's responses, spoiled while they are to be, until the streams are broken.
+    /// The upstream's responses, corrupted as configured, until the streams are closed.
     fn relay<T: Send + 'static>(
         &self,
         responses: Streaming<T>,
@@ -185,7 +184,7 @@ fn spoil(any: &mut Any, what: Spoiled) -> Result<(), Status> {
             }
             any.value = assignment.encode_to_vec();
         }
-        // A tag that no message has.
+        // An invalid protobuf tag.
         (Spoiled::Listeners, LISTENER) => any.value = vec![0xff; 3],
         _ => {}
     }

@@ -1,5 +1,5 @@
-//! Routes of the clients' services, with no proxy between: each service gets a GRPCRoute that tells calls by a header and
-//! splits the rest by weight. What they lead to is services of their own, on one part of the pods each.
+//! Proxyless routes. Each client's service gets a GRPCRoute that matches a header and splits the other calls by weight.
+//! Each backend of the route is a separate service on a subset of the pods.
 
 use portolan_topology::names::ServiceId;
 
@@ -8,24 +8,23 @@ use super::subject::{Kind, NAMESPACE, Subject};
 use super::tally::Counts;
 use crate::clients::program::Language;
 
-/// Where calls with the header go, four fifths of the others, and the rest of them.
+/// The services for calls with the header, for 80% of the other calls, and for the remaining 20%.
 pub(super) const BACKENDS: [&str; 3] = ["blue", "steady", "fresh"];
 const FILE: &str = "routes.yaml";
 
-/// The backends of each, by the begin of their names.
+/// The name prefixes of those services' backends.
 pub(super) const BLUE: &str = "echo-use1-us-east-1b-1";
 pub(super) const STEADY: &str = "echo-use1-us-east-1a";
 pub(super) const FRESH: &str = "echo-use1-us-east-1b-0";
 
-/// The cluster of a Service.
+/// The xDS cluster name of a Service.
 pub(super) fn cluster(service: &str) -> String {
     format!("{service}.{NAMESPACE}.svc.cluster.local:{PORT}")
 }
 
-/// What calls of a client that begin in the very moment of a change may fail with, whatever its control plane does: it
-/// takes up the routes before what they lead to. grpc-go has everything that the new routes need by then, but hands its calls
-/// the new routes first, and the clusters to its balancer afterwards. An Envoy does so only with clusters that it fetches on
-/// demand. `docs/routes.md` tells of it.
+/// The error that a call can get during a route change, whatever the control plane does, because the client activates
+/// routes before their clusters. grpc-go has all the resources by then, but applies the routes before it passes the
+/// clusters to its balancer. Envoy has this race only with on-demand clusters. See `docs/routes.md`.
 fn own_race(subject: &Subject) -> Option<&'static str> {
     match subject.kind {
         Kind::Caller(Language::Go) => Some("unknown cluster selected for RPC"),
@@ -34,10 +33,10 @@ fn own_race(subject: &Subject) -> Option<&'static str> {
     }
 }
 
-/// How many calls may fail so.
+/// How many calls may fail with that error.
 const IN_THE_MOMENT: u64 = 5;
 
-/// Whether no call failed but those few.
+/// Whether the only failures are at most [`IN_THE_MOMENT`] from the client's known race.
 pub(super) fn clean(subject: &Subject, counts: &Counts) -> bool {
     let excused = |error: &str| own_race(subject).is_some_and(|race| error.contains(race));
     counts.failed.keys().all(|error| excused(error)) && counts.failures() <= IN_THE_MOMENT
@@ -68,7 +67,7 @@ spec:
     federation.publish(FILE, routes.collect())
 }
 
-/// Takes the routes away; what they led to stays, for calls that are under way.
+/// Deletes the routes. Their backends remain, for calls in flight.
 pub(super) fn remove(federation: &mut Federation) -> anyhow::Result<()> {
     federation.unpublish(FILE)
 }

@@ -1,23 +1,23 @@
-//! How a client's connection to its control plane is protected, and which way works for which client.
+//! The transport security of a client's xDS connection.
 
 use std::fmt;
 
-/// How, the best first.
+/// A security mode, ordered from strongest to weakest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Security {
-    /// Both ends show certificates.
+    /// Both sides present certificates.
     Mtls,
-    /// The control plane alone shows one.
+    /// Only the control plane presents a certificate.
     Tls,
-    /// None.
+    /// Plaintext.
     Plain,
 }
 
 impl Security {
-    /// All, the best first.
+    /// All modes, strongest first.
     pub(super) const ALL: [Self; 3] = [Self::Mtls, Self::Tls, Self::Plain];
 
-    /// As part of a file's name.
+    /// The mode's name for use in file names.
     pub(super) fn slug(self) -> &'static str {
         match self {
             Self::Mtls => "mtls",

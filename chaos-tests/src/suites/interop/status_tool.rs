@@ -1,5 +1,4 @@
-//! What a public tool shows of the clients: grpcurl, which learns the service by reflection, asks the control plane for
-//! their status (CSDS). Only reads.
+//! Fetches the clients' status from the control plane (CSDS) with grpcurl, which discovers the service by reflection.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -12,10 +11,10 @@ use tokio::process::Command;
 
 const PROGRAM: &str = "bin/grpcurl";
 const METHOD: &str = "envoy.service.status.v3.ClientStatusDiscoveryService/FetchClientStatus";
-/// How long it may take; the answer has every resource of every client.
+/// The timeout of grpcurl. The response contains every resource of every client.
 const WITHIN: Duration = Duration::from_secs(20);
 
-/// A client, as the tool shows it.
+/// A client in grpcurl's output.
 #[derive(Debug, Deserialize)]
 pub(super) struct Shown {
     node: Node,
@@ -34,7 +33,7 @@ struct Config {
     name: String,
     #[serde(default)]
     config_status: String,
-    /// The resource, as the tool reads it.
+    /// The resource, as decoded by grpcurl.
     #[serde(default)]
     xds_config: Option<serde_json::Value>,
 }
@@ -44,8 +43,7 @@ struct Answer {
     config: Vec<Shown>,
 }
 
-/// Everything that the control plane at `server` says of its clients. `tool` is grpcurl's folder, `certs` that of the
-/// certificates.
+/// Fetches the status of all clients from `server`. `tool` is grpcurl's directory, and `certs` holds the certificates.
 pub(super) async fn fetch(tool: &Path, server: SocketAddr, certs: &Path) -> anyhow::Result<Vec<Shown>> {
     let mut grpcurl = Command::new(tool.join(PROGRAM));
     grpcurl.arg("-cacert").arg(certs.join("ca.pem"));
@@ -58,7 +56,7 @@ pub(super) async fn fetch(tool: &Path, server: SocketAddr, certs: &Path) -> anyh
     Ok(answer.config)
 }
 
-/// Whether `node` is among those shown, with resources that it all took and whose contents could be read; what was found.
+/// Returns whether `node` is listed with resources that are all synced and decodable, and a description.
 pub(super) fn judge(shown: &[Shown], node: &str) -> (bool, String) {
     let Some(client) = shown.iter().find(|client| client.node.id == node) else {
         return (false, format!("the client is not among the {} listed", shown.len()));

@@ -10,30 +10,30 @@ use crate::clients::recipe::{self, Recipe};
 /// The namespace of the suite's services: each client has one of its own, on the same pods.
 pub(super) const NAMESPACE: &str = "interop";
 
-/// What a subject is.
+/// The kind of a subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A program of ours over a gRPC library, which calls.
+    /// One of the suite's client programs, built on a gRPC library.
     Caller(Language),
-    /// A program of ours over a gRPC library, which is called: an xDS server.
+    /// One of the suite's xDS server programs, built on a gRPC library.
     Server(Language),
-    /// Envoy, beside a client that knows nothing of xDS.
+    /// Envoy as a sidecar of a client without xDS support.
     Envoy {
-        /// Over the incremental protocol, not the state of the world.
+        /// Whether Envoy uses delta xDS rather than state-of-the-world.
         delta: bool,
     },
 }
 
-/// What some clients cannot, and the others can.
+/// A feature that some clients lack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lack {
-    /// It knows no authorities, and so no `xdstp` names.
+    /// Authorities, and therefore `xdstp` names.
     Authorities,
-    /// Its load reports have nothing of what servers say of themselves (ORCA).
+    /// Backend metrics (ORCA) in load reports.
     ServerMetrics,
-    /// Its cluster stands in its bootstrap: a policy's load balancer, limits and outlier detection do not reach it.
+    /// Clusters from CDS. A policy's load balancer, limits and outlier detection do not apply to a static cluster.
     ServedCluster,
-    /// It has no `least_request`, and takes round robin for it.
+    /// `least_request`. The client uses round robin instead.
     TwoChoices,
 }
 
@@ -44,19 +44,19 @@ pub(super) struct Subject {
     pub client: &'static str,
     /// The version that its recipe installs.
     pub version: &'static str,
-    /// What it is.
+    /// The kind of subject.
     pub kind: Kind,
-    /// How it is made.
+    /// How to install it.
     pub recipe: &'static Recipe,
-    /// The ways in which it can talk to a control plane, the best first. `docs/clients.md` has the same table.
+    /// The security modes that it supports, strongest first. `docs/clients.md` has the same table.
     pub security: &'static [Security],
-    /// What it cannot; `docs/clients.md` says it, too.
+    /// The features that it lacks, as documented in `docs/clients.md`.
     pub lacks: &'static [Lack],
 }
 
 use Security::{Mtls, Plain, Tls};
 
-/// All of them.
+/// All subjects.
 pub(super) static ALL: &[Subject] = &[
     Subject {
         client: "grpcio",
@@ -133,7 +133,7 @@ pub(super) static ALL: &[Subject] = &[
 ];
 
 impl Subject {
-    /// What people call it.
+    /// The display name.
     pub(super) fn title(&self) -> String {
         let protocol = match self.kind {
             Kind::Envoy { delta: true } => " (delta)",
@@ -149,12 +149,12 @@ impl Subject {
         format!("{}-{}{delta}", self.client, self.version.replace('.', "-"))
     }
 
-    /// The service that it calls, or is.
+    /// The service that a client calls, or that a server provides.
     pub(super) fn service(&self) -> Result<ServiceId, NameError> {
         ServiceId::new(self.slug(), NAMESPACE)
     }
 
-    /// The best way in which it can talk to a control plane.
+    /// The strongest security mode that it supports.
     pub(super) fn best_security(&self) -> Security {
         self.security.iter().copied().min().unwrap_or(Plain)
     }
@@ -183,7 +183,7 @@ mod tests {
         assert!(ALL.iter().all(|subject| subject.recipe.name.ends_with(subject.version)));
     }
 
-    /// The suite fails where a client does otherwise than its subject says: so what the table says was seen.
+    /// The suite checks each client against its `Subject`, so this test ties the documented table to observed behavior.
     #[test]
     fn the_documented_security_is_that_of_the_subjects() {
         let page = include_str!("../../../../docs/clients.md");

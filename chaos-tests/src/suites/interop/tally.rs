@@ -1,4 +1,4 @@
-//! What became of a client's calls, over all of its processes.
+//! The results of a client's calls, summed over its processes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-/// For how long lines are kept one by one.
+/// How long individual updates are kept for [`Tally::recent`].
 const RECENT: Duration = Duration::from_secs(3);
 
 /// Calls that ended, by backend or by error.
@@ -40,7 +40,7 @@ impl Counts {
         }
     }
 
-    /// What came after `before`.
+    /// The calls since the snapshot `before`.
     pub(super) fn since(&self, before: &Self) -> Self {
         let less = |now: &BTreeMap<String, u64>, before: &BTreeMap<String, u64>| {
             let differences = now
@@ -61,14 +61,14 @@ impl Counts {
         self.failed.values().sum()
     }
 
-    /// Which part of the answers came from backends whose names begin so, in percent; 0 without any.
+    /// The percentage of answers from backends whose names start with `prefix`; 0 if there are no answers.
     #[expect(clippy::cast_precision_loss, reason = "counts of one run")]
     pub(super) fn percent_from(&self, prefix: &str) -> f64 {
         let from: u64 = self.answered.iter().filter(|(name, _)| name.starts_with(prefix)).map(|(_, count)| count).sum();
         from as f64 * 100.0 / self.answers().max(1) as f64
     }
 
-    /// The errors, the most frequent first.
+    /// The two most frequent errors, with their counts.
     pub(super) fn errors(&self) -> String {
         let mut errors: Vec<_> = self.failed.iter().collect();
         errors.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
@@ -87,7 +87,7 @@ impl fmt::Display for Counts {
     }
 }
 
-/// A running count. Clones are the same.
+/// A running count. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tally(Arc<Mutex<State>>);
 
@@ -109,12 +109,12 @@ impl Tally {
         }
     }
 
-    /// Everything so far.
+    /// The counts of all calls so far.
     pub(super) fn total(&self) -> Counts {
         self.0.lock().total.clone()
     }
 
-    /// What ended within the last `window`, at most [`RECENT`].
+    /// The calls that ended within the last `window`, which is limited to [`RECENT`].
     pub(super) fn recent(&self, window: Duration) -> Counts {
         let now = Instant::now();
         let mut sum = Counts::default();

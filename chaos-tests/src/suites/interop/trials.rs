@@ -1,50 +1,50 @@
-//! That a policy takes effect: what it says, what is wrong with one of the three backends of a client's zone, and what must
-//! then be seen.
+//! Trials that show that a policy takes effect. Each has a policy, a fault in one of the three backends in a client's
+//! zone, and the expected effect.
 
 use super::faulty::{Fault, LATE};
 use super::subject::Lack;
 use super::tally::Counts;
 
-/// The policies' `maxRequests`. Without it some twenty calls or more are open at a slow backend.
+/// The policies' `maxRequests`. Without it, a slow backend has about twenty or more calls in flight.
 const MAX_REQUESTS: usize = 4;
-/// Their `consecutiveErrors`: more than the five after which an Envoy ejects without a policy.
+/// The policies' `consecutiveErrors`: more than the five after which Envoy ejects without a policy.
 const ERRORS: u64 = 10;
-/// Keeps an Envoy from ejecting the backend where something else is to be shown.
+/// Keeps Envoy from ejecting the backend in trials of other features.
 const NO_EJECTION: &str = "  outlierDetection: {consecutiveErrors: 1000000}\n";
-/// So many calls are no chance.
+/// Enough calls to rule out chance.
 const MANY: u64 = 40;
-/// After so many timeouts an Envoy with a cluster of its own ejects the backend.
+/// An Envoy with a static cluster ejects the backend after this many timeouts.
 const TIMEOUTS: u64 = 5;
-/// Among so many calls a third does not look like a fifth by chance.
+/// Enough calls that a share of a third does not measure as a fifth by chance.
 const DRAWS: u64 = 250;
 
-/// One part of a policy against one fault.
+/// A test of one policy feature against one fault.
 pub(super) struct Trial {
     /// The name of the check.
     pub check: &'static str,
-    /// Lines of a `spec`. Each has a timeout of its own: new routes tell that a client has taken it.
+    /// Lines of a `spec`. Each trial has a distinct timeout, so a new route version shows that a client has the policy.
     pub policy: String,
-    /// What is wrong with the backend.
+    /// The fault of the backend.
     pub fault: Fault,
-    /// It is not for clients that lack one of these.
+    /// Clients that lack one of these features skip the trial.
     pub unless: &'static [Lack],
-    /// What must come to hold.
+    /// The condition that must become true.
     pub holds: fn(&Effect) -> bool,
 }
 
-/// What is seen of one client and its faulty backend.
+/// An observation of one client and its faulty backend.
 pub(super) struct Effect {
     /// The client's calls since the fault began.
     pub since: Counts,
-    /// The last of them.
+    /// The client's most recent calls.
     pub now: Counts,
     /// How many calls the fault has hit.
     pub hit: u64,
-    /// How many are open at the backend.
+    /// How many calls are in flight at the backend.
     pub open: usize,
 }
 
-/// All of them, in an order in which no client needs a backend that it has ejected.
+/// All trials, ordered so that no client needs a backend that it has already ejected.
 pub(super) fn all() -> [Trial; 5] {
     [retry(), timeout(), two_choices(), limit(), ejection()]
 }
@@ -56,8 +56,8 @@ fn retry() -> Trial {
         policy: format!("  timeout: 10s\n  retry: {retry}\n{NO_EJECTION}"),
         fault: Fault::FailsByTurns,
         unless: &[],
-        // Without retries each would fail. With them a few may: gRPC can draw the same backend every time, and a burst can be
-        // beyond Envoy's budget. The answers make sure that the client has told of those calls.
+        // Without retries, every hit would fail. With them, a few still may: gRPC can pick the same backend each time,
+        // and a burst can exceed Envoy's budget. The answer count ensures that the client has reported those calls.
         holds: |it| it.hit >= MANY && it.since.answers() >= 3 * it.hit && it.since.failures() * 20 <= it.hit,
     }
 }
@@ -69,7 +69,7 @@ fn timeout() -> Trial {
         fault: Fault::Slow,
         unless: &[],
         holds: |it| {
-            // Envoy speaks of a timeout, and so does the backend if it is the first to see the deadline pass.
+            // Envoy's error says "timeout", as does the backend's if it notices the deadline first.
             let ended = failed_with(&it.since, &["deadline", "timeout"]);
             it.hit >= TIMEOUTS && ended >= TIMEOUTS && !it.since.answered.contains_key(LATE)
         },
@@ -82,7 +82,7 @@ fn two_choices() -> Trial {
         policy: format!("  timeout: 13s\n  loadBalancer: {{type: LeastRequest}}\n{NO_EJECTION}"),
         fault: Fault::Slow,
         unless: &[Lack::ServedCluster, Lack::TwoChoices],
-        // Round robin gives it a third; two choices a ninth, when both fall on it. A late answer shows that it is in use.
+        // Round robin sends it a third of the calls, two choices a ninth. A late answer shows that it is in use.
         holds: |it| {
             let late = it.since.answered.get(LATE).copied().unwrap_or_default();
             let calls = it.since.answers() - late + it.hit;
@@ -97,7 +97,7 @@ fn limit() -> Trial {
         policy: format!("  timeout: 11s\n  connection: {{maxRequests: {MAX_REQUESTS}}}\n{NO_EJECTION}"),
         fault: Fault::Slow,
         unless: &[Lack::ServedCluster],
-        // Not the most that were ever open: gRPC lets calls that begin together pass the limit.
+        // Check the current count, not the peak: gRPC lets calls that start together exceed the limit.
         holds: |it| it.open == MAX_REQUESTS && failed_with(&it.since, &["unavailable"]) >= MANY,
     }
 }
@@ -113,7 +113,7 @@ fn ejection() -> Trial {
     }
 }
 
-/// How many calls failed with one of these words, which each language writes in a case of its own.
+/// How many calls failed with one of `words`. Ignores case, which differs between languages.
 fn failed_with(counts: &Counts, words: &[&str]) -> u64 {
     let has_one = |error: &str| words.iter().any(|word| error.to_lowercase().contains(*word));
     counts.failed.iter().filter(|(error, _)| has_one(error.as_str())).map(|(_, count)| count).sum()

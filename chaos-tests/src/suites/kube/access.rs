@@ -1,4 +1,4 @@
-//! That the command line reaches a control plane through the API server, and that `portolan check` sees what there is.
+//! Checks that the CLI reaches a control plane through the API server, and that `portolan check` reports correctly.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ use super::suite::{Check, Lab, eventually};
 use crate::runner::AS_PORTOLAN;
 use crate::runner::process::{Launch, Process};
 
-/// An address of the run's own network, where the kubelet listens.
+/// The fake kubelet's address, in the run's network namespace.
 const NODE: ([u8; 4], u16) = ([10, 1, 255, 1], 0);
 const READY_WITHIN: Duration = Duration::from_secs(30);
 const TOPOLOGY: &str = "\
@@ -48,13 +48,13 @@ pub(super) fn checks() -> Vec<Check> {
     ]
 }
 
-/// A cluster with a node, and a control plane as its Pod portolan-0.
+/// A cluster with one Node, and a control plane that acts as the Pod portolan-0.
 struct Site {
     server: ApiServer,
     client: Client,
     admin: SocketAddr,
     kubelet: Kubelet,
-    /// Ends with the site.
+    /// Killed when the site is dropped.
     _process: Process,
 }
 
@@ -92,7 +92,7 @@ impl Site {
         Ok(())
     }
 
-    /// A Node whose kubelet is ours.
+    /// Creates a Node that points at the fake kubelet.
     async fn node(&self, name: &str, labels: Value) -> anyhow::Result<()> {
         self.create::<Node>(None, json!({"metadata": {"name": name, "labels": labels}})).await?;
         let at = self.kubelet.address();
@@ -103,7 +103,7 @@ impl Site {
         Ok(())
     }
 
-    /// A control plane's Pod, which runs.
+    /// Creates a running control plane Pod.
     async fn pod(&self, name: &str, ready: bool) -> anyhow::Result<()> {
         self.pod_on("n1", name, ready).await
     }
@@ -128,7 +128,7 @@ impl Site {
     }
 }
 
-/// A control plane, and where its admin port is.
+/// Starts a control plane, and returns it with its admin address.
 async fn serve(lab: &Lab) -> anyhow::Result<(Process, SocketAddr)> {
     let path = |name: &str| lab.folder.join(name).display().to_string();
     let (topology, data, source) = (path("topology.yaml"), path("data"), format!("files:{}", path("manifests")));
@@ -153,7 +153,7 @@ async fn serve(lab: &Lab) -> anyhow::Result<(Process, SocketAddr)> {
 
 async fn by_port_forward(lab: Lab) -> anyhow::Result<()> {
     let site = Site::new(&lab).await?;
-    // The cluster is not that of the current context.
+    // Change the current context, so that only `--context` selects the cluster.
     let mut config = kube::config::Kubeconfig::read_from(site.kubeconfig())?;
     let context = config.current_context.replace("elsewhere".to_owned()).context("no current context")?;
     std::fs::write(lab.folder.join("contexts"), serde_json::to_vec(&config)?)?;
@@ -214,14 +214,14 @@ async fn kept_away(lab: Lab) -> anyhow::Result<()> {
     status(&["--pod", "portolan-7"]).await?.failed_with(1, "has no control plane `portolan-7`; expected portolan-0")?;
     let both = status(&["--address", "127.0.0.1:1"]).await?;
     both.failed_with(2, "name two control planes: give one")?;
-    // A Pod that is not ours: its kubelet finds nobody at the port.
+    // This Pod has no process, so the kubelet cannot connect to its port.
     site.pod("portolan-1", true).await?;
     let broke = "the port-forward broke: error forwarding port 7480 to pod portolan-1";
     status(&["--pod", "portolan-1"]).await?.failed_with(1, broke)?;
     let nobody = site.server.kubeconfig_of(Some("nobody"), site.server.address())?.display().to_string();
     let refused = lab.portolan(&["status", "--kubeconfig", &nobody]).await?;
     refused.failed_with(1, "cannot list the pods of the namespace `portolan`")?;
-    // Who may list Pods and not forward to them is told what is missing, and with that all is well.
+    // A user who may list Pods but not port-forward gets an error that names the missing permission, which suffices.
     let allow = async |name: &str, resource: &str, verbs: &[&str]| {
         let rule = json!({"apiGroups": [""], "resources": [resource], "verbs": verbs});
         site.create::<Role>(Some("portolan"), json!({"metadata": {"name": name}, "rules": [rule]})).await?;
@@ -291,14 +291,14 @@ async fn checked(lab: Lab) -> anyhow::Result<()> {
 "
         ),
     )?;
-    // Without --cluster it dials all of them, and none is there yet.
+    // Without --cluster, the check dials every cluster, and none is reachable yet.
     let first = ["check", "--pre", "--kubeconfig", &kubeconfig, "--topology", "topology.yaml"];
     let first = lab.portolan(&first).await?.done()?;
     ensure!(first.contains("\n! peers          east-a: 127.0.0.1:1: "), "before the first install: {first}");
     let alone = check(&[]).await?;
     alone.failed_with(1, "! replicas       a single replica: ")?;
     alone.failed_with(1, " → helm upgrade with xds.loadReports=bounded; see docs/security.md\n")?;
-    // The definitions are not there, nor a zone on the second node; and the second Pod is nobody.
+    // The CRDs are missing, the second Node has no zone, and the second Pod has no process.
     site.node("n2", json!({})).await?;
     site.pod("portolan-1", false).await?;
     let after = check(&[]).await?;
@@ -315,7 +315,7 @@ async fn checked(lab: Lab) -> anyhow::Result<()> {
     for lease in ["portolan", "portolan-publisher"] {
         after.failed_with(1, &format!("get leases.coordination.k8s.io/{lease}, update "))?;
     }
-    // With them, policy can be written as objects; but this topology has nobody who would read them.
+    // With the CRDs, policy objects can be written, but the topology has no config cluster to read them.
     let definitions = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/crds");
     lab.kubectl(site.server.kubeconfig(), &["apply", "--server-side", "-f", definitions]).await?.done()?;
     eventually("the CRDs are found", READY_WITHIN, || async {
@@ -335,7 +335,7 @@ async fn k8s_version(client: &Client) -> anyhow::Result<String> {
     Ok(client.apiserver_version().await?.git_version.trim_start_matches('v').to_owned())
 }
 
-/// That two texts are equal, or the first line that differs.
+/// Fails with the first line that differs, unless the two texts are equal.
 pub(super) fn same(is: &str, wanted: &str) -> anyhow::Result<()> {
     let lines = is.lines().map(Some).chain(std::iter::repeat(None));
     let all = lines.zip(wanted.lines().map(Some).chain(std::iter::repeat(None)));

@@ -1,4 +1,4 @@
-//! A real API server as a child process: started, killed, started again on its directory and port.
+//! A real API server as a child process, which can be killed and restarted with the same directory and port.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,13 +10,13 @@ use kube::{Client, Config};
 
 use crate::runner::process::{Launch, Process};
 
-/// A loaded machine is slow to start it.
+/// Startup is slow on a loaded machine.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
-/// For a control plane to hear of changes again after [`ApiServer::restart`]: it asks ever less often while nobody answers.
+/// How long a control plane may take to see changes after [`ApiServer::restart`]. It backs off during the outage.
 pub(super) const HEARD_AGAIN: Duration = Duration::from_secs(60);
 
-/// A running API server. It ends with this value, and with the runner.
+/// A running API server. It exits when this value is dropped or the runner exits.
 #[derive(Debug)]
 pub(super) struct ApiServer {
     program: PathBuf,
@@ -27,7 +27,7 @@ pub(super) struct ApiServer {
     process: Option<Process>,
 }
 
-/// Where it is, as it says itself.
+/// The kubeconfig and addresses that the server prints at startup.
 #[derive(Debug, Clone)]
 struct At {
     kubeconfig: PathBuf,
@@ -36,7 +36,7 @@ struct At {
 }
 
 impl ApiServer {
-    /// Starts one on a folder of its own.
+    /// Starts an API server in `folder`.
     pub(super) async fn start(program: &Path, folder: &Path, flags: &[&str]) -> anyhow::Result<Self> {
         std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
         let flags: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
@@ -44,7 +44,7 @@ impl ApiServer {
         Ok(Self { program: program.to_owned(), folder: folder.to_owned(), flags, at, process: Some(process) })
     }
 
-    /// Sends SIGKILL and waits for the end.
+    /// Sends SIGKILL and waits for the process to exit.
     pub(super) async fn kill(&mut self) -> anyhow::Result<()> {
         let mut process = self.process.take().context("the API server is already stopped")?;
         let killed = process.kill();
@@ -59,13 +59,13 @@ impl ApiServer {
         Ok(())
     }
 
-    /// SIGKILL, and start.
+    /// Kills the server and starts it again.
     pub(super) async fn restart(&mut self) -> anyhow::Result<()> {
         self.kill().await?;
         self.start_again().await
     }
 
-    /// Where it listens.
+    /// The listening address.
     pub(super) fn address(&self) -> SocketAddr {
         self.at.server
     }
@@ -75,8 +75,8 @@ impl ApiServer {
         &self.at.kubeconfig
     }
 
-    /// A kubeconfig by which the admin acts as `user`, whom RBAC allows nothing to begin with. `server` may be a proxy's
-    /// address in front of it.
+    /// Writes a kubeconfig in which the admin impersonates `user`, who initially has no RBAC permissions. `server` may
+    /// be the address of a proxy.
     pub(super) fn kubeconfig_of(&self, user: Option<&str>, server: SocketAddr) -> anyhow::Result<PathBuf> {
         let mut config = Kubeconfig::read_from(self.kubeconfig()).context("cannot read the kubeconfig")?;
         for cluster in config.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
@@ -97,19 +97,19 @@ impl ApiServer {
         client_of(self.kubeconfig()).await
     }
 
-    /// A client for `user`, whom RBAC allows nothing to begin with.
+    /// A client for `user`, who initially has no RBAC permissions.
     pub(super) async fn client_as(&self, user: &str) -> anyhow::Result<Client> {
         client_of(&self.kubeconfig_of(Some(user), self.address())?).await
     }
 
-    /// Makes etcd forget every revision but the last.
+    /// Compacts etcd to its latest revision.
     pub(super) async fn compact(&self) -> anyhow::Result<()> {
         let status = crate::sockets::http_status(self.at.admin, "POST", "/compact").await?;
         if status == 200 { Ok(()) } else { Err(anyhow!("compaction returned {status}")) }
     }
 }
 
-/// A client by a kubeconfig.
+/// Creates a client from a kubeconfig.
 pub(super) async fn client_of(kubeconfig: &Path) -> anyhow::Result<Client> {
     let config = Kubeconfig::read_from(kubeconfig).context("cannot read the kubeconfig")?;
     let config = Config::from_custom_kubeconfig(config, &KubeConfigOptions::default()).await?;

@@ -1,4 +1,4 @@
-//! `cargo kube --bench`: what the source costs with 10,000 Pods in 1,000 Services. A table, and one line of JSON.
+//! `cargo kube --bench`: measures the source with 10,000 Pods in 1,000 Services. Prints a table and one line of JSON.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -24,26 +24,26 @@ use crate::terminal::{Terminal, Tone};
 
 const SERVICES: usize = 1_000;
 const PODS_OF_EACH: usize = 10;
-/// Requests to the API server at a time while it is filled.
+/// Concurrent requests while the API server is populated.
 const IN_FLIGHT: usize = 16;
 const CHANGES_A_SECOND: u32 = 100;
 const CHANGES: u32 = 2_000;
-/// Changes a second below which the figure says nothing of [`CHANGES_A_SECOND`].
+/// The lowest achieved rate of changes at which the result is valid for [`CHANGES_A_SECOND`].
 const LEAST_RATE: f64 = 95.0;
-/// So many of the changes must reach the client at least. One that the next of its service overtakes does not.
+/// How many changes must reach the client. A change that is superseded by the next one of its service is not sent.
 const LEAST_SENT: usize = CHANGES as usize * 99 / 100;
-/// What services are made from.
+/// The resource types from which the source builds services.
 const TYPES: [&str; 4] = ["services", "endpointslices", "nodes", "pods"];
-/// How long after a relist its pushes may come.
+/// How long to wait for xDS pushes after a relist.
 const AFTER_RELIST: Duration = Duration::from_secs(2);
 const ROLLING: usize = 50;
 const ROLLED_AT_ONCE: usize = 10;
 
-/// One figure.
+/// A measurement and its target.
 struct Figure {
     name: &'static str,
     measured: f64,
-    /// What it should be below; 0: it should be 0.
+    /// The exclusive upper limit. 0 means that the measurement must be 0.
     below: f64,
     digits: usize,
 }
@@ -54,7 +54,7 @@ impl Figure {
     }
 }
 
-/// Measures, and prints as it goes; how many targets were missed.
+/// Runs the benchmark and prints its progress. Returns how many targets were missed.
 pub(super) async fn run(lab: &Lab, terminal: &Terminal) -> anyhow::Result<usize> {
     let server = lab.api_server("bench").await?;
     let client = server.client().await?;
@@ -113,7 +113,7 @@ fn service(index: usize) -> String {
     format!("s-{index}")
 }
 
-/// The name of one of its Pods.
+/// The name of a service's Pod.
 fn pod_of(index: usize, pod: usize) -> String {
     format!("{}-{pod}", service(index))
 }
@@ -150,14 +150,14 @@ fn names() -> Vec<String> {
     (0..SERVICES).map(|index| format!("{}.bench:80", service(index))).collect()
 }
 
-/// The address by which a change is known again.
+/// The endpoint address that identifies a change.
 fn mark(change: u32) -> String {
     let [_, b, c, d] = change.to_be_bytes();
     format!("172.{}.{c}.{d}", 16 + b)
 }
 
-/// From the API server's event to the client of the control plane: both as this process sees them. Its own watch is as
-/// loaded as the control plane's, so that the answer to the change counts as the event if it comes first.
+/// Measures the time from an API server event to its arrival at an xDS client, both as seen by this process. This
+/// process's watch is as loaded as the control plane's, so the patch response counts as the event if it comes first.
 async fn event_to_send(client: &kube::Client, plane: &Plane, terminal: &Terminal) -> anyhow::Result<Figure> {
     let subscriber = super::subscriber::Subscriber::start(plane.xds(), "one", "here-a", names()).await?;
     eventually("every endpoint is sent", Duration::from_secs(60), || async {
@@ -185,7 +185,7 @@ async fn event_to_send(client: &kube::Client, plane: &Plane, terminal: &Terminal
     for change in 0..CHANGES {
         ticks.tick().await;
         let (slices, noted) = (slices.clone(), Arc::clone(&events));
-        // A stride that has no divisor in common with the number: neighbours in time are not neighbours in name.
+        // The stride is coprime with the number of services, so consecutive changes go to distant services.
         let index = (change as usize * 387) % SERVICES;
         patches.spawn(async move {
             let patch = Patch::Merge(json!({"endpoints": endpoints(index, &mark(change))}));
@@ -200,7 +200,7 @@ async fn event_to_send(client: &kube::Client, plane: &Plane, terminal: &Terminal
     }
     let rate = f64::from(CHANGES) / began.elapsed().as_secs_f64();
     ensure!(rate >= LEAST_RATE, "only {rate:.0} of {CHANGES_A_SECOND} changes per second were made");
-    // A service that is changed twice within a batch is sent once: the last change of each is sent.
+    // Two changes to a service within a batch are sent as one, so only each service's last change is certain to arrive.
     let last = (CHANGES - u32::try_from(SERVICES).unwrap_or(0))..CHANGES;
     eventually("the last changes are sent", Duration::from_secs(30), || async {
         Ok(last.clone().all(|change| subscriber.first(&mark(change)).is_some()).then_some(()))
@@ -225,7 +225,7 @@ async fn event_to_send(client: &kube::Client, plane: &Plane, terminal: &Terminal
     Ok(Figure { name: "event_to_send_p99_ms", measured: at(99), below: 50.0, digits: 1 })
 }
 
-/// Every watch is told 410 Gone: until all are listed and watched again, and what clients are sent of it.
+/// Sends 410 Gone to every watch. Measures the time until all have resumed, and counts the resulting xDS pushes.
 async fn relist(plane: &Plane, proxy: &Proxy) -> anyhow::Result<[Figure; 2]> {
     let subscriber = super::subscriber::Subscriber::start(plane.xds(), "one", "here-a", names()).await?;
     eventually("every endpoint is sent", Duration::from_secs(60), || async {
@@ -234,7 +234,7 @@ async fn relist(plane: &Plane, proxy: &Proxy) -> anyhow::Result<[Figure; 2]> {
     .await?;
     let before = subscriber.responses();
     let mut opened = proxy.opened();
-    // Others watch some of these types, too, and take longer to come back.
+    // Other components also watch some of these types, and take longer to resume.
     let watched = || TYPES.map(|plural| proxy.begun(plural).len());
     let first = watched();
     let began = Instant::now();

@@ -23,21 +23,21 @@ use super::tools::{self, Tools};
 use crate::caller::Caller;
 
 const DEADLINE: Duration = Duration::from_secs(5);
-/// Until the first answer.
+/// The timeout for the first successful call.
 const FIRST_WITHIN: Duration = Duration::from_secs(60);
 
-/// What became of the calls.
+/// The results of the calls.
 #[derive(Debug, Clone, Default, Deserialize)]
 pub(super) struct Tally {
-    /// How many were made.
+    /// The number of calls.
     pub calls: u64,
-    /// How many failed.
+    /// The number of failed calls.
     pub failed: u64,
-    /// Why.
+    /// The number of failed calls by error.
     pub errors: BTreeMap<String, u64>,
 }
 
-/// Who answered, by the first part of the backend's name: its zone.
+/// The number of answers by zone, which is the first part of a backend's name.
 pub(super) type Zones = BTreeMap<String, u64>;
 
 /// A bootstrap for a client in `zone` of `cluster`, in plain text.
@@ -70,17 +70,17 @@ pub(super) struct RustCalls {
     seen: Arc<Mutex<Seen>>,
 }
 
-/// What was seen of calls that ended.
+/// The results of completed calls.
 #[derive(Default)]
 struct Seen {
     tally: Tally,
     zones: Zones,
-    /// When each that failed was sent for the last time, and why it failed.
+    /// For each failed call, the time of its last attempt and its error.
     failures: Vec<(Instant, String)>,
 }
 
 impl RustCalls {
-    /// Begins once a call was answered.
+    /// Waits for a first successful call, and then starts the load.
     pub(super) async fn start(service: &str, bootstrap: &Path, a_second: f64) -> anyhow::Result<Self> {
         let caller = Caller::connect(&format!("xds:///{service}"), bootstrap)?;
         eventually("a call of the Rust client succeeds", FIRST_WITHIN, || async {
@@ -108,23 +108,23 @@ impl RustCalls {
         Ok(started)
     }
 
-    /// Who answered since the last time that this was asked.
+    /// The answers by zone since the previous call of this method.
     pub(super) fn zones(&self) -> Zones {
         std::mem::take(&mut self.seen.lock().zones)
     }
 
-    /// What became of the calls so far.
+    /// The results of the calls so far.
     pub(super) fn tally(&self) -> Tally {
         self.seen.lock().tally.clone()
     }
 
-    /// Why calls failed that were sent after `then`.
+    /// The errors of the calls whose last attempt was sent after `then`.
     pub(super) fn failed_after(&self, then: Instant) -> Vec<String> {
         let seen = self.seen.lock();
         seen.failures.iter().filter(|(sent, _)| *sent > then).map(|(_, why)| why.clone()).collect()
     }
 
-    /// Calls no more, and waits for the last answer.
+    /// Stops calling, and waits for the calls in flight.
     pub(super) async fn stop(self) -> Tally {
         self.stop.cancel();
         self.calls.close();
@@ -159,7 +159,7 @@ pub(super) struct PythonCalls {
 }
 
 impl PythonCalls {
-    /// Begins once a call was answered.
+    /// Starts the client, and waits for its first successful call.
     pub(super) async fn start(tools: &Tools, service: &str, bootstrap: &Path, a_second: f64) -> anyhow::Result<Self> {
         let mut child = Command::new(&tools.python)
             .arg(tools::grpc_caller())
@@ -178,7 +178,7 @@ impl PythonCalls {
         Ok(Self { child, stdin, lines })
     }
 
-    /// Calls no more, and waits for the last answer.
+    /// Stops calling, and waits for the calls in flight.
     pub(super) async fn stop(mut self) -> anyhow::Result<Tally> {
         drop(self.stdin);
         let line =

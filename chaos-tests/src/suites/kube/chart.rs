@@ -1,4 +1,4 @@
-//! The chart: that it lints, renders as its golden files show, refuses what cannot work, and goes into a real API server.
+//! Checks that the chart passes lint, matches its golden files, rejects invalid values, and installs in an API server.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ use super::apiserver::ApiServer;
 use super::suite::{Check, Lab};
 
 const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy");
-/// What must be set: a cluster, certificates, and the topology.
+/// The files with the required values: a cluster, certificates, and the topology.
 const LEAST: [&str; 2] = ["helm/golden/least.values.yaml", "examples/topology.yaml"];
 /// The clusters of deploy/examples, each with its values.
 const EXAMPLES: [&str; 3] = ["use1", "usw2", "euw1"];
@@ -41,17 +41,17 @@ pub(super) fn deploy(path: &str) -> String {
     Path::new(DEPLOY).join(path).display().to_string()
 }
 
-/// The arguments that install what must be set and nothing else.
+/// The Helm arguments that set only the required values.
 fn least(topology: &str) -> Vec<String> {
     ["-f", &deploy(LEAST[0]), "--set-file", &format!("topology.content={topology}")].map(str::to_owned).to_vec()
 }
 
-/// Installs or upgrades the release `portolan` with what must be set and `set`.
+/// Installs or upgrades the release `portolan` with the required values and `set`.
 pub(super) async fn put(lab: &Lab, kubeconfig: &Path, verb: &str, set: &[&str]) -> anyhow::Result<()> {
     put_with(lab, kubeconfig, verb, &deploy(LEAST[1]), set).await
 }
 
-/// The same with the topology of a file.
+/// Like [`put`], with the topology in the file `topology`.
 pub(super) async fn put_with(
     lab: &Lab,
     kubeconfig: &Path,
@@ -71,7 +71,7 @@ pub(super) async fn put_with(
     Ok(())
 }
 
-/// A kubeconfig of the release's service account, in its namespace: what its Pods have.
+/// A kubeconfig with the identity of the release's Pods: its service account and namespace.
 pub(super) fn as_installed(server: &ApiServer) -> anyhow::Result<PathBuf> {
     let file = server.kubeconfig_of(Some("system:serviceaccount:portolan:portolan"), server.address())?;
     let mut config = Kubeconfig::read_from(&file).context("cannot read the kubeconfig")?;
@@ -133,7 +133,7 @@ async fn refuses(lab: Lab) -> anyhow::Result<()> {
         ("serviceAccount.create=false", "serviceAccount.name: required with serviceAccount.create=false"),
     ] {
         let arguments = [&["template", "portolan", &chart], &values[..], &["--set", set]].concat();
-        // A topology in --set comes after the file's only so.
+        // Omit --set-file, which would override a topology given with --set.
         let arguments: Vec<&str> = match set.strip_prefix("topology.content=") {
             Some(_) => vec!["template", "portolan", &chart, "-f", values[1], "--set", set],
             None => arguments,
@@ -163,7 +163,7 @@ async fn installs(lab: Lab) -> anyhow::Result<()> {
     let content =
         async || anyhow::Ok(maps.get("portolan-topology").await?.data.unwrap_or_default().remove("topology.yaml"));
     let before = template().await?;
-    // As helm indents it, and no other.
+    // Helm's indentation must not change the content.
     ensure!(content().await?.as_deref() == Some(first.as_str()), "the ConfigMap differs from the topology file");
     let second = first.replace("weight: 70", "weight: 60");
     std::fs::write(&topology, &second)?;
@@ -211,7 +211,7 @@ async fn installs_everything(lab: Lab) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// This shows that each field is known, and each value allowed.
+/// A server-side dry run shows that each field is known and each value is allowed.
 async fn takes_examples(lab: Lab) -> anyhow::Result<()> {
     let server = lab.api_server("one").await?;
     let kubeconfig = server.kubeconfig();
@@ -262,7 +262,7 @@ async fn keeps_on_upgrade(lab: Lab) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The names of the definitions that the chart carries.
+/// The names of the chart's CRDs.
 fn definitions() -> anyhow::Result<Vec<String>> {
     let folder = PathBuf::from(deploy("helm/portolan/files/crds"));
     let files = std::fs::read_dir(&folder).with_context(|| folder.display().to_string())?;
@@ -270,7 +270,7 @@ fn definitions() -> anyhow::Result<Vec<String>> {
     names.collect()
 }
 
-/// A copy of the chart in `folder`, as if a column of Drains had been called otherwise before.
+/// Copies the chart into `folder` and renames a printer column of Drains, to simulate an older chart.
 fn older_chart(folder: &Path) -> anyhow::Result<String> {
     let chart = folder.join("older");
     copy(Path::new(&deploy("helm/portolan")), &chart).context("cannot copy the chart")?;
@@ -280,7 +280,7 @@ fn older_chart(folder: &Path) -> anyhow::Result<String> {
     Ok(chart.display().to_string())
 }
 
-/// Copies a folder with all that is in it.
+/// Copies a directory recursively.
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::create_dir(to)?;
     for entry in std::fs::read_dir(from)? {
@@ -295,7 +295,7 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Installs the definition of somebody else that is in `file`.
+/// Installs the third-party CRD in `file`.
 async fn define(lab: &Lab, kubeconfig: &Path, file: &Path) -> anyhow::Result<()> {
     let file = file.display().to_string();
     lab.kubectl(kubeconfig, &["apply", "--server-side", "-f", &file]).await?.done()?;

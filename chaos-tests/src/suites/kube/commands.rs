@@ -1,4 +1,4 @@
-//! Runs helm, kubectl and `portolan` as people do, and hands back what they said.
+//! Runs helm, kubectl and `portolan` as a user would, and captures their output.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -9,7 +9,7 @@ use tokio::process::Command;
 use super::suite::Lab;
 use crate::runner::AS_PORTOLAN;
 
-/// What a command came to.
+/// The result of a command.
 #[derive(Debug)]
 pub(super) struct Said {
     /// Its command line.
@@ -31,7 +31,7 @@ impl Said {
         Ok(self.out)
     }
 
-    /// That it failed, and said `part`.
+    /// Fails unless the command exited with `status` and printed `part`, without a panic.
     pub(super) fn failed_with(&self, status: i32, part: &str) -> anyhow::Result<()> {
         let said = format!("{}{}", self.out, self.err);
         if self.status == status && said.contains(part) && !said.contains("panicked") {

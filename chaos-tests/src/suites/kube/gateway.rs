@@ -1,5 +1,5 @@
-//! Gateways from the API server, with the rights that the chart gives: what an Envoy of the gateway is sent, and what the
-//! objects' owners are told; and routes of Services, which need less. The Gateway API's definitions are its authors', and are installed while the control plane runs.
+//! Gateways from the API server, with the chart's RBAC rules: the resources that Envoy gets, and the objects' status.
+//! Routes of Services need fewer permissions. The upstream Gateway API CRDs are installed while the control plane runs.
 
 mod traffic;
 
@@ -32,12 +32,12 @@ use super::objects::{Writer, apply, endpoint};
 use super::plane::{Plane, Serve};
 use super::suite::{Check, Lab, eventually};
 
-/// For something to be seen, on a loaded machine: a definition may be asked for again only after 10 s.
+/// The timeout for a change to be visible on a loaded machine. A missing CRD may be retried only after 10 s.
 const SOON: Duration = Duration::from_secs(40);
 const LISTENERS: &str = "type.googleapis.com/envoy.config.listener.v3.Listener";
 const ROUTES: &str = "type.googleapis.com/envoy.config.route.v3.RouteConfiguration";
 const SECRETS: &str = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret";
-/// Somebody else who tells routes what it makes of them.
+/// Another controller that writes route status.
 const OTHER: &str = "example.com/other";
 
 pub(super) fn checks() -> Vec<Check> {
@@ -52,13 +52,13 @@ pub(super) fn checks() -> Vec<Check> {
 /// Resources, encoded, by type and name.
 type Resources = HashMap<(String, String), Vec<u8>>;
 
-/// What a client was sent last: the Envoy of a gateway, or one of no gateway. It accepts everything.
+/// A fake xDS client, with or without a gateway, that ACKs everything and keeps the latest resources.
 struct Envoy {
     resources: Arc<Mutex<Resources>>,
     _task: AbortOnDropHandle<()>,
 }
 
-/// The part that each of these resources has: its name, by the first field.
+/// Decodes only the name, which is the first field of each of these resource types.
 #[derive(Clone, PartialEq, Message)]
 struct Named {
     #[prost(string, tag = "1")]
@@ -66,7 +66,7 @@ struct Named {
 }
 
 impl Envoy {
-    /// One of `gateway` that asks for all listeners, and for `routes` and `secrets` by name.
+    /// Starts a client of `gateway` that subscribes to all listeners, and to `routes` and `secrets` by name.
     async fn start(xds: SocketAddr, gateway: Option<&str>, routes: &[&str], secrets: &[&str]) -> anyhow::Result<Self> {
         let channel = tonic::transport::Endpoint::from_shared(format!("http://{xds}"))?.connect().await?;
         let mut client = AggregatedDiscoveryServiceClient::new(channel);
@@ -196,7 +196,7 @@ impl Objects {
         self.put(&self.routes, "HTTPRoute", name, json!({"parentRefs": [{"name": "edge"}], "rules": [rule]})).await
     }
 
-    /// Waits until `read` finds what it wants in an object's status.
+    /// Waits until `read` returns `wanted` for the object's status.
     async fn says(
         &self,
         api: &Api<DynamicObject>,
@@ -225,7 +225,7 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
     shop.slice("a-1", "a", json!([{"port": port}]), &[endpoint(&host, "here-a")]).await?;
     let serve = Serve::alone(&lab.folder, &chart::as_installed(&server)?, &["--watch-gateways"])?;
     let plane = Plane::start(&lab.folder, &serve).await?;
-    // Its definitions come while it runs.
+    // Install the CRDs while the control plane runs.
     let folder = lab.tools.gateway_api.display().to_string();
     lab.kubectl(&kubeconfig, &["apply", "--server-side", "-f", &folder]).await?.done()?;
     let first = pair()?;
@@ -248,7 +248,7 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
     })
     .await?;
 
-    // What its Envoys are sent.
+    // The resources that the gateway's Envoy receives.
     let envoy =
         Envoy::start(plane.xds(), Some("shop/edge"), &["shop/edge/8080", "a.shop:80"], &["shop/edge-cert"]).await?;
     eventually("listeners, routes and the certificate reach the Envoy", SOON, || async {
@@ -259,7 +259,7 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
     })
     .await?;
 
-    // What their owners are told.
+    // The status of the objects.
     let of_class = |status: &Value| vec![said(&status["conditions"], "Accepted")];
     objects.says(&objects.classes, "edges", of_class, &["True Accepted observed 1"]).await?;
     let of_gateway = |status: &Value| {
@@ -278,7 +278,7 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
     let line = "HTTPRoute shop/lost: ResolvedRefs no, BackendNotFound: Service shop/nowhere with port 80 not found";
     ensure!(status.contains(line), "status does not contain `{line}`:\n{status}");
 
-    // A route whose parent is a Service steers that service's own clients.
+    // A route whose parent is a Service applies to that Service's clients.
     objects.put(&objects.grpc_routes, "GRPCRoute", "canary", canary("shop")).await?;
     eventually("the clients of the Service get its route", SOON, || async {
         let routes = envoy.has(ROUTES, "a.shop:80").unwrap_or_default();
@@ -287,7 +287,7 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
     .await?;
     objects.says(&objects.grpc_routes, "canary", of_route, &good).await?;
 
-    // Another controller's entry stays, and what has not changed is not written.
+    // Another controller's status entry is preserved, and unchanged objects are not rewritten.
     let parents = objects.routes.get("lost").await?.data["status"]["parents"].clone();
     let mut parents = parents.as_array().cloned().context("no parents")?;
     let condition = json!({"type": "Accepted", "status": "True", "reason": "Accepted", "message": "",
@@ -339,7 +339,7 @@ fn canary(namespace: &str) -> Value {
     })
 }
 
-/// What we say of a route: whether it is accepted, and whether its backends are there.
+/// The `Accepted` and `ResolvedRefs` conditions that Portolan wrote on a route.
 fn of_route(status: &Value) -> Vec<String> {
     let parents = status["parents"].as_array().cloned().unwrap_or_default();
     let ours = parents.iter().find(|parent| parent["controllerName"] == "portolan.dev/gateway");
@@ -356,7 +356,7 @@ async fn of_services(lab: Lab) -> anyhow::Result<()> {
     shop.slice("a-1", "a", json!([{"port": 8080}]), &[endpoint("10.1.0.1", "here-a")]).await?;
     let serve = Serve::alone(&lab.folder, &chart::as_installed(&server)?, &[])?;
     let plane = Plane::start(&lab.folder, &serve).await?;
-    // Without the Gateway API there are no routes, and nobody waits for any.
+    // Without the Gateway API CRDs, the client gets the default route and does not wait for route objects.
     let client = Envoy::start(plane.xds(), None, &["a.shop:80"], &[]).await?;
     eventually("the client gets the Service's own route", SOON, || async {
         Ok(client.has(ROUTES, "a.shop:80").map(|routes| contains(&routes, b"lane")))
@@ -384,7 +384,7 @@ async fn of_services(lab: Lab) -> anyhow::Result<()> {
     let line = "! GRPCRoute shop/consumer: Accepted no, UnsupportedValue: a route for the Service till/a must be in";
     ensure!(status.contains(line), "status does not contain `{line}`:\n{status}");
     ensure!(!status.contains("forbidden"), "the chart's RBAC rules are insufficient:\n{status}");
-    // A route of a gateway is somebody else's here.
+    // Without --watch-gateways, a Gateway's route is left to other controllers.
     let of_gateway = objects.routes.get("edge").await?.data;
     ensure!(of_gateway["status"]["parents"].is_null(), "a Gateway's route has a status: {of_gateway}");
     let definition = "grpcroutes.gateway.networking.k8s.io";
@@ -408,7 +408,7 @@ async fn of_services(lab: Lab) -> anyhow::Result<()> {
     .await
 }
 
-/// The weights of the first route, if that leads to several clusters.
+/// The weights of the first route, if it has weighted clusters.
 fn first_split(routes: &RouteConfiguration) -> Option<Vec<u32>> {
     let Action::Route(action) = routes.virtual_hosts.first()?.routes.first()?.action.as_ref()? else { return None };
     let ClusterSpecifier::WeightedClusters(split) = action.cluster_specifier.as_ref()? else { return None };

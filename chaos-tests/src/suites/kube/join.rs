@@ -142,7 +142,7 @@ async fn injects(lab: Lab) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// kubectl adds that of its context.
+/// Removes the namespace that kubectl adds from its context.
 fn without_namespace(object: &Value) -> Value {
     let mut object = object.clone();
     object["metadata"]["namespace"] = Value::Null;

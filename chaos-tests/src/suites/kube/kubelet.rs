@@ -1,5 +1,5 @@
-//! The one part of a kubelet that no API server can stand in for: its end of a port-forward. The API server dials it as it
-//! dials a real one, over TLS, and hands it the client's WebSocket; it speaks `v4.channel.k8s.io`, as kubelets do.
+//! A fake kubelet that implements only port-forwarding. The API server connects to it over TLS, as to a real kubelet,
+//! and proxies the client's WebSocket. The protocol is `v4.channel.k8s.io`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,7 +26,7 @@ const PROTOCOL: &str = "v4.channel.k8s.io";
 const DATA: u8 = 0;
 const ERROR: u8 = 1;
 
-/// A running one; it ends with this value.
+/// A running fake kubelet. Dropping it stops the listener.
 #[derive(Debug)]
 pub(super) struct Kubelet {
     address: SocketAddr,
@@ -34,7 +34,7 @@ pub(super) struct Kubelet {
 }
 
 impl Kubelet {
-    /// Listens at a free port of `address` and forwards to whatever Pod, by name, `pods` has.
+    /// Listens at a free port of `address`, and forwards to the addresses in `pods`, by Pod name.
     pub(super) fn start(address: SocketAddr, pods: BTreeMap<String, SocketAddr>) -> anyhow::Result<Self> {
         let listener = sockets::listen(address).context("the kubelet cannot listen")?;
         let (address, acceptor, pods) = (listener.local_addr()?, TlsAcceptor::from(tls()?), Arc::new(pods));
@@ -54,13 +54,13 @@ impl Kubelet {
         Ok(Self { address, _task: AbortOnDropHandle::new(task) })
     }
 
-    /// Where it listens.
+    /// The listening address.
     pub(super) fn address(&self) -> SocketAddr {
         self.address
     }
 }
 
-/// A certificate that nobody checks: an API server without a CA for kubelets takes any.
+/// A self-signed certificate. An API server without a kubelet CA does not verify it.
 fn tls() -> anyhow::Result<Arc<ServerConfig>> {
     let made = rcgen::generate_simple_self_signed(["kubelet".to_owned()])?;
     let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
@@ -123,8 +123,8 @@ where
     }
 }
 
-/// Says goodbye and reads to the end: to leave with something unread would reset the connection, and the API server may
-/// then drop what was said last.
+/// Sends a close frame and reads to the end. Closing with unread data would reset the connection, and the API server
+/// could then drop the last message.
 async fn close<S>(mut socket: WebSocketStream<S>) -> anyhow::Result<()>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,

@@ -1,4 +1,4 @@
-//! That a Lease changes hands as it should, with the server's own optimistic concurrency.
+//! Checks Lease handover against the API server's real optimistic concurrency control.
 
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ async fn run_out(lab: Lab) -> anyhow::Result<()> {
     until(&first, "the first holds it", |standing| standing.mine).await?;
     let second = claim(&client, "two");
     until(&second, "the second sees it", |standing| standing.holder.is_some()).await?;
-    // As a process ends that is killed.
+    // Drop the holder without releasing the Lease, as if its process were killed.
     drop(first);
     let ended = Instant::now();
     until(&second, "the second holds it", |standing| standing.mine).await?;

@@ -1,4 +1,4 @@
-//! Multi-Cluster Services between two clusters: what is written for other consumers, and when it goes.
+//! Multi-Cluster Services between two clusters: the objects written for other consumers, and when they are deleted.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::sockets;
 const POD: (Ipv4Addr, u16) = (Ipv4Addr::new(10, 1, 2, 1), 9000);
 const WEST: &str = "west 10.1.2.1";
 const EAST: &str = "east 10.1.1.1";
-/// For what is exported by a ServiceExport alone.
+/// Flags with which only a ServiceExport exports a Service.
 const DECLARED: [&str; 2] = ["--write-imports", "--export=declared"];
 
 pub(super) fn checks() -> Vec<Check> {
@@ -50,7 +50,7 @@ pub(super) fn checks() -> Vec<Check> {
 
 async fn imported(lab: Lab) -> anyhow::Result<()> {
     let [east, mut west] = two(&lab, [80, 80], &DECLARED).await?;
-    // What another wrote is never touched.
+    // Another controller's EndpointSlice must not be touched.
     let theirs: EndpointSlice = serde_json::from_value(json!({
         "metadata": {"name": "theirs", "labels": {"multicluster.kubernetes.io/source-cluster": "elsewhere"}},
         "addressType": "IPv4", "ports": [], "endpoints": [],
@@ -67,7 +67,7 @@ async fn imported(lab: Lab) -> anyhow::Result<()> {
     .await?;
     ensure!(import["spec"]["type"] == "ClusterSetIP", "{import}");
     ensure!(import["spec"]["ports"] == json!([{"name": "grpc", "port": 80, "protocol": "TCP"}]), "{import}");
-    // kube-proxy finds the slices by the Service that has the address.
+    // kube-proxy finds the slices through the derived Service, which holds the import's address.
     let services: Api<Service> = Api::namespaced(east.client.clone(), "shop");
     let of_imports = ListParams::default().labels("multicluster.kubernetes.io/service-name=checkout");
     let derived = services.list(&of_imports).await?.items.pop().context("no Service has the address")?;
@@ -75,20 +75,20 @@ async fn imported(lab: Lab) -> anyhow::Result<()> {
     ensure!(json!(spec.cluster_ips) == import["spec"]["ips"], "{spec:?} has a different address from {import}");
     let behind = ListParams::default().labels(&format!("kubernetes.io/service-name={name}"));
     ensure!(all.list(&behind).await?.items.len() == 1, "{name} has no EndpointSlice");
-    // It is no service of the east, and what is not exported is not imported.
+    // The derived Service is not a local service of east, and only exported Services are imported.
     let known = east.plane()?.ask(&["services"]).await?.to_string();
     ensure!(!known.contains(&name), "the control plane treats the import as a local service: {known}");
     let imports = east.imports().list(&ListParams::default()).await?.items.len();
     ensure!(imports == 1, "there are {imports} imports");
 
-    // After a restart its API server has forgotten where the west's watches were, and all exports are listed again.
+    // A restart of west's API server invalidates the watches' resource versions, so all exports are listed again.
     let uid = east.imports().get("checkout").await?.metadata.uid;
     west.server.restart().await?;
     let shop = Writer::new(west.client.clone(), "shop").await?;
     shop.service("cart", json!({"ports": [{"port": 80}]}), json!({})).await?;
     west.export_of("cart").await?;
     eventually("an export that is new after the restart is imported", HEARD_AGAIN, || async {
-        // Its status is written after the round that made it, and that removed what had to go.
+        // The status is written after the pass that created the import, so that pass's deletions are done too.
         let import = east.imports().get("cart").await?.data;
         Ok((import["status"]["clusters"] == json!([{"cluster": "west"}])).then_some(()))
     })
@@ -118,7 +118,7 @@ async fn conflict(lab: Lab) -> anyhow::Result<()> {
     let [east, west] = two(&lab, [80, 81], &DECLARED).await?;
     east.export().await?;
     west.shows(&[EAST]).await?;
-    // API servers tell time in seconds: the second export must be the younger.
+    // Creation timestamps have one-second resolution, and the second export must be the newer one.
     tokio::time::sleep(Duration::from_millis(1100)).await;
     west.export().await?;
     for site in [&east, &west] {
@@ -187,11 +187,11 @@ async fn silent_then_dead(lab: Lab) -> anyhow::Result<()> {
     state(&east, "stale", Duration::from_secs(100)).await?;
     east.has(&[WEST]).await?;
     let before = east.imports().get("checkout").await?;
-    // Now nobody is there any more.
+    // Close the Pod's listener, so that probes fail too.
     drop(pod);
     state(&east, "failed", WITHIN).await?;
     east.shows(&[]).await?;
-    // Whatever goes with the slices has gone when these come.
+    // Once east's slices appear, any deletion that accompanies the removal of west's slices has happened.
     east.export().await?;
     east.shows(&[EAST]).await?;
     let now = east.imports().get("checkout").await?;
@@ -200,7 +200,7 @@ async fn silent_then_dead(lab: Lab) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the west is in a state in the eyes of the east.
+/// Waits until east reports west in the state `wanted`.
 async fn state(east: &Site, wanted: &str, within: Duration) -> anyhow::Result<()> {
     eventually(&format!("west is {wanted}"), within, || async {
         let status = east.plane()?.ask(&["status"]).await?;
@@ -214,7 +214,7 @@ async fn new_writer(lab: Lab) -> anyhow::Result<()> {
     let [mut east, mut west] = two(&lab, [80, 80], &DECLARED).await?;
     west.export().await?;
     east.shows(&[WEST]).await?;
-    // The export goes while nobody writes.
+    // Delete the export while no writer runs in east.
     east.stop().await?;
     west.no_export().await?;
     east.start(&lab).await?;
@@ -224,7 +224,7 @@ async fn new_writer(lab: Lab) -> anyhow::Result<()> {
     west.kill().await?;
     east.kill().await?;
     east.start_anew(&lab).await?;
-    // It has written and removed when these came and went.
+    // Adding and removing east's slices shows that the new writer has both written and deleted objects.
     east.export().await?;
     east.shows(&[EAST, WEST]).await?;
     east.no_export().await?;

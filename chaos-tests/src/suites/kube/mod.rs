@@ -82,8 +82,8 @@ fn checks() -> Vec<suite::Check> {
     topics.into_iter().flatten().collect()
 }
 
-/// Gets what the checks need and goes on as [`inside`] in a network of its own. Returns only when there is nothing to
-/// run, or if that fails.
+/// Installs the tools that the checks need, and re-executes as [`inside`] in a new network namespace. Returns only if
+/// there is nothing to run, or on an error.
 pub fn run(arguments: &Arguments, terminal: &Terminal) -> anyhow::Result<ExitCode> {
     if arguments.list {
         checks().iter().for_each(|check| terminal.say(check.name));

@@ -1,6 +1,6 @@
-//! Several nodes in a cluster: what clients notice when the publisher dies, and when all are restarted one after the other
-//! as the StatefulSet controller does it. The service's Pods are in another cluster, so that whatever a client knows of
-//! them has come through a publisher.
+//! A cluster with several replicas: the effect on clients when the publisher is killed, and during a rolling restart
+//! like the StatefulSet controller's. The service's Pods are in another cluster, so every endpoint that a client knows
+//! has passed through a publisher.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -31,9 +31,9 @@ use super::suite::{Check, Lab, eventually};
 use crate::runner::portolan::Portolan;
 use crate::sockets;
 
-/// The nodes of east, each at 127.0.3.(1 + its number).
+/// East's replicas, each at 127.0.3.(1 + its index).
 const NODES: [&str; 3] = ["portolan-0", "portolan-1", "portolan-2"];
-/// Where east's Services are.
+/// The address of east's Services.
 const SERVICE: Ipv4Addr = Ipv4Addr::new(127, 0, 3, 10);
 const WEST: Ipv4Addr = Ipv4Addr::new(127, 0, 3, 20);
 const TOPOLOGY: &str = "\
@@ -48,9 +48,9 @@ spec:
 ";
 const PODS: usize = 4;
 const CALLS_A_SECOND: f64 = 50.0;
-/// For what should be so after a change of publisher, on a loaded machine.
+/// The timeout for conditions after a change of publisher, on a loaded machine.
 const SOON: Duration = Duration::from_secs(40);
-/// By when another node must publish.
+/// The time within which another replica must become the publisher.
 const TAKEOVER: Duration = Duration::from_secs(15);
 
 pub(super) fn checks() -> Vec<Check> {
@@ -65,17 +65,17 @@ pub(super) fn checks() -> Vec<Check> {
     ]
 }
 
-/// Two clusters: east with several nodes, west with the Pods; and a client in east.
+/// Two clusters: east with several replicas and a client, and west with the Pods.
 struct Site {
     lab: Lab,
-    /// Whether nodes are started as the release's StatefulSet says, which is there then.
+    /// Whether the chart is installed, and replicas are started from its StatefulSet.
     installed: bool,
     east: ApiServer,
     nodes: Vec<Option<Plane>>,
     west: Plane,
     pods: Pods,
     west_api: ApiServer,
-    /// The node that takes new connections, while it is ready.
+    /// The replica that gets new connections while it is ready.
     first: Arc<AtomicUsize>,
     _services: [AbortOnDropHandle<()>; 2],
 }
@@ -99,7 +99,7 @@ fn serve(folder: &Path, cluster: &str, host: Ipv4Addr, kubeconfig: &Path) -> Ser
 }
 
 impl Site {
-    /// With the first `count` nodes. `installed`: the chart is, and says how nodes are started.
+    /// Starts the first `count` replicas. With `installed`, installs the chart and starts them from its StatefulSet.
     async fn new(lab: Lab, count: usize, installed: bool) -> anyhow::Result<Self> {
         let folder = &lab.folder;
         let file = folder.join("topology.yaml");
@@ -116,7 +116,7 @@ impl Site {
             define(&chart::deploy("crds")).await?;
         }
         define(&lab.tools.mcs_api.display().to_string()).await?;
-        // West's service is exported, and imported where there is its namespace.
+        // East imports west's exported service only if it has the namespace.
         Writer::new(east.client().await?, "shop").await?;
         let mut pods = Pods::new(west.client().await?, ("checkout", "shop"), 30, &["west-a"], folder.clone()).await?;
         lab.kubectl(west.kubeconfig(), &["label", "namespace", "shop", "portolan.dev/export=true"]).await?.done()?;
@@ -157,7 +157,7 @@ impl Site {
         Ok(())
     }
 
-    /// Ends a node as a kubelet does, and starts it as the release says now; `calls` must not notice.
+    /// Terminates a replica as a kubelet does, and starts it from the current release. None of `calls` may fail.
     async fn restart(&mut self, node: usize, calls: &RustCalls) -> anyhow::Result<()> {
         self.nodes[node].take().context("the replica is not running")?.terminate().await?;
         self.start(node).await?;
@@ -168,7 +168,7 @@ impl Site {
         Ok(())
     }
 
-    /// The only node that says of itself that it publishes.
+    /// The replica that reports itself as the publisher, if exactly one does.
     async fn publisher(&self) -> anyhow::Result<Option<usize>> {
         Ok(match self.publishers().await?[..] {
             [one] => Some(one),
@@ -176,7 +176,7 @@ impl Site {
         })
     }
 
-    /// The nodes that say of themselves that they publish.
+    /// The replicas that report themselves as the publisher.
     async fn publishers(&self) -> anyhow::Result<Vec<usize>> {
         let mut found = Vec::new();
         for (number, node) in self.nodes.iter().enumerate() {
@@ -190,8 +190,8 @@ impl Site {
         Ok(found)
     }
 
-    /// The node that writes to east's Kubernetes, made to be another than the one that publishes: until then the Lease is
-    /// thrown away, and whoever looks next holds it.
+    /// Returns the replica that writes to east's API server. Deletes the writer Lease until a replica other than
+    /// `publisher` acquires it.
     async fn writer_beside(&self, publisher: usize) -> anyhow::Result<usize> {
         let leases: Api<Lease> = Api::namespaced(self.east.client().await?, "default");
         eventually("a writer that does not publish", SOON, || async {
@@ -205,7 +205,7 @@ impl Site {
         .await
     }
 
-    /// Waits until an object of east's Kubernetes has a condition for what it says now.
+    /// Waits until an object in east has `condition` for its current generation.
     async fn says(&self, namespace: &str, object: &str, condition: &str) -> anyhow::Result<()> {
         let (condition, within) = (format!("--for=condition={condition}"), format!("--timeout={}s", SOON.as_secs()));
         let wait = ["wait", "-n", namespace, object, &condition, &within];
@@ -213,7 +213,7 @@ impl Site {
         Ok(())
     }
 
-    /// Writes a TrafficPolicy to east's Kubernetes, and waits until west has it and its owner is told so.
+    /// Applies a TrafficPolicy in east, and waits until west has it and its status is `Programmed`.
     async fn policy_is_taken(&self, timeout: &str) -> anyhow::Result<()> {
         let spec = json!({"targetRefs": [{"group": "", "kind": "Service", "name": "checkout"}], "timeout": timeout});
         let policy = Patch::Apply(object("TrafficPolicy", "checkout", &spec)?);
@@ -227,7 +227,7 @@ impl Site {
         self.says("default", "trafficpolicies.portolan.dev/checkout", "Programmed").await
     }
 
-    /// Writes a ServiceExport to east's Kubernetes, and waits until its owner is told what becomes of it.
+    /// Applies a ServiceExport in east, and waits until its status is `Valid`.
     async fn export_is_taken(&self) -> anyhow::Result<()> {
         let export = json!({"apiVersion": "multicluster.x-k8s.io/v1alpha1", "kind": "ServiceExport",
             "metadata": {"name": "portolan", "namespace": "portolan"}});
@@ -238,7 +238,7 @@ impl Site {
         self.says("portolan", "serviceexports.multicluster.x-k8s.io/portolan", "Valid").await
     }
 
-    /// Waits until east's Kubernetes has the addresses of west's Pods, as an import.
+    /// Waits until east's imported EndpointSlices have the addresses of west's Pods.
     async fn import_follows(&self) -> anyhow::Result<()> {
         eventually("the import has the addresses of west's Pods", SOON, || async {
             let pods = addresses(&self.west_api, "kubernetes.io/service-name=checkout").await?;
@@ -249,7 +249,7 @@ impl Site {
         .await
     }
 
-    /// Calls from east, whose client is connected to `node`.
+    /// Starts a client in east that is connected to the replica `node`.
     async fn calls(&self, node: usize) -> anyhow::Result<RustCalls> {
         self.first.store(node, Ordering::Relaxed);
         let certs = self.lab.folder.join("certs");
@@ -262,7 +262,7 @@ impl Site {
         RustCalls::start("checkout.shop", &bootstrap, CALLS_A_SECOND).await
     }
 
-    /// Replaces west's Pods: a client in east can only follow if east still hears of west, by whoever publishes now.
+    /// Replaces west's Pods. A client in east can follow only if the current publisher receives west's state.
     async fn west_is_followed(&mut self, calls: &RustCalls, after: &str) -> anyhow::Result<()> {
         eventually("west receives east's state", SOON, || async {
             let status = self.west.ask(&["status"]).await?;
@@ -277,7 +277,7 @@ impl Site {
     }
 }
 
-/// What the EndpointSlices of `shop` with a label list.
+/// The addresses in the EndpointSlices of `shop` that have `label`.
 async fn addresses(server: &ApiServer, label: &str) -> anyhow::Result<BTreeSet<String>> {
     let slices: Api<EndpointSlice> = Api::namespaced(server.client().await?, "shop");
     let found = slices.list(&ListParams::default().labels(label)).await?;
@@ -285,16 +285,16 @@ async fn addresses(server: &ApiServer, label: &str) -> anyhow::Result<BTreeSet<S
     Ok(endpoints.flat_map(|endpoint| endpoint.addresses).collect())
 }
 
-/// Installs or upgrades east's release, for this topology and these nodes.
+/// Installs or upgrades east's release with this check's topology.
 async fn put(lab: &Lab, east: &ApiServer, verb: &str, set: &[&str]) -> anyhow::Result<()> {
     let topology = lab.folder.join("topology.yaml").display().to_string();
     let set = [&["cluster=east", "source.writeImports=true"][..], set].concat();
     chart::put_with(lab, east.kubeconfig(), verb, &topology, &set).await
 }
 
-/// What a kubelet would start `node` with: the arguments and variables of the StatefulSet that is in the API server. Only
-/// what a network and volumes stand for is put in their place: names of Pods become addresses, mounted folders those of
-/// the run, and the service account's token a kubeconfig.
+/// The arguments and environment with which a kubelet would start `node`, from the StatefulSet in the API server. Only
+/// networking and volumes are substituted: Pod names become addresses, mounts become the run's directories, and the
+/// service account token becomes a kubeconfig.
 async fn rendered(folder: &Path, east: &ApiServer, node: usize) -> anyhow::Result<Rendered> {
     let sets: Api<StatefulSet> = Api::namespaced(east.client().await?, "portolan");
     let pod = sets.get("portolan").await?.spec.and_then(|spec| spec.template.spec).context("no Pod's spec")?;
@@ -333,8 +333,8 @@ async fn rendered(folder: &Path, east: &ApiServer, node: usize) -> anyhow::Resul
     Ok(Rendered { arguments, environment })
 }
 
-/// Stands in for what kube-proxy does of the chart's Services: passes a connection on to a node that is ready, to the one of
-/// the number `first` if it is.
+/// Simulates kube-proxy for the chart's Services: forwards each connection to a ready replica, preferring the one with
+/// the index `first`.
 fn service(port: u16, first: Arc<AtomicUsize>) -> anyhow::Result<AbortOnDropHandle<()>> {
     let listener = sockets::listen((SERVICE, port).into()).context("cannot listen for the Service")?;
     Ok(AbortOnDropHandle::new(tokio::spawn(async move {
@@ -346,7 +346,7 @@ fn service(port: u16, first: Arc<AtomicUsize>) -> anyhow::Result<AbortOnDropHand
                         continue;
                     }
                     if let Ok(mut to) = sockets::connect((node, port).into(), Duration::from_secs(1)).await {
-                        // Either end may break it.
+                        // Either side may close the connection.
                         let _ = tokio::io::copy_bidirectional(&mut from, &mut to).await;
                         return;
                     }
@@ -367,19 +367,19 @@ async fn taken_over(lab: Lab) -> anyhow::Result<()> {
     let second = eventually("another publisher", TAKEOVER, || site.publisher()).await?;
     ensure!(second != first && killed.elapsed() <= TAKEOVER, "{second} after {:?}", killed.elapsed());
     site.west_is_followed(&calls, "the publisher's death").await?;
-    // It comes back as one that follows.
+    // The killed replica must return as a follower.
     site.start(first).await?;
     site.nodes[first].as_mut().context("the replica is not running")?.until_ready().await?;
     let publishers = eventually("every replica's status", SOON, || async { site.publishers().await.map(Some) }).await?;
     ensure!(publishers == [second], "the restarted replica publishes");
-    // What is written to Kubernetes is kept up after its writer's death, too.
+    // Kubernetes objects must also stay up to date after the writer is killed.
     let writer = site.writer_beside(second).await?;
     site.policy_is_taken("2s").await?;
     site.import_follows().await?;
     site.nodes[writer].take().context("the writer is not running")?.kill().await?;
     site.west_is_followed(&calls, "the writer's death").await?;
     site.import_follows().await?;
-    // It may be the one that has the cluster's seat, without which there is no policy.
+    // The killed replica may be the cluster's Raft member, which policy writes need.
     site.start(writer).await?;
     site.policy_is_taken("3s").await?;
     let tally = calls.stop().await;
@@ -396,13 +396,13 @@ async fn upgraded(lab: Lab) -> anyhow::Result<()> {
     let calls = site.calls(publisher).await?;
     put(&site.lab, &site.east, "upgrade", &["replicas=3", "log.filter=debug"]).await?;
     ensure!(template().await? != before, "the upgrade changes no Pod");
-    // The last first, each once the one before is ready.
+    // In reverse order, each after the previous one is ready.
     for node in (0..NODES.len()).rev() {
         site.restart(node, &calls).await?;
     }
     eventually("a publisher after the upgrade", SOON, || site.publisher()).await?;
     site.west_is_followed(&calls, "the upgrade").await?;
-    // The chart's roles allow all that nodes do. What is refused is in their logs, which tell everything since the upgrade.
+    // The chart's roles must allow everything that replicas do. Denied requests would appear in their logs.
     site.policy_is_taken("2s").await?;
     site.export_is_taken().await?;
     site.import_follows().await?;
@@ -422,7 +422,7 @@ async fn grown(lab: Lab) -> anyhow::Result<()> {
     let calls = site.calls(0).await?;
     site.west_is_followed(&calls, "nothing yet").await?;
     put(&site.lab, &site.east, "upgrade", &["replicas=3"]).await?;
-    // The new ones first, all at once; the old one, which has not heard of them, once they are ready.
+    // Start the new replicas together. Restart the old one, which does not know of them, once they are ready.
     for node in 1..NODES.len() {
         site.start(node).await?;
     }

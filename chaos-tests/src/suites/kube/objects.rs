@@ -1,4 +1,4 @@
-//! Objects as people and controllers write them, for the checks.
+//! Writes Kubernetes objects for the checks, as users and controllers would.
 
 use std::net::IpAddr;
 
@@ -16,7 +16,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// For `namespace`, which is made.
+    /// Creates `namespace`, and returns a writer for it.
     pub(super) async fn new(client: Client, namespace: &str) -> anyhow::Result<Self> {
         let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
         Api::<Namespace>::all(client.clone()).patch(namespace, &apply(), &Patch::Apply(object)).await?;
@@ -31,7 +31,7 @@ impl Writer {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    /// A Service of `spec` with annotations.
+    /// Applies a Service with `spec` and `annotations`.
     pub(super) async fn service(&self, name: &str, spec: Value, annotations: Value) -> anyhow::Result<()> {
         let object = json!({"apiVersion": "v1", "kind": "Service",
             "metadata": {"name": name, "annotations": annotations}, "spec": spec});
@@ -45,7 +45,7 @@ impl Writer {
         Ok(())
     }
 
-    /// A slice of a Service without a selector, written by hand.
+    /// Applies an EndpointSlice for a Service without a selector.
     pub(super) async fn slice(
         &self,
         name: &str,
@@ -68,7 +68,7 @@ impl Writer {
         Ok(())
     }
 
-    /// A Pod with annotations, which nobody runs.
+    /// Applies a Pod with `annotations`. No kubelet runs it.
     pub(super) async fn pod(&self, name: &str, annotations: Value) -> anyhow::Result<()> {
         let object = json!({"apiVersion": "v1", "kind": "Pod",
             "metadata": {"name": name, "annotations": annotations},
@@ -87,12 +87,12 @@ impl Writer {
     }
 }
 
-/// One hand on all fields.
+/// Server-side apply parameters that force one field manager to own all fields.
 pub(super) fn apply() -> PatchParams {
     PatchParams::apply("cargo-kube").force()
 }
 
-/// An endpoint in a zone, ready.
+/// A ready endpoint in `zone`.
 pub(super) fn endpoint(address: &str, zone: &str) -> Value {
     json!({"addresses": [address], "zone": zone, "conditions": {"ready": true}})
 }

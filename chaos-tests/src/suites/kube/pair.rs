@@ -17,7 +17,7 @@ use super::plane::{Plane, Serve};
 use super::suite::{Lab, eventually};
 use crate::runner::portolan::Portolan;
 
-/// For what one cluster does to be seen in the other, on a loaded machine.
+/// The timeout for a change in one cluster to be visible in the other, on a loaded machine.
 pub(super) const WITHIN: Duration = Duration::from_secs(40);
 
 const TOPOLOGY: &str = "\
@@ -40,8 +40,8 @@ pub(super) struct Site {
     pub(super) server: ApiServer,
 }
 
-/// Both clusters, with checkout.shop behind port `ports[0]` in the east and `ports[1]` in the west. With the definitions
-/// of the Multi-Cluster Services API if they are to write imports; `flags` are for `serve`.
+/// Starts both clusters, with checkout.shop on port `ports[0]` in east and `ports[1]` in west. `flags` are passed to
+/// `serve`. With `--write-imports`, the Multi-Cluster Services CRDs are installed too.
 pub(super) async fn two(lab: &Lab, ports: [u16; 2], flags: &[&str]) -> anyhow::Result<[Site; 2]> {
     let folder = &lab.folder;
     let file = folder.join("topology.yaml");
@@ -54,7 +54,7 @@ pub(super) async fn two(lab: &Lab, ports: [u16; 2], flags: &[&str]) -> anyhow::R
 }
 
 async fn site(lab: &Lab, name: &str, host: Ipv4Addr, pod: &str, port: u16, flags: &[&str]) -> anyhow::Result<Site> {
-    // Apart from the control plane's data, which may be thrown away.
+    // Use a different directory from the control plane's data, which a check may delete.
     let server = lab.api_server(&format!("{name}-api")).await?;
     let client = server.client().await?;
     if flags.contains(&"--write-imports") {
@@ -82,7 +82,7 @@ async fn site(lab: &Lab, name: &str, host: Ipv4Addr, pod: &str, port: u16, flags
     Ok(Site { client, plane, serve, server })
 }
 
-/// Takes the west out of the topology of both.
+/// Removes west from the topology file that both clusters share.
 pub(super) fn without_west(lab: &Lab) -> anyhow::Result<()> {
     let east_alone: String = TOPOLOGY.split_inclusive('\n').filter(|line| !line.contains("west")).collect();
     fs::write(lab.folder.join("topology.yaml"), east_alone).context("cannot write the topology")
@@ -93,12 +93,12 @@ impl Site {
         self.plane.as_ref().context("the control plane is down")
     }
 
-    /// SIGKILL for its control plane.
+    /// Sends SIGKILL to the control plane.
     pub(super) async fn kill(&mut self) -> anyhow::Result<()> {
         self.plane.take().context("the control plane is down")?.kill().await
     }
 
-    /// Ends its control plane as a kubelet does: the next one need not wait for its Lease.
+    /// Sends SIGTERM to the control plane, so that its successor need not wait for the Lease to expire.
     pub(super) async fn stop(&mut self) -> anyhow::Result<()> {
         self.plane.take().context("the control plane is down")?.terminate().await
     }
@@ -109,7 +109,7 @@ impl Site {
         Ok(())
     }
 
-    /// The same with an empty data directory.
+    /// Starts the control plane again with an empty data directory.
     pub(super) async fn start_anew(&mut self, lab: &Lab) -> anyhow::Result<()> {
         fs::remove_dir_all(lab.folder.join(&self.serve.cluster)).context("cannot empty the data directory")?;
         self.start(lab).await
@@ -145,7 +145,7 @@ impl Site {
         Ok(())
     }
 
-    /// Takes the export back.
+    /// Deletes the export of checkout.shop.
     pub(super) async fn no_export(&self) -> anyhow::Result<()> {
         self.exports().delete("checkout", &DeleteParams::default()).await?;
         Ok(())
@@ -168,7 +168,7 @@ impl Site {
         Ok(found)
     }
 
-    /// Waits until exactly these are there.
+    /// Waits until the imported slices have exactly the entries `wanted`.
     pub(super) async fn shows(&self, wanted: &[&str]) -> anyhow::Result<()> {
         let what = format!("slices with {wanted:?}");
         let shown = eventually(&what, WITHIN, || async { Ok((self.slices().await? == wanted).then_some(())) });
@@ -176,7 +176,7 @@ impl Site {
         shown.await.with_context(|| format!("last lines of the log:\n{}", log()))
     }
 
-    /// That they are there now.
+    /// Fails unless the imported slices currently have exactly the entries `wanted`.
     pub(super) async fn has(&self, wanted: &[&str]) -> anyhow::Result<()> {
         let slices = self.slices().await?;
         ensure!(slices == wanted, "there are slices with {slices:?} instead of {wanted:?}");

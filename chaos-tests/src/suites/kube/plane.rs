@@ -20,7 +20,7 @@ const READY_WITHIN: Duration = Duration::from_secs(40);
 /// How long a Pod of the chart has between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(30);
 
-/// Puts a folder in place of /var/run, and goes on as the program that follows it. Nobody else sees that.
+/// Bind-mounts a directory over /var/run in a private mount namespace, and executes the remaining arguments.
 const WITH_VAR_RUN: &str = "mount --bind \"$0\" /var/run && exec \"$@\"";
 
 /// One cluster with two zones.
@@ -33,7 +33,7 @@ spec:
     - {name: here, zones: [here-a, here-b], clusters: [{name: one, controlPlane: {address: 127.0.1.1, voter: true}}]}
 ";
 
-/// What a Pod would be started with.
+/// The arguments and environment of a Pod's container.
 #[derive(Debug, Clone)]
 pub(super) struct Rendered {
     /// `serve` and its flags.
@@ -47,20 +47,20 @@ pub(super) struct Rendered {
 pub(super) struct Serve {
     /// Its cluster.
     pub cluster: String,
-    /// Its name among several nodes of the cluster.
+    /// The replica's name, if the cluster has several.
     pub node: Option<String>,
     /// Its address.
     pub host: Ipv4Addr,
     /// More flags: the topology, certificates, the source.
     pub flags: Vec<String>,
-    /// Its arguments and environment as somebody else rendered them, in place of all of the above but its name and address.
+    /// Arguments and environment from the chart. They replace the settings above, except for the name and address.
     pub rendered: Option<Rendered>,
-    /// Another build of it than this program.
+    /// A build to run instead of this program.
     pub program: Option<PathBuf>,
 }
 
 impl Serve {
-    /// The one control plane of a cluster of its own, with the API server of `kubeconfig`.
+    /// The only control plane of a single-cluster topology, using the API server of `kubeconfig`.
     pub(super) fn alone(folder: &Path, kubeconfig: &Path, more: &[&str]) -> anyhow::Result<Self> {
         let mut serve = Self::without_kubeconfig(folder)?;
         serve.flags.push(format!("--kubeconfig={}", kubeconfig.display()));
@@ -68,7 +68,7 @@ impl Serve {
         Ok(serve)
     }
 
-    /// The same where it has to find its API server by itself.
+    /// Like [`Self::alone`], but the control plane must discover its API server.
     fn without_kubeconfig(folder: &Path) -> anyhow::Result<Self> {
         let topology = folder.join("topology.yaml");
         fs::write(&topology, ONE_CLUSTER).context("cannot write the topology")?;
@@ -84,7 +84,7 @@ impl Serve {
     }
 }
 
-/// A running control plane; it ends with this value.
+/// A running control plane. Dropping it kills the process.
 #[derive(Debug)]
 pub(super) struct Plane {
     host: Ipv4Addr,
@@ -97,7 +97,7 @@ pub(super) struct Plane {
 }
 
 impl Plane {
-    /// Starts one and waits until it is ready.
+    /// Starts a control plane and waits until it is ready.
     pub(super) async fn start(folder: &Path, serve: &Serve) -> anyhow::Result<Self> {
         let mut plane = Self::start_unready(folder, serve)?;
         plane.until_ready().await?;
@@ -117,8 +117,8 @@ impl Plane {
         Ok(())
     }
 
-    /// Starts one alone in its cluster, as in a Pod, and waits until it is ready. Of `server` it knows what a kubelet tells
-    /// containers: variables, and the service account in `var_run`.
+    /// Starts a single control plane as in a Pod, and waits until it is ready. It reaches `server` through what a
+    /// kubelet provides: environment variables, and the service account in `var_run`.
     pub(super) async fn start_in_pod(folder: &Path, var_run: &Path, server: SocketAddr) -> anyhow::Result<Self> {
         let serve = Serve::without_kubeconfig(folder)?;
         let mut plane = Self::start_by(folder, &serve, |launch| in_pod(launch, var_run, server))?;
@@ -126,12 +126,12 @@ impl Plane {
         Ok(plane)
     }
 
-    /// Starts one.
+    /// Starts a control plane without waiting for it.
     pub(super) fn start_unready(folder: &Path, serve: &Serve) -> anyhow::Result<Self> {
         Self::start_by(folder, serve, |launch| launch)
     }
 
-    /// Starts one by what `changed` makes of its launch.
+    /// Starts a control plane after applying `changed` to its launch settings.
     fn start_by(folder: &Path, serve: &Serve, changed: impl FnOnce(Launch) -> Launch) -> anyhow::Result<Self> {
         let portolan = Portolan::new(serve.program.clone()).context("cannot find the path of this executable")?;
         let name = serve.node.as_ref().unwrap_or(&serve.cluster);
@@ -159,22 +159,22 @@ impl Plane {
         (self.host, port).into()
     }
 
-    /// Where xDS clients go.
+    /// The xDS address.
     pub(super) fn xds(&self) -> SocketAddr {
         self.at(7444)
     }
 
-    /// Where commands go.
+    /// The admin address.
     pub(super) fn admin(&self) -> SocketAddr {
         self.at(7480)
     }
 
-    /// Whether it says that it is ready.
+    /// Whether `/readyz` returns 200.
     pub(super) async fn is_ready(&self) -> bool {
         matches!(sockets::http_status(self.at(7481), "GET", "/readyz").await, Ok(200))
     }
 
-    /// What a reading command answers, such as `["status"]`.
+    /// The JSON output of a read-only command, such as `["status"]`.
     pub(super) async fn ask(&self, command: &[&str]) -> anyhow::Result<Value> {
         let admin = self.admin().to_string();
         let mut arguments = command.to_vec();
@@ -217,7 +217,7 @@ impl Plane {
         })
     }
 
-    /// Where a record of its data directory is.
+    /// The path of a record in the data directory.
     pub(super) fn record(&self, name: &str) -> PathBuf {
         self.data.join("records").join(name)
     }
@@ -229,7 +229,7 @@ impl Plane {
         lines[lines.len().saturating_sub(8)..].join("\n")
     }
 
-    /// What it holds of memory.
+    /// The resident set size of the control plane.
     pub(super) fn resident_bytes(&self) -> anyhow::Result<u64> {
         let mut id = self.process.id().context("the control plane has exited")?;
         if self.supervised {
@@ -242,14 +242,14 @@ impl Plane {
         Ok(kilobytes * 1024)
     }
 
-    /// SIGTERM, as a kubelet sends it; returns when it is gone.
+    /// Sends SIGTERM, as a kubelet does, and waits for the process to exit.
     pub(super) async fn terminate(self) -> anyhow::Result<()> {
         let ended = self.process.terminate(GRACE).await.context("cannot terminate a control plane")?;
         ensure!(ended, "a control plane is still running {} s after SIGTERM", GRACE.as_secs());
         Ok(())
     }
 
-    /// SIGKILL; returns when it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub(super) async fn kill(mut self) -> anyhow::Result<()> {
         let killed = self.process.kill();
         self.process.gone(killed).await.context("cannot wait for a control plane to exit")?;
@@ -257,7 +257,7 @@ impl Plane {
     }
 }
 
-/// The same as in a Pod: with `var_run` in place of /var/run, variables that say where the API server is, and no kubeconfig.
+/// Makes `launch` run as in a Pod: `var_run` as /var/run, the API server's address in variables, and no kubeconfig.
 fn in_pod(mut launch: Launch, var_run: &Path, server: SocketAddr) -> Launch {
     let (var_run, program) = (var_run.display().to_string(), launch.program.display().to_string());
     let before = ["--mount", "sh", "-c", WITH_VAR_RUN, &var_run, &program].map(str::to_owned).to_vec();
@@ -266,7 +266,7 @@ fn in_pod(mut launch: Launch, var_run: &Path, server: SocketAddr) -> Launch {
     let variables = [
         ("KUBERNETES_SERVICE_HOST", server.ip().to_string()),
         ("KUBERNETES_SERVICE_PORT", server.port().to_string()),
-        // Whoever runs the checks may have one, which would come first.
+        // The user's own kubeconfig would take precedence.
         ("KUBECONFIG", String::new()),
         ("HOME", var_run),
     ];

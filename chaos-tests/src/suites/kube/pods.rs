@@ -1,5 +1,5 @@
-//! Plays the Deployment controller and the kubelet: Pods whose processes are real backends, at addresses of the run's own
-//! network. The slices are the endpointslice controller's work.
+//! Simulates the Deployment controller and the kubelet. Each Pod is a real backend process in the run's network
+//! namespace. The real EndpointSlice controller writes the slices.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -18,9 +18,9 @@ use crate::runner::process::{Launch, Process};
 
 /// Where backends listen.
 const PORT: u16 = 8080;
-/// How long a Pod that is told to go serves on, as a `preStop` hook's sleep has it: clients hear of it meanwhile.
+/// How long a deleted Pod keeps serving, as with a `preStop` sleep, while clients learn of its removal.
 const SERVES_ON: Duration = Duration::from_secs(3);
-/// How long a process may take to come up or to end, on a loaded machine.
+/// How long a process may take to start or exit, on a loaded machine.
 const WITHIN: Duration = Duration::from_secs(30);
 
 /// The Pods of one service in one cluster.
@@ -41,7 +41,7 @@ struct Running {
 }
 
 impl Pods {
-    /// Makes the Service `service` (port 80) in `namespace` and a Node in each zone.
+    /// Creates the Service `service` (port 80) in `namespace`, and a Node in each zone.
     pub(super) async fn new(
         client: Client,
         (service, namespace): (&str, &str),
@@ -99,7 +99,7 @@ impl Pods {
         Ok(Running { name, process })
     }
 
-    /// Ends the `count` oldest Pods as a kubelet does.
+    /// Terminates the `count` oldest Pods as a kubelet does.
     pub(super) async fn remove(&mut self, count: usize) -> anyhow::Result<()> {
         let going: Vec<Running> = self.running.drain(..count.min(self.running.len())).collect();
         let api = &self.api;
@@ -126,7 +126,7 @@ impl Pods {
         Ok(())
     }
 
-    /// SIGKILL for every backend. The Pods stay as they are: nobody is left to say otherwise.
+    /// Sends SIGKILL to every backend. The Pod objects do not change, as if their kubelets were lost too.
     pub(super) async fn kill(&mut self) -> anyhow::Result<()> {
         for pod in &mut self.running {
             pod.process.kill();

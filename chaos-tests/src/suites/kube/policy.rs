@@ -1,4 +1,4 @@
-//! Policy as Kubernetes objects: what the API server refuses by itself.
+//! The policy CRDs: what the API server itself validates and stores.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub(super) fn checks() -> Vec<Check> {
     ]
 }
 
-/// Installs the definitions, and waits until their objects are served.
+/// Installs the CRDs, and waits until they are established.
 pub(super) async fn install(client: &Client) -> anyhow::Result<()> {
     let definitions: Api<CustomResourceDefinition> = Api::all(client.clone());
     for definition in crd::all() {
@@ -110,7 +110,7 @@ async fn refuses(lab: Lab) -> anyhow::Result<()> {
 
 fn merge(spec: &mut Value, more: Value) {
     if let (Value::Object(spec), Value::Object(more)) = (spec, more) {
-        // A scope is one of three: more of it stands beside what is there.
+        // Merge nested objects, so that a case can add a second field to `scope`.
         for (field, value) in more {
             match (spec.get_mut(&field), value) {
                 (Some(Value::Object(there)), Value::Object(value)) => there.extend(value),
@@ -122,7 +122,7 @@ fn merge(spec: &mut Value, more: Value) {
     }
 }
 
-/// Nothing of what the policy's reader knows is dropped in silence.
+/// The CRD schemas must not prune any field that the policy parser knows.
 async fn keeps(lab: Lab) -> anyhow::Result<()> {
     let server = lab.api_server("one").await?;
     let client = server.client().await?;

@@ -1,5 +1,5 @@
-//! A proxy in front of a real API server, for faults that one does not have on demand. It passes on what it is asked
-//! (reading alone) as the admin, in plain HTTP towards the control plane, and breaks it as told.
+//! A proxy that injects faults in front of a real API server. It accepts plain HTTP from the control plane, and
+//! forwards read requests as the admin.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,21 +21,21 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::sockets;
 
-/// What becomes of watches that are open.
+/// The fault for open watches. The number distinguishes repeated injections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Watches {
-    /// They are passed on.
+    /// Watches are forwarded unchanged.
     #[default]
     Pass,
-    /// Those that were open before this was said the n-th time stay open and are silent for ever.
+    /// Watches stay open but never deliver another event.
     Hang(usize),
-    /// The same, and each ends after half of the next chunk.
+    /// Watches end after half of their next chunk.
     Truncate(usize),
-    /// They are told at once that their version is forgotten, and end.
+    /// Watches get 410 Gone at once, and end.
     Gone(usize),
 }
 
-/// The proxy; it ends with this value.
+/// A running proxy. Dropping it stops the server.
 #[derive(Debug)]
 pub(super) struct Proxy {
     address: SocketAddr,
@@ -55,11 +55,11 @@ struct Faults {
     pages: AtomicUsize,
     /// How many watches were opened.
     opened: watch::Sender<usize>,
-    /// What they asked for.
+    /// The URIs of the watch requests.
     asked: Mutex<Vec<String>>,
 }
 
-/// A client has no form for people.
+/// Wraps a client to implement `Debug`.
 struct ClientSlot(Client);
 
 impl std::fmt::Debug for ClientSlot {
@@ -69,7 +69,7 @@ impl std::fmt::Debug for ClientSlot {
 }
 
 impl Proxy {
-    /// Stands in front of the server of `client`.
+    /// Starts a proxy for the API server of `client`.
     pub(super) fn start(client: Client) -> anyhow::Result<Self> {
         let listener = sockets::listen(([127, 0, 0, 1], 0).into()).context("cannot listen")?;
         let address = listener.local_addr()?;
@@ -93,7 +93,7 @@ impl Proxy {
         Ok(Self { address, faults, _task: AbortOnDropHandle::new(task) })
     }
 
-    /// A kubeconfig that leads to it.
+    /// Writes a kubeconfig that points at the proxy.
     pub(super) fn kubeconfig(&self, folder: &Path) -> anyhow::Result<PathBuf> {
         let server = format!("http://{}", self.address);
         let config = serde_json::json!({"apiVersion": "v1", "kind": "Config", "current-context": "proxy",
@@ -105,17 +105,17 @@ impl Proxy {
         Ok(file)
     }
 
-    /// Watches that are open now stay open and tell nothing more.
+    /// Makes the open watches hang without closing them.
     pub(super) fn hang(&self) {
         self.faults.tell(Watches::Hang);
     }
 
-    /// Each watch that is open now breaks in the middle of what it tells next.
+    /// Cuts each open watch in the middle of its next chunk.
     pub(super) fn truncate(&self) {
         self.faults.tell(Watches::Truncate);
     }
 
-    /// Each watch that is open now is told 410 Gone.
+    /// Sends 410 Gone to each open watch.
     pub(super) fn forget(&self) {
         self.faults.tell(Watches::Gone);
     }
@@ -125,7 +125,7 @@ impl Proxy {
         self.faults.opened.subscribe()
     }
 
-    /// The versions that the watches of a type, such as `secrets`, began at.
+    /// The resource versions at which the watches of a type, such as `secrets`, started.
     pub(super) fn begun(&self, plural: &str) -> Vec<u64> {
         let of = format!("/{plural}?");
         let version = |uri: &str| {
@@ -136,7 +136,7 @@ impl Proxy {
         asked.iter().filter(|uri| uri.contains(&of)).filter_map(|uri| version(uri)).collect()
     }
 
-    /// While it is `silent`, requests are taken and never answered, not even afterwards.
+    /// While `silent` is set, new requests are accepted but never answered, even after it is cleared.
     pub(super) fn silence(&self, silent: bool) {
         self.faults.silent.store(silent, Ordering::SeqCst);
     }
@@ -146,12 +146,12 @@ impl Proxy {
         self.faults.refuse.store(count, Ordering::SeqCst);
     }
 
-    /// The next `count` requests for a list's next page are answered that it has expired.
+    /// The next `count` requests for a list's next page fail with an expired continue token.
     pub(super) fn expire_pages(&self, count: usize) {
         self.faults.expire.store(count, Ordering::SeqCst);
     }
 
-    /// What of [`Proxy::refuse`] and [`Proxy::expire_pages`] has not happened yet, and how many next pages were asked for.
+    /// The pending faults of [`Proxy::refuse`] and [`Proxy::expire_pages`], and the number of next-page requests.
     pub(super) fn left(&self) -> (usize, usize, usize) {
         let of = |count: &AtomicUsize| count.load(Ordering::SeqCst);
         (of(&self.faults.refuse), of(&self.faults.expire), of(&self.faults.pages))
@@ -164,7 +164,7 @@ impl Faults {
     }
 }
 
-/// Takes one of `count`, if one is left.
+/// Decrements `count` unless it is zero, and returns whether it did.
 fn takes(count: &AtomicUsize) -> bool {
     count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok()
 }
@@ -211,13 +211,13 @@ async fn pass(State(faults): State<Arc<Faults>>, request: Request) -> Response {
     response
 }
 
-/// As the API server says it.
+/// The API server's response to an expired continue token.
 static EXPIRED: std::sync::LazyLock<serde_json::Value> = std::sync::LazyLock::new(|| {
     serde_json::json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure", "reason": "Expired",
         "message": "The provided continue parameter is too old", "code": 410})
 });
 
-/// The event by which the API server tells a watch that its version is forgotten.
+/// The API server's watch event for an expired resource version.
 const GONE: &str = concat!(
     r#"{"type":"ERROR","object":{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","#,
     r#""message":"too old resource version","reason":"Expired","code":410}}"#,
@@ -226,7 +226,7 @@ const GONE: &str = concat!(
 
 type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
-/// A watch's chunks, under the faults that are told after it began.
+/// A watch's chunks, with the faults that are injected after it started.
 fn watched(chunks: Chunks, mut faults: watch::Receiver<Watches>) -> Chunks {
     let began = *faults.borrow_and_update();
     stream::unfold(Some((chunks, faults)), move |open| async move {

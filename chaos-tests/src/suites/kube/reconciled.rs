@@ -1,4 +1,4 @@
-//! Policy objects beside a control plane: what becomes of them, and what their owners are told.
+//! Policy objects with a running control plane: how they are reconciled, and which status they get.
 
 use std::fs;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::plane::{Plane, Serve};
 use super::policy::{install, object, objects};
 use super::suite::{Check, Lab, eventually};
 
-/// For a control plane to do something about an object, on a loaded machine.
+/// The timeout for reconciling an object on a loaded machine.
 const SOON: Duration = Duration::from_secs(30);
 
 pub(super) fn checks() -> Vec<Check> {
@@ -36,7 +36,7 @@ pub(super) fn checks() -> Vec<Check> {
     ]
 }
 
-/// A cluster with the definitions, and its control plane.
+/// A cluster with the CRDs, and its control plane.
 struct Site {
     lab: Lab,
     client: Client,
@@ -44,7 +44,7 @@ struct Site {
     server: ApiServer,
 }
 
-/// What an object must say: a condition's type, status and reason.
+/// An expected condition: its type, status and reason.
 type Condition = (&'static str, &'static str, &'static str);
 
 impl Site {
@@ -66,7 +66,7 @@ impl Site {
         Ok(())
     }
 
-    /// Waits until an object says `wanted`; its status, and its version.
+    /// Waits until an object has the conditions `wanted`. Returns its status and resource version.
     async fn says(&self, kind: &str, name: &str, wanted: &[Condition]) -> anyhow::Result<(Value, String)> {
         let seen = Mutex::new(Value::Null);
         let what = format!("{kind} {name} reports {wanted:?}");
@@ -85,14 +85,14 @@ impl Site {
             .with_context(|| format!("it reports {}; last lines of the log:\n{}", seen.lock(), self.plane.log_end()))
     }
 
-    /// What `portolan policy COMMAND` comes to.
+    /// Runs `portolan policy COMMAND`.
     async fn policy(&self, command: &[&str]) -> anyhow::Result<Said> {
         let admin = self.plane.admin().to_string();
         self.lab.portolan(&[&["policy"][..], command, &["--address", &admin]].concat()).await
     }
 }
 
-/// The topology says that the cluster is a config cluster.
+/// Marks the cluster as a config cluster in the topology.
 fn make_config(lab: &Lab) -> anyhow::Result<()> {
     let file = lab.folder.join("topology.yaml");
     let text = fs::read_to_string(&file).context("cannot read the topology")?;
@@ -114,7 +114,7 @@ async fn taken(lab: Lab) -> anyhow::Result<()> {
     let kept = site.plane.ask(&["policy", "get", KEY]).await?;
     ensure!(kept.to_string().contains(r#""timeout":"2s""#), "policy has {kept}");
 
-    // What Kubernetes owns is changed there alone.
+    // The CLI cannot change a policy that Kubernetes owns.
     let file = site.lab.folder.join("checkout.json");
     let theirs = json!({"apiVersion": "portolan.dev/v1alpha1", "kind": "TrafficPolicy",
         "metadata": {"name": "checkout", "namespace": "default"}, "spec": timeout("9s")});
@@ -123,7 +123,7 @@ async fn taken(lab: Lab) -> anyhow::Result<()> {
     site.policy(&["apply", "-f", &file]).await?.failed_with(1, "change or delete the object there, with kubectl")?;
     site.policy(&["delete", KEY]).await?.failed_with(1, "change or delete the object there, with kubectl")?;
 
-    // What the definitions take and policy does not is told where its owner looks.
+    // An object that passes the CRD schema but fails policy validation gets a condition and an Event.
     site.create("Drain", "lost", &json!({"scope": {"region": "nowhere"}, "reason": "a check"})).await?;
     site.says("Drain", "lost", &[("Accepted", "False", "Invalid")]).await?;
     eventually("`kubectl describe` has an Event for the Drain's owner", SOON, || async {
@@ -132,8 +132,8 @@ async fn taken(lab: Lab) -> anyhow::Result<()> {
     })
     .await?;
 
-    // After a restart the API server has forgotten where the watches were: all objects are listed again, and none is taken
-    // for deleted. Each of the new ones is told in a look at all: who is told the same again would have another version.
+    // After an API server restart, all objects are listed again, and none may be treated as deleted. Each new object
+    // causes a pass over all objects, in which rewriting an unchanged status would change the resource version.
     site.server.restart().await?;
     for name in ["second", "third"] {
         let spec = json!({"targetRefs": [{"group": "", "kind": "Service", "name": name}], "timeout": "1s"});
@@ -179,7 +179,7 @@ async fn owned(lab: Lab) -> anyhow::Result<()> {
     );
     let kept = site.plane.ask(&["policy", "get", KEY]).await?;
     ensure!(kept.to_string().contains(r#""timeout":"9s""#), "policy has {kept}");
-    // As the message says.
+    // Apply the fix that the message suggests.
     site.policy(&["delete", KEY]).await?.done()?;
     site.says("TrafficPolicy", "checkout", &PROGRAMMED).await?;
     let kept = site.plane.ask(&["policy", "get", KEY]).await?;
@@ -189,7 +189,7 @@ async fn owned(lab: Lab) -> anyhow::Result<()> {
 
 async fn config(lab: Lab) -> anyhow::Result<()> {
     let site = Site::new(lab, false).await?;
-    // Every cluster has its own API server as a Service, which is nowhere else: it holds up no drain.
+    // Every cluster has a local-only Service for its API server, which must not block a drain.
     let default = Writer::new(site.client.clone(), "default").await?;
     default.service("kubernetes", json!({"ports": [{"name": "https", "port": 443}]}), json!({})).await?;
     let endpoint = json!({"addresses": ["10.1.0.1"], "conditions": {"ready": true}});
@@ -230,7 +230,7 @@ async fn later(lab: Lab) -> anyhow::Result<()> {
     let refused = [("Accepted", "False", "LeavesNothing")];
     site.create("Drain", "forgotten", &drain).await?;
     site.says("Drain", "forgotten", &refused).await?;
-    // For a moment the service has nothing to lose. A new Drain is taken, in a look at all of them.
+    // Without a ready endpoint, a new Drain is accepted. That pass over all Drains must not accept the rejected one.
     only["conditions"] = json!({"ready": false});
     shop.slice("a-1", "a", json!([{"port": 80}]), &[only]).await?;
     eventually("the endpoint is not ready", SOON, || async {

@@ -1,4 +1,4 @@
-//! A rolling restart as a Deployment makes it, while the Rust client and stock gRPC call: no call may fail.
+//! A Deployment's rolling restart under load from the Rust client and stock gRPC. No call may fail.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(super) fn checks() -> Vec<Check> {
     )]
 }
 
-/// What became of the calls.
+/// The results of the calls during a rolling restart.
 pub(super) struct Rolled {
     pub rust: Tally,
     pub grpcio: Tally,
@@ -38,7 +38,7 @@ impl Rolled {
     }
 }
 
-/// Replaces `pods` Pods, `at_once` at a time, in the API server of `client` and under load by way of `plane`.
+/// Replaces `pods` Pods, `at_once` at a time, in the API server of `client`, while clients of `plane` call them.
 pub(super) async fn roll(
     lab: &Lab,
     client: kube::Client,

@@ -1,4 +1,4 @@
-//! That the API server does what the other checks rely on.
+//! Checks the API server behavior that the other checks rely on.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -88,7 +88,7 @@ async fn allows(lab: Lab) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Allows `user` what the `rules` of a ClusterRole say, in place of what it was allowed before.
+/// Grants `user` a ClusterRole with `rules`, replacing the previous rules.
 pub(super) async fn allow(admin: &Client, user: &str, rules: serde_json::Value) -> anyhow::Result<()> {
     let role = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole",
         "metadata": {"name": user}, "rules": rules});

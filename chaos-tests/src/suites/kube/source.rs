@@ -1,4 +1,4 @@
-//! The `kube` source of a whole control plane: what it makes of objects, and how it gets over what breaks.
+//! The `kube` source in a running control plane: how it turns objects into endpoints, and how it recovers from faults.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -25,11 +25,11 @@ use super::server::allow;
 use super::subscriber::Subscriber;
 use super::suite::{Check, Lab, eventually};
 
-/// For a change to be seen, on a loaded machine.
+/// The timeout for a change to be visible on a loaded machine.
 const SOON: Duration = Duration::from_secs(15);
-/// How long the API server is away.
+/// The duration of the API server outage.
 const AWAY: Duration = Duration::from_secs(60);
-/// For shares to have moved: demand is measured over seconds, and shares move in steps.
+/// The timeout for shares to move. Demand is measured over seconds, and shares move in steps.
 const MOVED: Duration = Duration::from_secs(90);
 
 pub(super) fn checks() -> Vec<Check> {
@@ -68,7 +68,7 @@ pub(super) fn checks() -> Vec<Check> {
     ]
 }
 
-/// A port 80 that leads to 8080, without a selector.
+/// A Service spec without a selector that maps port 80 to 8080.
 fn port_80() -> serde_json::Value {
     json!({"ports": [{"port": 80, "targetPort": 8080}]})
 }
@@ -112,10 +112,10 @@ async fn becomes(lab: Lab) -> anyhow::Result<()> {
         ],
     )
     .await?;
-    // The next Pod has taken the address of one that still terminates: the better state counts.
+    // A new Pod reuses the address of one that is still terminating. The healthier state wins.
     shop.slice("named-2", "named", ports, &[endpoint("10.1.0.2", "here-a")]).await?;
     shop.slice("headless-1", "headless", json!([{"port": 8080}]), &[endpoint("fd00:1::1", "here-a")]).await?;
-    // A Pod with addresses of two families stands in a slice of each.
+    // A dual-stack Pod appears in one slice for each address family.
     shop.service("dual", json!({"clusterIP": "None", "ports": [{"port": 80}]}), json!({})).await?;
     shop.slice("dual-4", "dual", json!([{"port": 8080}]), &[endpoint("10.1.0.7", "here-a")]).await?;
     shop.slice("dual-6", "dual", json!([{"port": 8080}]), &[endpoint("fd00:1::7", "here-a")]).await?;
@@ -141,7 +141,7 @@ async fn in_pod(lab: Lab) -> anyhow::Result<()> {
     chart::put(&lab, server.kubeconfig(), "install", &[]).await?;
     let plane = Plane::start_in_pod(&lab.folder, &var_run(&lab, &server).await?, server.address()).await?;
     plane.shows("a.shop", &["10.1.0.1:8080 ready 1 here-a"], SOON).await?;
-    // Where no namespace is named, the Pod's own is meant: the chart grants the Lease there alone.
+    // The Lease defaults to the Pod's namespace, the only one in which the chart grants access to it.
     let leases: Api<Lease> = Api::namespaced(admin, "portolan");
     eventually("it holds the Lease of its namespace", SOON, || async {
         Ok(leases.get("portolan").await?.spec.and_then(|spec| spec.holder_identity))
@@ -152,7 +152,7 @@ async fn in_pod(lab: Lab) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What a kubelet puts into /var/run of the release's Pods: their service account.
+/// Creates the /var/run that a kubelet would give the release's Pods, with their service account.
 async fn var_run(lab: &Lab, server: &ApiServer) -> anyhow::Result<PathBuf> {
     let folder = lab.folder.join("run");
     let account = folder.join("secrets/kubernetes.io/serviceaccount");
@@ -199,7 +199,7 @@ async fn hostile(lab: Lab) -> anyhow::Result<()> {
     ] {
         ensure!(status.contains(named), "status does not contain `{named}`:\n{status}");
     }
-    // Their owners are told where they look.
+    // Each invalid object also gets an Event.
     let events: Api<Event> = Api::namespaced(server.client().await?, "shop");
     let services: Api<Service> = Api::namespaced(server.client().await?, "shop");
     for (name, note) in
@@ -224,7 +224,7 @@ async fn hostile(lab: Lab) -> anyhow::Result<()> {
     plane.shows("minus.shop", &["10.1.0.9:8080 ready 7 here-a"], SOON).await?;
     let status = plane.status_text().await?;
     ensure!(!status.contains("shop/minus"), "the object is valid now, but status still reports it:\n{status}");
-    // Its slice stays behind.
+    // Deleting the Service orphans its slice.
     shop.no_service("letters").await?;
     eventually("the deleted Service is gone", SOON, || async {
         Ok((!plane.ask(&["services"]).await?.to_string().contains("letters.shop")).then_some(()))
@@ -310,7 +310,7 @@ async fn away(lab: Lab) -> anyhow::Result<()> {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     server.start_again().await?;
-    // The server's watch cache is empty: what the control plane knows is too old for it.
+    // The server's watch cache is empty, so the control plane's resource versions have expired.
     let shop = Writer::new(server.client().await?, "shop").await?;
     shop.slice("a-2", "a", json!([{"port": 8080}]), &[endpoint("10.1.0.2", "here-b")]).await?;
     plane.shows("a.shop", &[stands[0], "10.1.0.2:8080 ready 1 here-b"], Duration::from_secs(30)).await?;
@@ -345,7 +345,7 @@ async fn forbidden(lab: Lab) -> anyhow::Result<()> {
     let status = plane.status_text().await?;
     ensure!(status.contains("nodes are forbidden: allow get, list and watch in RBAC"), "{status}");
     ensure!(status.contains("serviceexports.multicluster.x-k8s.io are forbidden: allow list and watch"), "{status}");
-    // Who may hold the Lease and write Events says so there, and what only that node watches is named as well.
+    // With access to the Lease and Events, the holder reports errors as Events, including those of its own watches.
     let lease =
         json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": ["get", "create", "update"]});
     let events = json!({"apiGroups": ["events.k8s.io"], "resources": ["events"], "verbs": ["create"]});
@@ -390,7 +390,7 @@ async fn faults(lab: Lab) -> anyhow::Result<()> {
     let shop = Writer::new(server.client().await?, "shop").await?;
     one_service(&shop).await?;
     shop.service("b", port_80(), json!({})).await?;
-    // Two pages and a bit of them.
+    // Slightly more than two pages of slices.
     let more = (0..1_050_u16).map(|index| {
         let shop = &shop;
         async move {
@@ -415,7 +415,7 @@ async fn faults(lab: Lab) -> anyhow::Result<()> {
     proxy.truncate();
     shop.slice("a-1", "a", json!([{"port": 8080}]), &[endpoint("10.1.0.2", "here-b")]).await?;
     plane.shows("a.shop", &["10.1.0.2:8080 ready 1 here-b"], Duration::from_secs(30)).await?;
-    // An API server that refuses for long is told of at once.
+    // Persistent 429 responses must be reported promptly.
     proxy.refuse(usize::MAX);
     proxy.forget();
     eventually("status reports the 429", SOON, || async {
@@ -437,7 +437,7 @@ async fn hangs(lab: Lab) -> anyhow::Result<()> {
 
 async fn silent(lab: Lab) -> anyhow::Result<()> {
     let (_server, shop, proxy, plane) = behind_proxy(&lab, &[]).await?;
-    // Everything must be listed again, and no listing is answered.
+    // Force a relist, and leave every list request unanswered.
     proxy.silence(true);
     proxy.forget();
     shop.slice("a-1", "a", json!([{"port": 8080}]), &[endpoint("10.1.0.2", "here-b")]).await?;
@@ -451,7 +451,7 @@ async fn silent(lab: Lab) -> anyhow::Result<()> {
     noticed.context("the unanswered requests did not time out")
 }
 
-/// Of the Secrets only those of certificates are watched: what becomes of others passes by, and moves the version on.
+/// Only TLS Secrets are watched. Other Secrets produce no event, but advance the resource version through bookmarks.
 async fn bookmarked(lab: Lab) -> anyhow::Result<()> {
     let (server, _shop, proxy, _plane) = behind_proxy(&lab, &["--watch-gateways"]).await?;
     let begun =
@@ -471,7 +471,7 @@ async fn bookmarked(lab: Lab) -> anyhow::Result<()> {
     .await
 }
 
-/// One client calls 50 times a second; each of its zone's two Pods carries 20 a second, 16 of which may be used.
+/// One client makes 50 calls a second. Its zone's two Pods each have a capacity of 20, of which 16 may be used.
 async fn spills(lab: Lab) -> anyhow::Result<()> {
     let server = lab.api_server("one").await?;
     let client = server.client().await?;
@@ -496,7 +496,7 @@ async fn spills(lab: Lab) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the share of the answers of 3 s that come from here-a is `wanted`.
+/// Waits until here-a's share of the answers in a 3 s window is within `wanted`.
 async fn in_zone(calls: &RustCalls, wanted: Range<f64>) -> anyhow::Result<()> {
     let (deadline, mut last) = (Instant::now() + MOVED, 0.0);
     while Instant::now() < deadline {

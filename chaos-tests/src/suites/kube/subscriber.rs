@@ -1,4 +1,4 @@
-//! A bare EDS client: what it is sent, and when. It believes everything and balances nothing.
+//! A minimal EDS client that records which addresses it receives, and when. It ACKs every response and makes no calls.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -18,26 +18,26 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 const EDS: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment";
-/// A first answer holds every service.
+/// The message size limit. The first response contains every service.
 const LARGEST: usize = 64 << 20;
 
-/// What was seen so far.
+/// What the client has received so far.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     /// When each address was first sent.
     pub addresses: HashMap<String, Instant>,
-    /// How many responses came.
+    /// The number of responses.
     pub responses: usize,
 }
 
-/// A subscribed client; it ends with this value.
+/// A subscribed client. Dropping it closes the stream.
 pub(super) struct Subscriber {
     seen: Arc<Mutex<Seen>>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl Subscriber {
-    /// Asks for the endpoints of `names`.
+    /// Subscribes to the endpoints of `names`.
     pub(super) async fn start(xds: SocketAddr, cluster: &str, zone: &str, names: Vec<String>) -> anyhow::Result<Self> {
         let channel = tonic::transport::Endpoint::from_shared(format!("http://{xds}"))?.connect().await?;
         let mut client = AggregatedDiscoveryServiceClient::new(channel).max_decoding_message_size(LARGEST);
@@ -76,7 +76,7 @@ impl Subscriber {
         Ok(Self { seen, _task: AbortOnDropHandle::new(task) })
     }
 
-    /// How many responses came.
+    /// The number of responses so far.
     pub(super) fn responses(&self) -> usize {
         self.seen.lock().responses
     }

@@ -9,22 +9,22 @@ pub(super) use crate::suites::checks::eventually;
 /// A check that runs in a [`Lab`].
 pub(super) type Check = crate::suites::checks::Check<Lab>;
 
-/// What a check works with. Everything that it starts ends with it.
+/// The environment of a check. Every process that a check starts ends with the check.
 #[derive(Debug, Clone)]
 pub(super) struct Lab {
-    /// The programs of others.
+    /// The third-party programs.
     pub tools: Tools,
-    /// A folder of the check's own.
+    /// The check's own directory.
     pub folder: PathBuf,
 }
 
 impl Lab {
-    /// Starts an API server; `name` tells those of one check apart.
+    /// Starts an API server. `name` distinguishes the servers of one check.
     pub(super) async fn api_server(&self, name: &str) -> anyhow::Result<ApiServer> {
         self.api_server_with(name, &[]).await
     }
 
-    /// The same with more flags for kube-apiserver.
+    /// Starts an API server with additional kube-apiserver flags.
     pub(super) async fn api_server_with(&self, name: &str, flags: &[&str]) -> anyhow::Result<ApiServer> {
         ApiServer::start(&self.tools.apiserver, &self.folder.join(name), flags).await
     }

@@ -1,5 +1,5 @@
-//! The whole thing on Kubernetes: three clusters with an API server, a control plane and Pods each, and clients that must
-//! not notice what happens to them.
+//! An end-to-end check: three clusters, each with an API server, a control plane and Pods, whose clients must keep
+//! working through faults.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -17,7 +17,7 @@ use super::pods::Pods;
 use super::suite::{Check, Lab};
 use crate::runner::portolan::Portolan;
 
-/// Each cluster is a region of one zone, named like its cluster's zone.
+/// The cluster, region and zone names. Each cluster is alone in a region with one zone.
 const CLUSTERS: [(&str, &str, &str); 3] =
     [("east", "east-1", "east-a"), ("mid", "mid-1", "mid-a"), ("west", "west-1", "west-a")];
 const PODS: usize = 4;
@@ -89,7 +89,7 @@ async fn lives_through(lab: Lab) -> anyhow::Result<()> {
     clusters[0].pods.roll(2).await.context("the rolling restart")?;
     nobody_failed(&clusters, "a rolling restart of east")?;
 
-    // While west's API server is away, nothing is known to have changed there.
+    // While west's API server is down, its last known endpoints remain in use.
     clusters[2].server.kill().await?;
     clusters[0].pods.roll(2).await.context("the second rolling restart")?;
     answered_by(&clusters[2].client, "west-a").await.context("west without its API server")?;
@@ -98,7 +98,7 @@ async fn lives_through(lab: Lab) -> anyhow::Result<()> {
     clusters[2].pods.roll(2).await.context("a rolling restart of west after its API server's return")?;
     nobody_failed(&clusters, "the return of west's API server")?;
 
-    // All of mid goes at once. Calls that its backends had in hand go with them, and no others.
+    // Kill all of mid at once. Only the calls in flight at its backends may fail.
     clusters[1].pods.kill().await?;
     let gone = Instant::now();
     if let Some(plane) = clusters[1].plane.take() {
@@ -108,7 +108,7 @@ async fn lives_through(lab: Lab) -> anyhow::Result<()> {
     answered_by(&clusters[1].client, "east-a").await.context("clients of mid after its loss")?;
     let late = clusters[1].client.failed_after(gone);
     ensure!(late.is_empty(), "calls failed that were sent after mid was gone: {late:?}");
-    // No cluster ends before the last client has: any of them may have a share anywhere, while a failback ramps.
+    // Keep every cluster running until all clients stop: during a failback ramp, calls may go to any cluster.
     let split = |cluster: Cluster| (cluster.client, (cluster.server, cluster.plane, cluster.pods));
     let (clients, _clusters): (Vec<_>, Vec<_>) = clusters.into_iter().map(split).unzip();
     for (index, client) in clients.into_iter().enumerate() {
@@ -138,7 +138,7 @@ fn serve(cluster: &str, index: usize, topology: &Path, certs: &Path, kubeconfig:
     }
 }
 
-/// Its own control plane, then another.
+/// A bootstrap that lists the cluster's own control plane, and then another as a fallback.
 fn bootstrap(folder: &Path, index: usize, certs: &Path) -> anyhow::Result<PathBuf> {
     let (cluster, region, zone) = CLUSTERS[index];
     let credentials = json!([{"type": "tls", "config": {

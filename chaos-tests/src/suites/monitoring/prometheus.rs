@@ -16,7 +16,7 @@ use crate::runner::process::{Launch, Process};
 use crate::sockets;
 use crate::suites::planes::Planes;
 
-/// Dropping it kills the server.
+/// A running Prometheus server. Dropping it kills the process.
 pub(super) struct Prometheus {
     address: SocketAddr,
     started: Timestamp,
@@ -81,7 +81,7 @@ impl Prometheus {
     }
 }
 
-/// The items of an array; none of anything else.
+/// The items of a JSON array. Empty for any other value.
 pub(super) fn items(array: &Value) -> impl Iterator<Item = &Value> {
     array.as_array().into_iter().flatten()
 }

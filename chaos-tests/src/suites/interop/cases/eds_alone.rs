@@ -1,4 +1,4 @@
-//! Envoys that want nothing but endpoints: `EndpointDiscoveryService` in each variant, and no ADS.
+//! Envoys that use only `EndpointDiscoveryService`, in each protocol variant, without ADS.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use crate::suites::interop::player::Running;
 use crate::suites::interop::subject::{Kind, NAMESPACE, Subject};
 use crate::suites::interop::tally::Counts;
 
-/// Nobody else calls it.
+/// A service that only this test case calls.
 const SERVICE: &str = "alone";
 
 impl Play<'_> {
-    /// A second process of each Envoy calls its own zone, and the other one when its own has no pods any more.
+    /// A second process of each Envoy calls its own zone, and moves to the other zone when its own loses its pods.
     pub(super) async fn ask_for_endpoints_alone(&mut self) -> anyhow::Result<()> {
         self.federation.offer_part(SERVICE, HOME)?;
         self.federation.until_heard().await?;
@@ -51,7 +51,7 @@ impl Play<'_> {
         self.federation.withdraw_part(SERVICE)
     }
 
-    /// Waits until `backends` answer all calls of `probes`, which are by their players' places.
+    /// Waits until `backends` answer all calls of `probes`, which are keyed by player index.
     async fn until_probes_call(
         &mut self,
         probes: &BTreeMap<usize, Running>,
@@ -69,7 +69,7 @@ fn node_of(subject: &Subject) -> String {
     format!("{}-{SERVICE}", subject.slug())
 }
 
-/// What `node` has subscribed to, on all of its streams.
+/// The resource types that `node` subscribes to, over all of its streams.
 fn types_of(streams: &[Seen], node: &str) -> String {
     let types = streams.iter().filter(|seen| seen.node == node).flat_map(|seen| seen.subscriptions.keys());
     types.map(String::as_str).collect::<Vec<_>>().join(", ")

@@ -1,4 +1,4 @@
-//! What a policy does to calls when a backend fails or is slow.
+//! The effect of policies on calls when a backend fails or is slow.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::suites::interop::outcome::seconds;
 use crate::suites::interop::trials::{self, Effect, Trial};
 
 impl Play<'_> {
-    /// Each client's zone has one more backend for a while, on which one part of a policy after the other is tried.
+    /// Temporarily adds a faulty backend to each client's zone, and tests one policy feature at a time against it.
     pub(super) async fn obey_policies(&mut self) -> anyhow::Result<()> {
         let (mut backends, mut pods) = (BTreeMap::new(), BTreeMap::new());
         for (place, player) in self.players.iter().enumerate().filter(|(_, player)| !player.subject.is_server()) {
@@ -28,11 +28,11 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// `backends` are by their players' places.
+    /// Runs one trial. `backends` is keyed by player index.
     async fn try_out(&mut self, trial: &Trial, backends: &BTreeMap<usize, Faulty>) -> anyhow::Result<()> {
         // Path health would move calls out of the zone before the client's own settings could act.
         let taken = self.give_policy(&format!("{}  pathHealth: Off\n", trial.policy)).await?;
-        // A client acknowledges a policy a moment before its calls go by it.
+        // A client ACKs a policy shortly before applying it to calls.
         let taken_at = self.mark();
         self.until_since(&taken_at, FOLLOWS_WITHIN, |since| since.answers() >= FEW_CALLS).await?;
         let before = self.mark();
@@ -43,7 +43,7 @@ impl Play<'_> {
                 tried.push((*place, backend));
             }
         }
-        // What was seen of each when it held, or at last.
+        // For each player, the first observation that passed, or else the latest.
         let mut seen: BTreeMap<usize, Effect> = BTreeMap::new();
         let held = self
             .until_looked(FOLLOWS_WITHIN, async |play| {

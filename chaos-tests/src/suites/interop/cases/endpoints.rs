@@ -1,4 +1,4 @@
-//! What becomes of calls when endpoints, and whole services, come and go.
+//! Calls while endpoints and whole services are added and removed.
 
 use std::time::Duration;
 
@@ -12,16 +12,16 @@ use crate::suites::interop::player::Player;
 use crate::suites::interop::subject::{Kind, NAMESPACE};
 use crate::suites::interop::tally::Counts;
 
-/// For how long a new pod is held.
+/// The warm-up hold of a new pod.
 const HOLD: Duration = Duration::from_secs(5);
-/// All backends, by the begin of their names.
+/// The name prefix of all backends.
 const EVERYWHERE: &str = "echo-";
 /// A service that no cluster has at first.
 const NOTHING: &str = "nothing";
 
 impl Play<'_> {
-    /// A pod is new: no client calls it for its hold, and then its zone counts it by its warm-up. No other pod may have come
-    /// since the control plane started, or it would be new, too.
+    /// A new pod gets no calls during its hold, and then adds to its zone's weight according to its warm-up. No other
+    /// pod may have been added since the control plane started, or it would warm up too.
     pub(super) async fn hold_what_is_new(&mut self) -> anyhow::Result<()> {
         let new = format!("{OWN_ZONE}-1");
         let locality = "{preference: Region, failback: {ramp: 1s, holdDown: 1s}}";
@@ -29,7 +29,7 @@ impl Play<'_> {
         let hold = HOLD.as_secs();
         let warmup = format!("  loadBalancer: {{warmup: {{hold: {hold}s, window: 3600s}}}}\n");
         self.federation.apply_with(locality, &warmup).await?;
-        // One pod here and two in the other zone.
+        // One pod in the clients' zone and two in the other zone.
         let third = |now: &Counts| now.percent_from(&new) == 0.0 && (now.percent_from(OWN_ZONE) - 33.3).abs() < 8.0;
         self.until_clients(third).await?;
         self.federation.set(&new, Some(Readiness::Ready))?;
@@ -38,7 +38,7 @@ impl Play<'_> {
         let enough = self.until_since(&before, WITHIN * 2, |since| since.answers() >= SHARE_CALLS).await?;
         for (place, player) in self.players.iter_mut().enumerate().filter(|(_, player)| !player.subject.is_server()) {
             let since = player.tally.total().since(&before[place]);
-            // 1.1 pods of 3.1; they would be half of them by their number.
+            // The zone's weight is 1.1 pods of 3.1. By pod count, it would get half of the calls.
             let zone = since.percent_from(OWN_ZONE);
             let held = called[place].is_some_and(|called| called >= HOLD);
             let passed = held && enough[place] && (zone - 35.5).abs() <= 4.0 && since.failures() == 0;
@@ -59,7 +59,7 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// The own zone goes in three ways and comes back: no call fails.
+    /// The clients' zone loses its endpoints in three ways, and recovers each time. No call may fail.
     pub(super) async fn fail_over_and_back(&mut self) -> anyhow::Result<()> {
         for (check, gone) in [
             ("fails over from unhealthy endpoints and back", Some(Readiness::Unready)),
@@ -91,7 +91,7 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// No endpoint anywhere is ready: calls fail at once, in each client, rather than go to what was ready last.
+    /// When no endpoint is ready in any cluster, calls must fail at once rather than go to the last ready endpoints.
     pub(super) async fn lose_every_endpoint(&mut self) -> anyhow::Result<()> {
         self.stop_and_go_on("stops calling when all endpoints are removed", |federation, gone| {
             federation.set(EVERYWHERE, Some(if gone { Readiness::Unready } else { Readiness::Ready }))
@@ -99,8 +99,8 @@ impl Play<'_> {
         .await
     }
 
-    /// The services themselves are deleted in every cluster, and made again just as they were. Not for long enough that they
-    /// count as never having been: what other clusters had of them is a last resort for a minute.
+    /// Deletes the services in every cluster and re-creates them unchanged. They are not yet reported as missing,
+    /// because the last known remote endpoints remain a last resort for a minute.
     pub(super) async fn delete_the_services(&mut self) -> anyhow::Result<()> {
         self.stop_and_go_on("recovers when a deleted service is recreated unchanged", |federation, gone| {
             federation.offer(!gone)
@@ -108,9 +108,9 @@ impl Play<'_> {
         .await
     }
 
-    /// Every client calls a service that does not exist. The gRPC libraries must be told so, or they wait for 15 s; an Envoy does
-    /// not say UNAVAILABLE. Then the service comes, in the clients' cluster alone, and goes and comes again as it was: in between
-    /// no cluster has anything of it.
+    /// Every client calls a service that does not exist. The gRPC libraries must be notified, or they wait for 15 s.
+    /// Envoy is exempt, because it does not return UNAVAILABLE. The service is then created in the clients' cluster
+    /// only, deleted, and re-created unchanged. While it is deleted, no cluster has any state for it.
     pub(super) async fn call_what_does_not_exist(&mut self) -> anyhow::Result<()> {
         self.restart_clients(Some(&ServiceId::new(NOTHING, NAMESPACE)?)).await?;
         let mut refused = vec![None; self.players.len()];
@@ -142,7 +142,7 @@ impl Play<'_> {
         .await
     }
 
-    /// Makes every call fail by `change`, and then undoes that by it.
+    /// Calls `change` with `true` to make every call fail, and then with `false` to restore service.
     async fn stop_and_go_on(
         &mut self,
         check: &'static str,
@@ -173,7 +173,7 @@ impl Play<'_> {
     }
 }
 
-/// Whether it calls by a gRPC library's own xDS.
+/// Whether the player is a client that uses a gRPC library's built-in xDS support.
 fn is_library(player: &Player) -> bool {
     matches!(player.subject.kind, Kind::Caller(_))
 }

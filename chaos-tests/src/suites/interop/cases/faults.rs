@@ -1,4 +1,4 @@
-//! What goes wrong: the control plane dies, a response is spoiled, the region is lost.
+//! Faults: a killed control plane, a corrupted xDS response, and the loss of a region.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::suites::interop::security::Security;
 use crate::suites::interop::tally::Counts;
 
 impl Play<'_> {
-    /// The control plane dies and comes back: nothing fails meanwhile, and what changes afterwards is followed.
+    /// Kills and restarts the control plane. No call may fail, and clients must follow later endpoint changes.
     pub(super) async fn lose_the_control_plane(&mut self) -> anyhow::Result<()> {
         let before = self.mark();
         self.federation.kill_plane().await?;
@@ -45,7 +45,7 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// A response is spoiled on its way: it is refused, the last good one stays, and the next one is taken.
+    /// The relay corrupts a response. Clients must NACK it, keep the last valid one, and ACK the next valid one.
     pub(super) async fn refuse_and_recover(&mut self) -> anyhow::Result<()> {
         let (clients, servers) = (self.relay().await?, self.relay().await?);
         servers.spoil(Spoiled::Listeners);
@@ -57,13 +57,13 @@ impl Play<'_> {
             connection.server = through.address;
             player.start(self.federation, connection).await?;
         }
-        // What the clients before these were answered a moment ago says nothing: one that starts slowly would be given the
-        // spoiled response as its first, with no good one to keep.
+        // Count only calls of the restarted clients. Otherwise a slow starter could get the corrupted response first,
+        // and have no valid one to keep.
         let restarted = self.mark();
         self.until_since(&restarted, WITHIN, |since| since.answers() >= FEW_CALLS).await?;
         self.come_as_strangers(&clients, &restarted).await?;
         self.until_clients(|now| now.failures() == 0).await?;
-        // Calls that began while a client was starting end by then.
+        // Wait for the calls that began while a client was starting.
         tokio::time::sleep(TIMEOUT).await;
         let before = self.mark();
         clients.spoil(Spoiled::Assignments);
@@ -76,7 +76,7 @@ impl Play<'_> {
         };
         clients.spoil(Spoiled::Nothing);
         servers.spoil(Spoiled::Nothing);
-        // Its Listener never changes, so that it comes again only with a new stream.
+        // A server's Listener never changes, so it is sent again only on a new stream.
         servers.break_streams();
         self.federation.set(OWN_ZONE, Some(Readiness::Unready))?;
         let recovered = self.until_clients(|now| now.percent_from(OTHER_ZONE) == 100.0).await?;
@@ -90,7 +90,7 @@ impl Play<'_> {
             let reason = reasons[place].clone().unwrap_or_else(|| "`portolan clients` shows no NACK".to_owned());
             player.found("NACKs an invalid response", refused[place].is_some() && reasons[place].is_some(), reason);
             let back = if server { serve[place] } else { recovered[place] };
-            // A server's Listener comes with its next stream, which it opens when it likes.
+            // A server gets its Listener on its next stream, and its own backoff decides when that opens.
             let followed = if server { back.is_some() } else { in_time(back) && since.failures() == 0 };
             let passed = followed && synced[place].is_some();
             let detail = match (back, synced[place]) {
@@ -106,8 +106,8 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// The control plane cannot know what the clients are: `relay` hides it. Each works with what suits all. Then they come back
-    /// and say what they are.
+    /// While `relay` hides the user agents, each client must work with the resources for unrecognized clients. The
+    /// clients then reconnect with their user agents.
     async fn come_as_strangers(&mut self, relay: &Relay, restarted: &[Counts]) -> anyhow::Result<()> {
         let synced = |player: &Player, seen: &Seen, nameless: bool| {
             player.subject.is_server() || (seen.user_agent.is_empty() == nameless && seen.is_synced())
@@ -128,13 +128,13 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// The clients' whole region dies, control plane and backends: calls go to the other regions by the topology's weights.
+    /// Kills the control plane and backends of the clients' region. Calls must fail over by the topology's weights.
     pub(super) async fn lose_the_region(&mut self) -> anyhow::Result<()> {
         for player in self.players.iter_mut().filter(|player| player.subject.is_server()) {
             player.end_calls();
             player.stop().await?;
         }
-        // Until now they went through a relay, in plain text.
+        // The previous step connected the clients through a relay, in plaintext.
         self.restart_clients(None).await?;
         let restarted = self.mark();
         self.until_since(&restarted, WITHIN, |since| since.answers() >= FEW_CALLS).await?;

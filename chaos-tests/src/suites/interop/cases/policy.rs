@@ -1,4 +1,4 @@
-//! What clients make of a policy.
+//! Whether clients accept each kind of policy.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use crate::suites::interop::policies;
 
 /// The shortest timeout that a policy gives calls, in seconds.
 const TIMEOUT: usize = 20;
-/// The `locality` part of each.
+/// The `locality` field of every policy here.
 const FAILBACK: &str = "{failback: {ramp: 1s, holdDown: 1s}}";
 
 impl Play<'_> {
-    /// Applies a policy with these lines, which must change the routes; how long each client took to acknowledge it.
+    /// Applies a policy with these lines, which must change the routes. Returns how long each client took to ACK it.
     pub(super) async fn give_policy(&mut self, lines: &str) -> anyhow::Result<Vec<Option<Duration>>> {
         let earlier = self.federation.clients().await?;
         self.federation.apply_with(FAILBACK, lines).await?;
@@ -23,12 +23,12 @@ impl Play<'_> {
             .await
     }
 
-    /// One load balancer after the other, each with all else that a policy can say: every client takes it, and no call fails.
+    /// Applies each load balancer type with all other client settings. Every client must ACK it, and no call may fail.
     pub(super) async fn take_every_policy(&mut self) -> anyhow::Result<()> {
         let before = self.mark();
         let mut missed = vec![Vec::new(); self.players.len()];
         for (place, strategy) in Strategy::ALL.into_iter().enumerate() {
-            // Another timeout each time, which stands in the routes: every client has new ones, whatever its balancer becomes.
+            // A different timeout changes the routes, so every client gets an update, whichever balancer it is sent.
             let taken = self.give_policy(&policies::everything(strategy, TIMEOUT + place)).await?;
             let taken_at = self.mark();
             let called = self.until_since(&taken_at, FOLLOWS_WITHIN, |since| since.answers() >= FEW_CALLS).await?;

@@ -1,4 +1,4 @@
-//! Which calls go where: by the weights of a policy, as clients then report it, by what is ready, and by routes.
+//! Traffic shares by policy weights, readiness and routes, and the load reports that reflect them.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use crate::suites::interop::subject::Kind;
 use crate::suites::interop::tally::Counts;
 use crate::suites::interop::{gateway, routes};
 
-/// What a client does in the 10 s of which control planes sum up its reports.
+/// The calls that a client makes in the 10 s over which control planes aggregate load reports.
 const REPORTED_CALLS: u64 = 1_000;
-/// After so many calls none ends any more that began before them: a client has a few open at once.
+/// After this many calls, all earlier calls have ended: a client has only a few in flight.
 const STRAGGLERS: u64 = 100;
-/// Of so many calls, 6 points are four standard deviations of a 70/30 split.
+/// With this many calls, 6 points are four standard deviations of a 70/30 split.
 const SPILL_CALLS: u64 = 1_000;
 /// With this many calls, 3 points are 4.7 standard deviations of a random 80/20 split. With half as many, a correct client
 /// would fail in one of 1,300 runs.
@@ -29,9 +29,9 @@ impl Play<'_> {
         let weights = "clusterWeights: [{cluster: use1, weight: 80}, {cluster: usw2, weight: 20}]";
         self.federation.apply(&format!("{{{failback}, {weights}}}")).await?;
         let west = |counts: &Counts| counts.percent_from(WEST);
-        // A second's calls may well be some points off.
+        // The share in a sample of about one second can be several points off.
         self.until_clients(|now| (west(now) - 20.0).abs() < 8.0).await?;
-        // What is left of the shift passes.
+        // Wait for the rest of the shift.
         tokio::time::sleep(Duration::from_secs(3)).await;
         let before = self.mark();
         let enough = self.until_since(&before, WITHIN * 4, |since| since.answers() >= WEIGHT_CALLS).await?;
@@ -51,8 +51,8 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// One of the own zone's two pods turns unready. Overprovisioned by 140%, the other carries 70%, and the next zone the rest.
-    /// gRPC does not spill by itself, and Envoy must not do it a second time.
+    /// One of the two pods in the clients' zone becomes unready. With 140% overprovisioning, the other takes 70% and
+    /// the next zone the rest. gRPC does not spill by itself, and Envoy must not spill a second time.
     pub(super) async fn fail_over_in_part(&mut self) -> anyhow::Result<()> {
         let [stays, goes] = [0, 1].map(|pod| format!("{OWN_ZONE}-{pod}"));
         let whole = self.mark();
@@ -82,7 +82,7 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// What clients report is what they did in the same time.
+    /// Each client's load reports must match its calls in the same period.
     async fn read_load_reports(&mut self) -> anyhow::Result<()> {
         let mut found = Vec::new();
         let held = self
@@ -115,7 +115,7 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// Further Envoys, one for each variant of ADS, are gateways of the clients' cluster.
+    /// Runs additional Envoys, one for each ADS variant, as gateways of the clients' cluster.
     pub(super) async fn serve_gateways(&mut self) -> anyhow::Result<()> {
         let mut envoys = Vec::new();
         for (place, player) in self.players.iter().enumerate() {
@@ -130,14 +130,14 @@ impl Play<'_> {
         for ((place, _), checks) in envoys.into_iter().zip(found) {
             self.players[place].checks.extend(checks);
         }
-        // The clients' control plane was gone meanwhile: the next step is for those that are back.
+        // The gateway cases restart the control plane, so wait for the clients to reconnect.
         self.until_seen(WITHIN, |_, seen| seen.is_synced()).await?;
         self.tell();
         Ok(())
     }
 
-    /// A GRPCRoute for each client's service: every second call has the header that its first rule asks for, and the rest
-    /// is split. It comes and goes, and no call fails but what a client does to itself.
+    /// Creates and deletes a GRPCRoute for each client's service. Every second call matches its header rule, and the
+    /// rest are split by weight. No call may fail, except through a known race in the client.
     pub(super) async fn follow_routes(&mut self) -> anyhow::Result<()> {
         let clients = self.players.iter().filter(|player| !player.subject.is_server());
         let services = clients.map(|player| player.subject.service()).collect::<Result<Vec<_>, _>>()?;
@@ -145,11 +145,11 @@ impl Play<'_> {
         routes::publish(self.federation, &services)?;
         let routed = |now: &Counts| now.percent_from(routes::BLUE) > 30.0;
         let came = self.until_clients(routed).await?;
-        // The last calls that began before it are among the next few.
+        // Skip the calls that began before the route took effect.
         let came_at = self.mark();
         self.until_since(&came_at, WITHIN, |since| since.answers() >= STRAGGLERS).await?;
         let before = self.mark();
-        // The split is of those without the header: every second.
+        // Only the calls without the header are split, which is every second call.
         let enough = self.until_since(&before, WITHIN * 4, |since| since.answers() >= 2 * SHARE_CALLS).await?;
         let steered: Vec<Counts> =
             self.players.iter().zip(&before).map(|(player, before)| player.tally.total().since(before)).collect();

@@ -1,4 +1,4 @@
-//! What Envoy makes of a policy's warm-up within a zone.
+//! How Envoy applies a policy's warm-up within a zone.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,15 +9,15 @@ use super::{OWN_ZONE, Play, WITHIN};
 use crate::suites::interop::faulty;
 use crate::suites::interop::subject::{Kind, Lack, Subject};
 
-/// A new policy is a new cluster to Envoy, in which all pods start slowly: the hold puts the old ones ahead. The new one then
-/// has less than a tenth of the calls for seconds.
+/// Envoy rebuilds the cluster for a new policy, so all pods enter slow start. The hold gives the old pods a lead, and
+/// the new pod then gets less than a tenth of the calls for several seconds.
 const POLICY: &str =
     "  timeout: 9s\n  loadBalancer: {warmup: {hold: 6s, window: 20s, aggression: 0.5, minPercent: 1}}\n";
-/// Calls behind its share.
+/// The sample size for the new pod's share.
 const CALLS: u64 = 200;
 
 impl Play<'_> {
-    /// Lists `pods`, each the third of its zone. From its first call on, Envoy gives it less than half of what an old one gets.
+    /// Adds `pods`, each as the third in its zone. Envoy must at first send one less than half of an old pod's share.
     pub(super) async fn start_slowly(&mut self, pods: BTreeMap<ServiceId, SocketAddr>) -> anyhow::Result<()> {
         let Some(place) = self.players.iter().position(|player| has_slow_start(player.subject)) else {
             return self.federation.list_faulty(pods);

@@ -1,4 +1,4 @@
-//! How clients start: before and after their control plane, over each way of talking to it, with each kind of name.
+//! Client startup: before and after the control plane, with each security mode, and with each kind of name.
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use crate::suites::interop::player::Player;
 use crate::suites::interop::security::Security;
 use crate::suites::interop::subject::{Kind, Lack, TRUST_STORE_PASSWORD};
 
-/// For how long a way that is not known to work is watched, at least.
+/// The minimum time for which a security mode that is not expected to work is observed.
 const WATCHED: Duration = Duration::from_secs(10);
 
 impl Play<'_> {
-    /// Every subject starts while its control plane is down, and works once that is there.
+    /// Every subject starts while its control plane is down, and must work once the control plane is up.
     pub(super) async fn begin_before_the_control_plane(&mut self) -> anyhow::Result<()> {
         self.federation.start().await?;
         if self.players.iter().any(|player| player.subject.recipe.tools.iter().any(|tool| tool.program == "javac")) {
@@ -30,7 +30,7 @@ impl Play<'_> {
             let connection = self.federation.connection(player.subject.slug(), player.subject.best_security())?;
             player.start(self.federation, connection).await?;
             if player.subject.is_server() {
-                // Its client is the suite's own, over mutual TLS.
+                // The suite's own client calls the server, and uses mTLS for xDS.
                 let node = format!("{}-caller", player.subject.slug());
                 let connection = self.federation.connection(node.clone(), Security::Mtls)?;
                 let bootstrap = bootstrap::grpc(self.federation, &connection).await?;
@@ -62,7 +62,7 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// Starts every client anew, as well protected as it can be. It calls `service`, or its own.
+    /// Restarts every client with its strongest security mode. It calls `service`, or else its own service.
     pub(super) async fn restart_clients(&mut self, service: Option<&ServiceId>) -> anyhow::Result<()> {
         for player in self.players.iter_mut().filter(|player| !player.subject.is_server()) {
             player.stop().await?;
@@ -73,8 +73,8 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// Each way of talking to the control plane is tried by a second process; those that work must be those that are known
-    /// to. They start after the control plane.
+    /// Tries each security mode in a second process, which starts after the control plane. Exactly the documented modes
+    /// must work.
     pub(super) async fn try_every_security(&mut self) -> anyhow::Result<()> {
         let mut works = vec![Vec::new(); self.players.len()];
         let mut errors = vec![String::new(); self.players.len()];
@@ -86,7 +86,7 @@ impl Play<'_> {
                 probes.push((node, player.probe(self.federation, connection).await?));
             }
             let expected = |place: usize, players: &[Player]| players[place].subject.security.contains(&security);
-            // Those that are known to work may take their time. The others are watched meanwhile, and for a while in any case.
+            // Wait for the modes that are expected to work, and observe the others for at least `WATCHED`.
             let kinds: Vec<_> = self.players.iter().map(|player| player.subject.kind).collect();
             let began = Instant::now();
             let settled = |play: &Self, place: usize| {
@@ -100,7 +100,7 @@ impl Play<'_> {
             let seen = self.federation.clients().await?;
             for (place, (node, probe)) in probes.into_iter().enumerate() {
                 let identity = seen.iter().filter(|seen| seen.node == node).find_map(|seen| seen.identity.clone());
-                // Mutual only if the control plane saw the client's certificate.
+                // mTLS counts only if the control plane saw the client's certificate.
                 if probe.works(kinds[place]) && (security != Security::Mtls || identity.is_some()) {
                     works[place].push(security);
                 } else if expected(place, &self.players) {
@@ -126,8 +126,8 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// A second process of each gRPC client that can names its service by an authority, and so all that follows from it. One
-    /// after the other: together, beside all that runs already, they would wait for the cores.
+    /// A second process of each gRPC client that supports authorities resolves its service through `xdstp` names. They
+    /// run one at a time, because together with the running clients they would compete for CPU.
     pub(super) async fn name_an_authority(&mut self) -> anyhow::Result<()> {
         for place in 0..self.players.len() {
             let player = &self.players[place];
@@ -152,7 +152,7 @@ impl Play<'_> {
     }
 }
 
-/// grpc-java trusts what the JVM trusts, and nothing of its bootstrap.
+/// grpc-java uses the JVM's trust store and ignores the CA in its bootstrap.
 async fn make_trust_store(certs: &Path) -> anyhow::Result<()> {
     let mut keytool = Command::new("keytool");
     keytool.args(["-importcert", "-noprompt", "-alias", "interop", "-storetype", "PKCS12"]);

@@ -1,4 +1,4 @@
-//! What the control plane shows of the clients.
+//! The client status that the control plane reports through CSDS.
 
 use std::path::Path;
 
@@ -7,12 +7,12 @@ use crate::suites::interop::player::Player;
 use crate::suites::interop::status_tool;
 
 impl Play<'_> {
-    /// A public tool shows every client as synced.
+    /// grpcurl must show every client as synced.
     pub(super) async fn show_status(&mut self, grpcurl: Result<&Path, &String>) -> anyhow::Result<()> {
         let server = self.federation.home()?.xds;
         let certs = self.federation.paths.certs();
         let mut found = Vec::new();
-        // What was just sent may not have been acknowledged.
+        // Poll, because the latest response may not have been ACKed yet.
         let held = self
             .until_looked(WITHIN, async |play| {
                 let shown = match grpcurl {

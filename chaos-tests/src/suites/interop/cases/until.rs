@@ -1,5 +1,5 @@
-//! Waiting until something holds for each player, for at most so long. It looks again and again: the clients are other
-//! people's programs, which tell of nothing.
+//! Waits with a timeout until a condition holds for each player. The clients are third-party programs that send no
+//! notifications, so conditions are polled.
 
 use std::time::Duration;
 
@@ -10,17 +10,17 @@ use crate::suites::interop::federation::Seen;
 use crate::suites::interop::player::Player;
 use crate::suites::interop::tally::Counts;
 
-/// How often it is looked whether something holds.
+/// The polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 impl Play<'_> {
-    /// What became of each player's calls until now.
+    /// A snapshot of each player's call counts.
     pub(super) fn mark(&self) -> Vec<Counts> {
         self.players.iter().map(|player| player.tally.total()).collect()
     }
 
-    /// Waits until `look` has said of every player that it holds, or until the time is over; how long each took. Nobody waits
-    /// for a player whose process ended.
+    /// Polls until `look` has returned true for every player, or `within` has passed. Returns how long each player
+    /// took. Players whose process has exited are not waited for.
     pub(super) async fn until_looked(
         &mut self,
         within: Duration,
@@ -43,7 +43,7 @@ impl Play<'_> {
         }
     }
 
-    /// The same of what each player does.
+    /// Waits until `holds` is true for each player.
     pub(super) async fn until(
         &mut self,
         within: Duration,
@@ -52,7 +52,7 @@ impl Play<'_> {
         self.until_looked(within, async |play| Ok(play.players.iter().map(&holds).collect())).await
     }
 
-    /// The same of what a client's calls do now; xDS servers make none.
+    /// Waits until `holds` is true for each client's recent calls. xDS servers are skipped.
     pub(super) async fn until_clients(
         &mut self,
         holds: impl Fn(&Counts) -> bool,
@@ -64,7 +64,7 @@ impl Play<'_> {
         .await
     }
 
-    /// Whether what ended since a mark came to hold for each.
+    /// Waits until `holds` is true for each client's calls since `before`. Returns for which players it became true.
     pub(super) async fn until_since(
         &mut self,
         before: &[Counts],
@@ -78,7 +78,7 @@ impl Play<'_> {
         Ok(self.until_looked(within, look).await?.iter().map(Option::is_some).collect())
     }
 
-    /// Waits until `portolan clients` shows each player's stream as wanted.
+    /// Waits until `holds` is true for each player's stream, as `portolan clients` shows it.
     pub(super) async fn until_seen(
         &mut self,
         within: Duration,

@@ -1,4 +1,4 @@
-//! A connection to a gateway as a browser has one: HTTP/1.1 over TLS, held open while things change.
+//! A browser-like connection to a gateway: HTTP/1.1 over TLS, kept open across configuration changes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use crate::sockets;
 use crate::suites::interop::subject::NAMESPACE;
 
-/// A certificate for every host of the gateways, which signs itself.
+/// A self-signed certificate for all of the gateways' hosts, with its key.
 pub(super) struct Pair {
     /// The certificate, PEM.
     pub chain: String,
@@ -31,7 +31,7 @@ impl Pair {
         Ok(Self { chain: made.cert.pem(), key: made.signing_key.serialize_pem(), der: made.cert.der().clone() })
     }
 
-    /// The Secret that every gateway takes it from.
+    /// The manifest of the Secret that every gateway refers to.
     pub(super) fn manifest(&self) -> String {
         serde_json::json!({
             "apiVersion": "v1",
@@ -44,14 +44,14 @@ impl Pair {
     }
 }
 
-/// How long a handshake or an answer may take: a gateway that accepts and then says nothing must not hold up all others.
+/// The timeout of a handshake or response, so that a gateway that hangs does not block the others.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 
 /// One HTTP/1.1 connection over TLS.
 pub(super) struct Connection(BufReader<TlsStream<TcpStream>>);
 
 impl Connection {
-    /// Takes no other certificate than `pair`.
+    /// Connects, and fails unless the gateway presents the certificate `pair`.
     pub(super) async fn open(address: SocketAddr, pair: &Pair) -> anyhow::Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(pair.der.clone())?;
@@ -66,7 +66,7 @@ impl Connection {
         Ok(Self(BufReader::new(stream)))
     }
 
-    /// Asks for a path; an error unless the answer is 200.
+    /// Requests `path`, and fails unless the status is 200.
     pub(super) async fn get(&mut self, path: &str) -> anyhow::Result<()> {
         timeout(ANSWERS_WITHIN, self.answered(path)).await.context("no response within 5 s")?
     }

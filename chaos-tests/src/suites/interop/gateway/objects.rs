@@ -1,5 +1,5 @@
-//! The Gateway API's objects of the play, and what stands behind them: a web server, which is the control plane's health
-//! port, and the federation's backends.
+//! The Gateway API objects of the gateway cases, and their backends: the control plane's health port as a web server,
+//! and the federation's backends.
 
 use std::net::SocketAddr;
 
@@ -16,22 +16,22 @@ pub(super) const SECRET_FILE: &str = "edge-cert.json";
 const SHARD_FILE: &str = "shard.json";
 /// The pod of the shard `blue`.
 pub(super) const SHARD_POD: &str = "echo-use1-us-east-1a-1";
-/// Services of one place each; no route leads to the last at first.
+/// Services with backends in one zone or cluster each. No route refers to the last one initially.
 const BACKENDS: [(&str, &str); 3] = [("near", OWN_ZONE), ("far", WEST), ("next", OTHER_ZONE)];
 
-/// An everyday expression that is too large for Envoy's defaults: it would refuse all routes for it.
+/// A typical expression that exceeds Envoy's default regex size limit, for which Envoy would NACK all routes.
 const ORDER: &str = r"orders/\w{32}/items/\w{32}";
 
-/// Where the route `echo` leads.
+/// The backend of the route `echo`.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Echo<'a> {
-    /// To a service of the whole federation.
+    /// A federated service.
     Federated(&'a ServiceId),
-    /// To a Service that no route named before, in the other zone alone.
+    /// A Service that no route has used before, with endpoints only in the other zone.
     Next,
 }
 
-/// Writes everything for `gateways`, with their certificate.
+/// Writes all objects for `gateways`, including their certificate.
 pub(super) async fn publish(
     federation: &mut Federation,
     gateways: &[Gateway],
@@ -43,7 +43,7 @@ pub(super) async fn publish(
     for (service, backends) in BACKENDS {
         federation.offer_part(service, backends)?;
     }
-    // A route refuses the part of a service that is not there.
+    // A route fails the share of requests for a service that is not known yet.
     federation.until_heard().await?;
     let web = web_server("hello", federation.home()?.metrics);
     let edges: String = gateways.iter().map(gateway).collect();
@@ -54,7 +54,7 @@ pub(super) async fn publish(
     lead(federation, gateways, Echo::Federated(service))
 }
 
-/// Leads the route `echo` of `gateways` somewhere.
+/// Sets the backend of the route `echo` of `gateways`.
 pub(super) fn lead(federation: &mut Federation, gateways: &[Gateway], echo: Echo<'_>) -> anyhow::Result<()> {
     let backend = match echo {
         Echo::Federated(service) => format!("{{{}}}", import(service.name())),
@@ -63,7 +63,7 @@ pub(super) fn lead(federation: &mut Federation, gateways: &[Gateway], echo: Echo
     federation.publish("echo-route.yaml", route("GRPCRoute", "echo", &backend, gateways))
 }
 
-/// Takes away what would tell the clients' calls apart, too.
+/// Deletes the shard's Pod manifest, which would also apply to the other clients' services.
 pub(super) fn forget_the_shard(federation: &mut Federation) -> anyhow::Result<()> {
     federation.unpublish(SHARD_FILE)
 }
@@ -90,12 +90,12 @@ spec:
     )
 }
 
-/// What refers to a service of the whole federation.
+/// The `backendRef` fields for a federated service.
 fn import(service: &str) -> String {
     format!("group: multicluster.x-k8s.io, kind: ServiceImport, name: {service}, port: {PORT}")
 }
 
-/// A route that leads everything to `backends`.
+/// A route that sends all requests to `backends`.
 fn route(kind: &str, name: &str, backends: &str, gateways: &[Gateway]) -> String {
     let rules = format!(
         "
@@ -106,7 +106,7 @@ fn route(kind: &str, name: &str, backends: &str, gateways: &[Gateway]) -> String
     route_with(kind, name, &rules, gateways)
 }
 
-/// A route for the host of its own name.
+/// A route for the host `NAME.test`.
 pub(super) fn route_with(kind: &str, name: &str, rules: &str, gateways: &[Gateway]) -> String {
     let parents: Vec<String> = gateways.iter().map(|gateway| format!("{{name: {}}}", gateway.name)).collect();
     let parents = parents.join(", ");
@@ -137,7 +137,7 @@ fn pod_of_a_shard() -> String {
     .to_string()
 }
 
-/// A Service whose port 80 leads to `at`.
+/// A Service whose port 80 forwards to `at`.
 pub(super) fn web_server(name: &str, at: SocketAddr) -> String {
     let (host, port) = (at.ip(), at.port());
     format!(

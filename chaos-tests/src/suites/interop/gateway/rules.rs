@@ -1,4 +1,4 @@
-//! Matches and filters, as a real Envoy reads them: over plain HTTP, to a backend that answers with what it was asked.
+//! Route matches and filters on a real Envoy, over plain HTTP, with a backend that echoes the request.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -44,12 +44,12 @@ const RULES: &str = r"
       responseHeaderModifier: {set: [{name: x-answer, value: changed}]}
     backendRefs: [{name: mirror, port: 80}]";
 
-/// An Envoy that was sent this would refuse all routes of the listener.
+/// Not valid RE2. If it were sent, Envoy would NACK all routes of the listener.
 const NOT_RE2: &str = "
   - matches: [{path: {type: RegularExpression, value: '/static/**'}}]
     backendRefs: [{name: mirror, port: 80}]";
 
-/// A request, the status of its answer, and a text in that.
+/// A request, the expected status, and text that the response must contain.
 type Case = (&'static str, u16, &'static str);
 
 const CHECKS: [(&str, &[Case]); 4] = [
@@ -79,7 +79,7 @@ const CHECKS: [(&str, &[Case]); 4] = [
     ),
 ];
 
-/// Gives running gateways the routes, notes what each makes of them, and takes them away.
+/// Publishes the routes to running gateways, records each gateway's results, and deletes the routes.
 pub(super) async fn play(federation: &mut Federation, gateways: &mut [Gateway]) -> anyhow::Result<()> {
     let host = federation.addresses.host();
     let address = federation.addresses.port(host, None)?;
@@ -101,7 +101,7 @@ pub(super) async fn play(federation: &mut Federation, gateways: &mut [Gateway]) 
     let deadline = Instant::now() + WITHIN;
     for gateway in gateways {
         let plain = gateway.plain;
-        // All routes of a listener come at once.
+        // All routes of a listener arrive in one update, so waiting for one is enough.
         while ask(plain, &[("GET /exact", 200, "")]).await.is_err() && Instant::now() < deadline {
             sleep(LOOK_EVERY).await;
         }

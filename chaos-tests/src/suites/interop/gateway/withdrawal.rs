@@ -1,4 +1,4 @@
-//! The gateways' Secret is deleted: the listener that has no other goes, the plain one stays, and a new Secret brings it back.
+//! Deleting the gateways' Secret closes the HTTPS listener but not the HTTP listener. A new Secret reopens it.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::suites::interop::cases::{WITHIN, in_time};
 use crate::suites::interop::federation::Federation;
 use crate::suites::interop::outcome::seconds;
 
-/// Takes the Secret from gateways that serve with it, and gives them another.
+/// Deletes the Secret that the gateways use, and then publishes a new one.
 pub(super) async fn play(federation: &mut Federation, gateways: &mut [Gateway]) -> anyhow::Result<()> {
     federation.unpublish(SECRET_FILE)?;
     let closed = join_all(gateways.iter().map(until_closed)).await;
@@ -36,7 +36,7 @@ pub(super) async fn play(federation: &mut Federation, gateways: &mut [Gateway]) 
     Ok(())
 }
 
-/// How long it took until the HTTPS port, and that alone, refused connections.
+/// Returns how long the HTTPS port took to refuse connections. Fails if the HTTP port stops responding too.
 async fn until_closed(gateway: &Gateway) -> anyhow::Result<Duration> {
     let began = Instant::now();
     let is_refusal = |error: std::io::Error| error.kind() == ErrorKind::ConnectionRefused;

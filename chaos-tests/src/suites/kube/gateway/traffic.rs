@@ -13,14 +13,14 @@ use crate::suites::interop::envoy;
 use crate::suites::kube::plane::Plane;
 use crate::suites::kube::suite::{Lab, eventually};
 
-/// The Gateway's listener `web`. Envoy takes its port at every address.
+/// The Gateway's listener `web`. Envoy binds its port on all addresses.
 const WEB: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
 /// The endpoint of the Service `a`.
 pub(super) const BACKEND: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 1, 0, 1)), 9090);
-/// What that answers, and Envoy by itself never does.
+/// The backend's status code, which Envoy never generates itself.
 const ANSWER: StatusCode = StatusCode::ACCEPTED;
 
-/// A request reaches the backend, and a route that is made and changed while Envoy runs takes effect.
+/// A request reaches the backend, and a route that is created and changed while Envoy runs takes effect.
 pub(super) async fn through_envoy(lab: &Lab, plane: &Plane, objects: &Objects) -> anyhow::Result<()> {
     let listener = sockets::listen(BACKEND).context("cannot listen as a gateway's backend")?;
     let router: axum::Router = axum::Router::new().fallback(|| async { ANSWER });
