@@ -46,13 +46,13 @@ pub struct Meter {
 #[derive(Debug)]
 struct Series {
     average: f64,
-    /// Of the rates around the average.
+    /// The variance of the rates around the average.
     variance: f64,
     /// When the rate last stepped.
     stepped: Duration,
     /// Since when the rate has been a step below the average.
     low_since: Option<Duration>,
-    /// Until then, lower rates are ignored.
+    /// Lower rates are ignored until this time.
     held_until: Duration,
     published: f64,
     published_at: Duration,

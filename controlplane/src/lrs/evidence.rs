@@ -1,4 +1,4 @@
-//! Which clusters leave the calls of clients open: evidence of their death, beside what control planes find out themselves.
+//! Detects clusters where clients' calls hang. This evidence of failure supplements the control planes' own checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use tokio::sync::watch;
 
 use super::store::{LoadSnapshot, LoadStore};
 
-/// How often load reports are looked at.
+/// How often the load store is checked.
 const EVERY: Duration = Duration::from_secs(2);
-/// Looks in a row that must find it: more than a window of reports, since clients that open long streams all at once look the
-/// same for one.
+/// Consecutive checks that must find a hang. They span more than a report window, because clients that all open long
+/// streams at once look like a hang for one window.
 const LOOKS: u32 = 6;
 
-/// Keeps `hanging` up to date. Each look also removes the store's expired series.
+/// Keeps `hanging` up to date. Each check also removes the store's expired series.
 pub(crate) async fn run(store: Arc<LoadStore>, hanging: watch::Sender<BTreeSet<ClusterName>>) {
     let mut evidence = Evidence::default();
     loop {
@@ -27,14 +27,14 @@ pub(crate) async fn run(store: Arc<LoadStore>, hanging: watch::Sender<BTreeSet<C
     }
 }
 
-/// What was found in the last looks.
+/// For each cluster, the number of consecutive checks that found a hang.
 #[derive(Debug, Default)]
 struct Evidence {
     hanging: BTreeMap<ClusterName, u32>,
 }
 
 impl Evidence {
-    /// Takes the next look. Gives the clusters where requests go on being begun and none has ended for a while.
+    /// Runs one check. Returns the clusters where requests keep starting but none has finished for [`LOOKS`] checks.
     fn look(&mut self, snapshot: &LoadSnapshot) -> BTreeSet<ClusterName> {
         let loads = snapshot.by_cluster().into_iter();
         let hanging = loads.filter(|(_, load)| load.hangs() && load.issued_per_second > 0.0).map(|(cluster, _)| {

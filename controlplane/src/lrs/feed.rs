@@ -25,11 +25,11 @@ use crate::xds_common::subscribers::{ClientId, Subscribers};
 
 /// The most samples that wait for the next step.
 const MAX_WAITING: usize = 200_000;
-/// The most of them from one identity.
+/// The most waiting samples from one identity.
 const MAX_WAITING_OF_ONE: usize = MAX_WAITING / 2;
 /// How often an identity whose demand is bounded is logged.
 const LOG_EVERY: Duration = Duration::from_secs(60);
-/// A report that covers more than this says little about the present, and gives no sample.
+/// A report that covers a longer interval does not reflect current load, and yields no sample.
 const MAX_SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// Rates are summed as whole thousandths, so that removing a client's rate leaves no remainder.
 const PER_REQUEST: f64 = 1000.0;
@@ -38,7 +38,7 @@ const PER_REQUEST: f64 = 1000.0;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Batch {
-    /// Whether one of them has never reported a call to the port.
+    /// Whether some subscribed client has never reported a call to the port.
     pub(crate) silent: bool,
     /// By destination.
     pub(crate) samples: Vec<(Locality, Vec<Sample>)>,
@@ -212,7 +212,7 @@ struct Subscription {
 }
 
 impl Caller {
-    /// Takes one report of the client at `source`. An empty one means that it made no calls.
+    /// Processes one report from the client at `source`. An empty report means that the client made no calls.
     pub(super) fn report(&mut self, source: &Locality, topology: &Topology, report: Vec<Calls>) {
         self.follow_subscriptions();
         let counted: Vec<Calls> = report.into_iter().filter(|calls| self.counts(calls)).collect();

@@ -1,4 +1,4 @@
-//! Which services load reports may be of. Clients could make up any number of others, and every cluster would hear of them.
+//! Limits load reports to known services. Otherwise clients could invent any number, and all would be gossiped.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use crate::catalog::LiveCatalog;
 /// Returns the lookup for one request.
 pub type Known = Arc<dyn Fn() -> IsKnown + Send + Sync>;
 
-/// Says whether there is such a service.
+/// Returns whether a service exists.
 pub type IsKnown = Box<dyn Fn(&ServiceId) -> bool>;
 
-/// Those that `catalog` knows, from before a restart, too.
+/// A lookup of the services in `catalog`, including those restored after a restart.
 pub(crate) fn to(catalog: Arc<LiveCatalog>) -> Known {
     Arc::new(move || -> IsKnown {
         let catalog = catalog.clone();
@@ -22,9 +22,9 @@ pub(crate) fn to(catalog: Arc<LiveCatalog>) -> Known {
     })
 }
 
-/// Whether any cluster has `service`. One that only others have counts as well: they are who must hear what is asked of it.
+/// Whether any cluster has `service`. A remote-only service counts, because its clusters need to know the demand.
 fn is_known(local: &LocalServices, remote: &Remote, service: &ServiceId) -> bool {
-    // Lists may outlive the facts that they came with.
+    // An endpoint list may outlive the service's gossiped state.
     let is_listed = |cluster: &ClusterName| {
         let of_port = |port| (cluster.clone(), ServicePort { service: service.clone(), port });
         remote.lists.range(of_port(u16::MIN)..=of_port(u16::MAX)).next().is_some()

@@ -1,4 +1,4 @@
-//! The gRPC service that takes load reports.
+//! The gRPC service that receives load reports.
 
 use std::cell::LazyCell;
 use std::net::SocketAddr;
@@ -36,9 +36,9 @@ use crate::xds_common::misuse::ANONYMOUS;
 use crate::xds_common::place::Place;
 use crate::xds_common::principal::Principal;
 
-/// A longer name of a metric is nonsense.
+/// Metrics with longer names are ignored.
 const MAX_METRIC_NAME: usize = 200;
-/// The metric in which Portolan's client tells how many of a locality's requests repeat another one.
+/// The metric in which Portolan's client reports how many of a locality's requests repeat an earlier attempt.
 const REPEATS: &str = "portolan.repeats";
 /// No client makes more calls per second, or has more in progress.
 const MAX_RATE: f64 = 10_000_000.0;
@@ -62,8 +62,8 @@ pub struct LoadReports {
 }
 
 impl LoadReports {
-    /// The service of `cluster`'s control plane, filling `store` with reports of `known` services. What its clients do wrong is
-    /// counted in `counters`.
+    /// Creates the service for `cluster`'s control plane. It stores reports of `known` services in `store`, and counts
+    /// clients' protocol errors in `counters`.
     #[must_use]
     pub fn new(
         store: Arc<LoadStore>,
@@ -75,7 +75,7 @@ impl LoadReports {
         Self { store, known, counters, topology, cluster, feed: None, settings: Settings::default() }
     }
 
-    /// It as a gRPC service.
+    /// Wraps this in a tonic service.
     #[must_use]
     pub fn service(self) -> LoadReportingServiceServer<Self> {
         LoadReportingServiceServer::new(self)
@@ -96,7 +96,7 @@ impl LoadReports {
         Client { place: Place::of(node, principal), reporter: self.store.reporter_of(account), caller }
     }
 
-    /// Takes a request. `None`: the client has sent none for a while, as gRPC does when it makes no calls.
+    /// Processes a request. `None` means that none came for [`QUIET`]: gRPC sends no reports while it makes no calls.
     fn take(&self, client: &mut Client, request: Option<&LoadStatsRequest>) {
         let topology = self.topology.borrow().clone();
         let Some(source) = client.place.locality(&topology, &self.cluster, &self.settings.zones) else { return };
@@ -139,7 +139,7 @@ impl LoadReports {
                 let key = upstream.locality.as_ref().and_then(|proto| locality(proto, topology)).map(|upstream| {
                     LoadKey { service: calls.name.service.clone(), source: source.clone(), upstream, endpoint: None }
                 });
-                // What counted before goes on: a service that is gone for a moment keeps its demand.
+                // An existing series stays valid, so a service that disappears briefly keeps its demand.
                 let Some(key) = key.filter(|key| self.store.has(key) || known(&key.service)) else {
                     self.store.drop_one();
                     continue;
@@ -172,7 +172,7 @@ struct Client {
     caller: Option<Caller>,
 }
 
-/// The time that a report covers: the requested interval if it does not say, `None` if that is not positive.
+/// The interval that a report covers, by default [`INTERVAL`]. `None` if it is not positive or is too long.
 fn interval(stats: &ClusterStats) -> Option<Duration> {
     let Some(reported) = &stats.load_report_interval else { return Some(INTERVAL) };
     let nanos = u32::try_from(reported.nanos).ok().filter(|nanos| *nanos < 1_000_000_000)?;
@@ -235,7 +235,7 @@ fn named(stats: &[EndpointLoadMetricStats]) -> impl Iterator<Item = (&str, u64, 
     stats.iter().map(|it| (it.metric_name.as_str(), it.num_requests_finished_with_metric, it.total_metric_value))
 }
 
-/// What makes sense of what servers say: they and clients name and number it as they like.
+/// Keeps the valid server metrics. Servers and clients can send arbitrary names and values.
 fn metrics<'a>(told: impl Iterator<Item = (&'a str, u64, f64)>) -> Vec<(String, MetricSum)> {
     let sane = told.filter(|(name, requests, total)| {
         !name.is_empty() && name.len() <= MAX_METRIC_NAME && *requests > 0 && total.is_finite()
@@ -267,7 +267,7 @@ impl LoadReportingService for LoadReports {
         let (principal, account) = (Principal::of(request.extensions()), Account::of(request.extensions()));
         let requests = request.into_inner();
         let reports = self.clone();
-        // One response, after the request that says who it is; from then on the stream only listens.
+        // Respond once, after the first request identifies the client. From then on the stream only receives.
         let begin = stream::once(async move { begin(reports, requests, &principal, account).await });
         let responses = begin.flat_map(|begun| match begun {
             Ok((reports, client, requests)) => {
@@ -294,9 +294,9 @@ fn settings() -> LoadStatsResponse {
 
 type Begun = (LoadReports, Client, Streaming<LoadStatsRequest>);
 
-/// Waits for the first request, which says who the client is. It is empty but for an Envoy that reported on an earlier stream:
-/// that one tells at once what it has counted since, and forgets it. A stream that does not begin ends with a status, unless
-/// the client went by itself.
+/// Waits for the first request, which identifies the client. It has no stats, except from a reconnecting Envoy, which
+/// sends what it has counted since its last report and then resets those counts. The error is the status to end the
+/// stream with, or `None` if the client closed it.
 async fn begin(
     reports: LoadReports,
     mut requests: Streaming<LoadStatsRequest>,
@@ -312,7 +312,7 @@ async fn begin(
     Ok((reports, client, requests))
 }
 
-/// Takes reports until the client goes. Sends nothing, but ends with the status of a frame that is no report.
+/// Processes reports until the client disconnects. Yields only the error status of an invalid frame.
 fn listen(
     reports: LoadReports,
     mut client: Client,

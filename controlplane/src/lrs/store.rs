@@ -1,10 +1,10 @@
-//! What clients report of their load, over the last seconds.
+//! Stores the last seconds of clients' load reports.
 //!
-//! A rate is the sum of the last [`WINDOW`] of whole seconds over its length, or, while there is less, what the reports
-//! said over the time that they cover. A report that covers longer than [`INTERVAL`], since its client could not send any,
-//! counts as those that would have come.
-//! Bounded: what is silent for a window goes at the next look, and there are at most [`MAX_SERIES`] series with
-//! [`MAX_METRICS`] each. No stream can fill them alone, and each counts against the memory budget of the client that began it.
+//! A rate is the sum over the last [`WINDOW`] of whole seconds, divided by its length. A younger series divides by the
+//! time that its reports cover. A delayed report that covers more than [`INTERVAL`] is spread over the reports that
+//! were missed. A series that is idle for a window is removed by the next snapshot. There are at most [`MAX_SERIES`]
+//! series with [`MAX_METRICS`] each. One stream cannot fill the store, and each series is charged to the memory budget
+//! of the client that created it.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -23,20 +23,20 @@ use crate::xds_common::budget::{Account, Charge};
 
 /// How often clients report.
 pub const INTERVAL: Duration = Duration::from_secs(1);
-/// How many (service, source, upstream, endpoint) are kept; more are dropped and counted.
+/// The most series, one per (service, source, upstream, endpoint). Further ones are dropped and counted.
 pub const MAX_SERIES: usize = 100_000;
-/// How many of them one stream may begin: enough for an Envoy in front of ten thousand endpoints. Those that others
-/// began are open to it, too.
+/// The most series that one stream may create: enough for an Envoy with ten thousand endpoints. A stream can also
+/// report into series that other streams created.
 const MAX_BY_ONE: usize = MAX_SERIES / 4;
-/// Series of single endpoints are dropped above this part of either, so that they never crowd out those of localities.
+/// Both limits are divided by this for per-endpoint series, so that those never crowd out locality series.
 const ENDPOINTS_PART: usize = 2;
-/// How many metrics of servers a series keeps: servers name them.
+/// The most server metrics per series. Servers choose the names, so their number needs a bound.
 pub const MAX_METRICS: usize = 64;
-/// What a series and a metric cost, in bytes, without the name of the metric.
+/// The bytes charged for a series, and for a metric excluding its name.
 const SERIES_BYTES: usize = 1024;
 const METRIC_BYTES: usize = 512;
 
-/// Whose traffic, to where.
+/// Identifies a series by service, source and destination.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LoadKey {
     /// The service called.
@@ -45,16 +45,16 @@ pub struct LoadKey {
     pub source: Locality,
     /// Where the endpoints are.
     pub upstream: Locality,
-    /// The one endpoint, of a client that reports each (Envoy); `None`: all of the locality together.
+    /// The endpoint, for clients that report per endpoint (Envoy). `None` for the locality's total.
     pub endpoint: Option<SocketAddr>,
 }
 
-/// What servers said of their load (ORCA), over the requests whose responses told it.
+/// A server load metric (ORCA), summed over the requests whose responses carried it.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct MetricSum {
-    /// How many told it.
+    /// The number of responses that carried the metric.
     pub requests: u64,
-    /// The sum of what they told.
+    /// The sum of the reported values.
     pub total: f64,
 }
 
@@ -65,20 +65,20 @@ impl MetricSum {
     }
 }
 
-/// What one report says of one key.
+/// One report's figures for one key.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Report {
     /// Requests begun since the last report.
     pub issued: u64,
-    /// Those of them that repeat another one, of a client that tells them apart.
+    /// The issued requests that repeat an earlier attempt, if the client reports them separately.
     pub repeated: u64,
-    /// Requests ended well since the last report.
+    /// Requests that succeeded since the last report.
     pub succeeded: u64,
-    /// Requests ended otherwise since the last report.
+    /// Requests that failed since the last report.
     pub failed: u64,
     /// Requests open now.
     pub in_progress: u64,
-    /// What servers said of their load, by metric: `cpu_utilization`, `named_metrics.NAME`.
+    /// Server load metrics by name, such as `cpu_utilization` or `named_metrics.NAME`.
     pub metrics: Vec<(String, MetricSum)>,
 }
 
@@ -87,20 +87,20 @@ pub struct Report {
 pub struct Load {
     /// Requests begun per second.
     pub issued_per_second: f64,
-    /// The first attempts among them: what callers want.
+    /// First attempts per second, which is the callers' demand.
     pub wanted_per_second: f64,
-    /// Requests ended well within the window.
+    /// Requests that succeeded within the window.
     pub succeeded: u64,
-    /// Requests ended otherwise within the window.
+    /// Requests that failed within the window.
     pub failed: u64,
     /// Requests open, by the last report of each client that is still connected.
     pub in_progress: u64,
-    /// What servers said of their load within the window, by metric.
+    /// Server load metrics within the window, by name.
     pub metrics: BTreeMap<String, MetricSum>,
 }
 
 impl Load {
-    /// Whether requests stay open and none ends: the sign of a place that takes connections and answers nothing.
+    /// Whether requests are open and none finishes, as when a destination accepts connections but never responds.
     #[must_use]
     pub fn hangs(&self) -> bool {
         self.in_progress > 0 && self.succeeded == 0 && self.failed == 0
@@ -110,14 +110,14 @@ impl Load {
 /// Everything reported, at one moment.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct LoadSnapshot {
-    /// Of localities.
+    /// The load per locality.
     pub loads: BTreeMap<LoadKey, Load>,
-    /// Of single endpoints. Their requests are in `loads`, too.
+    /// The load per endpoint. These requests are also counted in `loads`.
     pub endpoints: BTreeMap<LoadKey, Load>,
 }
 
 impl LoadSnapshot {
-    /// First attempts per second by service and source: what clients want, wherever it goes.
+    /// First attempts per second by service and source, summed over all destinations.
     #[must_use]
     pub fn demand(&self) -> BTreeMap<(ServiceId, Locality), f64> {
         let mut demand = BTreeMap::new();
@@ -127,7 +127,7 @@ impl LoadSnapshot {
         demand
     }
 
-    /// What becomes of requests by the cluster that they go to, over all services and sources.
+    /// The load by destination cluster, summed over all services and sources.
     #[must_use]
     pub fn by_cluster(&self) -> BTreeMap<ClusterName, Load> {
         let mut clusters: BTreeMap<_, Load> = BTreeMap::new();
@@ -143,7 +143,7 @@ impl LoadSnapshot {
     }
 }
 
-/// The store.
+/// The recent load reports of all clients of one replica.
 #[derive(Debug)]
 pub struct LoadStore {
     origin: Instant,
@@ -154,7 +154,7 @@ pub struct LoadStore {
     pub(crate) traffic: Traffic,
 }
 
-// Part of the public API. The `Charge`s hide it from the compiler, but only return their bytes when they are dropped.
+// `UnwindSafe` is part of the public API. `Charge` prevents the auto impl, but only releases its bytes on drop.
 impl std::panic::UnwindSafe for LoadStore {}
 
 #[derive(Debug)]
@@ -166,12 +166,12 @@ struct Series {
     in_progress: u64,
     /// The last second with a report.
     last: u64,
-    /// Counts for the client that began it; see [`Reporter::begun`].
+    /// Counts this series against the limit of the stream that created it; see [`Reporter::begun`].
     _begun: Arc<()>,
     _charge: Charge,
 }
 
-/// Whole requests, but for the parts of a report that covers long.
+/// Request counts. They are fractional only when a delayed report is spread over several seconds.
 #[derive(Debug, Clone, Copy, Default)]
 struct Counts {
     issued: f64,
@@ -205,19 +205,19 @@ impl LoadStore {
         LoadSnapshot { loads, endpoints }
     }
 
-    /// How many reports of a key were taken.
+    /// The number of per-key reports that were stored.
     #[must_use]
     pub fn reports(&self) -> u64 {
         self.reports.load(Ordering::Relaxed)
     }
 
-    /// How many were dropped: of no service that there is, of places outside the topology, too many series or metrics.
+    /// The number of reports dropped for an unknown service or locality, or for too many series or metrics.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    /// How many were ignored because their figures are impossible.
+    /// The number of reports ignored because their figures are impossible.
     pub(crate) fn invalid(&self) -> u64 {
         self.invalid.load(Ordering::Relaxed)
     }
@@ -230,7 +230,7 @@ impl LoadStore {
         self.dropped.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A client's end of the store. What it has open counts until this goes.
+    /// Creates a client's handle to the store. The client's open requests count until the handle is dropped.
     #[must_use]
     pub fn reporter(self: &Arc<Self>) -> Reporter {
         self.reporter_of(Account::default())
@@ -245,7 +245,7 @@ impl LoadStore {
         self.series.lock().contains_key(key)
     }
 
-    /// Takes one report, for the `interval` that it covers, and returns whether there was room for it.
+    /// Adds one report that covers `interval`. Returns whether there was room for its series.
     fn add(
         &self,
         Reporter { begun, account, .. }: &Reporter,
@@ -277,33 +277,33 @@ impl LoadStore {
         true
     }
 
-    /// Whole seconds since the origin, from beyond one window on, so that an empty bucket, of second 0, is never recent. Asked
-    /// while the series are locked: a series never sees an earlier one again.
+    /// Whole seconds since the origin, offset by more than a window so that an empty bucket (second 0) is never recent.
+    /// Call it with `series` locked, so that time never goes backwards for a series.
     fn now(&self) -> u64 {
         self.origin.elapsed().as_secs() + WINDOW.as_secs() + 1
     }
 }
 
-/// What one client reports through.
+/// One client's handle to the store.
 #[derive(Debug)]
 pub struct Reporter {
     store: Arc<LoadStore>,
-    /// What its last reports said is open.
+    /// The open requests in the client's last report.
     in_progress: BTreeMap<LoadKey, u64>,
-    /// Each series that it began holds a copy for as long as it is kept: the count of copies is that of its series, and this.
+    /// Cloned into each series that this client created, so the strong count is the number of those series plus one.
     begun: Arc<()>,
     account: Account,
 }
 
 impl Reporter {
-    /// Takes what the client says at one time: reports, each with the interval that it covers. What it had open before has
-    /// ended unless it is in them, since clients leave out what is all zero.
+    /// Records the reports of one request, each with the interval that it covers. Open requests of a key that is not
+    /// listed count as finished, because clients omit entries that are all zero.
     pub fn report(&mut self, reports: impl IntoIterator<Item = (LoadKey, Report, Duration)>) {
         let mut open: BTreeMap<LoadKey, u64> = BTreeMap::new();
         for (key, report, interval) in reports {
             let in_progress = report.in_progress;
             if self.store.add(self, &key, report, interval) && in_progress > 0 {
-                // Several clusters of a client may be one service: two of its ports, say.
+                // Several xDS clusters can map to one service, such as two of its ports.
                 let sum = open.entry(key).or_default();
                 *sum = sum.saturating_add(in_progress);
             }
@@ -311,7 +311,7 @@ impl Reporter {
         self.hold(open);
     }
 
-    /// This is open now, and nothing else.
+    /// Replaces this client's counts of open requests.
     fn hold(&mut self, open: BTreeMap<LoadKey, u64>) {
         let before = std::mem::replace(&mut self.in_progress, open);
         let mut all = self.store.series.lock();
@@ -340,9 +340,9 @@ impl Series {
         Self { since: now, counts, metrics, in_progress: 0, last: now, _begun: begun, _charge: charge }
     }
 
-    /// Adds a report. Says how many of its metrics were left out, because there are too many.
+    /// Adds a report. Returns how many of its metrics were dropped for lack of room.
     fn add(&mut self, now: u64, report: Report, interval: Duration, account: &Account) -> usize {
-        // A client that could not report for minutes tells of them at once. Each part counts where its report would have.
+        // A delayed report may cover minutes. Spread it over the seconds in which the missed reports were due.
         let reports = interval.div_duration_f64(INTERVAL).round().max(1.0);
         let part = Counts::of(&report, reports);
         let seconds = (now - WINDOW.as_secs()..=now).rev().step_by(INTERVAL.as_secs() as usize);
@@ -413,7 +413,7 @@ impl Series {
 }
 
 impl Counts {
-    /// One of so many equal parts of a report.
+    /// The counts of `report`, divided by `parts`.
     fn of(report: &Report, parts: f64) -> Self {
         let part = |count: u64| count as f64 / parts;
         Self {
@@ -471,7 +471,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_steady_rate_reads_as_itself_whenever_it_is_looked_at() {
-        // Looks and reports may keep the same distance for ever.
+        // Snapshots and reports may keep a fixed phase offset indefinitely.
         for phase in (0..2000).step_by(100).map(Duration::from_millis) {
             let store = Arc::new(LoadStore::default());
             let mut client = store.reporter();

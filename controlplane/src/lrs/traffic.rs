@@ -1,4 +1,4 @@
-//! Counts the finished calls in load reports by how far they went.
+//! Counts the finished calls in load reports by distance: same zone, same region or another region.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,17 +1,17 @@
-//! Sums over the last seconds, in buckets of one second each. Pure: whoever adds says which second it is.
+//! Sums over the last seconds, in one-second buckets. Pure: the caller supplies the current second.
 
 use std::time::Duration;
 
 /// The time that a window holds.
 pub(super) const WINDOW: Duration = Duration::from_secs(10);
-/// The seconds of a window, and the one that is not over yet.
+/// One bucket for each second of the window, and one for the current, incomplete second.
 const BUCKETS: usize = WINDOW.as_secs() as usize + 1;
 
 /// What was added within the last [`WINDOW`].
 #[derive(Debug, Clone, Default)]
 pub(super) struct Window<T> {
-    /// `second % BUCKETS` is the place; the second in it tells whose it is. Seconds begin after [`WINDOW`], so that an
-    /// empty bucket is of none.
+    /// Indexed by `second % BUCKETS`, and tagged with the second. Seconds start above [`WINDOW`], so an empty bucket
+    /// (second 0) is never inside the window.
     buckets: [(u64, T); BUCKETS],
 }
 
@@ -25,12 +25,12 @@ impl<T: Copy + Default> Window<T> {
         bucket
     }
 
-    /// What was added within the window up to now: its last second is not over yet, so it is up to a second short.
+    /// The buckets of the window that ends with the incomplete second `now`. They cover up to a second less than it.
     pub(super) fn recent(&self, now: u64) -> impl Iterator<Item = T> {
         self.buckets.iter().filter(move |(second, _)| second + WINDOW.as_secs() > now).map(|(_, bucket)| *bucket)
     }
 
-    /// What was added in the whole seconds of the window before `now`: what a rate is made of.
+    /// The buckets of the window's whole seconds before `now`. Rates are computed from these.
     pub(super) fn complete(&self, now: u64) -> impl Iterator<Item = T> {
         self.buckets
             .iter()

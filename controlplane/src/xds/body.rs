@@ -1,7 +1,7 @@
-//! The responses of a stream as gRPC has them on the wire: each behind its length, and a status at the end.
+//! The gRPC response body of an xDS stream: length-prefixed messages, then the status in trailers.
 //!
-//! tonic's own body keeps the buffer of the last response until the next, and most streams are idle: that would be more
-//! than all else that is kept for one. This one keeps nothing.
+//! tonic's body keeps the last response's buffer until the next response. Most streams are idle, and that buffer would
+//! exceed all of their other state. This body keeps no buffer.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -18,13 +18,13 @@ use super::protocol::Response;
 use super::stream::ClientStream;
 use super::wire::{self, Wire};
 
-/// Responses up to this size that are ready together go into one piece.
+/// Responses that are ready together share one frame until it reaches this size.
 const TOGETHER: usize = 16 << 10;
 
-/// The body of the answer to a client that opened a stream.
+/// The HTTP response body of one client stream.
 pub(super) struct Responses<V: Wire> {
     stream: ClientStream<V>,
-    /// How it ended, until the client is told.
+    /// The stream's final status, until it is sent in the trailers.
     end: Option<Status>,
     told: bool,
 }
@@ -64,7 +64,7 @@ impl<V: Wire> Body for Responses<V> {
         }
         this.told = true;
         let mut trailers = HeaderMap::new();
-        // Our own words are header values.
+        // Cannot fail: the server's status messages are valid header values.
         let _ = this.end.take().map(|status| status.add_header(&mut trailers));
         Poll::Ready(Some(Ok(Frame::trailers(trailers))))
     }

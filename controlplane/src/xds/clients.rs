@@ -1,4 +1,4 @@
-//! Who is connected and what they have: for `portolan clients` and metrics.
+//! The registry of connected clients and their subscriptions, for `portolan clients` and metrics.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -18,9 +18,9 @@ use crate::resources::class::{ClientClass, version_of};
 use crate::resources::{Kind, Version};
 use crate::xds_common::principal::Principal;
 
-/// How much is kept of each thing that a client says of itself, in bytes: more than any pod is called.
+/// The bytes kept of each client-supplied node field. This exceeds the length of any pod name.
 const LONGEST_WORD: usize = 500;
-/// A client's refusals are logged again after this long.
+/// The minimum interval between logged NACKs of one stream and type.
 const LOG_EVERY: Duration = Duration::from_secs(60);
 
 /// Where a connection comes from.
@@ -47,7 +47,7 @@ pub struct ClientState {
     pub stream: u64,
     /// `node.id`.
     pub node: String,
-    /// What it is taken for.
+    /// The detected client class.
     pub class: ClientClass,
     /// `user_agent_name`.
     pub user_agent: String,
@@ -57,7 +57,7 @@ pub struct ClientState {
     pub address: Option<String>,
     /// The identity of its certificate or token.
     pub identity: Option<String>,
-    /// Where it is taken to be.
+    /// The locality that the server resolved for the client.
     pub locality: Locality,
     /// For how long it has been connected, in milliseconds.
     pub connected_ms: u64,
@@ -71,26 +71,25 @@ pub struct ClientState {
 pub struct SubscriptionState {
     /// The names subscribed to; empty for a wildcard.
     pub names: Arc<[Arc<str>]>,
-    /// How it stands.
+    /// The sync state.
     pub state: SyncState,
-    /// For how long it has stood so, in milliseconds; in sync, for how long with what it has.
+    /// Milliseconds since the sync state or the accepted version last changed.
     pub state_ms: u64,
     /// The version sent last.
     pub sent: Arc<str>,
     /// The version accepted last.
     pub accepted: Arc<str>,
-    /// Why it refused what is current.
+    /// The error message, if the client NACKed a resource that is still current.
     pub nack: Option<Arc<str>>,
-    /// How long ago, in milliseconds.
+    /// Milliseconds since that NACK.
     pub nack_ms: Option<u64>,
 }
 
-/// Everybody who is connected. What a stream has is asked of it when somebody wants to know: it keeps nothing here but
-/// its place.
+/// The open streams. The registry holds only weak references, and queries a stream's state on demand.
 #[derive(Default)]
 pub struct ClientsRegistry {
     streams: Mutex<Streams>,
-    /// Streams whose client refuses what it was sent.
+    /// The number of streams with an outstanding NACK.
     nacked: AtomicU32,
 }
 
@@ -100,7 +99,7 @@ struct Streams {
     open: BTreeMap<u64, Weak<dyn OpenStream>>,
 }
 
-/// What a stream said of itself in the beginning, and is taken for.
+/// The client's details from its first request, and the class and locality derived from them.
 #[derive(Debug, Clone)]
 pub(super) struct Identity {
     pub(super) node: String,
@@ -125,25 +124,25 @@ impl Identity {
     }
 }
 
-/// How a stream's subscriptions stand, and since when.
+/// The status of each of a stream's subscriptions, with timestamps.
 #[derive(Debug, Default)]
 pub(super) struct Standings {
     kinds: [Option<Stands>; Kind::ALL.len()],
 }
 
-/// How one type's subscription stands.
+/// The status of one type's subscription.
 #[derive(Debug)]
 struct Stands {
     standing: Standing,
     nacked: Option<Instant>,
-    /// When a refusal was logged last.
+    /// When a NACK was last logged.
     logged: Option<Instant>,
-    /// Since when it has stood as it stands.
+    /// When the sync state or the accepted version last changed.
     since: Instant,
 }
 
 impl ClientsRegistry {
-    /// Everybody, in the order of arrival.
+    /// The state of every client, in order of connection.
     #[must_use]
     pub fn snapshot(&self) -> Vec<ClientState> {
         let now = Instant::now();
@@ -156,20 +155,20 @@ impl ClientsRegistry {
         self.streams.lock().open.len()
     }
 
-    /// How many of them refuse something that they were sent.
+    /// How many streams have an outstanding NACK.
     #[must_use]
     pub fn nacked(&self) -> u32 {
         self.nacked.load(Ordering::Relaxed)
     }
 
-    /// Whether nobody is connected.
+    /// Whether no stream is open.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The streams that are open, in the order of arrival. A stream that ends leaves under the registry's lock, so none
-    /// may be let go of while that is held.
+    /// The open streams, in order of connection. Dropping a stream takes the registry's lock, so none may be dropped
+    /// while that lock is held.
     pub(super) fn all(&self) -> Vec<Arc<dyn OpenStream>> {
         self.streams.lock().open.values().filter_map(Weak::upgrade).collect()
     }
@@ -179,7 +178,7 @@ impl ClientsRegistry {
         self.streams.lock().open.get(&stream)?.upgrade()
     }
 
-    /// Enters a stream; it leaves when the guard goes.
+    /// Registers a stream until the returned guard is dropped.
     pub(super) fn enter(self: &Arc<Self>, stream: Weak<dyn OpenStream>) -> Registered {
         let mut streams = self.streams.lock();
         streams.last += 1;
@@ -196,7 +195,7 @@ impl std::fmt::Debug for ClientsRegistry {
 }
 
 impl Standings {
-    /// Notes how the subscription of `kind` stands at `now`. Says whether a refusal came or went.
+    /// Records the status of `kind`'s subscription at `now`. Returns whether its NACK appeared, changed or cleared.
     pub(super) fn note(&mut self, kind: Kind, standing: Standing, now: Instant) -> bool {
         let new = || Stands { standing: Standing::default(), nacked: None, logged: None, since: now };
         let stands = self.kinds[kind as usize].get_or_insert_with(new);
@@ -212,13 +211,13 @@ impl Standings {
         refusal
     }
 
-    /// Whether the client refuses something that it was sent.
+    /// Whether any subscription has an outstanding NACK.
     pub(super) fn nacks(&self) -> bool {
         self.kinds.iter().flatten().any(|stands| stands.standing.nack.is_some())
     }
 
-    /// Why the client refuses what it was sent of `kind`, if that is to be logged: it came at `now`, and none was logged for a
-    /// minute. Who refuses everything for ever must not fill the log.
+    /// The NACK message of `kind`, if it was recorded at `now` and none was logged within [`LOG_EVERY`]. The rate limit
+    /// keeps a client that NACKs everything from flooding the log.
     pub(super) fn refusal_to_log(&mut self, kind: Kind, now: Instant) -> Option<Arc<str>> {
         let stands = self.kinds[kind as usize].as_mut().filter(|stands| stands.nacked == Some(now))?;
         if stands.logged.is_some_and(|at| now.duration_since(at) < LOG_EVERY) {
@@ -228,7 +227,7 @@ impl Standings {
         stands.standing.nack.clone()
     }
 
-    /// What is shown of the subscription of `kind`, which has these names; `None`: there is none.
+    /// The reported state of `kind`'s subscription to `names`. `None` if there is no such subscription.
     pub(super) fn shown(&self, kind: Kind, names: Vec<Arc<str>>, now: Instant) -> Option<SubscriptionState> {
         let Stands { standing, nacked, since, .. } = self.kinds[kind as usize].as_ref()?;
         let state = standing.state();
@@ -242,7 +241,7 @@ impl Standings {
 }
 
 impl Identity {
-    /// What is shown of a stream of this number, which began at `connected`.
+    /// The reported state of stream number `stream`, which opened at `connected`.
     pub(super) fn shown(
         &self,
         stream: u64,
@@ -270,12 +269,12 @@ fn milliseconds(from: Instant, to: Instant) -> u64 {
     u64::try_from(to.saturating_duration_since(from).as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A stream's own place in the registry.
+/// A stream's registry entry. Dropping it unregisters the stream.
 #[derive(Debug)]
 pub(super) struct Registered {
     registry: Arc<ClientsRegistry>,
     stream: u64,
-    /// Whether it is counted among those that refuse something.
+    /// Whether the stream is counted in the registry's `nacked`.
     nacks: bool,
 }
 
@@ -285,7 +284,7 @@ impl Registered {
         self.stream
     }
 
-    /// Says whether the stream's client refuses something that it was sent.
+    /// Sets whether the stream has an outstanding NACK.
     pub(super) fn set_nacks(&mut self, nacks: bool) {
         let count = &self.registry.nacked;
         match (std::mem::replace(&mut self.nacks, nacks), nacks) {

@@ -1,5 +1,5 @@
-//! Client status discovery (CSDS): what each client was sent, took and refused, resource by resource, for tools that
-//! speak xDS. Only reads.
+//! Client status discovery (CSDS): a read-only view, for xDS tools, of the resources that each client was sent, ACKed
+//! and NACKed.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -30,23 +30,23 @@ use crate::resources::{Encoded, Kind};
 use crate::xds_common::options::StatusScope;
 use crate::xds_common::principal::{Principal, namespace_of};
 
-/// How many bytes of contents go into an answer. Tools take 4 MB in one message, and all else needs room in it, too.
+/// The most bytes of resource contents per response. Tools accept 4 MB per message, and other fields need room too.
 const CONTENTS: usize = 2 << 20;
 
-/// The service.
+/// The CSDS service.
 #[derive(Debug, Clone)]
 pub struct ClientStatus {
     server: XdsServer,
 }
 
 impl ClientStatus {
-    /// Of the clients of `server`.
+    /// Creates the service for the clients of `server`.
     #[must_use]
     pub fn new(server: XdsServer) -> Self {
         Self { server }
     }
 
-    /// It as a gRPC service.
+    /// Wraps this in a tonic service.
     #[must_use]
     pub fn service(self) -> ClientStatusDiscoveryServiceServer<Self> {
         ClientStatusDiscoveryServiceServer::new(self)
@@ -81,7 +81,7 @@ impl ClientStatus {
         let clients =
             clients.filter(|client| wanted.is_empty() || wanted.iter().any(|wanted| wanted.has(&client.node)));
         let config = clients.map(|client| {
-            // One that has gone meanwhile has nothing.
+            // A client that has disconnected since the snapshot has no resources.
             let holdings = self.server.holdings(client.stream).unwrap_or_default();
             if request.exclude_resource_contents {
                 return config(client, &holdings, Contents::Unwanted, &now);
@@ -95,16 +95,16 @@ impl ClientStatus {
     }
 }
 
-/// Whether a client's resources are shown with what is in them.
+/// Whether a response includes the contents of a client's resources.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Contents {
     Shown,
     Unwanted,
-    /// There is no room for them.
+    /// The contents would exceed [`CONTENTS`].
     TooMuch,
 }
 
-/// What the contents of a resource take.
+/// The size in bytes of a resource's ACKed and NACKed contents.
 fn size(holding: &Holding) -> usize {
     [&holding.accepted, &holding.refused].into_iter().flatten().map(|encoded| encoded.bytes().len()).sum()
 }
@@ -149,7 +149,7 @@ impl<'a> Wanted<'a> {
     }
 }
 
-/// One moment, by both clocks.
+/// The same moment on the monotonic and the wall clock.
 struct Moment {
     instant: Instant,
     wall: Timestamp,
@@ -197,7 +197,7 @@ fn config(client: ClientState, holdings: &[(Kind, Vec<Holding>)], contents: Cont
     }
 }
 
-/// One resource: what the client goes on with, and what it refused.
+/// The status of one resource: the version that the client uses, and any that it NACKed.
 fn resource(
     kind: Kind,
     holding: &Holding,
@@ -205,7 +205,7 @@ fn resource(
     contents: bool,
     now: &Moment,
 ) -> GenericXdsConfig {
-    // Whoever may ask this must not come to private keys by it.
+    // CSDS must never expose private keys.
     let contents = contents && kind != Kind::Sds;
     let any = |encoded: &Encoded| {
         contents.then(|| Any { type_url: kind.type_url().to_owned(), value: encoded.bytes().to_vec() })

@@ -1,5 +1,5 @@
-//! Bytes as a hostile client would send them, through the decoders and the state machine of both variants, and as load
-//! reports. One entry point for the fuzz target and for properties, so that the one proves that the other still works.
+//! Feeds untrusted bytes to the decoders, the state machines of both variants, and the load reporting service. The fuzz
+//! target and the property tests share one entry point, so the tests keep the target working.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
@@ -31,7 +31,7 @@ use crate::xds_common::Settings;
 use crate::xds_common::place::Place;
 use crate::xds_common::principal::Principal;
 
-/// The control plane's cluster, the only one that there is.
+/// The control plane's cluster, the only one in the topology.
 const CLUSTER: &str = "use1-a";
 static TOPOLOGY: LazyLock<Arc<Topology>> = LazyLock::new(|| {
     let text = "
@@ -48,8 +48,8 @@ spec:
     Arc::new(Topology::parse("topology", text).expect("it is one").0)
 });
 
-/// Drives one stream with `bytes`: the first chooses which, the others are steps, a load report, or frames. Panics where the stream
-/// breaks its word: it must take anything, answer in what reads back as it was meant, and have an end of what it says.
+/// Drives one stream. The first byte selects whether the rest are protocol steps, a load report or frames. Panics if
+/// the stream fails on any input, writes a response that does not decode as intended, or never stops responding.
 pub fn drive(bytes: &[u8]) {
     let Some((stream, rest)) = bytes.split_first() else { return };
     match stream % 4 {
@@ -60,7 +60,7 @@ pub fn drive(bytes: &[u8]) {
     }
 }
 
-/// Has the port read `bytes` at once, and one by one: it must make the same of them.
+/// Checks that framing gives the same result whether `bytes` arrive at once or one by one.
 fn frames(bytes: &[u8]) {
     let read = |size: usize| {
         let (mut messages, mut taken) = (Messages::default(), Vec::new());
@@ -76,7 +76,7 @@ fn frames(bytes: &[u8]) {
     assert_eq!(read(usize::MAX), read(1));
 }
 
-/// Sends a load report twice: as the first request, which says who the client is, and as a later one.
+/// Sends a load report twice: as the first request, which identifies the client, and as a later one.
 fn report(content: &[u8]) {
     let store = Arc::new(LoadStore::default());
     let (_, topology) = watch::channel(Arc::clone(&TOPOLOGY));
@@ -96,7 +96,7 @@ fn report(content: &[u8]) {
     assert!(store.snapshot().loads.values().all(|load| load.in_progress == 0), "what a client has open ends with it");
 }
 
-/// Takes a client for what its node says that it is, as a stream does.
+/// Derives a client's identity, locality and gateway from its node, as a stream does.
 fn introduce(node: &Node) {
     let own = CLUSTER.parse().expect("it is a name");
     let principal = Principal::default();
@@ -105,11 +105,11 @@ fn introduce(node: &Node) {
     Membership::of(node, &Identity::new(node, Peer::default(), locality), &principal, TOPOLOGY.name.as_str());
 }
 
-/// What only the variant knows.
+/// The variant-specific operations.
 trait Fuzzed: Wire {
-    /// The answer to a response, with the names that it had.
+    /// ACKs or NACKs `response`, keeping its names subscribed.
     fn answer(stream: &mut Stream<Self>, response: &Response, error: Option<&str>);
-    /// Reads what was written; gives its nonce and how much is in it.
+    /// Decodes an encoded response. Returns its nonce and its number of resources.
     fn read_back(bytes: &[u8]) -> (String, usize);
 }
 
@@ -194,7 +194,7 @@ fn run<V: Fuzzed>(mut steps: &[u8]) {
     flush(&mut stream);
 }
 
-/// Takes a request. Says whether the stream goes on.
+/// Processes a request. Returns whether the stream stays open.
 fn follow<V: Fuzzed>(stream: &mut Stream<V>, request: V::Request<'_>) -> bool {
     let kind = V::kind(request);
     let Ok((_, changes)) = stream.request(request, Instant::now()) else { return false };
@@ -238,7 +238,7 @@ mod tests {
     use super::*;
     use crate::xds::membership::GATEWAY;
 
-    /// Nodes whose words are names, if not always of what they should name.
+    /// Nodes whose fields hold plausible names, not always of the right kind.
     fn nodes() -> impl Strategy<Value = Node> {
         let words = vec!["", "a", "use1-a", "Mars", "envoy", "gRPC Go", "shop/edge", "shop/edge/8080"];
         let word = move || prop::sample::select(words.clone()).prop_map(str::to_owned);
@@ -250,7 +250,7 @@ mod tests {
         })
     }
 
-    /// Reports of a service that is one, with any numbers.
+    /// Reports for a valid service name, with arbitrary numbers.
     fn reports() -> impl Strategy<Value = Vec<u8>> {
         let numbers = (any::<[u64; 4]>(), any::<f64>(), any::<i64>(), any::<i32>());
         (nodes(), prop::collection::vec(numbers, 0..4)).prop_map(|(node, numbers)| {
@@ -284,7 +284,7 @@ mod tests {
     fn frames() -> impl Strategy<Value = Vec<u8>> {
         let word =
             || prop::sample::select(vec!["", "a", "b", "*", "0", "CDS-1", "EDS-1", "EDS-2"]).prop_map(str::to_owned);
-        // The second is a version as ours are: whoever says it has something from an earlier stream.
+        // The second value has Portolan's version format, so it claims resources from an earlier stream.
         let held = prop::sample::select(vec!["", "0000000000000007"]).prop_map(str::to_owned);
         let names = move || prop::collection::vec(word(), 0..3);
         let node = prop::option::of(nodes());

@@ -6,7 +6,7 @@ use tonic_health::server::health_reporter;
 
 use crate::readiness::Readiness;
 
-/// The overall name, which health checkers ask for when they are told no other.
+/// The service name for the whole server, which health checkers use by default.
 const OVERALL: &str = "";
 
 /// A health service that follows `readiness`. Clones share its state.

@@ -1,8 +1,8 @@
-//! gRPC reflection on the xDS port, so that tools like grpcurl can list and call what is there.
+//! gRPC reflection on the xDS port, so that tools like grpcurl can list and call its services.
 //!
-//! The discovery services and client status are described by `proto/` of this crate, as far as Portolan reads and writes
-//! them: the generated types come without descriptors. What is inside an `Any` is not described, nor are load reports,
-//! which nobody sends by hand.
+//! The generated types have no descriptors, so this crate's `proto/` describes the discovery and client status
+//! services, limited to the fields that Portolan uses. It omits the contents of `Any` fields, and load reports, which
+//! are not sent by hand.
 
 use tonic_reflection::server::{Builder, Error, v1, v1alpha};
 
@@ -14,7 +14,7 @@ pub(crate) fn service() -> Result<v1::ServerReflectionServer<impl v1::ServerRefl
     builder().build_v1()
 }
 
-/// The same by its old name, for tools that know no other.
+/// The `v1alpha` reflection service, for tools that do not support `v1`.
 pub(crate) fn old_service() -> Result<v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection>, Error> {
     builder().build_v1alpha()
 }
@@ -113,7 +113,7 @@ mod tests {
         assert!(service.iter().any(|it| it.name == "envoy.service.discovery.v3.AggregatedDiscoveryService"));
     }
 
-    /// Every field that the generated types write has a number that the description knows.
+    /// Asserts that the descriptor of `message` declares every field number in `bytes`.
     fn described(message: &str, bytes: &[u8]) {
         let files = prost_types::FileDescriptorSet::decode(DISCOVERY).unwrap().file;
         let outer = files.iter().flat_map(|file| &file.message_type);

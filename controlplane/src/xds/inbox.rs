@@ -1,4 +1,4 @@
-//! What changed for one stream since it last looked: one latest-wins slot per resource, never a queue.
+//! The changes pending for one stream: one latest-wins slot per resource, never a queue.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(super) struct Inbox {
     state: Mutex<State>,
 }
 
-/// The newest state of each resource that changed. Most often there is one, and thousands of streams hear of it.
+/// The latest state of each changed resource. `One` spares thousands of streams an allocation in the common case.
 #[derive(Debug, Default)]
 pub(super) enum News {
     /// Nothing changed.
@@ -63,7 +63,7 @@ impl News {
         }
     }
 
-    /// Takes each resource in turn.
+    /// Calls `take` for each changed resource.
     pub(super) fn for_each(self, mut take: impl FnMut(Name, Lookup)) {
         match self {
             Self::None => {}
@@ -73,16 +73,16 @@ impl News {
     }
 }
 
-/// Everything that changed.
+/// The changes since the last [`Inbox::take`].
 #[derive(Debug, Default)]
 pub(super) struct Heard {
     /// Resources.
     pub(super) news: News,
-    /// When the oldest change of endpoints among them began.
+    /// When the oldest endpoint change in `news` began.
     pub(super) origin: Option<Instant>,
-    /// Whether the topology did.
+    /// Whether the topology changed.
     pub(super) moved: bool,
-    /// What the client's gateway came to, if that changed.
+    /// The new resources of the client's gateway, if they changed.
     pub(super) gateway: Option<Arc<GatewayResources>>,
 }
 
@@ -92,10 +92,10 @@ struct State {
     origin: Option<Instant>,
     /// The topology changed.
     moved: bool,
-    /// What the client's gateway came to.
+    /// The new resources of the client's gateway.
     gateway: Option<Arc<GatewayResources>>,
     waker: Option<Waker>,
-    /// Since when something waits for the client.
+    /// Since when a change or a response has been waiting for the client to read.
     owed_since: Option<Instant>,
 }
 
@@ -107,7 +107,7 @@ impl State {
 }
 
 impl Inbox {
-    /// What changed. `waker` is woken by the next change.
+    /// Takes the pending changes, and registers `waker` for the next one.
     pub(super) fn take(&self, waker: &Waker) -> Heard {
         let mut state = self.state.lock();
         state.owed_since = None;
@@ -122,7 +122,7 @@ impl Inbox {
         }
     }
 
-    /// What was said of a resource before this moment counts no more.
+    /// Discards a resource's pending change.
     pub(super) fn forget(&self, kind: Kind, name: &Arc<str>) {
         self.state.lock().news.remove(kind, name);
     }
@@ -139,12 +139,12 @@ impl Inbox {
         }
     }
 
-    /// The stream has handed something to the transport, and has not been asked for more.
+    /// Starts the stall timer: the transport has taken a response and has not yet polled for the next.
     pub(super) fn handed_over(&self) {
         self.state.lock().owed_since.get_or_insert_with(Instant::now);
     }
 
-    /// For how long something has been waiting for the client, who takes nothing.
+    /// How long a change or a response has been waiting for the client to read.
     pub(super) fn stalled_for(&self) -> Duration {
         self.state.lock().owed_since.map_or(Duration::ZERO, |since| since.elapsed())
     }

@@ -1,4 +1,4 @@
-//! The gateway whose Envoy a client says that it is, and what it is served of it.
+//! The gateway that an Envoy claims to belong to, and which of the gateway's resources it is served.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ pub(crate) use crate::xds_common::GATEWAY;
 use crate::xds_common::metadata;
 use crate::xds_common::principal::Principal;
 
-/// What a client says of its gateway.
+/// A client's claim to belong to a gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Membership {
     gateway: ObjectName,
@@ -23,7 +23,7 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    /// Of a node, which is taken for `identity`. `None`: it belongs to no gateway.
+    /// Reads the claim from `node`'s metadata. `None` if the node names no valid gateway.
     pub(super) fn of(node: &Node, identity: &Identity, principal: &Principal, trust_domain: &str) -> Option<Self> {
         let gateway: ObjectName = metadata(node, GATEWAY)?.parse().ok()?;
         let peer = &identity.peer;
@@ -38,7 +38,7 @@ impl Membership {
         Some(Self { gateway, keys })
     }
 
-    /// Has `inbox` hear of the gateway.
+    /// Subscribes `inbox` to changes of the gateway.
     pub(super) fn join(self, book: &Arc<GatewayBook>, inbox: &Arc<Inbox>) -> Joined {
         let watcher: Arc<dyn GatewayWatcher> = inbox.clone();
         let (resources, watch) = book.watch(&self.gateway, &watcher);
@@ -46,9 +46,9 @@ impl Membership {
     }
 }
 
-/// Whoever has a certificate of the federation may ask for routes and endpoints; private keys are for the gateway's own
-/// Envoys: `…/gateway/NAMESPACE/NAME`, a workload of the namespace (`…/ns/NAMESPACE/…`), or the certificate of a trial.
-/// The identity must be in `trust_domain`. Without one, whoever is on this machine.
+/// Any client with a federation certificate may fetch routes and endpoints. Private keys need an identity in
+/// `trust_domain`: `…/gateway/NAMESPACE/NAME`, a workload in the gateway's namespace (`…/ns/NAMESPACE/…`), or the trial
+/// identity `…/client/dev`. A client without an identity must connect over loopback.
 fn may_have_keys(gateway: &ObjectName, principal: &Principal, trust_domain: &str) -> bool {
     let Some(identity) = &principal.identity else {
         return principal.address.is_some_and(|address| address.ip().to_canonical().is_loopback());
@@ -60,7 +60,7 @@ fn may_have_keys(gateway: &ObjectName, principal: &Principal, trust_domain: &str
             || path.starts_with(&format!("/ns/{}/", gateway.namespace)))
 }
 
-/// A client's part in its gateway, for as long as its stream lives.
+/// A client's subscription to its gateway, for the lifetime of its stream.
 #[derive(Debug)]
 pub(super) struct Joined {
     /// `None`: not known yet.
@@ -70,17 +70,17 @@ pub(super) struct Joined {
 }
 
 impl Joined {
-    /// What the gateway came to; `None`: not known yet.
+    /// The gateway's current resources, or `None` if they are not known yet.
     pub(super) fn resources(&self) -> Option<Arc<GatewayResources>> {
         self.resources.clone()
     }
 
-    /// It came to something else.
+    /// Replaces the gateway's resources.
     pub(super) fn take(&mut self, resources: Arc<GatewayResources>) {
         self.resources = Some(resources);
     }
 
-    /// What one of the gateway's resources is for this client.
+    /// Looks up a gateway resource. Secrets are absent for a client that may not have private keys.
     pub(super) fn lookup(&self, kind: Kind, name: &Arc<str>) -> Lookup {
         match &self.resources {
             None => Lookup::Unknown,

@@ -1,5 +1,4 @@
-//! What is asked of a stream from outside, and the little that concerns all that are open: a new topology, and clients
-//! that do not read.
+//! The interface to an open stream, and the task that notifies streams of topology changes and closes stalled ones.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -16,22 +15,22 @@ use crate::resources::Kind;
 use crate::slots::changed;
 use crate::xds_common::place::NodeZones;
 
-/// How often clients that do not read are looked for.
+/// How often streams are checked for stalls.
 const CHECK: Duration = Duration::from_secs(5);
 
-/// What all streams have in common.
+/// An open stream of either protocol variant.
 pub(super) trait OpenStream: Send + Sync {
     /// The topology or the zone of a Node has changed.
     fn topology_moved(&self);
-    /// Who its client is and how it stands; `None` before that is known, and once it was cut off.
+    /// The client's details and subscription status. `None` before the first request, and after a stall.
     fn shown(&self, now: Instant) -> Option<ClientState>;
-    /// What its client has of each resource; `None` as above.
+    /// The client's state for each resource. `None` in the same cases as `shown`.
     fn holdings(&self) -> Option<Vec<(Kind, Vec<Holding>)>>;
-    /// Lets go of everything if the client has not taken what waits for it for too long. Says whether it did.
+    /// Drops the stream's state if the client has not read for too long. Returns whether it did.
     fn cut_if_stalled(&self) -> bool;
 }
 
-/// Tells the open streams of each new topology, and cuts off clients that do not read, as long as the server is there.
+/// Notifies open streams of topology and zone changes, and closes stalled streams, until the server is dropped.
 pub(super) async fn tend(server: Weak<Shared>, mut topology: watch::Receiver<Arc<Topology>>, mut zones: NodeZones) {
     let mut checks = tokio::time::interval(CHECK);
     loop {

@@ -1,4 +1,4 @@
-//! The gRPC services that clients connect to: the aggregated one, and endpoints alone.
+//! The gRPC discovery services: ADS and standalone EDS.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -64,8 +64,8 @@ impl std::fmt::Debug for XdsServer {
 }
 
 impl XdsServer {
-    /// The server of `cluster`'s control plane. A client that names no cluster of `topology` is taken to be in `cluster`.
-    /// It tends its streams in a task of the runtime that it is made in.
+    /// Creates the server of `cluster`'s control plane. A client that names no cluster of `topology` is placed in
+    /// `cluster`. Spawns a stream maintenance task on the current runtime.
     #[must_use]
     pub fn new(catalog: Arc<dyn Catalog>, topology: watch::Receiver<Arc<Topology>>, cluster: ClusterName) -> Self {
         Self::with(catalog, topology, cluster, Settings::default())
@@ -95,7 +95,7 @@ impl XdsServer {
         Self { shared }
     }
 
-    /// A port with its services: aggregated discovery, endpoints alone, and client status.
+    /// A port that serves ADS, EDS and CSDS.
     #[must_use]
     pub fn port(&self) -> Port {
         Port::with_budgets(self.shared.counters.clone(), self.shared.budgets.clone())
@@ -117,7 +117,7 @@ impl XdsServer {
         self.shared.budgets.last_refusal()
     }
 
-    /// Who is connected.
+    /// The registry of connected clients.
     #[must_use]
     pub fn clients(&self) -> &Arc<ClientsRegistry> {
         &self.shared.clients
@@ -128,31 +128,31 @@ impl XdsServer {
         &self.shared.subscribers
     }
 
-    /// What the client of a stream has of each resource, by the stream's number. `None`: there is no such stream.
+    /// The client's state for each resource on stream number `stream`. `None` if there is no such stream.
     #[must_use]
     pub fn holdings(&self, stream: u64) -> Option<Vec<(Kind, Vec<Holding>)>> {
         self.shared.clients.get(stream)?.holdings()
     }
 
-    /// What the Envoys of gateways are served: to be filled by whoever plans gateways.
+    /// The gateway resource cache, which the gateway planner fills.
     #[must_use]
     pub fn gateways(&self) -> &Arc<GatewayBook> {
         &self.shared.gateways
     }
 
-    /// The services' resources; their routes are to be filled in by whoever plans them.
+    /// The resource cache of services. The route planner supplies their routes.
     #[must_use]
     pub fn services(&self) -> &ResourceCache {
         &self.shared.cache
     }
 
-    /// The counters, for what else clients may open on the port.
+    /// The counters, to share with other services on the port.
     #[must_use]
     pub fn counters(&self) -> &Arc<Counters> {
         &self.shared.counters
     }
 
-    /// The counters as they stand.
+    /// The current counter values.
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.shared.counters.read()

@@ -1,7 +1,7 @@
-//! One client's stream: follows what the client subscribed to, and gives the transport what is new.
+//! One client's stream: watches the subscribed resources, and passes responses to the transport.
 //!
-//! It runs inside the transport's own task: there is no task and no channel of its own. The transport asks for a
-//! response when it has room for one; until then changes lie in the [`Inbox`], one latest-wins slot per resource.
+//! It runs in the transport's task, with no task or channel of its own. The transport polls for a response when it has
+//! room. Until then changes wait in the [`Inbox`], one latest-wins slot per resource.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -36,13 +36,13 @@ use crate::xds_common::principal::{Principal, namespace_of};
 use crate::xds_common::subscribers::{ClientId, Subscribed};
 use crate::xds_common::{NAMESPACE, metadata};
 
-/// Changes that come within this time of the last response wait for its end, and go together.
+/// Changes within this interval after a response are batched and sent when it ends.
 const BATCH: Duration = Duration::from_millis(20);
-/// A client that takes nothing for so long is cut off.
+/// A stream is closed if its client reads nothing for this long.
 pub(super) const STALL: Duration = Duration::from_secs(60);
 /// What a subscribed name costs, in bytes, besides two copies of its text.
 const NAME_BYTES: usize = 512;
-/// What it costs in addition if no other stream had subscribed to it.
+/// The additional bytes charged to the first stream that subscribes to a resource.
 const RESOURCE_BYTES: usize = 2 << 10;
 /// The longest name of a Kubernetes namespace.
 const MAX_NAMESPACE: usize = 63;
@@ -50,9 +50,9 @@ const MAX_NAMESPACE: usize = 63;
 /// How a stream ends.
 #[derive(Debug)]
 enum End {
-    /// The client went.
+    /// The client closed the stream.
     Gone,
-    /// It is told why.
+    /// The server ends the stream with this status.
     Status(Status),
 }
 
@@ -62,13 +62,13 @@ pub(super) struct ClientStream<V: Wire> {
     requests: Streaming<V::Message>,
     principal: Arc<Principal>,
     account: Account,
-    /// The one type that it serves, if it does not serve all.
+    /// The only type served, or `None` for ADS.
     only: Option<Kind>,
     phase: Phase<V>,
 }
 
 enum Phase<V: Wire> {
-    /// The client has not said who it is. The timer is made once it is waited for.
+    /// Waiting for the first request. The timeout is created on the first wait.
     Unknown(Option<Pin<Box<Sleep>>>),
     Open(Arc<Session<V>>),
     Ended,
@@ -77,7 +77,7 @@ enum Phase<V: Wire> {
 /// A stream whose client is known.
 struct Session<V: Wire> {
     inbox: Arc<Inbox>,
-    /// `None`: not begun, or cut off.
+    /// `None` during setup, and after the stream is closed as stalled.
     state: Mutex<Option<State<V>>>,
 }
 
@@ -97,20 +97,20 @@ struct State<V: Wire> {
     inbox: Arc<Inbox>,
     watcher: Arc<dyn Watcher>,
     protocol: Protocol<V>,
-    /// The gateway whose Envoy it is.
+    /// The gateway that the client belongs to.
     membership: Option<Joined>,
     /// When the client's certificate or token expires.
     expires: Option<Instant>,
-    /// Every name that it follows.
+    /// The watch of each subscribed name.
     watches: HashMap<(Kind, Arc<str>), Option<Watched>>,
-    /// What those cost, and how much of that is charged.
+    /// The memory cost of the subscribed names, and its charge against the client's budget.
     name_bytes: usize,
     charge: Charge,
-    /// Responses of one flush that the transport has not taken. Nothing newer is flushed before they went.
+    /// Responses of the last flush that the transport has not taken. The next flush waits for them.
     waiting: vec::IntoIter<Response>,
     flush_at: Option<Instant>,
     last_flush: Option<Instant>,
-    /// When the oldest change of endpoints began that is not sent yet, and the oldest that is not ACKed yet.
+    /// The start times of the oldest unsent endpoint change, and of the oldest that is not ACKed yet.
     unsent: Option<Instant>,
     unacked: Option<Instant>,
     timer: Option<Pin<Box<Sleep>>>,
@@ -139,7 +139,7 @@ impl<V: Wire> ClientStream<V> {
         session.state.lock().as_ref().is_some_and(|state| state.waiting.len() > 0)
     }
 
-    /// Waits for the first request, which says who the client is.
+    /// Waits for the first request, which identifies the client.
     fn poll_begin(&mut self, cx: &mut Context<'_>) -> Poll<Result<Arc<Session<V>>, End>> {
         let shared = &self.shared;
         let counters = &shared.counters;
@@ -166,7 +166,7 @@ impl<V: Wire> ClientStream<V> {
         let membership = membership.map(|membership| membership.join(&shared.gateways, &inbox));
         if membership.is_none() {
             for kind in Kind::ALL.into_iter().filter(|kind| kind.is_complete()) {
-                // Only what a gateway routes to would be an answer to a wildcard.
+                // Wildcards cover only gateway resources, so they are empty for other clients.
                 let _ = protocol.set_members(kind, BTreeSet::new());
             }
         }
@@ -230,7 +230,7 @@ fn resource_bytes(watched: Option<&Watched>) -> usize {
     if watched.is_some_and(|(watch, _)| watch.first) { RESOURCE_BYTES } else { 0 }
 }
 
-/// The next request. A frame that is none ends the stream with the transport's status.
+/// Polls for the next request. An invalid frame ends the stream with the transport's status.
 fn poll_request<M>(requests: &mut Streaming<M>, cx: &mut Context<'_>) -> Poll<Result<M, End>> {
     requests.poll_next_unpin(cx).map(|next| match next {
         Some(Ok(request)) => Ok(request),
@@ -301,7 +301,7 @@ impl<V: Wire> State<V> {
                     return Poll::Ready(Err(End::Status(self.shared.counters.refuse(Status::unauthenticated(why)))));
                 }
                 if self.waiting.len() == 0 {
-                    // An idle stream keeps no room for responses.
+                    // Free the buffer, so that an idle stream does not keep it.
                     self.waiting = vec::IntoIter::default();
                 }
                 count(&self.shared.counters.responses);
@@ -360,13 +360,13 @@ impl<V: Wire> State<V> {
         self.follow(kind, changes);
         self.charge.set(self.name_bytes).map_err(|status| End::Status(self.shared.counters.refuse(status)))?;
         if kind == Kind::Cds || (kind == Kind::Eds && meaning == Meaning::Subscription) {
-            // The endpoints that an Envoy asks for say which clusters it has from an earlier stream. Those count until its
-            // first answer for clusters.
+            // An Envoy's EDS subscription shows which clusters it holds from an earlier stream. They remain wildcard
+            // members until the first CDS response.
             self.follow_gateway();
         }
         self.note(kind, now);
         if self.protocol.is_dirty() {
-            // A client waits for its answer.
+            // Responses to a request are not delayed for batching.
             self.flush_at = Some(now);
             self.timer = None;
         }
@@ -402,7 +402,7 @@ impl<V: Wire> State<V> {
         }
     }
 
-    /// What the gateway came to, for everything that the client asks of it.
+    /// Applies the gateway's current resources to the client's subscriptions.
     fn follow_gateway(&mut self) {
         let Some(resources) = self.membership.as_ref().and_then(Joined::resources) else { return };
         for kind in Kind::ALL.into_iter().filter(|kind| kind.is_complete()) {
@@ -424,7 +424,7 @@ impl<V: Wire> State<V> {
         }
     }
 
-    /// Takes what changed since the last time.
+    /// Applies the pending changes from the inbox.
     fn hear(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
         let Heard { news, origin, moved, gateway } = self.inbox.take(cx.waker());
         self.unsent = self.unsent.or(origin);
@@ -458,7 +458,7 @@ impl<V: Wire> State<V> {
         self.flush_at = None;
         self.timer = None;
         let now = Instant::now();
-        // Of some there may be nothing to send: the client came back with it, or once refused what is current again.
+        // A dirty kind may yield no response: the client reconnected with that content, or NACKed it before.
         let dirty = self.protocol.dirty();
         self.waiting = self.protocol.flush().into_iter();
         if self.waiting.len() > 0 {
@@ -486,7 +486,7 @@ impl<V: Wire> State<V> {
         }
     }
 
-    /// Notes how the subscription of `kind` stands at `now`.
+    /// Records the status of `kind`'s subscription at `now`, and logs a new NACK.
     fn note(&mut self, kind: Kind, now: Instant) {
         if self.standings.note(kind, self.protocol.standing(kind), now) {
             self.registered.set_nacks(self.standings.nacks());

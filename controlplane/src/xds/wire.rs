@@ -1,5 +1,4 @@
-//! Both variants as bytes: requests are read, responses are written from bytes that are ready. Nothing of a resource is
-//! encoded here.
+//! The wire format of both variants: decodes requests, and assembles responses from pre-encoded resources.
 
 use std::marker::PhantomData;
 
@@ -16,7 +15,7 @@ use super::protocol::{Response, Variant};
 use super::sotw::{self, StateOfTheWorld};
 use crate::resources::{Encoded, Kind};
 
-/// What a stream keeps for requests while it is idle; tonic's default of 8 KB is more than all else that it has.
+/// The request buffer size of an idle stream. tonic's default of 8 KB would exceed all of its other state.
 const BUFFER: usize = 64;
 /// Room for a response's own fields: version, type and nonce.
 const OWN_FIELDS: usize = 160;
@@ -26,15 +25,15 @@ pub(crate) trait Wire: Variant + Send + 'static {
     /// Its request.
     type Message: Message + Default + Send + 'static;
 
-    /// Who sends it, if it says so.
+    /// The client's node, if the request has one.
     fn node(message: &Self::Message) -> Option<&Node>;
-    /// The type that it is about.
+    /// The request's type URL.
     fn type_url(message: &Self::Message) -> &str;
-    /// It as the state machine takes it.
+    /// Converts the message to the state machine's request.
     fn read(message: &Self::Message, kind: Kind) -> Self::Request<'_>;
-    /// Writes a response's resources, and what is gone.
+    /// Writes a response's resources and removed names.
     fn put_resources(response: &Response, buffer: &mut impl BufMut);
-    /// How many bytes a resource takes, about.
+    /// The approximate encoded size of a resource, in bytes.
     fn size(encoded: &Encoded) -> usize;
 }
 
@@ -92,7 +91,7 @@ impl Wire for Delta {
         }
     }
 
-    /// A `Resource` is its version, the ready field, and its name.
+    /// Writes each `Resource` as its version, the pre-encoded field, and its name.
     fn put_resources(response: &Response, buffer: &mut impl BufMut) {
         for encoded in &response.resources {
             let version = encoded.version().to_string();
@@ -127,12 +126,12 @@ fn put_text(field: u32, text: &str, buffer: &mut impl BufMut) {
     buffer.put_slice(text.as_bytes());
 }
 
-/// Of a field with a number under 16.
+/// The encoded length of a string field whose number is below 16.
 fn text_len(text: &str) -> usize {
     1 + encoded_len_varint(text.len() as u64) + text.len()
 }
 
-/// How many bytes a response takes at most, about.
+/// An approximate upper bound on a response's encoded size, in bytes.
 pub(super) fn room<V: Wire>(response: &Response) -> usize {
     let removed: usize = response.removed.iter().map(|name| name.len() + 8).sum();
     OWN_FIELDS + response.resources.iter().map(V::size).sum::<usize>() + removed
@@ -157,7 +156,7 @@ impl<V: Wire> Decoder for Requests<V> {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        // The second is for responses.
+        // The second argument applies only to responses.
         BufferSettings::new(BUFFER, BUFFER)
     }
 }

@@ -96,7 +96,7 @@ impl Account {
         charge
     }
 
-    /// Charges `bytes` for something that the client can do without, if half of its budget stays free.
+    /// Charges `bytes` for optional data, only if half of the client's budget stays free.
     pub(crate) fn charge_spare(&self, bytes: usize) -> Option<Charge> {
         let mut charge = self.charge(0);
         let exhausted = charge.resize(bytes).is_some_and(|budget| budget.used.load(Relaxed) > budget.limit / 2);

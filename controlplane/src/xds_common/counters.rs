@@ -20,7 +20,7 @@ macro_rules! counters {
         }
 
         impl Counters {
-            /// Reads them.
+            /// Reads the current values.
             #[must_use]
             pub fn read(&self) -> Counts {
                 Counts { $($name: self.$name.load(Ordering::Relaxed),)* }
@@ -30,25 +30,24 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Streams that gave their node.
+    /// Streams whose first request identified the node.
     streams,
-    /// Streams refused, load reports' too: no node, or none for a minute, too many names, no place in the topology, no
-    /// valid token, an exceeded memory budget; compressed
-    /// requests, polls, and methods that there are not.
+    /// Refused streams, including LRS: no node, no request for a minute, too many names, no locality in the topology,
+    /// no valid token, an exceeded memory budget, compressed requests, polling, or an unknown method.
     refused_streams,
-    /// Requests taken.
+    /// Requests received.
     requests,
     /// Responses handed to the transport.
     responses,
     /// Responses that clients accepted.
     acks,
-    /// Responses that clients refused.
+    /// Responses that clients NACKed.
     nacks,
-    /// Requests ignored because their nonce was not the last.
+    /// Requests whose nonce was outdated or never issued.
     stale_requests,
     /// Requests ignored because of their type.
     unknown_types,
-    /// Streams that ended on a frame that is no message of theirs, or larger than one may be.
+    /// Streams that ended because of a malformed or oversized message.
     bad_frames,
     /// Streams closed because their client did not read.
     stalled_streams,

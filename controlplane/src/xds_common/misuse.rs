@@ -1,4 +1,4 @@
-//! What a client is told that breaks the protocol, the same on every stream that it may open; each time is counted.
+//! The statuses for protocol violations, shared by all stream types. Each refusal is counted.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use tonic::Status;
 
 use super::counters::{Counters, count};
 
-/// A client that has not said who it is after so long is refused.
+/// A stream is refused if its first request does not arrive within this time.
 pub(crate) const ANONYMOUS: Duration = Duration::from_secs(60);
 
 impl Counters {
@@ -16,7 +16,7 @@ impl Counters {
         status
     }
 
-    /// Refuses a stream whose client has said nothing for [`ANONYMOUS`].
+    /// Refuses a stream whose client has sent nothing for [`ANONYMOUS`].
     pub(crate) fn refuse_silent(&self) -> Status {
         let limit = ANONYMOUS.as_secs();
         self.refuse(Status::deadline_exceeded(format!(

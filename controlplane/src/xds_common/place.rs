@@ -1,4 +1,4 @@
-//! Where a client is: what its node says, or the zone of its Kubernetes Node, as far as the topology confirms it.
+//! A client's locality, from its xDS node or the zone of its Kubernetes Node, validated against the topology.
 
 use std::collections::HashMap;
 use std::sync::Arc;

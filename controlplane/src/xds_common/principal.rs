@@ -1,4 +1,4 @@
-//! Who makes a call on the xDS port, as far as that was verified.
+//! The verified identity of a caller on the xDS port.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

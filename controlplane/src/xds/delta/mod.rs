@@ -1,4 +1,4 @@
-//! Delta: requests add and take away names, responses give what changed and what is gone.
+//! Delta xDS: requests add and remove names, and responses carry only changed and removed resources.
 
 #[cfg(test)]
 mod model_tests;
@@ -23,15 +23,15 @@ pub type Stream = protocol::Stream<Delta>;
 pub struct Request<'a> {
     /// The type.
     pub kind: Kind,
-    /// Names that the client wants from now on.
+    /// Names to subscribe to.
     pub subscribe: &'a [String],
-    /// Names that it wants no longer.
+    /// Names to unsubscribe from.
     pub unsubscribe: &'a [String],
-    /// On a type's first request: what the client holds from an earlier stream, by name, in which version.
+    /// On a type's first request, the version of each resource that the client holds from an earlier stream.
     pub initial_versions: &'a HashMap<String, String>,
-    /// The response that this answers; empty: none.
+    /// The nonce of the response that this ACKs or NACKs, or empty.
     pub nonce: &'a str,
-    /// The reason for which it refuses that response.
+    /// The error message of a NACK.
     pub error: Option<&'a str>,
 }
 
@@ -46,7 +46,7 @@ impl Delta {
         for name in names {
             let before = held.get(name).map_or(Before::Nothing, |version| before(version));
             let again = self.subscription.name(name, before, changes);
-            // A name that only the wildcard gave so far is new to the client under its own name.
+            // Resend a name that was already subscribed, by name or by the wildcard.
             if again || changes.added.last().is_none_or(|added| **added != **name) {
                 self.subscription.ledger.repeat(&Arc::from(name.as_str()));
             }
@@ -59,7 +59,7 @@ impl Delta {
                 continue;
             }
             let name = Arc::from(name.as_str());
-            // The client forgot it, and a wildcard still owes it.
+            // The client dropped the resource, but the wildcard still covers it.
             if self.subscription.unname(&name, changes) {
                 self.subscription.ledger.repeat(&name);
             }
@@ -67,7 +67,7 @@ impl Delta {
     }
 }
 
-/// A version that we never gave is something, but nothing that we know.
+/// Parses a client's initial version. One that Portolan did not issue means that the client holds unknown content.
 fn before(version: &str) -> Before {
     version.parse().map_or(Before::Something, Before::Version)
 }
@@ -103,13 +103,13 @@ impl Variant for Delta {
         let star = |names: &[String]| kind.is_complete() && names.iter().any(|name| name == "*");
         let (ours, theirs): (Vec<_>, Vec<_>) = (without_star(subscribe), without_star(unsubscribe));
         self.unsubscribe(&theirs, &mut changes);
-        // A first request that names nothing asks for everything.
+        // A first request without names is a wildcard subscription.
         if star(unsubscribe) {
             self.subscription.set_wildcard(false, false, &mut changes);
         } else if star(subscribe) || (kind.is_complete() && first && subscribe.is_empty()) {
             let new = !self.subscription.is_wildcard();
             self.subscription.set_wildcard(true, false, &mut changes);
-            // What was given up while it was under way comes to the wildcard now: the client must hear if it is gone.
+            // The new wildcard accepts in-flight resources that were unsubscribed, so their removal must be sent too.
             for name in self.subscription.ledger.given_up_under_way().into_iter().filter(|_| new) {
                 self.subscription.holds(&name, Before::Something, &mut changes);
             }
@@ -131,7 +131,7 @@ impl Variant for Delta {
         let ledger = &mut self.subscription.ledger;
         let current = match lookup {
             Lookup::Unknown => Current::Unknown,
-            // To an Envoy that holds endpoints a removal changes nothing: it is told that there are none.
+            // Envoy ignores the removal of endpoints that it holds, so send an empty assignment instead.
             Lookup::Absent(Some(none)) if kind == Kind::Eds && ledger.holds(name) => Current::Present(none),
             Lookup::Absent(_) => Current::Absent,
             Lookup::Present(encoded) => Current::Present(encoded),

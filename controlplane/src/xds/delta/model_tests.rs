@@ -1,5 +1,5 @@
-//! A delta client as the protocol describes it, against a random history. Once nothing is under way, it holds what is
-//! current.
+//! Runs a model delta client against random histories. Once no message is in flight, the client must hold the current
+//! resources.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,22 +14,22 @@ const NAMELESS: u32 = 102;
 /// What happens next.
 #[derive(Debug, Clone)]
 enum Step {
-    /// The resource becomes this: content 0 is absent, contents from 100 are refused by the client, of [`NAMELESS`] without
-    /// a word of which resource it means.
+    /// Sets a resource's content. 0 means absent, and the client NACKs 100 and above. The NACK of [`NAMELESS`] does not
+    /// name the resource.
     Set(Kind, usize, u32),
-    /// The client wants exactly these by name.
+    /// The client subscribes to exactly these names.
     Subscribe(Kind, BTreeSet<usize>),
-    /// The client asks for everything, or no longer does.
+    /// The client turns its wildcard subscription on or off.
     Wildcard(Kind, bool),
-    /// Everything is this from now on.
+    /// Sets the names that the wildcard covers.
     Members(Kind, BTreeSet<usize>),
-    /// The server sends what there is.
+    /// The server sends its pending responses.
     Flush,
-    /// The client takes the oldest response that is under way to it, and answers.
+    /// The client receives the oldest in-flight response, and ACKs or NACKs it.
     Deliver,
-    /// The server takes the oldest request that is under way to it.
+    /// The server receives the oldest in-flight request.
     Hear,
-    /// The connection breaks: what was under way is lost, the client keeps what it holds and asks again.
+    /// The connection breaks and in-flight messages are lost. The client keeps its resources and resubscribes.
     Reconnect,
 }
 
@@ -52,7 +52,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 0..100)
 }
 
-/// A request on its way.
+/// An in-flight request.
 #[derive(Debug, Default)]
 struct Asked {
     subscribe: Vec<String>,
@@ -79,7 +79,7 @@ struct World {
     under_way: VecDeque<Response>,
     requests: VecDeque<(Kind, Asked)>,
     accepted: BTreeSet<(Kind, String, u32)>,
-    /// What came with such a refusal, and was not accepted since: the server may take it for refused.
+    /// Resources in a response whose NACK named none, and not ACKed since. The server may treat them as NACKed.
     suspected: BTreeSet<(Kind, String, u32)>,
 }
 
@@ -87,7 +87,7 @@ fn is_bad(content: u32) -> bool {
     content >= 100
 }
 
-/// What the client says of a bad resource.
+/// The client's NACK message for a bad resource.
 fn refusal(name: &str, content: u32) -> String {
     if content == NAMELESS { "something is wrong".to_owned() } else { format!("resource {name}: refused") }
 }
@@ -245,7 +245,7 @@ impl World {
         }
     }
 
-    /// Replaces refused listeners and routes by what never was: until then clusters stay, for the old ones may lead there.
+    /// Replaces NACKed listeners and routes with new content. Until then clusters stay, as old routes may use them.
     fn mend_routes(&mut self) {
         for kind in [Kind::Lds, Kind::Rds] {
             if self.server.standing(kind).nack.is_some() {
@@ -255,7 +255,7 @@ impl World {
         self.settle();
     }
 
-    /// Lets everything that is under way arrive. Fails if that never ends.
+    /// Delivers messages until none is in flight. Panics if the exchange does not end.
     fn settle(&mut self) {
         for _ in 0..100 {
             while self.hear() {}
@@ -301,7 +301,7 @@ proptest! {
                 if !wanted {
                     prop_assert_eq!(holds, None, "{} {}", kind, text);
                 } else if is_bad(current) || world.suspected.contains(&(kind, text.to_owned(), current)) {
-                    // It refuses what is current, or seems to: it keeps something that it took, or has nothing.
+                    // The current content is or appears NACKed: the client holds a version that it accepted, or none.
                     if let Some(holds) = holds {
                         prop_assert!(world.accepted.contains(&(kind, text.to_owned(), holds)));
                     }

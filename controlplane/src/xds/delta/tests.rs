@@ -1,4 +1,4 @@
-//! Each rule of delta by itself.
+//! Tests each rule of delta xDS in isolation.
 
 use std::sync::Arc;
 
@@ -73,7 +73,7 @@ impl Peer {
         self.stream.update(kind, name, Lookup::Absent(stand_in));
     }
 
-    /// Flushes, and says what came: `CDS a=1 -b`.
+    /// Flushes, and formats each response like `CDS a=1 -b`.
     fn flush(&mut self) -> Vec<String> {
         let responses = self.stream.flush();
         let shown = responses.iter().map(show).collect();
@@ -203,7 +203,7 @@ fn a_first_request_without_names_is_a_wildcard_for_clusters_and_listeners() {
         assert_eq!(peer.flush(), NOTHING, "an Envoy takes the first answer for all that there is");
         peer.set(kind, "a", "1");
         assert_eq!(peer.flush(), [format!("{kind} a=1")]);
-        // A later request without names is no wildcard and no end of one.
+        // A later request without names neither starts nor ends a wildcard.
         assert!(peer.subscribe(kind, &[]).is_empty());
         assert_eq!(peer.stream.set_members(kind, members(&["b"])).removed, ["a".into()]);
         peer.set(kind, "b", "1");
@@ -233,7 +233,7 @@ fn names_stand_beside_a_wildcard_and_outlive_it() {
         peer.set(Kind::Cds, name, "1");
     }
     assert_eq!(peer.flush(), ["CDS a=1 b=1 c=1"]);
-    // Not named any more, but everything is still asked for: told again, since the client forgot it.
+    // The client drops `a` when it unsubscribes, but the wildcard still covers it, so it is resent.
     assert!(peer.unsubscribe(Kind::Cds, &["a"]).is_empty());
     assert_eq!(peer.flush(), ["CDS a=1"]);
     let changes = peer.unsubscribe(Kind::Cds, &["*"]);
@@ -298,7 +298,7 @@ fn a_wildcard_that_comes_back_is_told_what_is_gone_and_what_is_new() {
         peer.set(Kind::Cds, "a", "1");
         peer.set(Kind::Cds, "c", "1");
         assert_eq!(peer.flush(), ["CDS c=1"], "known first: {known_first}");
-        // The removal has a response of its own, after everything else, which waits until the new one is in service.
+        // The removal is sent last, in its own response, once the new cluster is active.
         peer.answer(Kind::Cds, None);
         assert_eq!(peer.flush(), ["CDS -b"], "known first: {known_first}");
     }

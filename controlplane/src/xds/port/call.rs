@@ -1,4 +1,4 @@
-//! One call between h2 and its service: whole, checked messages go in; responses go out as the client has room for them.
+//! Relays one call between h2 and its service: whole, validated messages in, and responses out under flow control.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -42,11 +42,11 @@ pub(super) fn begin(
         .map(|relayed| relayed.inspect_err(|error| tracing::debug!(%error, "xDS call aborted")).ok()?)
 }
 
-/// What a client sends, a message at a time.
+/// The request body, which yields one whole message per frame.
 struct Requests {
     stream: RecvStream,
     messages: Messages,
-    /// The most that was ever buffered: the decoder keeps its buffer.
+    /// Charges the peak buffered size, because the decoder keeps its buffer.
     buffer: Charge,
     refused: Arc<OnceLock<Status>>,
 }
@@ -59,13 +59,13 @@ impl Requests {
             }
             match ready!(self.stream.poll_data(cx)) {
                 Some(Ok(piece)) => {
-                    // It refuses only more than was read.
+                    // Fails only if more is released than was received.
                     let _ = self.stream.flow_control().release_capacity(piece.len());
                     self.buffer.set(self.buffer.bytes().max(self.messages.held() + piece.len()))?;
                     self.messages.push(piece);
                 }
                 None => return Poll::Ready(self.messages.end().map(|()| None).map_err(Status::from)),
-                // The client is gone, and has done nothing wrong.
+                // The client has disconnected or reset the call, which is not a bad frame.
                 Some(Err(_)) => return Poll::Ready(Ok(None)),
             }
         }
@@ -86,7 +86,7 @@ impl HttpBody for Requests {
 
 struct Call<'a> {
     counters: &'a Counters,
-    /// Why its requests were not read on.
+    /// The error that stopped the reading of requests.
     refused: Arc<OnceLock<Status>>,
     charge: Charge,
 }
@@ -114,11 +114,11 @@ impl Call<'_> {
         stream.send_trailers(trailers).map(|()| code)
     }
 
-    /// Sees to it that a bad message is told and counted alike, whichever service it was for: reflection would end without a
-    /// word. INTERNAL is what tonic says of a message that does not decode, and no service here says it of anything else.
+    /// Reports and counts a bad message the same way for every service; reflection would otherwise end silently. tonic
+    /// returns INTERNAL for a message that does not decode, and no service here uses that code otherwise.
     fn conclude(&self, trailers: &mut HeaderMap) -> Option<Code> {
         if let Some(bad) = self.refused.get() {
-            // Our own words are header values.
+            // Cannot fail: the server's status messages are valid header values.
             let _ = bad.add_header(trailers);
         }
         let code = trailers.get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()));
@@ -129,7 +129,7 @@ impl Call<'_> {
     }
 }
 
-/// Sends what `body` has, up to its trailers. It is not asked for more while a piece is `waiting` for the client to make room.
+/// Sends `body` and returns its trailers. The body is not polled while a frame is `waiting` for send capacity.
 fn poll_responses(
     body: &mut Body,
     waiting: &mut Option<Bytes>,
@@ -147,12 +147,12 @@ fn poll_responses(
         let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(cx) else {
             return stream.poll_reset(cx).map(|reset| Err(broken_off(reset)));
         };
-        // A body of gRPC tells its errors in trailers, and ends with them.
+        // A gRPC body reports errors in its trailers, and always ends with trailers.
         match frame.and_then(Result::ok).ok_or(Reason::INTERNAL_ERROR)?.into_data() {
             Ok(piece) => *waiting = Some(charged(piece, account)),
             Err(trailers) => return Poll::Ready(Ok(trailers.into_trailers().unwrap_or_default())),
         }
-        // Whoever waits for a reset is woken by room, too, and would be for each response.
+        // Unregister the reset waker: new capacity also wakes it, which would cost a wakeup per response.
         let _ = stream.poll_reset(&mut Context::from_waker(Waker::noop()));
         stream.reserve_capacity(1);
     }

@@ -1,4 +1,4 @@
-//! One client's connection and all its calls, in one task. A turn reads what came, lets the calls answer, and writes once.
+//! Runs one connection and all its calls in one task. Each turn reads frames, polls the calls, and writes once.
 
 use std::any::Any;
 use std::future::poll_fn;
@@ -31,15 +31,15 @@ use crate::xds_common::principal::{Principal, instant_of};
 pub(super) const MAX_STREAMS: u32 = 10_000;
 /// What a client may send on one connection before it is read, in bytes.
 const CONNECTION_WINDOW: u32 = 1 << 20;
-/// The same for one stream, so that one that is not read leaves room for the others. It must not be below HTTP/2's default:
-/// a client may have used that before it gets our settings, and h2 sends no update for a window that shrinks to nothing.
+/// The window of one stream, so that an unread stream leaves room for the others. It must not be below HTTP/2's
+/// default: a client may use that before our SETTINGS arrive, and h2 sends no update for a window shrunk to zero.
 const STREAM_WINDOW: u32 = 65_535;
-/// What may wait in small frames before h2 takes them for a flood and closes the connection. Each counts as what it lacks of
-/// 256 bytes, and every stream may have an acknowledgement and its next request under way.
+/// The budget for queued small DATA frames, above which h2 closes the connection as a flood. Each frame costs 256 bytes
+/// minus its size, and every stream may have an ACK and its next request in flight.
 const SMALL_FRAMES: usize = MAX_STREAMS as usize * 2 * 256;
 /// The headers of a call, in bytes.
 const MAX_HEADERS: u32 = 16 << 10;
-/// How often frames and calls may hand over to each other in one turn; then other connections have theirs.
+/// How often one turn alternates between frames and calls before it yields to other connections.
 const ROUNDS: usize = 4;
 /// How many calls may run in one turn.
 pub(super) const CALLS_A_TURN: usize = 256;
@@ -55,7 +55,7 @@ enum Broken {
     Silent,
 }
 
-/// Serves a connection to its end. At `shutdown` its client is told to begin no further call.
+/// Serves a connection until it closes. Sends GOAWAY at `shutdown`.
 pub(super) async fn serve<T: Stream + Connected>(io: T, port: Arc<Port>, shutdown: CancellationToken) {
     let mut peer = Extensions::new();
     peer.insert(io.connect_info());
@@ -89,7 +89,7 @@ async fn run<T: Stream + Connected>(
         task.take();
         left.store(CALLS_A_TURN, Relaxed);
         for _ in 0..ROUNDS {
-            // h2 forgets a call that is reset at once, and we when it has run.
+            // A reset call leaves h2's stream limit at once, but stays in `calls` until it is polled.
             let crowded = calls.len() > MAX_STREAMS as usize && of_calls.is_woken();
             if !crowded && let Some(cx) = &mut of_frames.take() {
                 while let Poll::Ready(accepted) = http2.poll_accept(cx)? {
@@ -109,9 +109,9 @@ async fn run<T: Stream + Connected>(
                 }
             }
         }
-        // A socket that is full wakes the frames when it has room: they may wait for that, too.
+        // A full socket wakes `of_frames` when it drains, because h2 may also be waiting to write.
         let _ = socket.poll_uncork(&mut of_frames.context())?;
-        // After the frames: an answer to a ping counts, however late we come to read it.
+        // Check the keepalive after reading frames, so that a PING ACK counts however late it is read.
         if let Some(cx) = &mut of_end.take() {
             if silent.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(Err(Broken::Silent));
@@ -141,8 +141,8 @@ fn settings() -> Builder {
     settings
 }
 
-/// Runs a call as long as the turn has polls `left`. tokio's own budget would not do: h2 spends none of it, and what timers spend
-/// the socket would lack.
+/// Polls `call` only while the turn has polls `left`. tokio's cooperative budget does not work here: h2 consumes none
+/// of it, and timers would use up what the socket needs.
 async fn within_turn<T>(call: impl Future<Output = T>, left: &AtomicUsize) -> T {
     let mut call = pin!(unconstrained(call));
     poll_fn(|cx| {
@@ -156,7 +156,7 @@ async fn within_turn<T>(call: impl Future<Output = T>, left: &AtomicUsize) -> T 
     .await
 }
 
-/// Returns when the client does not answer a ping. One that speaks is asked, too: it may have stopped reading.
+/// Returns when a PING goes unanswered. A client that sends is pinged too, because it may have stopped reading.
 async fn falls_silent(mut pings: PingPong) {
     loop {
         sleep(KEEPALIVE).await;

@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use portolan_federation::net::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// With so many bytes held back, they go before more are taken.
+/// Once this many bytes are buffered, they are written before more are accepted.
 const ENOUGH: usize = 60 << 10;
 
-/// Read and written through a reference, since h2 gives nothing back that it was given.
+/// I/O goes through a shared reference, because h2 gives no access to a socket that it owns.
 pub(super) struct Corked<T>(Mutex<Socket<T>>);
 
 struct Socket<T> {
@@ -85,7 +85,7 @@ impl<T: Stream> AsyncWrite for &Corked<T> {
         true
     }
 
-    /// Nothing: that is what the cork is for.
+    /// Does nothing: only `poll_uncork` flushes.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }

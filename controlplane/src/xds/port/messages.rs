@@ -1,15 +1,15 @@
-//! gRPC's messages, put together from the pieces in which they come, and checked before anybody decodes them. Pure.
+//! Reassembles gRPC messages from DATA frames, and validates them before a service decodes them. Pure.
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 use tonic::Status;
 
-/// What stands before each message: whether it is compressed, and its length.
+/// The size of the message prefix: a compression flag and a length.
 pub(in crate::xds) const HEAD: usize = 5;
 /// The largest message, in bytes: room for all the names that a stream may have, and an Envoy's node.
 const MAX_BYTES: usize = 4 << 20;
 
-/// Why a message is not handed on.
+/// Why a message is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(in crate::xds) enum BadMessage {
     #[error("a message of {0} bytes exceeds the limit of {MAX_BYTES}")]
@@ -29,7 +29,7 @@ impl From<BadMessage> for Status {
     }
 }
 
-/// What has come of one stream, and was not taken yet.
+/// The bytes received on one stream that have not been returned as messages yet.
 #[derive(Debug, Default)]
 pub(in crate::xds) struct Messages {
     unread: Bytes,
@@ -41,7 +41,7 @@ impl Messages {
         self.unread.len()
     }
 
-    /// Takes the next piece.
+    /// Appends received bytes.
     pub(in crate::xds) fn push(&mut self, piece: Bytes) {
         if self.unread.is_empty() {
             self.unread = piece;
@@ -53,7 +53,7 @@ impl Messages {
         }
     }
 
-    /// The next message with its head, if all of it has come. One that is too large is refused by its head.
+    /// The next complete message, including its prefix. An oversized message is rejected as soon as its prefix arrives.
     pub(in crate::xds) fn next(&mut self) -> Result<Option<Bytes>, BadMessage> {
         let Some((&[compressed, ref length @ ..], rest)) = self.unread.split_first_chunk::<HEAD>() else {
             return Ok(None);
@@ -66,12 +66,12 @@ impl Messages {
             return Err(BadMessage::TooLarge(length));
         }
         let Some(message) = rest.get(..length) else { return Ok(None) };
-        // As a message without fields: all of them are skipped.
+        // Decoding as an empty message skips every field, which checks only the wire format.
         <()>::decode(message).map_err(|_| BadMessage::Malformed)?;
         Ok(Some(self.unread.split_to(HEAD + length)))
     }
 
-    /// Nothing more comes.
+    /// Checks that the stream did not end in the middle of a message.
     pub(in crate::xds) fn end(&self) -> Result<(), BadMessage> {
         if self.unread.is_empty() { Ok(()) } else { Err(BadMessage::Truncated) }
     }

@@ -1,7 +1,7 @@
 //! The port that xDS clients connect to: tonic's services over HTTP/2, with one task for each connection.
 //!
-//! It stands in for tonic's own `Server`, which has a task for each call, too, and writes each frame by itself
-//! (docs/performance.md compares the two). HTTP/2 is h2's, here as there. Nothing here knows what a message means.
+//! It replaces tonic's `Server`, which also spawns a task per call and writes each frame separately
+//! (docs/performance.md compares the two). Both use h2 for HTTP/2. This module does not interpret messages.
 
 mod call;
 mod connection;
@@ -45,11 +45,11 @@ pub struct Port {
 }
 
 type AnyService = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
-/// The head of a response, and its body to come.
+/// A future of a response's headers and streaming body.
 pub(super) type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
 impl Port {
-    /// One without services. What its clients do wrong is counted in `counters`.
+    /// Creates a port without services. Clients' protocol errors are counted in `counters`.
     #[must_use]
     pub fn new(counters: Arc<Counters>) -> Self {
         Self::with_budgets(counters, Arc::new(Budgets::new(XdsOptions::default().client_memory)))
@@ -64,7 +64,7 @@ impl Port {
         Self { tokens: tokens.map(Arc::new), ..self.clone() }
     }
 
-    /// With one more service.
+    /// Adds a service.
     #[must_use]
     pub fn with<S>(mut self, service: S) -> Self
     where
@@ -75,8 +75,8 @@ impl Port {
         self
     }
 
-    /// Serves the connections of `incoming`. At `shutdown` their clients are told to go, and it returns when all have gone.
-    /// Dropping it cuts them off.
+    /// Serves the connections of `incoming`. At `shutdown` it sends GOAWAY, and returns once all have closed. Dropping
+    /// the future aborts them.
     pub async fn serve<T>(self, incoming: impl Stream<Item = std::io::Result<T>>, shutdown: CancellationToken)
     where
         T: net::Stream + Connected,

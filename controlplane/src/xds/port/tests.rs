@@ -1,4 +1,4 @@
-//! The port against h2's client, over in-memory pipes so that time can be paused. Its service is gRPC's health.
+//! Tests the port with h2's client and the gRPC health service, over in-memory pipes so that time can be paused.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -44,7 +44,7 @@ async fn connect() -> (Served, SendRequest<Bytes>) {
     let (served, io) = serve();
     // All answers may come at once, and they are small.
     let (client, connection) = h2::client::Builder::new().data_frame_budget(16 << 20).handshake(io).await.unwrap();
-    // Without a pause: all that it has to say is there when the port begins to read.
+    // The client never yields, so all of its frames are written before the port starts reading.
     tokio::spawn(tokio::task::unconstrained(connection));
     (served, client)
 }
@@ -61,7 +61,7 @@ fn call(
     (response, requests)
 }
 
-/// Paused time goes on only when nobody has anything left to do.
+/// Waits until all tasks are idle, since paused time advances only then.
 async fn settle() {
     sleep(Duration::from_millis(1)).await;
 }
@@ -198,7 +198,7 @@ async fn all_streams_of_a_connection_may_speak_at_once() {
 async fn others_run_between_the_calls_of_a_busy_connection() {
     let (served, client) = connect().await;
     settle().await;
-    // Bad ones, since those are counted.
+    // Use bad messages, because the counter shows how many calls have run.
     let _calls: Vec<_> = (0..2_000).map(|_| call(&client, "Check", &[1; 5], true)).collect();
     let mut seen = 0;
     let other = poll_fn(move |cx| {

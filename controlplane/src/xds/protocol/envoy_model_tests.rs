@@ -1,5 +1,5 @@
-//! The Envoy of a gateway, as Envoys were seen to behave, while its gateway's routes change. It follows a new route at once,
-//! and takes a cluster into service when it has its endpoints: no route may lead it to one that it does not serve yet.
+//! Models a gateway's Envoy, from observed behavior, while routes change. Envoy applies a route at once, but activates
+//! a cluster only when it has its endpoints. No route may point to a cluster that is not active yet.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
@@ -9,12 +9,12 @@ use super::*;
 use crate::xds::delta::{self, Delta};
 use crate::xds::sotw::{self, StateOfTheWorld};
 
-/// Two speak to the same endpoints as the others.
+/// The `http1/` clusters share their endpoints with the other two.
 const CLUSTERS: [&str; 4] = ["a", "b", "http1/a", "http1/b"];
 const ASSIGNMENTS: [&str; 2] = ["a", "b"];
 const LISTENER: &str = "l";
 const ROUTES: &str = "r";
-/// What the Envoy refuses routes for.
+/// The marker that makes the Envoy NACK routes.
 const SPOILED: &str = "!";
 
 /// What happens next.
@@ -22,22 +22,22 @@ const SPOILED: &str = "!";
 enum Step {
     /// The gateway's routes lead to exactly these clusters.
     Lead(BTreeSet<usize>),
-    /// Its routes come to hold something that the Envoy refuses, or no longer do.
+    /// Makes the routes invalid for the Envoy, or valid again.
     Spoil(bool),
     /// A cluster changes, and its endpoints do not.
     Change(usize),
-    /// These endpoints become known, or others.
+    /// An endpoint assignment becomes known, or changes.
     Endpoints(usize),
-    /// The server sends what there is.
+    /// The server sends its pending responses.
     Flush,
-    /// The Envoy takes the oldest response that is under way to it.
+    /// The Envoy receives the oldest in-flight response.
     Deliver,
-    /// The server takes the oldest request that is under way to it.
+    /// The server receives the oldest in-flight request.
     Hear,
-    /// 15 s pass: the Envoy waits no longer for endpoints.
+    /// The Envoy's 15 s wait for endpoints times out.
     GiveUp,
-    /// All that is under way arrives, and then the connection breaks. Until the Envoy is back a cluster changes, and its
-    /// routes may come to lead elsewhere. The server hears so many of its first requests before it answers.
+    /// Delivers all in-flight messages, then breaks the connection. While the Envoy is disconnected, one cluster
+    /// changes and the routes may change. The server receives `heard` of the first requests before it responds.
     Reconnect { leads: Option<BTreeSet<usize>>, changed: usize, heard: usize },
 }
 
@@ -58,17 +58,17 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 0..120)
 }
 
-/// A request, in what either variant needs of it.
+/// A request, with the fields of both variants.
 #[derive(Debug)]
 struct Asked {
     kind: Kind,
-    /// All that it wants by name.
+    /// All subscribed names.
     names: Vec<String>,
-    /// What of it is new since the last request.
+    /// The names added since the last request.
     new: Vec<String>,
-    /// What it wants no longer.
+    /// The names removed since the last request.
     gone: Vec<String>,
-    /// What the Envoy has of the type: names and versions. They count in a stream's first request alone.
+    /// The versions that the Envoy holds, by name. Only a stream's first request uses them.
     held: HashMap<String, String>,
     version: String,
     nonce: String,
@@ -107,19 +107,19 @@ impl Spoken for Delta {
 /// The Envoy's side.
 #[derive(Default)]
 struct Envoy {
-    /// What it was told of each type, by name.
+    /// The resources received of each type, by name.
     has: [BTreeMap<String, Encoded>; Kind::ALL.len()],
     /// The clusters that wait for endpoints.
     warming: BTreeSet<String>,
-    /// Those that take requests.
+    /// The active clusters.
     in_service: BTreeSet<String>,
     /// Where its routes lead.
     routes: BTreeSet<String>,
-    /// What it asks for by name.
+    /// The subscribed names of each type.
     names: [BTreeSet<String>; Kind::ALL.len()],
-    /// Its last word on each type.
+    /// The last version and nonce of each type.
     last: [(String, String); Kind::ALL.len()],
-    /// Answers for clusters that it keeps back while some of them wait for endpoints.
+    /// CDS ACKs that are delayed while any cluster is warming.
     kept_back: Vec<Asked>,
 }
 
@@ -320,7 +320,7 @@ impl<V: Spoken> World<V> {
         }
     }
 
-    /// Says where the gateway's routes lead.
+    /// Passes the clusters that the gateway's routes use to the server.
     fn lead(&mut self) {
         let Some(leads) = &self.leads else { return };
         let changes = self.server.set_clusters(leads.iter().map(|at| CLUSTERS[*at].into()).collect());
@@ -356,7 +356,7 @@ impl<V: Spoken> World<V> {
         true
     }
 
-    /// Lets everything that is under way arrive. Fails if that never ends.
+    /// Delivers messages until none is in flight. Panics if the exchange does not end.
     fn settle(&mut self) {
         for _ in 0..100 {
             while self.hear() {}
@@ -370,7 +370,7 @@ impl<V: Spoken> World<V> {
     }
 }
 
-/// Plays `steps`, and then lets everything be known and arrive.
+/// Runs `steps`, then makes every resource known and delivers all messages.
 fn play<V: Spoken>(steps: Vec<Step>) {
     let mut world = World::<V>::new();
     for step in steps {
@@ -378,7 +378,7 @@ fn play<V: Spoken>(steps: Vec<Step>) {
     }
     world.step(Step::Spoil(false));
     for (at, name) in ASSIGNMENTS.into_iter().enumerate() {
-        // What is known stays as it is: no change of its own brings it to an Envoy that waits for it.
+        // Leave known endpoints unchanged: an update would hide a failure to resend them to a warming Envoy.
         if !world.contents.contains_key(&(Kind::Eds, name)) {
             world.step(Step::Endpoints(at));
         }

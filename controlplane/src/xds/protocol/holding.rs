@@ -1,4 +1,4 @@
-//! What a client has of each resource, seen from outside.
+//! A client's state for each resource, as status reports show it.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::resources::Encoded;
 
-/// How a subscription, or one resource of it, stands.
+/// The sync state of a subscription or of one resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum SyncState {
@@ -15,24 +15,24 @@ pub enum SyncState {
     NotSent,
     /// The client accepted what was sent last.
     Synced,
-    /// It has not answered what was sent last.
+    /// The client has not yet ACKed or NACKed the last response.
     Stale,
-    /// It refused what is current.
+    /// The client NACKed the current content.
     Nacked,
 }
 
-/// One resource, as a client has it.
+/// A client's state for one resource.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Holding {
     /// Its name.
     pub name: Arc<str>,
-    /// How it stands.
+    /// The sync state.
     pub state: SyncState,
-    /// What the client took last and goes on with. `None`: nothing, or it knows that there is nothing any more.
+    /// The content that the client last ACKed. `None` if there is none, or if its removal was sent.
     pub accepted: Option<Encoded>,
-    /// When it took that; `None` if that was on an earlier stream.
+    /// When the client ACKed that content. `None` if it did so on an earlier stream.
     pub accepted_at: Option<Instant>,
-    /// What it refused, as long as that is current.
+    /// The current content, if the client NACKed it.
     pub refused: Option<Encoded>,
     /// Whether the resource is known not to exist.
     pub absent: bool,

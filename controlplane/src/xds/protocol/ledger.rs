@@ -1,5 +1,5 @@
-//! What a client was sent of one type, and what it made of it. Knows neither requests nor responses: both variants of
-//! the protocol keep their books here.
+//! The ACK state of one resource type: what a client was sent, and what it ACKed or NACKed. Both protocol variants use
+//! it, and it is independent of their message formats.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::resources::{Encoded, Kind, Version};
 /// Unanswered responses that are remembered; older ones count as never answered.
 const UNANSWERED: usize = 16;
 
-/// The books of one type on one stream.
+/// The ACK state of one type on one stream.
 #[derive(Debug, Default)]
 pub(in crate::xds) struct Ledger {
     /// Boxed: most subscriptions have one name, and a node of the map has room for eleven.
@@ -24,20 +24,20 @@ pub(in crate::xds) struct Ledger {
     dirty: BTreeSet<Arc<str>>,
     /// Names to send even if they do not differ.
     again: BTreeSet<Arc<str>>,
-    /// Names of refused responses: nobody knows what the client holds of them, so the next response has them all.
+    /// Names in NACKed responses. The client's state for them is unknown, so the next response includes them all.
     doubtful: BTreeSet<Arc<str>>,
     unanswered: VecDeque<Sent>,
     /// The number of the last response; 0: there was none.
     last: u64,
-    /// The sum of the [`mark`]s of what is held: kept up with each change, whatever the number of names.
+    /// The sum of the [`mark`]s of held resources. It is updated incrementally, in constant time per change.
     content: u64,
     sent: Option<Version>,
     accepted: Option<Version>,
-    /// Names of which the client refused something, be it current or not. Most clients never do.
+    /// Names with a NACKed version, current or not. Usually empty.
     refused: BTreeSet<Arc<str>>,
 }
 
-/// What a followed resource is now.
+/// The current state of a subscribed resource.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::xds) enum Current {
     Unknown,
@@ -45,37 +45,37 @@ pub(in crate::xds) enum Current {
     Present(Encoded),
 }
 
-/// A followed name.
+/// The state of a subscribed name.
 #[derive(Debug)]
 struct Entry {
     current: Current,
-    /// `current` as it was when it was last looked at for sending.
+    /// The value of `current` when it was last considered for sending.
     considered: Considered,
-    /// What the client holds if it took everything that was sent.
+    /// What the client holds if it accepted everything that was sent.
     held: Option<Encoded>,
-    /// What it accepted last.
+    /// The content that the client last ACKed.
     accepted: Option<Encoded>,
-    /// When it accepted that, if on this stream.
+    /// When the client ACKed that content, if on this stream.
     accepted_at: Option<Instant>,
-    /// What it refused last, even if that is not current any more: it may come back. Boxed, since there seldom is any.
+    /// The last NACKed version, kept after a change because it may become current again. Boxed because it is rare.
     rejected: Option<Box<Rejected>>,
-    /// What it holds from an earlier stream, if anything.
+    /// What the client holds from an earlier stream, if anything.
     before: Before,
-    /// Whether it may hold something that it never acknowledged here: it came back with it, or took it beside what it refused.
+    /// Whether the client may hold content not ACKed here: from an earlier stream, or from a partly NACKed response.
     unacknowledged: bool,
-    /// The last response before it was followed: what the client makes of that and earlier ones is not about it.
+    /// The last response number before this subscription. ACKs and NACKs up to it do not apply to this entry.
     since: u64,
-    /// Whether the client named it, and not only a wildcard.
+    /// Whether the client subscribed by name, and not only by wildcard.
     named: bool,
-    /// Whether it stays only until its removal is sent.
+    /// Whether the entry remains only until its removal is sent.
     leaving: bool,
 }
 
-/// What a client refused of a name.
+/// A NACKed version of a resource.
 #[derive(Debug)]
 struct Rejected {
     version: Version,
-    /// The response that had it.
+    /// The number of the response that carried it.
     number: u64,
     reason: Arc<str>,
 }
@@ -84,9 +84,9 @@ struct Rejected {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::xds) enum Before {
     Nothing,
-    /// It may hold something, of which nothing is known.
+    /// The client may hold an unknown version.
     Something,
-    /// It says that it holds this version.
+    /// The client reported that it holds this version.
     Version(Version),
 }
 
@@ -101,23 +101,23 @@ enum Considered {
 struct Sent {
     number: u64,
     version: Version,
-    /// Some may have been given up since; the client may still refuse it because of them.
+    /// Includes resources that were unsubscribed since, because they can still cause a NACK.
     resources: Vec<Encoded>,
 }
 
-/// A name whose content for the client changed: to this, or to nothing.
+/// A change to send: a name's new content, or `None` for its removal.
 #[derive(Debug)]
 pub(in crate::xds) struct Due {
     pub(in crate::xds) name: Arc<str>,
     pub(in crate::xds) now: Option<Encoded>,
 }
 
-/// What became of the answer to a response.
+/// Which response an ACK or NACK refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::xds) enum Answered {
-    /// It was to the last response.
+    /// The latest response.
     Last,
-    /// It was to an earlier one.
+    /// An earlier response.
     Earlier,
 }
 
@@ -138,7 +138,7 @@ impl Entry {
         }
     }
 
-    /// `None` while nothing is known: that is never a reason to send.
+    /// `None` while the resource is unknown, which never triggers a response.
     fn known(&self) -> Option<Considered> {
         match &self.current {
             Current::Unknown => None,
@@ -147,12 +147,12 @@ impl Entry {
         }
     }
 
-    /// Whether there may be something to tell: it changed, or was taken back as refused and turned out not to be.
+    /// Whether a response may be due: the resource changed, or was rolled back for a NACK that did not concern it.
     fn differs(&self) -> bool {
         self.known().is_some_and(|known| known != self.considered || self.wanted() != self.held.as_ref())
     }
 
-    /// What the client should hold: for what it refused, the last that it accepted.
+    /// What the client should hold. If it NACKed the current content, this is the last ACKed content.
     fn wanted(&self) -> Option<&Encoded> {
         match &self.current {
             Current::Unknown => self.held.as_ref(),
@@ -162,7 +162,7 @@ impl Entry {
         }
     }
 
-    /// Why the client does without the current content, if it refused that.
+    /// The NACK of the current content, if any.
     fn refusal(&self) -> Option<&Rejected> {
         let Current::Present(encoded) = &self.current else { return None };
         self.rejected.as_deref().filter(|rejected| rejected.version == encoded.version())
@@ -172,10 +172,10 @@ impl Entry {
         self.refusal().is_some()
     }
 
-    /// What stands for it in a response that deletes what it leaves out.
+    /// The content to include in a full-state response, where omitting a resource deletes it.
     fn in_whole(&self) -> Option<&Encoded> {
         match &self.current {
-            // A client keeps what it has of a name whose next content it refuses, and nobody here could send it that.
+            // The server lacks the client's copy. Resend the NACKed content: the client rejects it and keeps that copy.
             Current::Present(encoded) if self.unacknowledged && self.is_refused() => Some(encoded),
             _ => self.held.as_ref(),
         }
@@ -210,7 +210,7 @@ impl Entry {
         self.held.is_some() || self.before != Before::Nothing
     }
 
-    /// Changes what the client is taken to hold, and the content's sum with it.
+    /// Sets the content that the client is assumed to hold, and updates the `content` sum.
     fn hold(&mut self, encoded: Option<Encoded>, content: &mut u64) {
         *content = content.wrapping_sub(self.held.as_ref().map_or(0, mark));
         self.held = encoded;
@@ -223,34 +223,34 @@ fn mark(encoded: &Encoded) -> u64 {
 }
 
 impl Ledger {
-    /// The names that are followed, sorted.
+    /// The subscribed names, sorted.
     pub(in crate::xds) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
         self.entries.iter().filter(|(_, entry)| !entry.leaving).map(|(name, _)| name)
     }
 
-    /// What the client has of each name that is followed, by name.
+    /// The client's state for each subscribed name, sorted by name.
     pub(in crate::xds) fn holdings(&self) -> impl Iterator<Item = Holding> {
         self.entries.iter().filter(|(_, entry)| !entry.leaving).map(|(name, entry)| entry.holding(name))
     }
 
-    /// The names that the client gave itself, sorted.
+    /// The explicitly subscribed names, sorted.
     pub(in crate::xds) fn named(&self) -> impl Iterator<Item = &Arc<str>> {
         self.entries.iter().filter(|(_, entry)| entry.named).map(|(name, _)| name)
     }
 
-    /// Whether the client named it.
+    /// Whether the client subscribed to `name` explicitly.
     pub(in crate::xds) fn is_named(&self, name: &str) -> bool {
         self.entries.get(name).is_some_and(|entry| entry.named)
     }
 
-    /// Follows `name`. Says whether it was not followed before.
+    /// Starts tracking `name`. Returns whether it was not subscribed before.
     pub(in crate::xds) fn follow(&mut self, name: &Arc<str>, named: bool, before: Before) -> bool {
         let Some(entry) = self.entries.get_mut(name) else {
             self.entries.insert(name.clone(), Box::new(Entry::new(named, before, self.last)));
             return true;
         };
         entry.named |= named;
-        // Followed already, and nothing sent yet: it must be removed like anything that the client holds.
+        // Tracked but not sent yet: record that the client holds it, so that a removal is sent if needed.
         if before != Before::Nothing && entry.considered == Considered::Never && entry.before == Before::Nothing {
             entry.before = before;
             entry.unacknowledged = true;
@@ -258,7 +258,7 @@ impl Ledger {
         if entry.leaving {
             entry.leaving = false;
             entry.current = Current::Unknown;
-            // The client may have forgotten it meanwhile: what it once said that it holds says nothing any more.
+            // The client may have dropped the resource meanwhile, so the version that it reported is unreliable.
             if entry.before != Before::Nothing {
                 entry.before = Before::Something;
             }
@@ -268,7 +268,7 @@ impl Ledger {
         false
     }
 
-    /// Follows `name` no longer: the client forgets it, so we forget that it was sent.
+    /// Stops tracking `name` without sending a removal, because the client drops the resource itself.
     pub(in crate::xds) fn forget(&mut self, name: &str) {
         if let Some((name, mut entry)) = self.entries.remove_entry(name) {
             entry.hold(None, &mut self.content);
@@ -279,7 +279,7 @@ impl Ledger {
         }
     }
 
-    /// What went out in responses that are not answered yet, each with its entry unless it was given up since.
+    /// The resources in unanswered responses, each with its entry unless it was unsubscribed since.
     fn under_way(&self) -> impl Iterator<Item = (&Encoded, Option<&Entry>)> {
         self.unanswered.iter().flat_map(move |sent| {
             sent.resources.iter().map(move |encoded| {
@@ -289,19 +289,19 @@ impl Ledger {
         })
     }
 
-    /// Names that went out in a response that is not answered yet, and were given up since.
+    /// The names in unanswered responses that were unsubscribed since.
     pub(in crate::xds) fn given_up_under_way(&self) -> BTreeSet<Arc<str>> {
         let given_up = self.under_way().filter(|(_, entry)| entry.is_none());
         given_up.map(|(encoded, _)| encoded.name().clone()).collect()
     }
 
-    /// The endpoint assignments of clusters that went out in a response that is not answered yet.
+    /// The endpoint assignment names of the clusters in unanswered responses.
     pub(in crate::xds) fn assignments_under_way(&self) -> BTreeSet<Arc<str>> {
         self.under_way().map(|(cluster, _)| cluster.assignment().clone()).collect()
     }
 
-    /// Has the removal of `name` sent, and then follows it no longer. What was never sent needs no removal, unless the
-    /// client `waits` to hear of it.
+    /// Schedules the removal of `name`, after which it is not tracked. If the client holds nothing of it, no removal is
+    /// sent unless the client `waits` for one.
     pub(in crate::xds) fn leave(&mut self, name: &Arc<str>, waits: bool) {
         let Some(entry) = self.entries.get_mut(name) else { return };
         if !waits && !entry.holds_something() {
@@ -314,17 +314,17 @@ impl Ledger {
         self.dirty.insert(name.clone());
     }
 
-    /// Only a wildcard asks for it from now on.
+    /// Marks `name` as subscribed only by the wildcard.
     pub(in crate::xds) fn unname(&mut self, name: &str) {
         if let Some(entry) = self.entries.get_mut(name) {
             entry.named = false;
         }
     }
 
-    /// The client wants it anew, whatever it was sent.
+    /// Schedules `name` to be sent as if it were newly subscribed.
     pub(in crate::xds) fn repeat(&mut self, name: &Arc<str>) {
         let Some(entry) = self.entries.get_mut(name) else { return };
-        // What is under way may still come to it.
+        // The client may still receive it from an in-flight response.
         entry.before = if entry.holds_something() { Before::Something } else { Before::Nothing };
         entry.hold(None, &mut self.content);
         entry.considered = Considered::Never;
@@ -333,9 +333,9 @@ impl Ledger {
         }
     }
 
-    /// Says what `name` is now.
+    /// Sets the current state of `name`.
     pub(in crate::xds) fn update(&mut self, name: &str, current: Current) {
-        // Together, so that the name is the one allocation that the entry has.
+        // Reuse the entry's key, so that the name is allocated only once.
         let Some(name) = self.entries.get_key_value(name).map(|(name, _)| name.clone()) else { return };
         let Some(entry) = self.entries.get_mut(&name).filter(|entry| !entry.leaving) else { return };
         entry.current = current;
@@ -351,12 +351,12 @@ impl Ledger {
         self.entries.get(name).is_some_and(|entry| entry.holds_something())
     }
 
-    /// Whether the client was told of `name`, be it that there is nothing.
+    /// Whether the state of `name` was sent to the client, even if that state is absence.
     pub(in crate::xds) fn is_told(&self, name: &str) -> bool {
         self.entries.get(name).is_some_and(|entry| entry.considered != Considered::Never)
     }
 
-    /// What only a wildcard asks for, of what is there and went out in a response that is not answered yet.
+    /// The resources in unanswered responses that still exist and are subscribed only by the wildcard.
     pub(in crate::xds) fn offered(&self) -> impl Iterator<Item = &Encoded> {
         self.under_way().filter_map(|(encoded, entry)| {
             let entry = entry?;
@@ -373,24 +373,24 @@ impl Ledger {
         !self.unanswered.is_empty()
     }
 
-    /// Whether nothing is known of some name: the client goes on with what it has of it.
+    /// Whether any subscribed resource is unknown. The client keeps using its own copy of such a resource.
     pub(in crate::xds) fn awaits_news(&self) -> bool {
         self.entries.values().any(|entry| entry.current == Current::Unknown)
     }
 
-    /// Whether nothing is known yet of a name that only a wildcard asks for.
+    /// Whether any resource that is subscribed only by the wildcard is still unknown.
     pub(in crate::xds) fn awaits_members(&self) -> bool {
         self.entries.values().any(|entry| !entry.named && entry.current == Current::Unknown)
     }
 
-    /// Whether silence about some name would take from the client what it may still need.
+    /// Whether a full-state response would omit, and so delete, an unknown resource that the client may hold.
     pub(in crate::xds) fn must_wait(&self) -> bool {
         self.entries
             .values()
             .any(|entry| entry.before != Before::Nothing && entry.held.is_none() && entry.current == Current::Unknown)
     }
 
-    /// Has those of `names` sent again that are followed, even if the client came back with them.
+    /// Schedules the subscribed `names` to be resent, even if the client holds them from an earlier stream.
     pub(in crate::xds) fn send_again(&mut self, names: impl IntoIterator<Item = Arc<str>>) {
         for name in names {
             let Some(entry) = self.entries.get_mut(&name) else { continue };
@@ -401,8 +401,8 @@ impl Ledger {
         }
     }
 
-    /// What the client is to be told, by name; it counts as held from now on. With `keep_absent`, what is gone and was
-    /// held stays for now.
+    /// Takes the changes to send, sorted by name, and records them as held. With `keep_absent`, removals of resources
+    /// that the client holds are deferred.
     pub(in crate::xds) fn take_due(&mut self, keep_absent: bool) -> Vec<Due> {
         let mut due = Vec::new();
         let mut resumed = false;
@@ -412,7 +412,7 @@ impl Ledger {
                 self.dirty.insert(name);
                 continue;
             }
-            // The client deletes what is gone.
+            // The client deletes an absent resource.
             entry.unacknowledged &= entry.current != Current::Absent;
             let first = entry.considered == Considered::Never;
             entry.considered = entry.known().unwrap_or(entry.considered);
@@ -426,7 +426,7 @@ impl Ledger {
                 entry.accepted.clone_from(&now);
                 resumed = true;
             }
-            // Back to what the client holds, or to what it refused: nothing to tell, unless that is in doubt.
+            // A return to the held or the NACKed content needs no response, unless the client's state is uncertain.
             let gone = entry.current == Current::Absent && before != Before::Nothing;
             let in_doubt = gone || self.doubtful.contains(&name);
             let tell = !has_it && (first || in_doubt || now != entry.held);
@@ -443,7 +443,7 @@ impl Ledger {
                 due.push(Due { name, now });
             }
         }
-        // It took all of this on an earlier stream: nothing goes out that it could answer.
+        // The client accepted all of this on an earlier stream, so there will be no response for it to ACK.
         if resumed && due.is_empty() && self.last == 0 {
             self.sent = Some(Version(self.content));
             self.accepted = self.sent;
@@ -451,13 +451,13 @@ impl Ledger {
         due
     }
 
-    /// What the client holds of the names to send again, but for those that were due.
+    /// Takes the held content of the names to resend, except those that `take_due` returned.
     pub(in crate::xds) fn take_again(&mut self) -> Vec<Encoded> {
         let names = std::mem::take(&mut self.again);
         names.iter().filter_map(|name| self.entries.get(name)?.held.clone()).collect()
     }
 
-    /// What the client should hold of the names about which a refusal left doubt. `None`: there is none.
+    /// Takes the held content of the names that a NACK left uncertain. `None` if there are no such names.
     pub(in crate::xds) fn take_doubtful(&mut self) -> Option<Vec<Encoded>> {
         let names = std::mem::take(&mut self.doubtful);
         let held = || names.iter().filter_map(|name| self.entries.get(name)?.held.clone()).collect();
@@ -469,12 +469,12 @@ impl Ledger {
         self.entries.values().filter_map(|entry| entry.held.clone()).collect()
     }
 
-    /// Everything that a response must have which deletes what it leaves out, by name.
+    /// The resources of a full-state response, sorted by name. The client deletes any that are omitted.
     pub(in crate::xds) fn whole(&self) -> Vec<Encoded> {
         self.entries.values().filter_map(|entry| entry.in_whole().cloned()).collect()
     }
 
-    /// Notes that these resources go out. Gives the response's version and number.
+    /// Records a response with `resources`. Returns its version and number.
     pub(in crate::xds) fn send(&mut self, resources: Vec<Encoded>) -> (Version, u64) {
         let version = Version(self.content);
         self.sent = Some(version);
@@ -491,7 +491,7 @@ impl Ledger {
         number_of(kind, nonce).filter(|number| (1..=self.last).contains(number))
     }
 
-    /// Notes what became of a response, be it the last or not.
+    /// Records the ACK or NACK of response `number`, which need not be the latest.
     pub(in crate::xds) fn answer(&mut self, number: u64, error: Option<&str>, now: Instant) -> Answered {
         if let Some(position) = self.unanswered.iter().position(|sent| sent.number == number) {
             let sent = self.unanswered.drain(..=position).next_back();
@@ -515,7 +515,7 @@ impl Ledger {
             let Some(entry) = entry else { continue };
             let version = encoded.version();
             if entry.rejected.as_ref().is_some_and(|rejected| rejected.version == version) {
-                // The refusal named nobody, and meant another.
+                // The earlier NACK named no resource, and was caused by a different one.
                 entry.rejected = None;
                 self.refused.remove(encoded.name());
             }
@@ -536,14 +536,14 @@ impl Ledger {
         let reason: Arc<str> = error.into();
         let is_new = |encoded: &Encoded| {
             let entry = self.entries.get(encoded.name()).filter(|entry| entry.since < sent.number);
-            // What was given up since may be what it means.
+            // A resource that was unsubscribed since may have caused the NACK.
             entry.is_none_or(|entry| entry.accepted.as_ref().map(Encoded::version) != Some(encoded.version()))
         };
         let mut blamed: Vec<bool> = sent.resources.iter().map(|encoded| mentions(error, encoded.name())).collect();
         if !blamed.contains(&true) {
             blamed = sent.resources.iter().map(is_new).collect();
         }
-        // It means all of it, then: endpoints that it took before may not do for a changed cluster.
+        // If nothing is named or new, blame all: endpoints that were ACKed before may not suit a changed cluster.
         let blames_none = !blamed.contains(&true);
         for (encoded, blamed) in sent.resources.iter().zip(blamed) {
             let entry = self.entries.get_mut(encoded.name()).filter(|entry| entry.since < sent.number);
@@ -551,7 +551,7 @@ impl Ledger {
             self.doubtful.insert(encoded.name().clone());
             let version = encoded.version();
             if !blamed && !blames_none {
-                // One bad resource keeps no client from the good ones.
+                // A client may accept the valid resources of a response that it NACKs.
                 entry.unacknowledged = entry.accepted.as_ref().map(Encoded::version) != Some(version);
                 continue;
             }
@@ -559,7 +559,7 @@ impl Ledger {
             self.refused.insert(encoded.name().clone());
             if entry.held.as_ref().map(Encoded::version) == Some(version) {
                 entry.hold(entry.accepted.clone(), &mut self.content);
-                // Of an earlier response it may have taken this name and refused another.
+                // The client may have accepted this resource from an earlier response that it NACKed for another.
                 if entry.held.is_none() {
                     entry.before = Before::Something;
                 }
@@ -570,7 +570,7 @@ impl Ledger {
         }
     }
 
-    /// How it stands, seen from outside.
+    /// The status of the subscription.
     pub(in crate::xds) fn standing(&self) -> Standing {
         let refusals = self.refused.iter().filter_map(|name| self.entries.get(name)?.refusal());
         let last = refusals.max_by_key(|refusal| refusal.number);
@@ -604,7 +604,7 @@ mod tests {
         for end in ends {
             let mut ledger = Ledger::default();
             ledger.follow(&name, true, Before::Nothing);
-            // The same twice: it may refuse the one and take the other.
+            // Send the same content twice: the client may NACK one response and ACK the other.
             ledger.send(resources.clone());
             ledger.send(resources.clone());
             ledger.answer(1, Some("no"), Instant::now());

@@ -1,10 +1,10 @@
 //! The server's end of one xDS stream, as a state machine: requests and changes go in, responses come out.
 //!
-//! No I/O and no clock. Whoever drives it says what each subscribed resource is now ([`Stream::update`]) and takes what
-//! there is to send ([`Stream::flush`]) when the client has room for it, so that a slow client skips to the newest.
+//! It has no I/O and no clock. The caller supplies each subscribed resource's current state ([`Stream::update`]), and
+//! takes responses ([`Stream::flush`]) when the client has room, so a slow client skips to the latest state.
 //!
-//! Here is what both variants share: the order of types, and the books ([`ledger`], [`subscription`]). What a request
-//! means and what goes into a response is in [`super::sotw`] and [`super::delta`].
+//! Both variants share the type ordering and ACK state ([`ledger`], [`subscription`]) in this module. They interpret
+//! requests and build responses in [`super::sotw`] and [`super::delta`].
 
 #[cfg(test)]
 mod envoy_model_tests;
@@ -25,29 +25,29 @@ use subscription::Subscription;
 
 /// How many names one type of one stream may subscribe to.
 pub const MAX_NAMES: usize = 10_000;
-/// How many bytes a name may have. Each is kept, whether or not anything is called so.
+/// The longest resource name, in bytes. Every subscribed name is stored, even if no such resource exists.
 const MAX_NAME_BYTES: usize = 1024;
 
-/// What a request came to.
+/// The classification of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Meaning {
-    /// It answers nothing: a first request, or a subscription changed before the first answer came.
+    /// A request without a nonce: a first request, or a subscription change.
     Subscription,
-    /// The client took a response.
+    /// The client accepted a response.
     Ack,
-    /// The client refused a response.
+    /// The client rejected a response.
     Nack,
-    /// It answers another response than it may, or one that never was. Nothing is sent because of it, unless it names
-    /// something new: requests come in order, so even the names of a late one are newer than those before it.
+    /// The nonce is outdated or was never issued. Such a request triggers a response only if it adds names: requests
+    /// arrive in order, so even one with an outdated nonce has the latest subscription.
     Stale,
 }
 
-/// What whoever drives the stream has to follow after a request.
+/// The changes that the caller must make to its watches after a request.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// Names to follow from now on; each needs a [`Stream::update`].
+    /// Names to start watching. Each needs a [`Stream::update`].
     pub added: Vec<Arc<str>>,
-    /// Names to follow no longer.
+    /// Names to stop watching.
     pub removed: Vec<Arc<str>>,
 }
 
@@ -93,16 +93,16 @@ pub struct Response {
     pub kind: Kind,
     /// A hash of the whole subscription's content, whatever part of it the response carries.
     pub version: Version,
-    /// Its number among the responses of its type on the stream; [`nonce`] is how a client is told.
+    /// The sequence number among this type's responses on the stream. The client sees it in [`Response::nonce`].
     pub number: u64,
     /// The resources.
     pub resources: Vec<Encoded>,
-    /// The names of resources that are gone. Only delta has a word for that.
+    /// The names of removed resources. Only delta responses have them.
     pub removed: Vec<Arc<str>>,
 }
 
 impl Response {
-    /// Its nonce: its type and its number, so that an answer to another type's response is never taken for one to this.
+    /// The nonce. It includes the type, so that an ACK for one type never matches another type's response.
     #[must_use]
     pub fn nonce(&self) -> String {
         format!("{}-{}", self.kind, self.number)
@@ -114,7 +114,7 @@ fn number_of(kind: Kind, nonce: &str) -> Option<u64> {
     nonce.strip_prefix(kind.acronym())?.strip_prefix('-')?.parse().ok()
 }
 
-/// What a type's subscription looks like from outside.
+/// The status of one type's subscription.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Standing {
     /// The version sent last; `None`: nothing was sent.
@@ -123,46 +123,46 @@ pub struct Standing {
     pub accepted: Option<Version>,
     /// Whether the client answered everything that was sent.
     pub answered: bool,
-    /// The text of the last refusal, while what was refused is still current.
+    /// The message of the last NACK, while the NACKed content is still current.
     pub nack: Option<Arc<str>>,
 }
 
 impl Standing {
-    /// In one word.
+    /// The overall sync state.
     #[must_use]
     pub fn state(&self) -> SyncState {
         match (&self.nack, self.sent) {
             (Some(_), _) => SyncState::Nacked,
             (None, None) => SyncState::NotSent,
-            // What it refused may be current no more, or not be asked for any more.
+            // The versions may differ after a NACK whose content has since been replaced or unsubscribed.
             (None, sent) if self.answered || sent == self.accepted => SyncState::Synced,
             (None, Some(_)) => SyncState::Stale,
         }
     }
 }
 
-/// What a variant of the protocol makes of one type's requests and changes.
+/// A protocol variant's handling of one type's requests and changes.
 pub trait Variant: Default {
-    /// A request, read.
+    /// A decoded request.
     type Request<'a>: Copy;
 
     /// The type that a request is about.
     fn kind(request: Self::Request<'_>) -> Kind;
 
-    /// Takes a request that came at `now`.
+    /// Processes a request received at `now`.
     fn request(&mut self, request: Self::Request<'_>, now: Instant) -> Result<(Meaning, Changes), RequestError>;
 
-    /// What stands for `lookup` in this variant.
+    /// Records `lookup` as the current state of `name`, in this variant's representation.
     fn update(&mut self, kind: Kind, name: &str, lookup: Lookup);
 
-    /// The response that is due, if any. With `keep_absent`, what does not exist any more but is held stays for now.
-    /// The endpoint assignments of clusters whose bytes change go to `changed`.
+    /// Builds the response that is due, if any. With `keep_absent`, removals of resources that the client holds are
+    /// deferred. The endpoint assignment names of changed clusters are added to `changed`.
     fn respond(&mut self, kind: Kind, keep_absent: bool, changed: &mut BTreeSet<Arc<str>>) -> Option<Response>;
 
-    /// What it keeps.
+    /// The subscription state.
     fn subscription(&self) -> &Subscription;
 
-    /// The same, to be changed.
+    /// The subscription state, mutably.
     fn subscription_mut(&mut self) -> &mut Subscription;
 }
 
@@ -174,19 +174,19 @@ fn bit(kind: Kind) -> u8 {
 #[derive(Debug, Default)]
 pub struct Stream<V> {
     kinds: [V; Kind::ALL.len()],
-    /// The kinds that may have something to send, a bit each: the others' books need not be opened to know, and with
-    /// thousands of streams those are never at hand.
+    /// One bit per kind that may have a response due. This avoids reading the other kinds' state, which is rarely in
+    /// the CPU cache when there are thousands of streams.
     dirty: u8,
 }
 
 impl<V: Variant> Stream<V> {
-    /// Takes a request that came at `now`.
+    /// Processes a request received at `now`.
     pub fn request(&mut self, request: V::Request<'_>, now: Instant) -> Result<(Meaning, Changes), RequestError> {
         let kind = V::kind(request);
         let first = !self.kinds[kind as usize].subscription().has_begun();
         let (meaning, changes) = self.kinds[kind as usize].request(request, now)?;
         if kind == Kind::Eds && first && !changes.added.is_empty() {
-            // An Envoy that comes back may be sent changed clusters before it says which endpoints it has.
+            // A reconnecting Envoy may be sent changed clusters before it reports which endpoints it holds.
             let changed = self.kinds[Kind::Cds as usize].subscription().ledger.assignments_under_way();
             self.kinds[Kind::Eds as usize].subscription_mut().ledger.send_again(changed);
         }
@@ -194,19 +194,19 @@ impl<V: Variant> Stream<V> {
         Ok((meaning, changes))
     }
 
-    /// Says what a wildcard of `kind` stands for now. Until it is said, a wildcard is left unanswered.
+    /// Sets the names that a wildcard of `kind` covers. A wildcard is not answered until they are set.
     pub fn set_members(&mut self, kind: Kind, members: BTreeSet<Arc<str>>) -> Changes {
         let changes = self.kinds[kind as usize].subscription_mut().set_members(members);
         self.look_at(kind);
         changes
     }
 
-    /// Says to which clusters a gateway's routes lead: that is what its Envoy's wildcard stands for. To be said again after
-    /// each subscription to endpoints, and after each request for clusters.
+    /// Sets the clusters that a gateway's routes use, which its Envoy's CDS wildcard covers. Call it again after each
+    /// EDS subscription and each CDS request.
     ///
-    /// In the state of the world an Envoy that comes back drops each cluster that its first answer leaves out, while its old
-    /// routes may still lead there. What it has it says by the endpoints that it asks for, and whoever took clusters of ours
-    /// does ask: the answer waits for that, and has those clusters, too. They go like any others, after the routes.
+    /// With state of the world, a reconnecting Envoy drops each cluster that the first response omits, although its old
+    /// routes may still use it. An Envoy with Portolan's clusters always subscribes to their endpoints, so the first
+    /// response waits for that request and includes those clusters. They are removed as usual, after the routes.
     pub fn set_clusters(&mut self, mut clusters: BTreeSet<Arc<str>>) -> Changes {
         if self.kinds[Kind::Cds as usize].subscription().may_lose_unnamed() {
             let endpoints = self.kinds[Kind::Eds as usize].subscription();
@@ -214,13 +214,13 @@ impl<V: Variant> Stream<V> {
                 self.kinds[Kind::Cds as usize].subscription_mut().withhold_members();
                 return Changes::default();
             }
-            // Endpoints do not say by which protocol they were spoken to, and that may be another now.
+            // An EDS name does not identify the cluster's protocol, which may have changed, so keep every variant.
             clusters.extend(endpoints.ledger.named().flat_map(|assignment| clusters_of(assignment)));
         }
         self.set_members(Kind::Cds, clusters)
     }
 
-    /// Says what a followed resource is now. One that is not followed is ignored.
+    /// Sets the current state of a subscribed resource. Other names are ignored.
     pub fn update(&mut self, kind: Kind, name: &str, lookup: Lookup) {
         self.kinds[kind as usize].update(kind, name, lookup);
         self.look_at(kind);
@@ -238,7 +238,7 @@ impl<V: Variant> Stream<V> {
         Kind::ALL.into_iter().filter(move |kind| dirty & bit(*kind) != 0)
     }
 
-    /// Notes whether `kind` has something to send: whatever changes its books must say so here.
+    /// Refreshes the dirty bit of `kind`. It must be called after every change to that kind's state.
     fn look_at(&mut self, kind: Kind) {
         if self.kinds[kind as usize].subscription().is_dirty() {
             self.dirty |= bit(kind);
@@ -256,8 +256,8 @@ impl<V: Variant> Stream<V> {
         response
     }
 
-    /// Everything that there is to send now, in the order in which it must go: CDS, EDS, SDS, LDS, RDS, and the removal of
-    /// clusters last, when no route leads to them any more. What may lead to a cluster that an Envoy still warms waits.
+    /// Takes all due responses, in the required order: CDS, EDS, SDS, LDS, RDS, and last the removal of clusters that
+    /// no route uses. Listeners, routes and cluster removals wait while an Envoy is warming a cluster.
     pub fn flush(&mut self) -> Vec<Response> {
         let mut responses = Vec::new();
         let mut changed = BTreeSet::new();
@@ -280,20 +280,20 @@ impl<V: Variant> Stream<V> {
         responses
     }
 
-    /// Whether the client has yet to take a cluster into service that came by its wildcard, or is yet to be told which there
-    /// are. An Envoy does so with the first endpoints, for which it asks by itself, and follows a new route at once: calls
-    /// would fail in between. Without endpoints it answers for the cluster after 15 s.
+    /// Whether a wildcard CDS client still awaits its first response, or is warming a cluster. Envoy activates a
+    /// cluster when the endpoints that it requests arrive, but applies a route at once, so calls would fail in between.
+    /// Without endpoints, it ACKs the cluster after 15 s.
     fn is_warming(&self) -> bool {
         let clusters = self.kinds[Kind::Cds as usize].subscription();
         let endpoints = &self.kinds[Kind::Eds as usize].subscription().ledger;
-        // Who names clusters has them from its routes, which must come first.
+        // A client that subscribes to clusters by name learns them from its routes, so those must not wait.
         let is_warm = |cluster: &Encoded| endpoints.is_told(cluster.assignment());
         clusters.is_wildcard() && (clusters.is_owed() || !clusters.ledger.offered().all(is_warm))
     }
 
-    /// Whether the client may go by routes from before that lead to clusters which are gone: it has not taken the new ones, or
-    /// refused them, nothing is known of some that it asks for, or it came back and has yet to ask.
-    /// An Envoy does so for all types before it answers anything.
+    /// Whether the client may still use old routes to removed clusters: it has not ACKed the new listeners and routes,
+    /// some subscribed route is unknown, or it reconnected and has not requested routes yet. A reconnecting Envoy
+    /// requests all types before it ACKs anything.
     fn may_have_old_routes(&self) -> bool {
         let clusters = self.kinds[Kind::Cds as usize].subscription();
         let routes = self.kinds[Kind::Rds as usize].subscription();
@@ -302,24 +302,24 @@ impl<V: Variant> Stream<V> {
             let standing = self.standing(kind);
             !standing.answered || standing.nack.is_some()
         };
-        // Who names clusters gives them up by itself.
+        // A client that subscribes to clusters by name unsubscribes from them itself.
         clusters.is_wildcard()
             && (has_yet_to_ask || routes.ledger.awaits_news() || has_not_taken(Kind::Lds) || has_not_taken(Kind::Rds))
     }
 
-    /// The names of `kind` that are followed, sorted.
+    /// The subscribed names of `kind`, sorted.
     #[must_use]
     pub fn names(&self, kind: Kind) -> Vec<Arc<str>> {
         self.kinds[kind as usize].subscription().ledger.names().cloned().collect()
     }
 
-    /// What the client has of each resource of `kind`, by name.
+    /// The client's state for each resource of `kind`, sorted by name.
     #[must_use]
     pub fn holdings(&self, kind: Kind) -> Vec<Holding> {
         self.kinds[kind as usize].subscription().ledger.holdings().collect()
     }
 
-    /// How the subscription of `kind` stands.
+    /// The status of `kind`'s subscription.
     #[must_use]
     pub fn standing(&self, kind: Kind) -> Standing {
         self.kinds[kind as usize].subscription().ledger.standing()

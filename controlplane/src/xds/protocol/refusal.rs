@@ -1,9 +1,9 @@
-//! The text of a refusal: what it names, and how much of it is kept.
+//! NACK error messages: which resources they name, and how much of them is kept.
 
-/// How much of a refusal is read and kept, in bytes: an Envoy cuts its own there.
+/// The bytes of a NACK message that are read and kept. Envoy truncates its messages at the same length.
 pub(super) const LONGEST: usize = 4_096;
 
-/// Whether `text` names `name`, and not only a longer name that has it in it.
+/// Whether `text` contains `name` as a whole name, and not only as part of a longer one.
 pub(in crate::xds) fn mentions(text: &str, name: &str) -> bool {
     let part_of_a_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | ':' | '_' | '/');
     !name.is_empty()

@@ -1,5 +1,5 @@
-//! What a client asks for of one type: names of its own, a wildcard, or both. Each name is in the [`Ledger`] as long as
-//! somebody asks for it.
+//! A client's subscription to one type: explicit names, a wildcard, or both. A name stays in the [`Ledger`] while
+//! either covers it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,17 +12,17 @@ use super::ledger::{Before, Ledger};
 pub struct Subscription {
     /// Whether any request of the type came.
     begun: bool,
-    /// Whether the first said that the client has something from an earlier stream.
+    /// Whether the first request reported resources from an earlier stream.
     returned: bool,
-    /// What was sent.
+    /// The ACK state.
     pub(in crate::xds) ledger: Ledger,
-    /// Whether it asks for everything.
+    /// Whether the client has a wildcard subscription.
     wildcard: bool,
-    /// What everything is; `None`: not known yet.
+    /// The names that the wildcard covers, or `None` if they are not known yet.
     members: Option<BTreeSet<Arc<str>>>,
-    /// Whether an answer is owed even if there is nothing in it.
+    /// Whether a response is due even if it is empty.
     owed: bool,
-    /// Whether the client may hold what it does not name, from an earlier stream. It counts until the first answer.
+    /// Whether the client may hold unnamed resources from an earlier stream. Applies until the first response.
     comes_back: bool,
 }
 
@@ -32,13 +32,13 @@ impl Subscription {
         self.begun
     }
 
-    /// Whether the client came with something from an earlier stream.
+    /// Whether the client reconnected with resources from an earlier stream.
     pub(in crate::xds) fn has_returned(&self) -> bool {
         self.returned
     }
 
-    /// Notes that a request came. `returned`: whether it says that the client has something from an earlier stream. Says
-    /// whether it was the first of its type.
+    /// Records a request, and returns whether it is the first of its type. `returned` is whether the request reports
+    /// resources from an earlier stream.
     pub(in crate::xds) fn begin(&mut self, returned: bool) -> bool {
         let first = !std::mem::replace(&mut self.begun, true);
         self.returned |= first && returned;
@@ -50,32 +50,32 @@ impl Subscription {
         self.owed || self.ledger.is_dirty()
     }
 
-    /// Whether the first answer to a wildcard must wait: an Envoy takes it for all that there is.
+    /// Whether the first response to a wildcard must wait, because Envoy treats it as the complete set.
     pub(in crate::xds) fn must_wait(&self) -> bool {
         self.owed && (self.members.is_none() || self.ledger.awaits_members())
     }
 
-    /// Whether the first answer to a wildcard has yet to go.
+    /// Whether the first response to a wildcard is still unsent.
     pub(in crate::xds) fn is_owed(&self) -> bool {
         self.owed
     }
 
-    /// Whether the next answer is the first to a client that may hold what it does not name: what is left out goes.
+    /// Whether the next response is the first to a client that may hold unnamed resources. It deletes any omitted.
     pub(in crate::xds) fn may_lose_unnamed(&self) -> bool {
         self.owed && self.comes_back
     }
 
-    /// Whether an answer was owed; it is not any more.
+    /// Returns and clears the `owed` flag.
     pub(in crate::xds) fn take_owed(&mut self) -> bool {
         std::mem::take(&mut self.owed)
     }
 
-    /// Whether it asks for everything.
+    /// Whether the client has a wildcard subscription.
     pub(in crate::xds) fn is_wildcard(&self) -> bool {
         self.wildcard
     }
 
-    /// What a wildcard stands for from now on.
+    /// Sets the names that the wildcard covers.
     pub(in crate::xds) fn set_members(&mut self, members: BTreeSet<Arc<str>>) -> Changes {
         self.members = Some(members);
         let mut changes = Changes::default();
@@ -85,12 +85,12 @@ impl Subscription {
         changes
     }
 
-    /// What a wildcard stands for is not known any more: its first answer waits for that.
+    /// Marks the wildcard's members as unknown, which delays its first response until they are set.
     pub(in crate::xds) fn withhold_members(&mut self) {
         self.members = None;
     }
 
-    /// Whether it asks for everything from now on. `comes_back`: whether the client may hold something of it.
+    /// Turns the wildcard on or off. `comes_back` is whether the client may hold resources from an earlier stream.
     pub(in crate::xds) fn set_wildcard(&mut self, wildcard: bool, comes_back: bool, changes: &mut Changes) {
         if wildcard == self.wildcard {
             return;
@@ -118,7 +118,7 @@ impl Subscription {
             self.ledger.leave(&name, false);
             changes.removed.push(name);
         }
-        // What comes to a wildcard later was never held.
+        // The client cannot already hold a member that is added after the first response.
         let before = if self.may_lose_unnamed() { Before::Something } else { Before::Nothing };
         for name in members {
             if self.ledger.follow(name, false, before) {
@@ -127,7 +127,7 @@ impl Subscription {
         }
     }
 
-    /// The client holds `version` of `name` and asks for it by a wildcard alone.
+    /// Records that the client holds `name` from an earlier stream, and subscribes to it only by the wildcard.
     pub(in crate::xds) fn holds(&mut self, name: &str, before: Before, changes: &mut Changes) {
         let name: Arc<str> = name.into();
         let known_to_be_gone = self.members.as_ref().is_some_and(|members| !members.contains(&name));
@@ -140,7 +140,7 @@ impl Subscription {
         }
     }
 
-    /// The client names `name`. Says whether it had named it before.
+    /// Subscribes to `name` explicitly. Returns whether it was already subscribed explicitly.
     pub(in crate::xds) fn name(&mut self, name: &str, before: Before, changes: &mut Changes) -> bool {
         if self.ledger.is_named(name) {
             return true;
@@ -152,7 +152,7 @@ impl Subscription {
         false
     }
 
-    /// The client names `name` no longer. Says whether a wildcard still asks for it.
+    /// Ends the explicit subscription to `name`. Returns whether the wildcard still covers it.
     pub(in crate::xds) fn unname(&mut self, name: &Arc<str>, changes: &mut Changes) -> bool {
         let is_member = self.members.as_ref().is_none_or(|members| members.contains(name));
         if self.wildcard && is_member {
@@ -160,7 +160,7 @@ impl Subscription {
             return true;
         }
         if self.wildcard {
-            // What is under way to the client comes to its wildcard, so it must hear that it is gone.
+            // The client's wildcard would accept an in-flight copy, so a removal must be sent.
             self.ledger.leave(name, false);
         } else {
             self.ledger.forget(name);

@@ -1,5 +1,5 @@
-//! The state of the world: each request gives the whole subscription, and a response of clusters or listeners gives
-//! everything that there is.
+//! State-of-the-world xDS: each request lists the whole subscription, and each CDS or LDS response lists all subscribed
+//! resources.
 
 #[cfg(test)]
 mod model_tests;
@@ -24,25 +24,25 @@ pub type Stream = protocol::Stream<StateOfTheWorld>;
 pub struct Request<'a> {
     /// The type.
     pub kind: Kind,
-    /// The version that the client accepted last; on a new stream, on the one before.
+    /// The version that the client last accepted, possibly on an earlier stream.
     pub version_info: &'a str,
-    /// Everything that it wants of the type.
+    /// All subscribed names of the type.
     pub names: &'a [String],
-    /// The response that this answers; empty: none.
+    /// The nonce of the response that this ACKs or NACKs, or empty.
     pub nonce: &'a str,
-    /// The reason for which it refuses that response.
+    /// The error message of a NACK.
     pub error: Option<&'a str>,
 }
 
 /// One type's subscription on a state-of-the-world stream.
 #[derive(Debug, Default)]
 pub struct StateOfTheWorld {
-    /// Whether any named something: from then on an empty list means nothing, no longer everything.
+    /// Whether any request has listed a name. After that, an empty list means no resources instead of a wildcard.
     named: bool,
     subscription: Subscription,
 }
 
-/// Whether `version_info` is the version of a response of ours that had something in it.
+/// Whether `version_info` has the format of a non-empty Portolan response's version.
 fn is_of_ours(version_info: &str) -> bool {
     let is_ours = |version: Version| version != Version(0) && version.to_string() == version_info;
     version_info.parse::<Version>().is_ok_and(is_ours)
@@ -73,7 +73,7 @@ impl Variant for StateOfTheWorld {
         };
         let holds_something = !version_info.is_empty();
         let comes_back = self.subscription.begin(holds_something) && holds_something;
-        // Most requests answer a response, and name what the last one did.
+        // Fast path: most requests are ACKs that repeat the previous names.
         let as_before = self.subscription.ledger.named().map(|name| &**name).eq(names);
         if self.named && !self.subscription.is_wildcard() && as_before {
             return Ok((meaning, Changes::default()));
@@ -95,7 +95,7 @@ impl Variant for StateOfTheWorld {
         Ok((meaning, changes))
     }
 
-    /// There is no word for "gone": what stands for it is sent.
+    /// This variant has no explicit removal, so an absent resource's placeholder is sent if it has one.
     fn update(&mut self, _: Kind, name: &str, lookup: Lookup) {
         let current = match lookup {
             Lookup::Unknown => Current::Unknown,

@@ -1,4 +1,4 @@
-//! A client as the protocol describes it, against a random history. Once nothing is under way, it holds what is current.
+//! Runs a model client against random histories. Once no message is in flight, it must hold the current resources.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,24 +15,24 @@ const NAMELESS: u32 = 102;
 /// What happens next.
 #[derive(Debug, Clone)]
 enum Step {
-    /// The resource becomes this: content 0 is absent, contents from 100 are refused by the client, of [`NAMELESS`] without
-    /// a word of which resource it means.
+    /// Sets a resource's content. 0 means absent, and the client NACKs 100 and above. The NACK of [`NAMELESS`] does not
+    /// name the resource.
     Set(Kind, usize, u32),
-    /// The server loses track of it.
+    /// The resource is unknown to the server.
     Forget(Kind, usize),
-    /// The client wants exactly these by name, and says so with the nonce that it has.
+    /// The client subscribes to exactly these names, using its latest nonce.
     Subscribe(Kind, BTreeSet<usize>),
-    /// The client wants everything beside them, or no longer does.
+    /// The client turns its wildcard subscription on or off.
     Wildcard(Kind, bool),
-    /// Everything is this from now on.
+    /// Sets the names that the wildcard covers.
     Members(Kind, BTreeSet<usize>),
-    /// The server sends what there is.
+    /// The server sends its pending responses.
     Flush,
-    /// The client takes the oldest response that is under way to it, and answers.
+    /// The client receives the oldest in-flight response, and ACKs or NACKs it.
     Deliver,
-    /// The server takes the oldest request that is under way to it.
+    /// The server receives the oldest in-flight request.
     Hear,
-    /// The connection breaks: what was under way is lost, the client keeps what it holds and asks again.
+    /// The connection breaks and in-flight messages are lost. The client keeps its resources and resubscribes.
     Reconnect,
 }
 
@@ -59,7 +59,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 /// A request's type, version, names, nonce and error.
 type Asked = (Kind, String, Vec<String>, String, Option<String>);
 
-/// Requests of nobody's making: plausible words in implausible places.
+/// Malformed requests: plausible strings in arbitrary fields.
 fn requests() -> impl Strategy<Value = Vec<Asked>> {
     let words =
         ["", "a", "b", "*", "CDS-1", "EDS-2", "LDS-1", "00", "EDS--1", "18446744073709551616", "ä\u{0}", "a: b"];
@@ -84,7 +84,7 @@ impl ClientKind {
         self.named.iter().any(|named| NAMES[*named] == name)
     }
 
-    /// It forgets what it does not ask for.
+    /// Drops the resources that the client does not subscribe to.
     fn forget(&mut self) {
         let holds = std::mem::take(&mut self.holds);
         self.holds = holds.into_iter().filter(|(name, _)| self.wildcard || self.names(name)).collect();
@@ -99,9 +99,9 @@ struct World {
     client: [ClientKind; Kind::ALL.len()],
     under_way: VecDeque<Response>,
     requests: VecDeque<Asked>,
-    /// The contents that the client ever took, by resource.
+    /// Every content that the client has accepted, by resource.
     accepted: BTreeSet<(Kind, String, u32)>,
-    /// What came with such a refusal, and was not accepted since: the server may take it for refused.
+    /// Resources in a response whose NACK named none, and not ACKed since. The server may treat them as NACKed.
     suspected: BTreeSet<(Kind, String, u32)>,
 }
 
@@ -109,7 +109,7 @@ fn is_bad(content: u32) -> bool {
     content >= 100
 }
 
-/// What the client says of a bad resource.
+/// The client's NACK message for a bad resource.
 fn refusal(name: &str, content: u32) -> String {
     if content == NAMELESS { "something is wrong".to_owned() } else { format!("resource {name}: refused") }
 }
@@ -122,7 +122,7 @@ impl World {
     fn lookup(&self, kind: Kind, name: usize) -> Lookup {
         match self.truth.get(&(kind, name)) {
             None | Some(None) => Lookup::Unknown,
-            // As the builder does it: only a cluster is ever absent.
+            // As in the resource builder, only a cluster is ever absent.
             Some(Some(0)) if kind == Kind::Cds => Lookup::Absent(None),
             Some(Some(content)) => {
                 let bytes = format!("{}={content}", NAMES[name]).into_bytes();
@@ -206,7 +206,7 @@ impl World {
                 self.server.update(kind, NAMES[name], lookup);
             }
             Step::Forget(kind, name) => {
-                // Only what was never known can be unknown to a server that keeps what it knows.
+                // The server keeps known resources, so only one that was never known can be unknown.
                 if self.truth.get(&(kind, name)).is_none_or(Option::is_none) {
                     self.truth.insert((kind, name), None);
                     self.server.update(kind, NAMES[name], Lookup::Unknown);
@@ -250,7 +250,7 @@ impl World {
                 for kind in Kind::ALL {
                     let client = &mut self.client[kind as usize];
                     client.nonce.clear();
-                    // gRPC has no stream for what it does not want.
+                    // A gRPC client sends no request for a type without subscriptions.
                     client.begun = false;
                     self.request(kind, None);
                 }
@@ -258,7 +258,7 @@ impl World {
         }
     }
 
-    /// Replaces refused listeners and routes by what never was: until then clusters stay, for the old ones may lead there.
+    /// Replaces NACKed listeners and routes with new content. Until then clusters stay, as old routes may use them.
     fn mend_routes(&mut self) {
         for kind in [Kind::Lds, Kind::Rds] {
             if self.server.standing(kind).nack.is_some() {
@@ -268,7 +268,7 @@ impl World {
         self.settle();
     }
 
-    /// Lets everything that is under way arrive. Fails if that never ends.
+    /// Delivers messages until none is in flight. Panics if the exchange does not end.
     fn settle(&mut self) {
         for _ in 0..100 {
             while self.hear() {}
@@ -315,7 +315,7 @@ proptest! {
                 if !wanted || (current == 0 && kind == Kind::Cds) {
                     prop_assert_eq!(holds, None, "{} {}", kind, text);
                 } else if is_bad(current) || world.suspected.contains(&(kind, text.to_owned(), current)) {
-                    // It refuses what is current, or seems to: it keeps something that it took, or has nothing.
+                    // The current content is or appears NACKed: the client holds a version that it accepted, or none.
                     if let Some(holds) = holds {
                         prop_assert!(world.accepted.contains(&(kind, text.to_owned(), holds)));
                     }
@@ -337,7 +337,7 @@ proptest! {
             world.step(if wildcard { Step::Wildcard(kind, true) } else { Step::Subscribe(kind, all.clone()) });
         }
         world.settle();
-        // From now on nothing goes, and the client gives nothing up.
+        // Skip the steps that remove a resource or a subscription.
         let takes_away = |step: &Step| match step {
             Step::Subscribe(..) | Step::Wildcard(..) | Step::Members(..) => true,
             Step::Set(kind, _, content) => *kind == Kind::Cds && *content == 0,

@@ -1,4 +1,4 @@
-//! Each rule of the protocol by itself.
+//! Tests each rule of state-of-the-world xDS in isolation.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ impl Peer {
         self.stream.update(kind, name, resource(kind, name, content));
     }
 
-    /// Flushes, and says what came: `CDS a=1 b=1`.
+    /// Flushes, and formats each response like `CDS a=1 b=1`.
     fn flush(&mut self) -> Vec<String> {
         let responses = self.stream.flush();
         let shown = responses.iter().map(show).collect();
@@ -173,7 +173,7 @@ fn a_client_that_comes_back_keeps_what_we_do_not_know_yet() {
 
 #[test]
 fn a_client_that_comes_back_is_always_answered() {
-    // It may have dropped a name and wanted it again while it was away: the version it names says nothing of that.
+    // The client may have dropped and resubscribed to a name while disconnected. Its version does not show that.
     let mut peer = Peer::default();
     peer.subscribe(Kind::Eds, &["a"]);
     peer.set(Kind::Eds, "a", "1");
@@ -239,7 +239,7 @@ fn a_wildcard_follows_what_everything_is() {
 
 #[test]
 fn an_envoy_that_comes_back_keeps_its_clusters_until_it_has_its_new_routes() {
-    // It has `a` and `b`, and a route to both. Meanwhile that came to lead to `b` alone.
+    // The Envoy holds `a`, `b` and a route to both. While it was disconnected, the route changed to `b` alone.
     let lead = |peer: &mut Peer| peer.stream.set_clusters(BTreeSet::from(["b".into()]));
     let mut peer = Peer::default();
     peer.accepted[Kind::Cds as usize] = Version(7).to_string();
@@ -483,7 +483,7 @@ fn a_refusal_that_names_nobody_is_of_all_that_was_new() {
 
 #[test]
 fn what_goes_back_after_a_refusal_that_names_nobody_is_told() {
-    // Of such a response a gRPC client takes what is valid: it may have the new `b`.
+    // A gRPC client accepts the valid resources of a NACKed response, so it may hold the new `b`.
     let mut peer = Peer::default();
     let names = ["a", "b"];
     peer.subscribe(Kind::Eds, &names);
@@ -545,7 +545,7 @@ fn what_a_client_came_back_with_outlives_a_refusal() {
         assert_eq!(peer.flush(), [format!("{kind} a=bad b=2")], "an answer without `a` would delete it");
         peer.nack(kind, &names, "resource a: bad");
         assert_eq!(peer.flush(), NOTHING);
-        // Once it is told that there is none, it has none to lose.
+        // Once the removal is sent, the client has no copy that an omission could delete.
         peer.stream.update(kind, "a", Lookup::Absent(None));
         assert_eq!(peer.flush(), [format!("{kind} b=2")]);
         peer.ack(kind, &names);

@@ -1,4 +1,4 @@
-//! What no client should send, or do: it gets its status, and nobody else notices.
+//! A misbehaving client gets an error status, and other clients are unaffected.
 
 use std::time::Duration;
 
@@ -98,7 +98,7 @@ async fn as_many_names_as_are_served_are_answered_and_nobody_else_notices() {
     let mut ads = plane.open().await;
     ads.subscribe(Kind::Eds, &names).await;
     until("each is followed", || plane.catalog.listeners() == 10_001).await;
-    // Before anybody has read the large response.
+    // The large response is still unread.
     plane.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
     assert_eq!(addresses(&other.take(Kind::Eds, &[SHOP]).await), ["10.0.0.2"]);
     assert_eq!(ads.next().await.unwrap().resources.len(), 10_000);
@@ -158,7 +158,7 @@ async fn a_client_that_does_not_read_holds_up_nobody_and_skips_to_the_newest() {
     while taken < STREAM_WINDOW as usize {
         taken += slow.next().await.unwrap().encoded_len();
     }
-    // Beyond what it had made room for, one response waited.
+    // One more response was queued beyond the flow-control window.
     slow.next().await.unwrap();
     assert_eq!(addresses(&slow.next().await.unwrap())[0], "10.80.0.0");
 }
@@ -223,7 +223,7 @@ impl Decoder for Raw {
     }
 }
 
-/// What streams of a client may call.
+/// The methods that a client can call.
 const METHODS: [&str; 8] = [
     "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources",
     "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources",
@@ -235,7 +235,7 @@ const METHODS: [&str; 8] = [
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
 ];
 
-/// Sends one frame with these bytes, and says how the stream ended.
+/// Sends one message with these bytes, and returns the stream's final status.
 async fn send_raw(plane: &Plane, method: &'static str, bytes: Vec<u8>) -> Status {
     let mut client = tonic::client::Grpc::new(plane.channel.clone());
     client.ready().await.unwrap();
@@ -283,7 +283,7 @@ async fn frames_that_are_no_requests_end_their_own_stream_alone() {
 #[tokio::test(start_paused = true)]
 async fn protobuf_that_is_no_request_is_counted_once() {
     let plane = Plane::start();
-    // Its first field is neither text nor a message. Reflection keeps to itself what it makes of that.
+    // The first field is neither valid UTF-8 nor a message. Reflection is skipped: it does not report decode errors.
     for method in METHODS.into_iter().filter(|method| method.starts_with("/envoy")) {
         assert_eq!(send_raw(&plane, method, vec![0x0a, 1, 0xff]).await.code(), Code::Internal, "{method}");
     }

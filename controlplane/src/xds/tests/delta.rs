@@ -57,13 +57,13 @@ impl DeltaAds {
         (Kind::of_type_url(&response.type_url).unwrap(), response.nonce)
     }
 
-    /// Nothing comes for a while.
+    /// Asserts that no response arrives for 5 s.
     pub(super) async fn silent(&mut self) {
         let response = tokio::time::timeout(Duration::from_secs(5), self.responses.message()).await;
         assert!(response.is_err(), "{response:?}");
     }
 
-    /// The next response, which is acknowledged: its type, what is in it, and what is gone.
+    /// Reads and ACKs the next response. Returns its type, resource names and removed names.
     pub(super) async fn take(&mut self) -> (Kind, Vec<String>, Vec<String>) {
         let response = self.next().await.unwrap();
         let kind = Kind::of_type_url(&response.type_url).unwrap();

@@ -17,7 +17,7 @@ use crate::resources::fixtures::served;
 use crate::resources::gateway::GatewayResources;
 use crate::xds::membership;
 
-/// An Envoy that says that it belongs to `shop/edge`.
+/// An Envoy that claims to belong to `shop/edge`.
 pub(super) fn envoy() -> Node {
     let gateway = Value { kind: Some(value::Kind::StringValue("shop/edge".to_owned())) };
     let metadata = Struct { fields: [(membership::GATEWAY.to_owned(), gateway)].into() };
@@ -67,7 +67,7 @@ async fn a_wildcard_holds_what_the_gateway_routes_to_and_follows_it() {
     }
     let mut ads = DeltaAds::open(&plane).await;
     ads.send(asks(Kind::Cds, &[])).await;
-    // What gateways there are is not known yet: an empty answer would take everything from an Envoy that comes back.
+    // Gateways are not known yet. An empty response would delete all clusters of a reconnecting Envoy.
     ads.send(asks(Kind::Eds, &["other.shop:8080"])).await;
     assert_eq!(ads.take().await, (Kind::Eds, owned(&["other.shop:8080"]), vec![]));
     leads_to(&plane, "checkout");
@@ -98,7 +98,7 @@ async fn a_wildcard_holds_what_the_gateway_routes_to_and_follows_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_route_leads_to_a_new_cluster_when_that_has_its_endpoints() {
-    // An Envoy follows a route at once, and keeps back its word on a cluster until it has the endpoints.
+    // Envoy applies a route at once, and delays a cluster's ACK until it has the endpoints.
     let plane = Plane::start();
     for service in ["checkout.shop", "web.shop"] {
         plane.catalog.say(service, &served(&["10.0.0.1:80"]));
@@ -150,7 +150,7 @@ async fn an_envoy_that_comes_back_keeps_a_cluster_until_its_old_route_has_left_i
     let clusters = |response: DiscoveryResponse| -> Vec<String> {
         response.resources.iter().map(|any| Cluster::decode(any.value.as_slice()).unwrap().name).collect()
     };
-    // It has the one by HTTP/1.1, but says only which endpoints it has.
+    // The Envoy holds the HTTP/1.1 cluster, but its EDS names do not show which protocol it uses.
     let all = ["checkout.shop:8080", "http1/checkout.shop:8080", "http1/web.shop:8080"];
     assert_eq!(clusters(ads.take(Kind::Cds, &[]).await), all);
     for (kind, names) in &asked[1..] {
@@ -180,7 +180,7 @@ async fn whoever_shows_no_right_to_them_gets_no_private_keys() {
     let mut ads = DeltaAds::open(&plane).await;
     ads.send(asks(Kind::Sds, &["shop/edge-cert"])).await;
     assert_eq!(ads.take().await, (Kind::Sds, vec![], owned(&["shop/edge-cert"])));
-    // Nor does one that belongs to no gateway.
+    // A client that belongs to no gateway gets no keys either.
     let mut ads = DeltaAds::open(&plane).await;
     ads.send(request(Kind::Sds, &["shop/edge-cert"])).await;
     assert_eq!(ads.take().await, (Kind::Sds, vec![], owned(&["shop/edge-cert"])));

@@ -1,6 +1,6 @@
-//! A real gRPC server over in-memory pipes, a catalog that says what a test wants, and a raw client.
+//! A real gRPC server over in-memory pipes, a catalog that the test controls, and a raw client.
 //!
-//! In-memory, so that time can be paused: it goes on by itself whenever nobody has anything left to do.
+//! The pipes allow paused time, which advances whenever all tasks are idle.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -39,7 +39,7 @@ use crate::xds::server::XdsServer;
 use crate::xds_common::Settings;
 use crate::xds_common::principal::Principal;
 
-/// How many bytes a client takes of a stream without reading them.
+/// The client's HTTP/2 flow-control window for one stream.
 pub(super) const STREAM_WINDOW: u32 = 2 << 20;
 
 pub(super) struct Plane {
@@ -48,7 +48,7 @@ pub(super) struct Plane {
     pub(super) server: XdsServer,
     pub(super) loads: Arc<LoadStore>,
     pub(super) feed: Arc<Feed>,
-    /// The services that load reports may be of: `checkout.shop`.
+    /// The services whose load reports are accepted, initially `checkout.shop`.
     pub(super) known: Arc<Mutex<BTreeSet<ServiceId>>>,
     pub(super) port: Port,
     pub(super) channel: Channel,
@@ -93,7 +93,7 @@ impl Plane {
         self.channel = connect(&self.port, principal);
     }
 
-    /// One that serves `checkout.shop` at 10.0.0.1, and a client that has just taken its resource of this kind.
+    /// A control plane that serves `checkout.shop` at 10.0.0.1, and a client that has just ACKed its `kind` resource.
     pub(super) async fn serving(kind: Kind) -> (Self, Ads, DiscoveryResponse) {
         let plane = Self::start();
         plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
@@ -103,7 +103,7 @@ impl Plane {
         (plane, ads, first)
     }
 
-    /// Opens a stream that has said nothing yet.
+    /// Opens a stream without sending a request.
     pub(super) async fn open(&self) -> Ads {
         let (requests, outgoing) = mpsc::channel(16);
         let mut client =
@@ -112,7 +112,7 @@ impl Plane {
         Ads { requests, responses, node: Some(node("", "a")), nonces: HashMap::new(), versions: HashMap::new() }
     }
 
-    /// Opens the next stream of a client whose last one broke: it keeps what it has.
+    /// Reconnects a client, which keeps its accepted versions.
     pub(super) async fn reopen(&self, broken: Ads) -> Ads {
         Ads { versions: broken.versions, ..self.open().await }
     }
@@ -224,14 +224,14 @@ impl Ads {
         response
     }
 
-    /// Nothing comes for a while.
+    /// Asserts that no response arrives for 5 s.
     pub(super) async fn silent(&mut self) {
         let response = tokio::time::timeout(Duration::from_secs(5), self.responses.message()).await;
         assert!(response.is_err(), "{response:?}");
     }
 }
 
-/// Lets (paused) time go on until something holds.
+/// Advances paused time until `holds` returns true.
 pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     for _ in 0..100_000 {
         if holds() {

@@ -183,7 +183,7 @@ async fn hundreds_of_streams_of_one_connection_may_speak_at_once() {
     for _ in 0..500 {
         streams.push(plane.open().await);
     }
-    // Without a pause in which the server could read: all 500 requests wait for it.
+    // Do not yield, so that all 500 requests are queued before the server reads any.
     let speak = async {
         for ads in &mut streams {
             ads.subscribe(Kind::Eds, &[SHOP]).await;

@@ -40,7 +40,7 @@ async fn a_client_follows_the_routes_of_its_service_and_no_others() {
     leads_to(&plane, "a");
     let routed = ads.take(Kind::Rds, &[SHOP]).await;
     assert!(text(&routed).contains("a.shop.svc.cluster.local:8080"), "{}", text(&routed));
-    // What it names is there for whoever asks.
+    // The cluster and endpoints that the route names can be subscribed to.
     for kind in [Kind::Cds, Kind::Eds] {
         let name = "a.shop.svc.cluster.local:8080";
         ads.subscribe(kind, &[name]).await;
@@ -49,7 +49,7 @@ async fn a_client_follows_the_routes_of_its_service_and_no_others() {
     leads_to(&plane, "gone");
     let refused = ads.take(Kind::Rds, &[SHOP]).await;
     assert!(text(&refused).contains("no-backend"), "{}", text(&refused));
-    // Nothing is said while nothing is known of a backend.
+    // No route is sent while its backend is unknown.
     leads_to(&plane, "late");
     ads.silent().await;
     plane.server.services().replace_routes(&"use1-a".parse().unwrap(), [].into());

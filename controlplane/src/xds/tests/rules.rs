@@ -1,5 +1,5 @@
-//! What real clients ask for and cannot do without, as they say it on the wire. docs/xds.md lists their rules, each with
-//! the tests that hold it; [`every_rule_has_its_tests`] holds the list.
+//! Wire-level tests of the behavior that real clients depend on. docs/xds.md lists each rule with its tests, and
+//! [`every_rule_has_its_tests`] checks that list.
 
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;
 use envoy_types::pb::envoy::config::core::v3::Node;
@@ -17,7 +17,7 @@ use crate::catalog::served::{Served, ServedService};
 use crate::resources::Kind;
 use crate::resources::fixtures::{place, served};
 
-/// A request as a client writes it, version and nonce as it has them.
+/// Sends a request with an explicit version and nonce.
 async fn say(ads: &Ads, kind: Kind, names: &[&str], version: &str, nonce: &str) {
     let request = DiscoveryRequest {
         type_url: kind.type_url().to_owned(),
@@ -101,7 +101,7 @@ async fn a_refusal_is_told_by_its_error_alone_whatever_version_is_in_it() {
         let request = DiscoveryRequest {
             type_url: Kind::Cds.type_url().to_owned(),
             resource_names: [SHOP, "late.shop:80"].map(str::to_owned).into(),
-            // C-core and Envoy keep the old version, grpc-js says the new one.
+            // C-core and Envoy send the old version, and grpc-js sends the new one.
             version_info: if takes_the_version { response.version_info } else { String::new() },
             response_nonce: response.nonce,
             error_detail: Some(RpcStatus { code: 14, message: "no".to_owned(), details: Vec::new() }),
@@ -171,7 +171,7 @@ async fn of_a_service_all_is_answered_or_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn what_goes_and_comes_back_is_never_the_same_again_in_between() {
-    // A grpc-js that was told of a deletion stays broken if identical content follows: it is told of other content.
+    // After a deletion, grpc-js stays broken if identical content follows, so it is sent a placeholder instead.
     let plane = Plane::start();
     plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = plane.open().await;
@@ -207,7 +207,7 @@ async fn a_service_that_is_gone_has_a_listener_that_leads_nowhere() {
 
 #[tokio::test(start_paused = true)]
 async fn routes_and_endpoints_that_are_gone_are_said_to_be_none() {
-    // Left out of a response, a cluster or a listener is deleted, and the others stay as they were.
+    // Omission deletes only a cluster or a listener. Omitted routes and endpoints stay as they were.
     let plane = Plane::start();
     plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = plane.open().await;
@@ -226,8 +226,8 @@ async fn routes_and_endpoints_that_are_gone_are_said_to_be_none() {
 
 #[tokio::test(start_paused = true)]
 async fn control_planes_that_stand_in_for_each_other_serve_the_same_under_the_same_names() {
-    // A grpc-go that began with the second subscribes at the first, when that is back, to the Listener alone, and holds on
-    // to the other names.
+    // A grpc-go client that started on the fallback server subscribes only to the Listener when the primary returns,
+    // and keeps the other names.
     let asked = [(Kind::Cds, SHOP), (Kind::Eds, SHOP), (Kind::Lds, "checkout.shop"), (Kind::Rds, SHOP)];
     let mut said = Vec::new();
     for cluster in ["use1-a", "use1-b"] {
@@ -247,7 +247,7 @@ async fn control_planes_that_stand_in_for_each_other_serve_the_same_under_the_sa
     assert_eq!(said[0], said[1]);
 }
 
-/// Where the tests of the rules stand.
+/// The files that contain the rules' tests, followed by the document that lists the rules.
 const SOURCES: [&str; 10] = [
     include_str!("rules.rs"),
     include_str!("routes.rs"),

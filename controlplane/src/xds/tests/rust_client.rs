@@ -40,7 +40,7 @@ async fn call(channel: &Channel, session: &str) -> SocketAddr {
     response.extensions().get::<Picked>().unwrap().address
 }
 
-/// Where each of some sessions went in several calls.
+/// The backends that each of 20 sessions reached over several calls.
 async fn places(channel: &Channel) -> BTreeMap<String, BTreeSet<SocketAddr>> {
     let mut places: BTreeMap<String, BTreeSet<SocketAddr>> = BTreeMap::new();
     for _ in 0..8 {

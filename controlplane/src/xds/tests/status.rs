@@ -20,7 +20,7 @@ use crate::resources::Kind;
 use crate::resources::fixtures::served;
 use crate::xds::protocol::holding::SyncState;
 
-/// What the one client that there is has.
+/// The resources of the only connected client.
 async fn resources(plane: &Plane, request: ClientStatusRequest) -> Vec<GenericXdsConfig> {
     let mut tool = ClientStatusDiscoveryServiceClient::new(plane.channel.clone());
     let mut response = tool.fetch_client_status(request).await.unwrap().into_inner();
