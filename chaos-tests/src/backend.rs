@@ -31,7 +31,7 @@ use crate::echo::echo_server::{Echo, EchoServer};
 use crate::echo::{CallReply, CallRequest};
 use crate::{lifeline, sockets};
 
-/// What it prints once it listens.
+/// The line that a backend prints once it is listening.
 pub const LISTENING: &str = "listening";
 
 /// The header of the runner's own calls, which bypass the queue and the callee. Its value, in `0..1`, replaces the random
@@ -40,7 +40,7 @@ pub(crate) const PROBE: &str = "x-chaos-probe";
 
 /// The deadline of a backend's own calls.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between two tries at start-up.
+/// The interval between attempts to reach the callee at startup.
 const TRY_EVERY: Duration = Duration::from_millis(100);
 
 /// What a backend is started with.
@@ -102,7 +102,7 @@ struct Backend {
     orca: bool,
     workers: Option<Semaphore>,
     callee: Option<Caller>,
-    /// Each open call holds one more of it.
+    /// Cloned by each call in flight, so its reference count tracks their number.
     open: Arc<()>,
 }
 
@@ -117,7 +117,8 @@ impl Echo for Backend {
             return Err(Status::resource_exhausted("the quota is used up"));
         }
         if let (Some(queue), None) = (&self.queue, probe) {
-            // Only the backend knows about the calls that fail at a stock client. If the runner is gone, so is stdin.
+            // Reports the arrival: stock clients do not say which backend failed a call. Errors are ignored,
+            // because stdin closes too if the runner has exited.
             drop(writeln!(std::io::stdout()));
             start = queue.lock().admit(start).ok_or_else(|| Status::resource_exhausted("the queue is full"))?;
         }
@@ -128,7 +129,7 @@ impl Echo for Backend {
             let work: f64 = (0..2).map(|_| exponential(&mut self.random.lock()) / 2.0).sum();
             tokio::time::sleep(behavior.latency.mul_f64(work)).await;
         } else {
-            // Instead of work: the deadline is the caller's to keep.
+            // Simulates work. The caller enforces the deadline.
             tokio::time::sleep_until(start + method.latency.unwrap_or(behavior.latency)).await;
         }
         let affected = !behavior.writes_only || method.writes || probe.is_some();
@@ -157,7 +158,7 @@ pub(crate) fn exponential(random: &mut StdRng) -> f64 {
     -(1.0 - random.random::<f64>()).ln()
 }
 
-/// Serves until standard input ends (at once) or says to finish (in good order).
+/// Serves until standard input closes (immediate exit) or requests a graceful shutdown.
 pub async fn run(options: Options) -> anyhow::Result<()> {
     run_with(options, Limits::default()).await
 }
@@ -176,7 +177,7 @@ pub(crate) async fn run_with(options: Options, limits: Limits) -> anyhow::Result
         _ => None,
     };
     if let Some(callee) = &callee {
-        // Ready only when its own calls work, as a pod's readiness probe would say.
+        // Like a readiness probe, reports ready only once calls to the callee succeed.
         while callee.call(CALL_TIMEOUT).await.is_err() {
             tokio::time::sleep(TRY_EVERY).await;
         }

@@ -116,7 +116,7 @@ fn run_all(arguments: &Arguments, loaded: Vec<(Experiment, Topology)>) -> anyhow
     Ok(failed.is_empty())
 }
 
-/// On a runtime of its own, so that no task outlives its scenario.
+/// Runs one scenario on its own runtime, so that no task outlives the scenario.
 fn run_one(job: Job, terminal: &mut Terminal) -> anyhow::Result<Vec<Outcome>> {
     Runtime::new().context("cannot start the async runtime")?.block_on(execute(job, terminal))
 }
@@ -143,7 +143,7 @@ struct Refusal {
 }
 
 impl Refusal {
-    /// A wrong command line.
+    /// An invalid command line.
     fn usage(message: String) -> Self {
         Self { message, status: USAGE }
     }

@@ -23,22 +23,22 @@ pub(crate) struct Caller {
     client: EchoClient<Channel>,
 }
 
-/// An attempt as it was sent.
+/// One attempt of a call.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sent {
-    /// To whom.
+    /// The backend's address.
     pub address: SocketAddr,
-    /// When.
+    /// When the attempt was sent.
     pub at: Instant,
 }
 
-/// A failure as a run reports it.
+/// Formats a failed call's status for the run's output.
 pub(crate) fn describe(status: &Status) -> String {
     format!("{:?}: {}", status.code(), status.message())
 }
 
 impl Caller {
-    /// A caller of an xDS name, as the bootstrap file says. Needs a tokio runtime.
+    /// Creates a caller for an xDS target from a bootstrap file. Needs a tokio runtime.
     pub(crate) fn connect(target: &str, bootstrap: &Path) -> anyhow::Result<Self> {
         let text = std::fs::read_to_string(bootstrap).with_context(|| bootstrap.display().to_string())?;
         let bootstrap = Bootstrap::parse(&text, Origin::File(bootstrap.to_owned()))?;
@@ -63,7 +63,7 @@ impl Caller {
         Ok(self.send(request, timeout).await?)
     }
 
-    /// One call, and every attempt that it took.
+    /// Makes one call, and also returns all of its attempts.
     pub(crate) async fn call_observed(&self, timeout: Duration) -> (Result<CallReply, Status>, Vec<Sent>) {
         let attempts = Arc::new(Mutex::new(Vec::with_capacity(1)));
         let seen = Arc::clone(&attempts);
@@ -78,7 +78,7 @@ impl Caller {
 
     async fn send(&self, mut request: Request<CallRequest>, timeout: Duration) -> Result<CallReply, Status> {
         request.set_timeout(timeout);
-        // A clone shares its connections; generated clients want to be called exclusively.
+        // Generated clients need `&mut self`. A clone shares the connections.
         self.client.clone().call(request).await.map(tonic::Response::into_inner)
     }
 }

@@ -87,7 +87,7 @@ pub fn main() -> ExitCode {
     result.unwrap_or_else(|error| fail(&format!("{error:#}"), 1))
 }
 
-/// This program as `portolan`; a control plane that serves ends with its runner.
+/// Runs this binary as `portolan`. With `serve`, it exits when the runner does.
 fn as_portolan(arguments: Vec<OsString>) -> ExitCode {
     if arguments.get(1).is_some_and(|command| command == "serve") {
         drop(lifeline::hold());
@@ -101,7 +101,7 @@ fn on_one_thread(run: impl Future<Output = anyhow::Result<()>>) -> anyhow::Resul
     Ok(ExitCode::SUCCESS)
 }
 
-/// Ends as the program did.
+/// Supervises `program` and returns its exit code, or 128 plus the signal that killed it.
 fn supervise(program: &Path, arguments: &[String]) -> anyhow::Result<ExitCode> {
     use std::os::unix::process::ExitStatusExt;
     let status = runner::supervise::supervise(program, arguments)?;

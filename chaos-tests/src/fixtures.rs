@@ -18,7 +18,7 @@ pub(crate) fn small_topology() -> Topology {
     Topology::parse("topology.yaml", builtin::TOPOLOGIES[0].2).unwrap().0
 }
 
-/// A scenario on [`small_topology`] in which each line of `fields` replaces a field of the spec; or the first mistake in it.
+/// Parses a scenario on [`small_topology`], or returns its first error. Each line of `fields` replaces a spec field.
 pub(crate) fn experiment(fields: &str) -> Result<Experiment, String> {
     experiment_for(fields, &[])
 }
@@ -62,8 +62,8 @@ spec:
     parse("by-hand.yaml", &text, &topology).unwrap_or_else(|refused| panic!("{refused}"))
 }
 
-/// One client and one backend in each region. The client of us-east calls 500 times a second, the others 100 times. After
-/// the kill its calls fail for 520 ms while two more were in flight; then 70% go west. From 30 s to 40 s they come home.
+/// One client and one backend in each region. The us-east client makes 500 calls a second, the others 100. After the
+/// kill, its calls fail for 520 ms, with two more in flight. Then 70% go to us-west until failback, from 30 s to 40 s.
 pub(crate) fn region_loss() -> Observed {
     let place = |region: &str, zone: &str, cluster: &str| Locality {
         region: region.parse().unwrap(),
@@ -79,7 +79,7 @@ pub(crate) fn region_loss() -> Observed {
     let mut calls: Vec<Call> = (0..25_000_u64)
         .map(|index| {
             let start = index * 2;
-            // Shuffled by a step prime to 100, so that shares are even at every moment.
+            // Shuffled with a step coprime to 100, so that the shares are even over time.
             let ticket = (index * 37) % 100;
             let away = if ticket % 10 < 7 { 1 } else { 2 };
             let home_percent = start.saturating_sub(30_000) / 100;

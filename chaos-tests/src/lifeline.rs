@@ -5,10 +5,10 @@ use std::io::BufRead;
 
 use tokio::sync::oneshot;
 
-/// The line on standard input that asks for an end in good order.
+/// The line on standard input that requests a graceful shutdown.
 pub(crate) const FINISH: &str = "finish";
 
-/// Ends this process at once when standard input ends. The receiver is told when a line there says [`FINISH`].
+/// Exits this process as soon as standard input closes. The receiver completes when a [`FINISH`] line is read.
 pub(crate) fn hold() -> oneshot::Receiver<()> {
     hold_reading(|_| {})
 }
@@ -21,14 +21,14 @@ pub(crate) fn hold_reading(read: impl Fn(&str) + Send + 'static) -> oneshot::Rec
         for line in std::io::stdin().lock().lines() {
             match line {
                 Ok(line) if line == FINISH => {
-                    // Nobody waits for it: then only the end of the pipe counts.
+                    // If the receiver was dropped, the process exits only when the pipe closes.
                     let _ = finish.take().map(|finish| finish.send(()));
                 }
                 Ok(line) => read(&line),
                 Err(_) => break,
             }
         }
-        // The runner is gone: nobody is left to answer to.
+        // The runner has exited.
         std::process::exit(0);
     });
     told

@@ -1,4 +1,4 @@
-//! Continues this program in a new network namespace, which has no route to the machine's networks.
+//! Re-executes this program in a new network namespace, which has no route to the machine's networks.
 
 use std::ffi::OsStr;
 use std::os::unix::process::CommandExt;
@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, bail};
 
-/// Where clients look for a proxy. None can be reached from inside.
+/// The proxy environment variables. They are removed because no proxy is reachable from the namespace.
 const PROXIES: [&str; 6] = ["http_proxy", "HTTP_PROXY", "https_proxy", "HTTPS_PROXY", "grpc_proxy", "GRPC_PROXY"];
 
 /// A way to create the namespace that works on this machine.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-/// Listens at `address`, also just after another process did.
+/// Listens on `address` with `SO_REUSEADDR`, so that a restarted process can bind it at once.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
@@ -15,13 +15,13 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(1024)
 }
 
-/// Whether `address` can be listened at now.
+/// Whether `address` can be bound.
 #[must_use]
 pub(crate) fn is_free(address: SocketAddr) -> bool {
     StdListener::bind(address).is_ok()
 }
 
-/// Whether this machine has `address` at all.
+/// Whether `address` is a local address of this machine.
 #[must_use]
 pub(crate) fn has(address: IpAddr) -> bool {
     is_free(SocketAddr::new(address, 0))
@@ -34,7 +34,7 @@ pub(crate) async fn connect(address: SocketAddr, within: Duration) -> io::Result
     tokio::time::timeout(within, connecting).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
-/// Whether somebody accepts connections at `address`.
+/// Whether `address` accepts TCP connections.
 pub(crate) async fn answers(address: SocketAddr) -> bool {
     connect(address, Duration::from_secs(1)).await.is_ok()
 }

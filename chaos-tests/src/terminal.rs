@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
-/// Where a run tells how it goes.
+/// The console output of a run.
 #[derive(Debug)]
 pub struct Terminal {
     /// On a terminal: the bar, and the table below it.
@@ -14,17 +14,17 @@ pub struct Terminal {
     colour: bool,
 }
 
-/// How a word is set off.
+/// The highlighting of a word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tone {
-    /// It is well.
+    /// Success, shown in green.
     Good,
-    /// It is not.
+    /// Failure, shown in red.
     Bad,
 }
 
 impl Terminal {
-    /// By what standard output is.
+    /// Enables live output and colors if standard output is a terminal.
     #[must_use]
     pub fn new() -> Self {
         let tty = std::io::stdout().is_terminal();
@@ -38,13 +38,13 @@ impl Terminal {
         Self { live, colour }
     }
 
-    /// Lines alone, wherever they go.
+    /// Prints plain lines only, even on a terminal.
     #[must_use]
     pub fn plain() -> Self {
         Self { live: None, colour: false }
     }
 
-    /// One line.
+    /// Prints one line.
     pub fn say(&self, line: &str) {
         match &self.live {
             Some((all, ..)) => all.suspend(|| write_line(line)),
@@ -57,12 +57,12 @@ impl Terminal {
         let Some((all, bar, table)) = &mut self.live else { return };
         *bar = all.add(ProgressBar::new(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)));
         *table = all.add(ProgressBar::new_spinner());
-        // Templates without a mistake, as a test shows.
+        // A test checks that the templates are valid.
         bar.set_style(ProgressStyle::with_template(BAR).unwrap_or_else(|_| ProgressStyle::default_bar()));
         table.set_style(ProgressStyle::with_template(TABLE).unwrap_or_else(|_| ProgressStyle::default_spinner()));
     }
 
-    /// How far it is, and the table. Without a terminal the table is for those lines that [`Terminal::say`] gets.
+    /// Updates the progress bar and the table. Does nothing without a terminal.
     pub fn tick(&self, at: Duration, table: &[String]) {
         if let Some((_, bar, rows)) = &self.live {
             bar.set_position(u64::try_from(at.as_millis()).unwrap_or(u64::MAX));
@@ -71,7 +71,7 @@ impl Terminal {
         }
     }
 
-    /// Takes the bar and the table away.
+    /// Clears the progress bar and the table.
     pub fn end(&mut self) {
         if let Some((_, bar, table)) = &self.live {
             bar.finish_and_clear();
@@ -85,7 +85,7 @@ impl Terminal {
         self.live.is_some()
     }
 
-    /// A word, set off where colours are shown.
+    /// Highlights `word` if colors are enabled.
     #[must_use]
     pub fn tone(&self, word: &str, tone: Tone) -> String {
         match (self.colour, tone) {
@@ -106,7 +106,7 @@ const BAR: &str = "{bar:40} {msg}";
 const TABLE: &str = "{msg}";
 
 fn write_line(line: &str) {
-    // Nobody reads any more: the run still ends in order, and its exit status says how.
+    // Write errors are ignored, so that the run still cleans up and sets its exit status if the pipe is closed.
     let mut out = std::io::stdout();
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }

@@ -1,4 +1,4 @@
-//! What a backend says of its own load, in the trailers of its answer, as gRPC servers do (ORCA).
+//! A backend's ORCA load report, sent in the response trailers.
 
 use http::Response;
 use http_body_util::BodyExt;
@@ -8,16 +8,16 @@ use tonic::body::Body;
 use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 
 const TRAILER: &str = "endpoint-load-metrics-bin";
-/// The named metric of every answer: how many calls the backend had open then, this one among them.
+/// The named metric in every report: the number of calls in flight at the backend, including this one.
 pub(crate) const IN_FLIGHT: &str = "in_flight";
 
-/// With `in_flight` calls open.
+/// A report of `in_flight` calls in flight.
 pub(super) fn report(in_flight: usize) -> OrcaReport {
     let in_flight = u32::try_from(in_flight).unwrap_or(u32::MAX);
     OrcaReport { named_metrics: [(IN_FLIGHT.to_owned(), f64::from(in_flight))].into(), ..OrcaReport::default() }
 }
 
-/// Puts the report that stands in the extensions into the trailers.
+/// Moves the report from the response's extensions to its trailers.
 pub(super) fn tell(mut response: Response<Body>) -> Response<Body> {
     let Some(report) = response.extensions_mut().remove::<OrcaReport>() else { return response };
     let mut said = MetadataMap::new();

@@ -1,4 +1,4 @@
-//! What a job's calls ask of a backend, and the quota that limits them.
+//! The backend behavior that a job's calls request, and the quota that limits them.
 
 use std::time::Duration;
 

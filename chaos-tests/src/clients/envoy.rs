@@ -5,10 +5,10 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-/// Its program, in the folder of its recipe.
+/// The Envoy binary, relative to its recipe's directory.
 pub(crate) const PROGRAM: &str = "venv/bin/envoy";
 
-/// What it is started with.
+/// Envoy's command-line arguments.
 pub(crate) fn arguments(bootstrap: &Path) -> Vec<String> {
     let file = bootstrap.display().to_string();
     let arguments = ["-c", &file, "--concurrency", "1", "--use-dynamic-base-id", "--log-level", "warning"];
@@ -19,7 +19,7 @@ pub(crate) fn over_ads() -> Value {
     json!({"ads": {}, "resource_api_version": "V3"})
 }
 
-/// `routes` stand in that `field` of its connection manager.
+/// An egress listener whose HTTP connection manager has `field` set to `routes`.
 pub(crate) fn listener(at: SocketAddr, (field, routes): (&str, Value), fetches_clusters: bool) -> Value {
     let on_demand = json!({
         "name": "envoy.filters.http.on_demand",

@@ -1,4 +1,4 @@
-//! Makes clients by their recipes, once: in a cache folder outside the clone, keyed by the recipe.
+//! Installs each client once, in a cache directory that is outside the repository and keyed by the recipe.
 
 use std::fs::{self, File};
 use std::io;
@@ -11,14 +11,14 @@ use tokio::process::Command;
 use super::recipe::{Recipe, Tool};
 use crate::runner::process::tail;
 
-/// The file that says that everything is there.
+/// The marker file of a completed installation.
 const DONE: &str = "done";
 const LOCK: &str = "lock";
 const LOG: &str = "install.log";
 /// How long one command may take: the network may be slow, and Go builds for a minute.
 const COMMAND_WITHIN: Duration = Duration::from_secs(420);
 
-/// Why a client cannot be had.
+/// Why a client could not be installed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InstallError {
     /// A tool is missing.
@@ -29,25 +29,25 @@ pub(crate) enum InstallError {
     Command {
         /// The command.
         command: String,
-        /// Where.
+        /// Its working directory.
         folder: String,
-        /// How it ended.
+        /// The exit status or error.
         how: String,
-        /// Its last lines.
+        /// The last lines of the log.
         log: String,
     },
     /// The folder cannot be written.
     #[error("{}", path.display())]
     Folder {
-        /// Which.
+        /// The folder's path.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
 }
 
-/// The folder in which `recipe` is made, below `cache`; makes it if it is not.
+/// Installs `recipe` under `cache` unless it is already installed, and returns its directory.
 pub(crate) async fn install(recipe: &'static Recipe, cache: &Path) -> Result<PathBuf, InstallError> {
     for tool in recipe.tools {
         if !on_path(tool.program) {
@@ -71,7 +71,7 @@ fn on_path(program: &str) -> bool {
     std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|dir| dir.join(program).is_file()))
 }
 
-/// Two runs side by side do not make the same folder at once.
+/// Locks `folder`, so that concurrent runs do not install into it at the same time.
 async fn lock(folder: &Path) -> Result<File, InstallError> {
     let path = folder.to_owned();
     let locked = tokio::task::spawn_blocking(move || {
@@ -104,7 +104,7 @@ async fn run(command: &[&str], folder: &Path) -> Result<(), InstallError> {
         log: tail(&log),
     };
     let [program, arguments @ ..] = command else { return Ok(()) };
-    // A path with a folder in it is one of the recipe's own.
+    // A program path with a slash is relative to the recipe's directory.
     let program = if program.contains('/') { folder.join(program) } else { PathBuf::from(program) };
     let output = || File::options().create(true).append(true).open(&log);
     let spawn = || -> io::Result<_> {

@@ -65,7 +65,7 @@ impl Piped {
             while let Ok(Some(line)) = output.next_line().await {
                 let Ok(answer) = serde_json::from_str::<Answer>(&line) else { continue };
                 if let Some(waiting) = pending.lock().remove(&answer.id) {
-                    // The call may have been given up.
+                    // The call may have timed out.
                     drop(waiting.send(answer));
                 }
             }

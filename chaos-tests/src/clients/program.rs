@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-/// Without one Java reads no certificate from a PKCS #12 file.
+/// Without a password, Java reads no certificates from a PKCS #12 file.
 pub(crate) const TRUST_STORE_PASSWORD: &str = "interop";
 
-/// What a program is written in.
+/// The language of a test program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Language {
     Python,
@@ -14,17 +14,17 @@ pub(crate) enum Language {
     Java,
 }
 
-/// A program of ours in some language.
+/// Whether a test program acts as a client or a server.
 #[derive(Debug)]
 pub(crate) enum Role<'a> {
-    /// It calls this target. With a rate of 0 it is a [piped](super::piped) client.
+    /// Calls `target`. With a rate of 0, it is a [piped](super::piped) client.
     Caller { target: &'a str, rate: f64, timeout_seconds: f64 },
-    /// It answers with this name at this address.
+    /// Listens on `listen` and replies with `name`.
     #[cfg(feature = "suites")]
     Server { name: &'a str, listen: std::net::SocketAddr },
 }
 
-/// The command line of a program of ours: made in `folder`, with the CA in `trust_store` for those that read no other.
+/// The command line of a test program installed in `folder`. `trust_store` holds the CA for Java.
 pub(crate) fn command(
     language: Language,
     role: &Role<'_>,
@@ -41,7 +41,7 @@ pub(crate) fn command(
         #[cfg(feature = "suites")]
         Role::Server { name, listen } => {
             let port = listen.port();
-            // In Java it listens everywhere, whatever it is told.
+            // The Java server always listens on all addresses, so it takes only a port.
             let listen = if language == Language::Java { option("port", &port) } else { option("listen", listen) };
             ("bin/server", "Server", [option("name", name), listen].concat())
         }
@@ -56,7 +56,7 @@ pub(crate) fn command(
                 [format!("-Djavax.net.ssl.trustStore={}", store.display()), password]
             });
             let classes = format!("{}:{}", path("target/classes"), path("lib/*"));
-            // Started often on a busy machine: the first compiler is enough.
+            // The JVM is started often on a busy machine, so only the C1 compiler is used.
             let quick = "-XX:TieredStopAtLevel=1".to_owned();
             let class = format!("dev.portolan.interop.{class}");
             (PathBuf::from("java"), trust.chain([quick, "-cp".to_owned(), classes, class]).collect())

@@ -1,32 +1,32 @@
-//! What each client is made of: the tools that must be there, our programs for it, and the commands that install it. The
-//! one place with versions, beside the manifests under `interop/clients`. What a client depends on has its version, too.
+//! Each client's required tools, source files and install commands. Clients and their dependencies are pinned only here
+//! and in the manifests under `interop/clients`.
 
 use xxhash_rust::xxh3::xxh3_64;
 
-/// How to make one client, in a folder of its own.
+/// How to install one client in its own directory.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Recipe {
-    /// Its name, which is also the folder's.
+    /// The client's name and version, which prefix the directory's name.
     pub name: &'static str,
     /// Programs that must be on the PATH.
     pub tools: &'static [Tool],
-    /// Our files: path and text.
+    /// The files to write, as path and contents.
     pub files: &'static [(&'static str, &'static str)],
     /// Commands, run in the folder in this order.
     pub commands: &'static [&'static [&'static str]],
 }
 
-/// A program of the machine.
+/// A program that must already be installed.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Tool {
-    /// As it is called.
+    /// The executable's name.
     pub program: &'static str,
-    /// As people know it.
+    /// A description for error messages.
     pub what: &'static str,
 }
 
 impl Recipe {
-    /// The same for the same recipe, and for no other.
+    /// The directory name: the recipe's name and a hash of its contents.
     pub(crate) fn key(&self) -> String {
         format!("{}-{:016x}", self.name, xxh3_64(format!("{self:?}").as_bytes()))
     }
@@ -41,7 +41,7 @@ const MAVEN: Tool = Tool { program: "mvn", what: "Maven 3.8 or newer" };
 
 const VENV: &[&str] = &["python3", "-m", "venv", "venv"];
 
-/// Built packages alone: for another Python, pip would compile gRPC for longer than an install may take.
+/// Installs wheels only. On another Python version, compiling gRPC would exceed the install timeout.
 macro_rules! pip {
     ($($package:literal),*) => {
         &[
@@ -115,7 +115,7 @@ pub(crate) static GRPC_JAVA: Recipe = Recipe {
     ]],
 };
 
-/// Not a client: what asks for the status of all of them.
+/// grpcurl, which queries the status of the clients and is not itself under test.
 #[cfg(feature = "suites")]
 pub(crate) static GRPCURL: Recipe = Recipe {
     name: "grpcurl-1.9.3",

@@ -7,7 +7,7 @@ use super::record::{Record, Window};
 /// Requests per backend.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Balance {
-    /// The busiest backend's requests over the mean of all that are in service.
+    /// The busiest backend's requests divided by the mean of the backends in service.
     pub max_over_mean: f64,
     /// Requests counted.
     pub calls: usize,

@@ -1,10 +1,10 @@
-//! Latency percentiles, exact: by nearest rank over all successful calls.
+//! Exact latency percentiles of successful calls, by the nearest-rank method.
 
 use std::time::Duration;
 
 use super::record::{Call, Record, Selection};
 
-/// The 99th percentile of the selected successful calls, and how many they are. `None` without any.
+/// The p99 latency and the number of the selected successful calls. `None` if there are none.
 #[must_use]
 pub fn p99(record: &Record, selection: &Selection) -> Option<(Duration, usize)> {
     p99_of(record.select(selection))

@@ -1,4 +1,4 @@
-//! How long after a kill the traffic of the killed scope's clients had moved elsewhere.
+//! Failover time: how long after a kill the killed scope's clients were served from outside it.
 
 use std::time::Duration;
 
@@ -6,16 +6,16 @@ use portolan_topology::policy::Scope;
 
 use super::record::{Record, Selection, Window};
 
-/// The windows in which calls are looked at, counted from the kill.
+/// The length of the windows into which calls are grouped, starting at the kill.
 pub const WINDOW: Duration = Duration::from_millis(200);
 
-/// The part of a window's calls that must succeed elsewhere.
+/// The percentage of a window's calls that must succeed outside the killed scope.
 pub const MOVED_PERCENT: usize = 99;
 
-/// From the kill (the begin of `after`) to the start of the first [`WINDOW`] in which, and in every later one of `after`,
-/// at least 99% of the calls of the clients in `killed` succeed outside it. 0 is possible.
+/// The time from the kill (the start of `after`) to the first [`WINDOW`] from which on, in every window of `after`, at
+/// least 99% of the calls by clients in `killed` succeed outside that scope. The result can be 0.
 ///
-/// A window in which nobody called says nothing. `None`: it never happened, or nobody called at all.
+/// Windows without calls are ignored. `None` if traffic never moved, or if there were no calls.
 #[must_use]
 pub fn moved(record: &Record, killed: &Scope, after: Window) -> Option<Duration> {
     let count = after.length().as_nanos().div_ceil(WINDOW.as_nanos());
@@ -32,6 +32,6 @@ pub fn moved(record: &Record, killed: &Scope, after: Window) -> Option<Duration>
     }
     let still_there = windows.iter().rposition(|(calls, elsewhere)| elsewhere * 100 < calls * MOVED_PERCENT);
     let first = still_there.map_or(0, |last| last + 1);
-    // After the last bad window at least one must have shown that calls succeed.
+    // At least one window after the last bad one must contain calls.
     windows[first..].iter().any(|(calls, _)| *calls > 0).then(|| WINDOW * u32::try_from(first).unwrap_or(u32::MAX))
 }

@@ -1,4 +1,4 @@
-//! How slowly a returning scope took its share back.
+//! The failback ramp: how gradually a recovered scope regained its share.
 
 use std::time::Duration;
 
@@ -6,34 +6,34 @@ use portolan_topology::policy::Scope;
 
 use super::record::{ClientId, Record, Selection, Window};
 
-/// The windows in which one client's share is looked at: wide enough for some calls of each.
+/// The window for one client's share, wide enough to hold several calls from each client.
 const WINDOW: Duration = Duration::from_millis(500);
 
-/// The windows in which all clients' share is looked at, for its levels.
+/// The window for the combined share of all clients, from which levels are counted.
 const NARROW: Duration = Duration::from_millis(200);
 
-/// A client's ramp begins in the first window above this fraction of its calls …
+/// A client's ramp begins in the first window in which its share in the recovered scope exceeds this fraction.
 const BEGUN: f64 = 0.05;
 
-/// … and ends in the first from which on every window is at or above this one.
+/// A client's ramp ends in the first window from which on that share stays at or above this fraction.
 const DONE: f64 = 0.95;
 
-/// Levels are this far apart.
+/// The minimum distance between two levels.
 const STEP: f64 = 0.1;
 
-/// A ramp back.
+/// A measured failback ramp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ramp {
-    /// From the return (the begin of the window that was looked at) to the first client's begin.
+    /// The time from the start of the measured window until the first client's ramp begins.
     pub begins_after: Duration,
-    /// From the begin to the end of the ramp, of the client that was fastest: clients that jump one after another are no
-    /// ramp.
+    /// The duration of the fastest client's ramp, so that clients that switch abruptly one after another do not count
+    /// as a ramp.
     pub took: Duration,
-    /// How many levels between nothing and all, at least a tenth apart, the share of all clients together was seen at.
+    /// The number of intermediate levels, at least 0.1 apart, that the combined share of all clients passed through.
     pub steps: usize,
 }
 
-/// The ramp by which the clients in `returned` went back to it during `after`. `None`: they are not all back.
+/// Measures how the clients in `returned` failed back to it during `after`. `None` unless all of them did.
 #[must_use]
 pub fn ramp(record: &Record, returned: &Scope, after: Window) -> Option<Ramp> {
     let ids = (0..).map(ClientId).zip(&record.clients);
@@ -51,9 +51,9 @@ pub fn ramp(record: &Record, returned: &Scope, after: Window) -> Option<Ramp> {
 
 /// A window with calls.
 struct Share {
-    /// Its place.
+    /// The window's index.
     index: u32,
-    /// The fraction of its successful calls that went home.
+    /// The fraction of its successful calls that the recovered scope served.
     home: f64,
 }
 
@@ -79,8 +79,8 @@ fn begin_and_end(shares: &[Share]) -> Option<(u32, u32)> {
     Some((shares[begin].index, shares.get(end)?.index))
 }
 
-/// The rising curve that is nearest to `values` (isotonic regression, by pooling adjacent violators): what a noisy ramp
-/// comes to without its noise.
+/// The non-decreasing curve closest to `values` (isotonic regression, by pooling adjacent violators). It removes the
+/// noise from a ramp.
 fn rising(values: impl Iterator<Item = f64>) -> Vec<f64> {
     let mut pools: Vec<(f64, usize)> = Vec::new();
     for value in values {
@@ -94,7 +94,7 @@ fn rising(values: impl Iterator<Item = f64>) -> Vec<f64> {
     pools.into_iter().flat_map(|(mean, count)| std::iter::repeat_n(mean, count)).collect()
 }
 
-/// How many values of a rising curve, at least [`STEP`] apart, lie between nothing and all.
+/// Counts the levels of a non-decreasing curve that are at least [`STEP`] apart, above 0 and below [`DONE`].
 fn levels(curve: &[f64]) -> usize {
     let mut last = 0.0;
     let mut count = 0;

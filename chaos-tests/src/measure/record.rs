@@ -1,4 +1,4 @@
-//! The record of a run: who called whom, when, and how it ended.
+//! The record of a run: the client, backend, timing and result of each call.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -6,40 +6,40 @@ use std::time::Duration;
 use portolan_topology::names::{Locality, ServiceId};
 use portolan_topology::policy::Scope;
 
-/// A client's place in [`Record::clients`].
+/// An index into [`Record::clients`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ClientId(pub u16);
 
-/// A backend's place in [`Record::backends`].
+/// An index into [`Record::backends`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct BackendId(pub u16);
 
-/// One client process's stand-in: a zone of a cluster that calls one service.
+/// A client that calls one service from one locality.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Client {
     /// The service that it calls.
     pub service: ServiceId,
-    /// Where it is; the zone is always known.
+    /// Its locality. The zone is always set.
     pub locality: Locality,
 }
 
 /// A backend.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Backend {
-    /// Its name, as it answers.
+    /// The name that it sends in its replies.
     pub name: String,
     /// The service that it is an endpoint of.
     pub service: ServiceId,
-    /// Where it is; the zone is always known.
+    /// Its locality. The zone is always set.
     pub locality: Locality,
-    /// When the scenario took it out of service for good (scaled away), if it did.
+    /// When the scenario permanently removed it by scaling down, if it did.
     pub removed: Option<Duration>,
 }
 
 /// One call as its caller saw it. All times are since the run's time 0.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Call {
-    /// Who called.
+    /// The client that made the call.
     pub client: ClientId,
     /// When it began.
     pub start: Duration,
@@ -47,9 +47,9 @@ pub struct Call {
     pub sent: Duration,
     /// When it ended.
     pub end: Duration,
-    /// Who got the last attempt; `None` if no backend was ever picked.
+    /// The backend of the last attempt; `None` if no backend was picked.
     pub backend: Option<BackendId>,
-    /// Whom that backend called in turn, if its service calls another.
+    /// The backend that `backend` called in turn, if its service calls another.
     pub callee: Option<BackendId>,
     /// Whether it succeeded.
     pub ok: bool,
@@ -58,9 +58,9 @@ pub struct Call {
 /// An attempt of a call that was not its last.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct EarlierAttempt {
-    /// The call's place in [`Record::calls`].
+    /// The call's index in [`Record::calls`].
     pub call: usize,
-    /// Who got it.
+    /// The backend that the attempt was sent to.
     pub backend: BackendId,
     /// When it was sent.
     pub start: Duration,
@@ -71,11 +71,11 @@ pub struct EarlierAttempt {
 /// A backend's death by SIGKILL.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Death {
-    /// Whose.
+    /// The killed backend.
     pub backend: BackendId,
-    /// Just before the signal.
+    /// The time just before the signal was sent.
     pub killed: Duration,
-    /// When waiting for the process returned.
+    /// When the runner saw the process exit.
     pub gone: Duration,
 }
 
@@ -88,18 +88,18 @@ pub struct Record {
     pub backends: Vec<Backend>,
     /// The calls, in the order in which they ended.
     pub calls: Vec<Call>,
-    /// What came before the last attempts.
+    /// The attempts that preceded each call's last attempt.
     pub earlier: Vec<EarlierAttempt>,
-    /// The deaths.
+    /// The backends that were killed.
     pub deaths: Vec<Death>,
 }
 
-/// From a moment (included) until another (excluded).
+/// A half-open time interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Window {
-    /// The first moment.
+    /// The start, inclusive.
     pub from: Duration,
-    /// The end.
+    /// The end, exclusive.
     pub until: Duration,
 }
 
@@ -123,14 +123,14 @@ impl Window {
     }
 }
 
-/// Which calls a figure is about.
+/// A filter for the calls that a statistic covers.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Selection {
-    /// Those that started in this window …
+    /// Only calls that started in this window.
     pub window: Window,
-    /// … by clients in this scope (`None`: anywhere) …
+    /// Only calls by clients in this scope; `None`: all clients.
     pub clients_in: Option<Scope>,
-    /// … to this service (`None`: any).
+    /// Only calls to this service; `None`: all services.
     pub service: Option<ServiceId>,
 }
 
@@ -161,13 +161,13 @@ impl Record {
         &self.backends[usize::from(id.0)]
     }
 
-    /// The calls that `selection` is about.
+    /// The calls that match `selection`.
     pub fn select<'a>(&'a self, selection: &'a Selection) -> impl Iterator<Item = &'a Call> {
         self.select_indexed(selection).map(|(_, call)| call)
     }
 
     fn select_indexed<'a>(&'a self, selection: &'a Selection) -> impl Iterator<Item = (usize, &'a Call)> {
-        // Decided once a client, not once a call.
+        // Evaluates the filter once per client instead of once per call.
         let wanted: Vec<bool> = self
             .clients
             .iter()
@@ -203,8 +203,8 @@ impl Record {
         self.select(selection).filter(|call| !call.ok).count()
     }
 
-    /// How many of the selected calls had an attempt at a killed process that was open at any moment between its SIGKILL
-    /// and its end.
+    /// How many of the selected calls had an attempt in flight to a killed backend at any time between its SIGKILL and
+    /// its exit.
     #[must_use]
     pub fn in_flight_at_kill(&self, selection: &Selection) -> usize {
         let open = |backend: BackendId, from: Duration, until: Duration| {

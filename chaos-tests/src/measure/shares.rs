@@ -1,4 +1,4 @@
-//! Who got which part of the successful calls.
+//! How successful calls are split among destinations.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use portolan_topology::names::{ClusterName, Locality, RegionName};
 
 use super::record::{Record, Selection};
 
-/// Fractions of 1 of the successful calls.
+/// Shares of the successful calls, as fractions of 1.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Shares<K> {
-    /// By who answered; those who answered nothing are left out. The sum is 1 unless there were no calls.
+    /// The share of each destination that served calls. The sum is 1 unless there were no calls.
     pub fractions: BTreeMap<K, f64>,
-    /// How many calls are behind it.
+    /// The number of calls counted.
     pub calls: usize,
 }
 
@@ -21,7 +21,7 @@ impl<K: Ord> Shares<K> {
         self.fractions.get(key).copied().unwrap_or(0.0)
     }
 
-    /// The largest difference from `wanted`, in points of a hundred. Keys that either leaves out count as 0.
+    /// The largest difference from `wanted`, in percentage points. A key missing on either side counts as 0.
     pub fn points_off(&self, wanted: &BTreeMap<K, f64>) -> f64 {
         let keys = self.fractions.keys().chain(wanted.keys());
         keys.map(|key| (self.of(key) - wanted.get(key).copied().unwrap_or(0.0)).abs() * 100.0).fold(0.0, f64::max)
@@ -60,8 +60,8 @@ fn shares<K: Ord + Clone>(record: &Record, selection: &Selection, key: impl Fn(&
     Shares { fractions, calls }
 }
 
-/// The fraction of the selected successful calls that their own zone answered (in whichever cluster), and how many calls
-/// are behind it. `None` without any.
+/// The fraction of the selected successful calls that were served in the client's zone (in any cluster), and the number
+/// of calls counted. `None` if there are none.
 #[must_use]
 pub fn in_zone(record: &Record, selection: &Selection) -> Option<(f64, usize)> {
     let (mut inside, mut calls) = (0_usize, 0_usize);

@@ -1,4 +1,4 @@
-//! Records made by hand, and what they must come to.
+//! Tests of the statistics on synthetic records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,7 +59,7 @@ fn call(client: u16, start: Duration, backend: u16, ok: bool) -> Call {
     }
 }
 
-/// One call a millisecond by client 0 over `window`; `answer` says by millisecond who answered and how it ended.
+/// One call per millisecond by client 0 during `window`. `answer` maps the millisecond to the backend and success.
 fn each_ms(window: Window, answer: impl Fn(u64) -> (u16, bool)) -> Record {
     let mut record = three_regions();
     for at in window.from.as_millis() as u64..window.until.as_millis() as u64 {
@@ -77,7 +77,7 @@ fn traffic_that_goes_elsewhere_at_once_moved_after_0_ms() {
 
 #[test]
 fn moved_counts_from_the_kill_to_the_first_good_window_with_none_bad_after() {
-    // Bad until 350 ms after the kill, and once more at 790 ms: the window from 800 ms on is the first.
+    // Calls fail until 350 ms after the kill and again from 780 to 790 ms, so failover completes at 800 ms.
     let record = each_ms(window(10_000, 12_000), |at| (1, !(at < 10_350 || (10_780..10_790).contains(&at))));
     assert_eq!(moved(&record, &east(), window(10_000, 12_000)), Some(ms(800)));
 }
@@ -99,7 +99,7 @@ fn calls_that_succeed_in_the_killed_scope_have_not_moved() {
 #[test]
 fn nobody_calling_proves_nothing() {
     assert_eq!(moved(&three_regions(), &east(), window(0, 1_000)), None);
-    // Bad calls, then silence.
+    // Failed calls, then no calls.
     let record = each_ms(window(0, 400), |_| (1, false));
     assert_eq!(moved(&record, &east(), window(0, 1_000)), None);
 }
@@ -147,7 +147,7 @@ fn in_flight_at_the_kill_is_what_was_open_at_the_killed_process_between_signal_a
         open(90, 120, 1),  // at somebody who lives
     ];
     assert_eq!(record.in_flight_at_kill(&Selection::all(window(0, 1_000))), 3);
-    // A retry that ended well elsewhere was in flight too.
+    // A call that succeeded on a retry elsewhere also counts as in flight.
     record.calls.push(Call { ok: true, sent: ms(112), ..open(95, 120, 1) });
     record.earlier.push(EarlierAttempt { call: 6, backend: BackendId(0), start: ms(95), end: ms(103) });
     assert_eq!(record.in_flight_at_kill(&Selection::all(window(0, 1_000))), 4);
@@ -162,10 +162,10 @@ fn a_jump_back_has_no_steps() {
 
 #[test]
 fn a_straight_ramp_is_measured_from_begin_to_end() {
-    // From 2 s to 12 s, one part in a hundred more each 100 ms.
+    // From 2 s to 12 s, the share rises by one point every 100 ms.
     let record = each_ms(window(0, 20_000), |at| {
         let percent = at.saturating_sub(2_000).min(10_000) / 100;
-        // A call is home if its place in its hundred (shuffled by a step prime to it) is below the percent.
+        // A call stays in east if its position among 100 calls (shuffled with a coprime step) is below `percent`.
         (u16::from((at * 37) % 100 >= percent), true)
     });
     let straight = ramp(&record, &east(), window(0, 20_000)).unwrap();
@@ -255,7 +255,7 @@ proptest! {
         prop_assert!((sum - wanted).abs() < 1e-9, "{}", sum);
     }
 
-    /// What `moved` means, said again the slow way.
+    /// Compares `moved` with a naive implementation of its definition.
     #[test]
     fn moved_is_the_first_window_from_which_all_are_good(calls in any_calls(), from in 0..2_500_u64) {
         let record = Record { calls, ..three_regions() };

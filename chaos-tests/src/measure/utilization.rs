@@ -21,7 +21,7 @@ pub(crate) struct Arrival {
 #[derive(Debug)]
 pub(crate) struct Zones<'a> {
     zones: BTreeMap<&'a Locality, Zone>,
-    /// Of one backend, in calls per second.
+    /// The capacity of one backend, in calls per second.
     capacity: f64,
 }
 

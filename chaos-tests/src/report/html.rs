@@ -1,4 +1,4 @@
-//! `report.html`: one file without anything from outside, readable in light and dark.
+//! `report.html`: a self-contained page with light and dark themes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -122,7 +122,7 @@ fn plots(page: &mut String, record: &Record, duration: Duration, suffix: &str, m
     let most = failed.iter().copied().fold(0.0, f64::max);
     let title = format!("Failed calls per {} ms", series.window.as_millis());
     let _ = writeln!(page, "<h2>Errors{suffix}</h2>");
-    // An axis of whole calls.
+    // The axis has four divisions, so a maximum of at least 4 makes each at least one call.
     let frame_of_errors = frame(title.clone(), 130.0, round_up(most).max(4.0), "");
     page.push_str(&figure(&title, &frame_of_errors.draw(&frame_of_errors.bars(window, "failed", &failed))));
 

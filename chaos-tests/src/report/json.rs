@@ -40,7 +40,7 @@ pub(super) struct File<'a> {
     pub(super) recoveries: &'a [Recovery],
 }
 
-/// How the run went.
+/// The overall result of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Verdict {
@@ -54,11 +54,11 @@ pub enum Verdict {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Requests {
-    /// Made.
+    /// The number of calls made.
     pub total: usize,
-    /// Failed.
+    /// The number of calls that failed.
     pub failed: usize,
-    /// Open at a killed process between its SIGKILL and its end.
+    /// The number of calls in flight to a killed backend between its SIGKILL and its exit.
     pub in_flight_at_kill: usize,
 }
 
@@ -72,13 +72,13 @@ pub struct StepReport {
     pub at: f64,
     /// What was done.
     pub action: String,
-    /// From the kill until the killed scope's clients were served elsewhere; `null` if nothing was killed, or never.
+    /// The time from the kill until the killed scope's clients failed over; `null` without a kill or failover.
     pub moved_after_ms: Option<u64>,
-    /// Who answered the clients it was about, by region, from then (or the step) to the next step; fractions of 1.
+    /// The affected clients' shares (0 to 1) by backend region, from failover (or the step) until the next step.
     pub shares: BTreeMap<RegionName, f64>,
 }
 
-/// An expectation and what became of it.
+/// An expectation and its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OutcomeReport {
@@ -86,9 +86,9 @@ pub struct OutcomeReport {
     pub name: String,
     /// Whether it held.
     pub held: bool,
-    /// What was seen.
+    /// The measured value.
     pub measured: String,
-    /// What had to be seen.
+    /// The expected value.
     pub wanted: String,
 }
 

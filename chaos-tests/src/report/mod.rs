@@ -23,7 +23,7 @@ pub(crate) struct Run<'a> {
     pub details: &'a Details,
 }
 
-/// Writes both files into `folder`, which is made.
+/// Writes both files into `folder`, creating it if needed.
 pub fn write(folder: &Path, report: &Report, scenario: &Scenario, observed: &Observed) -> anyhow::Result<()> {
     Run { scenario: &scenario.into(), observed, details: &Details::default() }.write(folder, report, &[])
 }

@@ -1,4 +1,4 @@
-//! A record as figures over time, for the plots.
+//! Time series of a record, for the plots.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,9 +7,9 @@ use portolan_topology::names::RegionName;
 
 use crate::measure::{Record, percentile};
 
-/// About so many points fit a plot.
+/// The approximate number of points that fit in a plot.
 const POINTS: u32 = 200;
-/// No window is shorter: it needs some calls.
+/// The minimum window length, so that each window has several calls.
 const SHORTEST: Duration = Duration::from_millis(200);
 
 /// All series of a run, over windows of one length.
@@ -17,7 +17,7 @@ const SHORTEST: Duration = Duration::from_millis(200);
 pub(super) struct Series {
     /// The length of a window.
     pub(super) window: Duration,
-    /// By the clients' region: successful calls by the answering region, by window.
+    /// Successful calls by client region, then backend region, then window.
     pub(super) answered: BTreeMap<RegionName, BTreeMap<RegionName, Vec<usize>>>,
     /// Failed calls by window.
     pub(super) failed: Vec<usize>,

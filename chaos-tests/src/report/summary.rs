@@ -27,7 +27,7 @@ impl Entry {
     }
 }
 
-/// Writes both files into `folder`, which is made.
+/// Writes both files into `folder`, creating it if needed.
 pub(crate) fn write(folder: &Path, entries: &[Entry]) -> std::io::Result<()> {
     std::fs::create_dir_all(folder)?;
     replace(folder, "index.html", &index(entries))?;

@@ -1,4 +1,4 @@
-//! Reports of a run made by hand.
+//! Tests of the reports of a synthetic run.
 
 use super::*;
 use crate::fixtures;

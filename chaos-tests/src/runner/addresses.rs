@@ -1,8 +1,8 @@
-//! Loopback addresses of a run's own, so that two runs side by side do not meet and every process has an address.
+//! Allocates loopback addresses, so that each process has its own and concurrent runs do not collide.
 //!
-//! Each process gets an address in a block of 127.0.0.0/8 that is drawn at random; where only 127.0.0.1 can be bound,
-//! everything uses that, each with ports of its own. Ports are looked for below the range from which kernels take the
-//! ports of outgoing connections: a restarted process finds its own again.
+//! Each process gets an address in a random block of 127.0.0.0/8. If only 127.0.0.1 can be bound, all processes share
+//! it and use different ports. Ports are chosen below the kernel's ephemeral range, so that a restarted process can
+//! bind its port again.
 
 use std::collections::HashMap;
 use std::io;
@@ -14,17 +14,17 @@ use rand::{RngExt, SeedableRng};
 use super::network::Subnet;
 use crate::sockets;
 
-/// Addresses in a /24 that are used: neither .0 nor .255.
+/// The number of addresses used in each /24, which excludes .0 and .255.
 const PER_BLOCK: u16 = 250;
-/// Where ports are looked for.
+/// The range that ports are chosen from.
 const PORTS: std::ops::Range<u16> = 10_000..32_000;
-/// After so many ports in use, something else is wrong.
+/// How many random ports are tried before giving up.
 const TRIES: usize = 1_000;
 
 /// Hands out addresses.
 #[derive(Debug)]
 pub struct Addresses {
-    /// The second and third number of the first block; `None`: only 127.0.0.1 can be bound.
+    /// The second and third octets of the first block; `None`: only 127.0.0.1 can be bound.
     block: Option<(u8, u8)>,
     /// How many hosts were handed out.
     hosts: u16,
@@ -66,7 +66,7 @@ impl Addresses {
         }
     }
 
-    /// A free port at `host`: `wanted` if that is free there and not handed out before.
+    /// A free port on `host`. Prefers `wanted` if it is free and not already allocated.
     pub fn port(&mut self, host: IpAddr, wanted: Option<u16>) -> io::Result<SocketAddr> {
         if let Some((_, ports)) = &mut self.subnet {
             let next = ports.entry(host).and_modify(|port| *port += 1).or_insert(PORTS.start);

@@ -1,4 +1,4 @@
-//! The xDS bootstrap of a client at one place: its own cluster's control plane first, then siblings, all over mTLS.
+//! The xDS bootstrap for one locality: the local control plane first, then fallbacks, all over mTLS.
 
 use anyhow::Context;
 use portolan_topology::names::Locality;
@@ -19,7 +19,7 @@ pub(crate) fn write_all(site: &Site, paths: &RunPaths) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The bootstrap as gRPC defines it.
+/// The bootstrap in gRPC's format.
 #[must_use]
 fn bootstrap(site: &Site, client: &Locality, paths: &RunPaths) -> Value {
     let certs = paths.certs();
@@ -54,7 +54,7 @@ fn bootstrap(site: &Site, client: &Locality, paths: &RunPaths) -> Value {
     })
 }
 
-/// Its own, then one of its region, then one elsewhere, since a region may die whole.
+/// The client's own control plane, then another in its region, then one outside it in case the whole region fails.
 fn servers<'a>(site: &'a Site, client: &'a Locality) -> impl Iterator<Item = &'a ControlPlaneSite> {
     let own = site.control_planes.iter().filter(|plane| plane.cluster == client.cluster);
     let elsewhere = site.control_planes.iter().filter(|plane| plane.locality.region != client.region);

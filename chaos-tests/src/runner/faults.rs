@@ -34,7 +34,7 @@ pub(super) struct Faults<'a> {
     active: BTreeSet<usize>,
     /// The processes that were sent SIGSTOP.
     paused: Vec<Host<'a>>,
-    /// The faults because of which backends are marked unready.
+    /// The faults whose backends are marked unready.
     noticed: BTreeSet<usize>,
 }
 
@@ -58,7 +58,7 @@ impl<'a> Faults<'a> {
         try_join_all(faults.map(|fault| self.verify(fault, active, fleet))).await.map(drop)
     }
 
-    /// Kubernetes notices an active fault.
+    /// Marks an active fault's backends unready, as Kubernetes would on detecting it.
     pub(super) async fn notice(&mut self, step: usize, fleet: &mut Fleet) -> anyhow::Result<()> {
         self.noticed.insert(step);
         self.apply(fleet).await
@@ -103,7 +103,7 @@ impl<'a> Faults<'a> {
         self.paused.iter().any(|paused| (paused.part, paused.index) == (host.part, host.index))
     }
 
-    /// By backend. Of two faults of one type, the later applies.
+    /// The behavior of each backend. Of two faults of one type, the later applies.
     fn behaviors(&self) -> Vec<Behavior> {
         let normal = self.layout.site.backends.iter().map(|backend| {
             let service = self.scenario.services.iter().find(|service| service.id == backend.service);
@@ -186,7 +186,7 @@ async fn shows(backend: SocketAddr, behavior: Behavior, faster_than: Duration) -
     Ok(())
 }
 
-/// Calls a backend directly; the status and the duration.
+/// Calls a backend directly, and returns the status code and the latency.
 async fn probe(backend: SocketAddr, draw: f64) -> anyhow::Result<(Code, Duration)> {
     let mut client = EchoClient::new(Endpoint::from_shared(format!("http://{backend}"))?.connect().await?);
     let mut request = Request::new(CallRequest {});

@@ -25,9 +25,9 @@ use crate::sockets;
 
 /// How long a process may take to come up, on a busy machine.
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// How often a control plane is asked whether it is ready.
+/// The interval between readiness checks of a control plane.
 const ASK_EVERY: Duration = Duration::from_millis(50);
-/// How long a backend that is scaled away may take to end what it has.
+/// How long a scaled-down backend may take to finish its calls.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// All processes.
@@ -44,11 +44,11 @@ pub(crate) struct Fleet {
     arrivals: Arc<Mutex<Vec<(usize, Instant)>>>,
     planes: Vec<Option<Process>>,
     backends: Vec<Option<Process>>,
-    /// By backend: whether it was scaled away.
+    /// Whether each backend was removed by a scale-down.
     removed: Vec<bool>,
 }
 
-/// What a kill did, by place in the site.
+/// The processes that a kill ended, with their indices in the [`Site`].
 #[derive(Debug, Default)]
 pub(crate) struct Kills {
     /// Control planes.
@@ -58,7 +58,7 @@ pub(crate) struct Kills {
 }
 
 impl Fleet {
-    /// Nothing runs yet.
+    /// Creates the fleet without starting any process.
     #[must_use]
     pub(crate) fn new(
         site: Arc<Site>,
@@ -83,7 +83,7 @@ impl Fleet {
         self.start_in_order(&planes, &backends).await
     }
 
-    /// Control planes and backends that call nobody first: those that call others are up when their calls work.
+    /// Starts backends that call another service last, because they are ready only once their own calls succeed.
     async fn start_in_order(&mut self, planes: &[usize], backends: &[usize]) -> anyhow::Result<()> {
         let (callers, others): (Vec<usize>, Vec<usize>) =
             backends.iter().copied().partition(|backend| self.callee_of(*backend).is_some());
@@ -176,7 +176,7 @@ impl Fleet {
         )
     }
 
-    /// SIGKILL to everything in `target` that runs, and waits for the ends. `leader` is the plane that leads, if known.
+    /// Kills the running processes in `target` and waits for them to exit. `leader` is the Raft leader, if known.
     pub(crate) async fn kill(
         &mut self,
         target: &Target,
@@ -186,7 +186,7 @@ impl Fleet {
     ) -> anyhow::Result<Kills> {
         let dying_backends = if backends { self.backends_in(target) } else { Vec::new() };
         let dying_planes = if planes { self.planes_in(target, leader) } else { Vec::new() };
-        // Everything at once: a region does not die piece by piece.
+        // Signals all processes before waiting for any, so that a region fails at once.
         let mut ends = Vec::new();
         for plane in &dying_planes {
             if let Some(mut process) = self.planes[*plane].take() {
@@ -214,7 +214,7 @@ impl Fleet {
         Ok(kills)
     }
 
-    /// Starts again what does not run in `target`, and waits until it is ready. What was scaled away stays away.
+    /// Restarts the stopped processes in `target`, except scaled-down backends, and waits until they are ready.
     pub(crate) async fn restart(&mut self, target: &Target) -> anyhow::Result<()> {
         let backends: Vec<usize> = self.in_target(target).filter(|backend| self.backends[*backend].is_none()).collect();
         let planes: Vec<usize> =
@@ -225,7 +225,7 @@ impl Fleet {
         self.start_in_order(&planes, &backends).await
     }
 
-    /// Turns `percent` of each zone's backends in `scope` unready: they go on answering.
+    /// Marks `percent` of each zone's backends in `scope` unready. They keep serving.
     pub(crate) fn degrade(&mut self, scope: &Scope, percent: u32) -> anyhow::Result<()> {
         let mut zones: BTreeMap<_, Vec<usize>> = BTreeMap::new();
         for backend in self.in_target(&Target::Scope(scope.clone())) {
@@ -242,9 +242,9 @@ impl Fleet {
         self.kubelet.set(&unready, Some(Readiness::Unready)).context("cannot write manifests")
     }
 
-    /// Takes backends of a service away as a Deployment's controller does: marked as terminating first, told to finish when
-    /// that has had time to be seen, gone at last. `keep` maps each zone's number of backends to the number that stay.
-    /// Returns those that go.
+    /// Scales a service down like a Deployment: marks backends as terminating, shuts them down after the detection
+    /// delay, then unlists them. `keep` maps each zone's number of backends to the number that remain. Returns the
+    /// removed backends.
     pub(crate) fn scale(
         &mut self,
         service: &ServiceId,
@@ -273,19 +273,19 @@ impl Fleet {
         Ok(going)
     }
 
-    /// Lists the backends that wait for a scale-up of `service`, and returns how many they are.
+    /// Adds the unlisted backends of `service` to the manifests, and returns their number.
     pub(crate) fn scale_up(&self, service: &ServiceId, ready_after: Duration) -> anyhow::Result<usize> {
         self.kubelet.scale_up(service, ready_after).context("cannot write manifests")
     }
 
-    /// An error if a process ended that nobody killed.
+    /// Fails if a process exited unexpectedly.
     pub(crate) fn check(&mut self) -> anyhow::Result<()> {
         let processes = self.planes.iter_mut().chain(&mut self.backends).flatten();
         processes.chain(&mut self.clients).try_for_each(Process::check)?;
         Ok(())
     }
 
-    /// Checks and ends a client's process with the others.
+    /// Adds a client's process, so that it is checked and stopped with the others.
     pub(crate) fn adopt(&mut self, client: Process) {
         self.clients.push(client);
     }
@@ -301,7 +301,7 @@ impl Fleet {
         processes[index].is_some()
     }
 
-    /// Replaces the backends that are unready because of a fault.
+    /// Sets which backends are unready because of a fault.
     pub(crate) fn fail_probes(&self, backends: Vec<usize>) -> anyhow::Result<()> {
         self.kubelet.fail_probes(backends).context("cannot write manifests")
     }
@@ -311,7 +311,7 @@ impl Fleet {
         self.arrivals.lock().clone()
     }
 
-    /// The control planes that run, by place in the site.
+    /// The indices of the running control planes.
     #[must_use]
     pub(crate) fn living_planes(&self) -> Vec<usize> {
         (0..self.planes.len()).filter(|plane| self.planes[*plane].is_some()).collect()
@@ -343,7 +343,7 @@ impl Fleet {
         (0..self.backends.len()).filter(move |index| !self.removed[*index] && within(index))
     }
 
-    /// The control planes in a target: a zone has none of its own.
+    /// The control planes in `target`. A zone scope selects none.
     fn planes_in(&self, target: &Target, leader: Option<usize>) -> Vec<usize> {
         (0..self.planes.len())
             .filter(|index| match target {

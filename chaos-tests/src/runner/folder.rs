@@ -1,7 +1,6 @@
-//! A run's folder under the system's temporary one: goes when the run ends, and if the runner was killed, with the next
-//! run.
+//! A run's temporary directory. It is removed when the run ends or, if the runner was killed, by the next run.
 //!
-//! A lock on a file in it says that its runner lives: process ids come again, locks do not.
+//! A file lock shows that the runner is alive. A process ID would not, because IDs are reused.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,16 +13,16 @@ const LOCK: &str = "lock";
 #[derive(Debug)]
 pub(crate) struct RunFolder {
     path: PathBuf,
-    /// Held until the end.
+    /// Held for the whole run.
     _lock: File,
 }
 
 impl RunFolder {
-    /// Makes the folder of this process in `parent`, after removing those whose runners are dead.
+    /// Creates this process's directory in `parent`, after removing those of runners that have exited.
     pub(crate) fn create(parent: &Path) -> io::Result<Self> {
         remove_stale(parent);
         let path = parent.join(format!("{PREFIX}{}", std::process::id()));
-        // The lock stands before the name does: no other run sees the folder without it.
+        // Locks before renaming, so that another run never sees the directory unlocked.
         let making = parent.join(format!(".{PREFIX}{}", std::process::id()));
         fs::create_dir_all(&making)?;
         let lock = File::create(making.join(LOCK))?;
@@ -32,7 +31,7 @@ impl RunFolder {
         Ok(Self { path, _lock: lock })
     }
 
-    /// Where it is.
+    /// The directory's path.
     #[must_use]
     pub(crate) fn path(&self) -> &Path {
         &self.path
@@ -41,12 +40,12 @@ impl RunFolder {
 
 impl Drop for RunFolder {
     fn drop(&mut self) {
-        // What cannot be removed now is removed by the next run.
+        // If this fails, the next run removes the directory.
         let _ = fs::remove_dir_all(&self.path);
     }
 }
 
-/// The run's folder goes; its logs stay beside the report.
+/// Copies the logs next to the report, since the run's directory will be removed.
 pub(crate) fn keep_logs(logs: &Path, report: &Path) -> io::Result<()> {
     let kept = report.join("log");
     fs::create_dir_all(&kept)?;

@@ -1,7 +1,7 @@
-//! Plays the kubelet and the endpoint controller: keeps each cluster's manifests in step with its backends.
+//! Simulates the kubelet and the EndpointSlice controller: keeps each cluster's manifests in sync with its backends.
 //!
-//! A dead backend turns unready after a while where its cluster's control plane lives; a dead region's files stay as they
-//! are.
+//! A killed backend becomes unready after a delay. The manifests of a cluster whose control plane was killed are
+//! frozen.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -36,9 +36,9 @@ struct State {
     readiness: Vec<Option<Readiness>>,
     /// By backend: whether its process runs.
     running: Vec<bool>,
-    /// What stands in each cluster's folder.
+    /// The files last written for each cluster.
     written: BTreeMap<ClusterName, BTreeMap<String, String>>,
-    /// Clusters whose files stay as they are.
+    /// Clusters whose manifests are not updated.
     frozen: Vec<ClusterName>,
 }
 
@@ -62,12 +62,12 @@ impl Kubelet {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Writes what is not in the folders yet.
+    /// Writes the manifests that have changed.
     pub(super) fn write(&self) -> io::Result<()> {
         self.state.lock().write()
     }
 
-    /// Says what backends are from now on; `None`: their pods are gone.
+    /// Sets the readiness of `backends`; `None` removes their pods.
     pub(super) fn set(&self, backends: &[usize], readiness: Option<Readiness>) -> io::Result<()> {
         let mut state = self.state.lock();
         for backend in backends {
@@ -76,14 +76,14 @@ impl Kubelet {
         state.write()
     }
 
-    /// Replaces the backends whose readiness probes fail.
+    /// Sets which backends fail their readiness probes.
     pub(super) fn fail_probes(&self, backends: Vec<usize>) -> io::Result<()> {
         let mut state = self.state.lock();
         state.failing = backends;
         state.write()
     }
 
-    /// Backends died: they turn unready after `detect`, unless they are back by then.
+    /// Marks killed backends unready after `detect`, unless they have restarted by then.
     pub(super) fn died(&self, backends: Vec<usize>, detect: Duration) {
         let mut state = self.state.lock();
         for backend in &backends {
@@ -103,7 +103,7 @@ impl Kubelet {
         });
     }
 
-    /// Lists the unlisted backends of `service` as unready, until `ready_after` has passed. Returns how many they are.
+    /// Lists the unlisted backends of `service`, as unready until `ready_after` has passed. Returns their number.
     pub(super) fn scale_up(&self, service: &ServiceId, ready_after: Duration) -> io::Result<usize> {
         let mut state = self.state.lock();
         let site = state.site.clone();
@@ -121,7 +121,7 @@ impl Kubelet {
         state.write().map(|()| count)
     }
 
-    /// Backends run again and are ready.
+    /// Marks `backends` as running and ready.
     pub(super) fn returned(&self, backends: &[usize]) -> io::Result<()> {
         let mut state = self.state.lock();
         for backend in backends {
@@ -131,7 +131,7 @@ impl Kubelet {
         state.write()
     }
 
-    /// Leaves a cluster's files as they are, or tends them again.
+    /// Stops or resumes updates to a cluster's manifests.
     pub(super) fn freeze(&self, cluster: &ClusterName, frozen: bool) -> io::Result<()> {
         let mut state = self.state.lock();
         state.frozen.retain(|name| name != cluster);

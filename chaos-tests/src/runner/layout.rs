@@ -51,7 +51,7 @@ pub(super) struct Host<'a> {
     pub address: Ipv4Addr,
     locality: &'a Locality,
     pub part: Part,
-    /// Among the site's backends, control planes or clients.
+    /// An index into the site's backends, control planes or clients.
     pub index: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Who sends where, right now: rows of the live table, and one line for those without a terminal.
+//! The current traffic between regions, as a live table or, without a terminal, as one line.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use portolan_topology::names::RegionName;
 use super::site::Site;
 use crate::runner::load::Live;
 
-/// What one region's clients did since the last look.
+/// The calls of one region's clients since the last refresh.
 #[derive(Debug, Clone, PartialEq, Default)]
 struct Row {
     answered: BTreeMap<RegionName, usize>,
@@ -32,7 +32,7 @@ fn rows(live: &Live, site: &Site) -> BTreeMap<RegionName, Row> {
     rows
 }
 
-/// The table: a row for each region with clients, a column for each that answers.
+/// The table, with a row for each client region and a column for each backend region.
 pub(super) fn table(live: &Live, over: Duration, site: &Site) -> Vec<String> {
     let rows = rows(live, site);
     let mut columns: Vec<RegionName> = site.backends.iter().map(|backend| backend.locality.region.clone()).collect();

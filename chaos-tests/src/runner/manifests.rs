@@ -1,7 +1,7 @@
 //! A cluster as the `files` source sees it: `Service` and `EndpointSlice` manifests as `kubectl get -o yaml` prints them,
 //! one slice for each zone and port.
 //!
-//! The runner plays the kubelet: it writes a zone's slice again when a backend's readiness changes.
+//! The runner acts as the kubelet: it rewrites a zone's slice when a backend's readiness changes.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,7 +11,7 @@ use std::path::Path;
 
 use portolan_topology::names::{ServiceId, ZoneName};
 
-/// A pod's part of a slice.
+/// A pod's entry in an EndpointSlice.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Pod {
     /// Its name.
@@ -20,7 +20,7 @@ pub(crate) struct Pod {
     pub address: SocketAddr,
     /// Its zone.
     pub zone: ZoneName,
-    /// What its conditions say.
+    /// Its endpoint conditions.
     pub readiness: Readiness,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct Pod {
 pub(crate) enum Readiness {
     /// `ready`, `serving`.
     Ready,
-    /// Neither.
+    /// Neither `ready` nor `serving`.
     Unready,
     /// `serving` and `terminating`.
     Terminating,
@@ -148,7 +148,7 @@ ports:
     text
 }
 
-/// Writes what changed in `folder`, each file whole or not at all. `written` is what was written before.
+/// Atomically writes each changed file in `folder`, and removes obsolete ones. `written` holds the previous contents.
 pub(crate) fn write(
     folder: &Path,
     files: BTreeMap<String, String>,
@@ -206,7 +206,7 @@ mod tests {
         let files =
             |list: &[(&str, &str)]| list.iter().map(|(name, text)| (name.to_string(), text.to_string())).collect();
         write(folder.path(), files(&[("a", "1"), ("b", "1")]), &mut written).unwrap();
-        // Somebody else's hand: an unchanged file is left alone.
+        // The external edit survives only if `write` skips the unchanged file.
         std::fs::write(folder.path().join("a"), "touched").unwrap();
         write(folder.path(), files(&[("a", "1"), ("c", "2")]), &mut written).unwrap();
         assert_eq!(std::fs::read_to_string(folder.path().join("a")).unwrap(), "touched");

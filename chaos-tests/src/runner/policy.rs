@@ -1,5 +1,5 @@
-//! Policy as a run needs it: written through `portolan policy apply` at whichever control plane answers, tried all the
-//! time if the scenario wants to know when writes work, and read back at the end.
+//! Policy operations of a run: applies policy at any reachable control plane, probes write availability if the scenario
+//! checks it, and reads the history at the end.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::portolan::{CommandError, Portolan, RunPaths};
 use super::site::Site;
 use crate::verdict::Write;
 
-/// Between two writes of the probe.
+/// The interval between probe writes.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 /// The namespace of the probe's policy, in which there is no service.
 const PROBE_NAMESPACE: &str = "chaos-probe";
@@ -23,14 +23,14 @@ const PROBE_NAMESPACE: &str = "chaos-probe";
 pub(crate) struct PolicyWriter {
     /// The layout, for the admin addresses.
     pub site: Arc<Site>,
-    /// The program.
+    /// The `portolan` binary.
     pub portolan: Portolan,
     /// The run's folder.
     pub paths: RunPaths,
 }
 
 impl PolicyWriter {
-    /// Applies a document at the first of `planes` that takes it; its revision.
+    /// Applies a document at the first of `planes` that accepts it, and returns the revision.
     pub(crate) async fn apply(&self, name: &str, document: &str, planes: &[usize]) -> anyhow::Result<u64> {
         let file = self.paths.policy(name);
         std::fs::write(&file, document)?;
@@ -52,7 +52,7 @@ impl PolicyWriter {
         Err(last.map_or_else(|| anyhow::anyhow!("no control plane is running"), Into::into))
     }
 
-    /// The same, tried again until `deadline`: the policy group may not be born yet.
+    /// Like [`Self::apply`], but retries until `deadline`, because the Raft group may not have formed yet.
     pub(crate) async fn apply_by(
         &self,
         deadline: Instant,
@@ -89,7 +89,7 @@ impl PolicyWriter {
         Err(last.map_or_else(|| anyhow::anyhow!("no control plane is running"), Into::into))
     }
 
-    /// The control plane that leads the policy group, as the first of `planes` that knows says.
+    /// The Raft leader, according to the first of `planes` that reports one.
     pub(crate) async fn leader(&self, planes: &[usize]) -> anyhow::Result<usize> {
         for plane in planes {
             let status = self.status(*plane).await?;
@@ -102,7 +102,7 @@ impl PolicyWriter {
         anyhow::bail!("no control plane reports a Raft leader")
     }
 
-    /// The version that the first of `planes` runs: all are the same program.
+    /// The version of the first of `planes`. All run the same binary.
     pub(crate) async fn version(&self, planes: &[usize]) -> anyhow::Result<String> {
         let plane = planes.first().ok_or_else(|| anyhow::anyhow!("no control plane is running"))?;
         let status = self.status(*plane).await?;
@@ -125,7 +125,7 @@ impl PolicyWriter {
         self.site.control_planes[plane].admin.to_string()
     }
 
-    /// Writes all the time until told to stop; what became of each write. `zero` is the run's time 0.
+    /// Writes policy repeatedly until `stop` is canceled, and records each result. `zero` is the run's time 0.
     pub(crate) fn probe(&self, zero: Instant, stop: CancellationToken) -> Arc<Mutex<Vec<Write>>> {
         let writes = Arc::new(Mutex::new(Vec::new()));
         let (this, seen) = (self.clone(), Arc::clone(&writes));
@@ -133,7 +133,7 @@ impl PolicyWriter {
             let planes: Vec<usize> = (0..this.site.control_planes.len()).collect();
             for count in 1_u64.. {
                 let asked = Instant::now();
-                // Its content changes each time, so that each write is one.
+                // The content changes each time, so that no write is a no-op.
                 let document = probe_document(count);
                 let result = tokio::select! {
                     () = stop.cancelled() => return,
@@ -161,7 +161,7 @@ pub(crate) fn probe_document(count: u64) -> String {
     .to_string()
 }
 
-/// Every `revision` in an answer.
+/// Every `revision` field in a JSON response, at any depth.
 fn revisions_in(history: &Value) -> Vec<u64> {
     match history {
         Value::Array(items) => items.iter().flat_map(revisions_in).collect(),

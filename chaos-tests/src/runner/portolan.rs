@@ -1,4 +1,4 @@
-//! The control plane's program: this one again, or another build, with the command lines that a run needs.
+//! Runs `portolan`, either built into this binary or as a separate build, with the command lines that a run needs.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,15 +10,15 @@ use tokio::process::Command;
 use super::process::{Launch, without_flags};
 use super::site::ControlPlaneSite;
 
-/// The hidden subcommand under which this binary is `portolan`.
+/// The hidden subcommand that runs this binary as `portolan`.
 pub const AS_PORTOLAN: &str = "portolan";
-/// The hidden subcommand that ties another program to the runner.
+/// The hidden subcommand that runs another program and kills it when the runner exits.
 pub const SUPERVISE: &str = "supervise";
 
 /// How long a command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why a command did not work.
+/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CommandError {
     /// It could not be started.
@@ -26,22 +26,22 @@ pub(crate) enum CommandError {
     Start {
         /// The program.
         program: String,
-        /// Why.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// It took too long.
+    /// The command timed out.
     #[error("`{command}` timed out after {} s", COMMAND_TIMEOUT.as_secs())]
     TooLong {
         /// The command.
         command: String,
     },
-    /// It failed.
+    /// The command exited unsuccessfully.
     #[error("`{command}` failed: {message}")]
     Failed {
         /// The command.
         command: String,
-        /// What it said.
+        /// Its standard error, or its exit status if that is empty.
         message: String,
     },
 }
@@ -65,14 +65,14 @@ impl Portolan {
         &self.ours
     }
 
-    /// How to serve a cluster; `folder` is the run's.
+    /// The launch of a single-replica control plane. `folder` is the run's directory.
     #[must_use]
     #[cfg(feature = "suites")]
     pub(crate) fn serve(&self, site: &ControlPlaneSite, folder: &RunPaths) -> Launch {
         self.serve_replica(site, &[site], folder)
     }
 
-    /// The same for one of a cluster's `replicas`.
+    /// The launch of one of a cluster's `replicas`.
     pub(crate) fn serve_replica(
         &self,
         site: &ControlPlaneSite,
@@ -119,7 +119,7 @@ impl Portolan {
         self.launch(format!("control plane {name}"), arguments, folder.log(&name))
     }
 
-    /// How to start it with `arguments` so that it dies with the runner.
+    /// A launch of `portolan` with `arguments` that exits when the runner does.
     #[must_use]
     pub(crate) fn launch(&self, name: String, arguments: Vec<String>, log: PathBuf) -> Launch {
         let mut first = vec![AS_PORTOLAN.to_owned()];
@@ -136,7 +136,7 @@ impl Portolan {
         }
     }
 
-    /// A command line as people type it.
+    /// A command line that can be pasted into a shell.
     #[must_use]
     pub(crate) fn command_line(&self, arguments: &[&str]) -> String {
         let program = match &self.other {
@@ -147,7 +147,7 @@ impl Portolan {
         words.map(quoted).collect::<Vec<_>>().join(" ")
     }
 
-    /// Runs a command to its end; its standard output if it succeeds.
+    /// Runs a command to completion, and returns its standard output if it succeeds.
     pub(crate) async fn run(&self, arguments: &[&str]) -> Result<String, CommandError> {
         let mut command = match &self.other {
             Some(other) => Command::new(other),
@@ -172,7 +172,7 @@ impl Portolan {
     }
 }
 
-/// A word as a shell takes it.
+/// Quotes a word for the shell, if necessary.
 fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_=./:,@".contains(c);
     if !word.is_empty() && word.chars().all(plain) {
@@ -182,7 +182,7 @@ fn quoted(word: &str) -> String {
     }
 }
 
-/// What is where in a run's folder.
+/// The paths in a run's directory.
 #[derive(Debug, Clone)]
 pub struct RunPaths(pub PathBuf);
 
@@ -211,7 +211,7 @@ impl RunPaths {
         self.0.join("manifests").join(cluster.as_str())
     }
 
-    /// How replicas reach the runner's Lease API.
+    /// The kubeconfig with which replicas reach the runner's Lease API.
     pub(crate) fn kubeconfig(&self) -> PathBuf {
         self.0.join("kubeconfig")
     }
@@ -233,13 +233,13 @@ impl RunPaths {
         self.0.join("bootstrap").join(format!("{place}.json"))
     }
 
-    /// A policy document on its way to `portolan policy apply`.
+    /// A policy file for `portolan policy apply`.
     #[must_use]
     pub fn policy(&self, name: &str) -> PathBuf {
         self.0.join("policy").join(format!("{name}.yaml"))
     }
 
-    /// Makes the folders.
+    /// Creates the directories.
     pub fn make<'a>(&self, clusters: impl Iterator<Item = &'a ClusterName>) -> io::Result<()> {
         for cluster in clusters {
             std::fs::create_dir_all(self.data(cluster))?;

@@ -1,5 +1,5 @@
-//! Child processes that cannot outlive the runner: each holds a pipe from it as standard input and ends when that does,
-//! however the runner ended.
+//! Child processes that cannot outlive the runner. Each has a pipe from the runner as standard input and exits when it
+//! closes, even if the runner was killed.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -16,36 +16,36 @@ use tokio::time::Instant;
 /// How much of a process's log an error quotes.
 const QUOTED_BYTES: u64 = 2_000;
 
-/// Why a process is not there.
+/// Why a process is not running.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProcessError {
     /// It could not be started.
     #[error("cannot start {name}")]
     Start {
-        /// Which.
+        /// The process's name.
         name: String,
-        /// Why.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// It ended by itself.
+    /// The process exited unexpectedly.
     #[error("{name} exited unexpectedly ({status}); last lines of its log:\n{log}")]
     Ended {
-        /// Which.
+        /// The process's name.
         name: String,
-        /// How.
+        /// Its exit status.
         status: ExitStatus,
-        /// Its last lines.
+        /// The last lines of its log.
         log: String,
     },
-    /// It did not come up.
+    /// The process did not become ready in time.
     #[error("{name} was not ready within {} s; last lines of its log:\n{log}", within.as_secs())]
     NotReady {
-        /// Which.
+        /// The process's name.
         name: String,
-        /// How long was waited.
+        /// The timeout.
         within: Duration,
-        /// Its last lines.
+        /// The last lines of its log.
         log: String,
     },
 }
@@ -53,17 +53,17 @@ pub(crate) enum ProcessError {
 /// How to start a process.
 #[derive(Debug, Clone)]
 pub(crate) struct Launch {
-    /// What people call it.
+    /// The process's name in messages.
     pub name: String,
     /// The program.
     pub program: PathBuf,
     /// Its arguments.
     pub arguments: Vec<String>,
-    /// Variables beside the runner's own environment, of which it gets none that is a flag of `portolan`.
+    /// Extra environment variables. The process also inherits the runner's, except for `PORTOLAN_*`.
     pub environment: Vec<(String, String)>,
-    /// Where its output goes, after what is there.
+    /// The file that its output is appended to.
     pub log: PathBuf,
-    /// Whether the end of standard input is as good as SIGKILL: a supervisor's child cannot be signalled from here.
+    /// Whether to kill it by closing standard input, because the runner has no handle to a supervisor's child.
     pub killed_by_pipe: bool,
 }
 
@@ -78,13 +78,13 @@ pub(crate) struct Process {
 /// A killed child.
 #[derive(Debug, Clone)]
 pub(crate) struct Killed {
-    /// What people call it.
+    /// The process's name in messages.
     pub name: String,
-    /// Just before the signal.
+    /// The time just before the signal was sent.
     pub killed: Instant,
-    /// When waiting for it returned.
+    /// When the runner saw the process exit.
     pub gone: Instant,
-    /// How it ended.
+    /// Its exit status.
     pub status: ExitStatus,
 }
 
@@ -101,9 +101,9 @@ impl Launch {
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::piped())
             .stderr(log)
-            // A group of its own: Ctrl-C is the runner's, which ends its children in order.
+            // A separate process group, so that Ctrl-C reaches only the runner, which then stops its children.
             .process_group(0)
-            // A supervisor outlives its drop, to kill its child when the pipe ends.
+            // A supervisor must survive the drop, so that it can kill its child when the pipe closes.
             .kill_on_drop(!self.killed_by_pipe);
         Ok(command)
     }
@@ -112,7 +112,7 @@ impl Launch {
         ProcessError::Start { name: self.name.clone(), source }
     }
 
-    /// Starts it; its standard output goes to the log.
+    /// Starts the process with its standard output appended to the log.
     pub(crate) fn start(self) -> Result<Process, ProcessError> {
         let started = self.command().and_then(|mut command| {
             let log = File::options().create(true).append(true).open(&self.log)?;
@@ -123,7 +123,7 @@ impl Launch {
         Ok(Process { launch: self, child, stdin })
     }
 
-    /// Starts it, and hands out its standard output.
+    /// Starts the process, and also returns its standard output.
     pub(crate) fn start_reading(self) -> Result<(Process, ChildStdout), ProcessError> {
         let started = self.command().and_then(|mut command| command.stdout(Stdio::piped()).spawn());
         let mut child = started.map_err(|source| self.failed(source))?;
@@ -134,7 +134,7 @@ impl Launch {
         }
     }
 
-    /// Starts it, and waits until it prints a line that `is_it`; that line, too.
+    /// Starts the process, waits until it prints a line that matches `is_it`, and also returns that line.
     #[cfg(feature = "suites")]
     pub(crate) async fn start_until(
         self,
@@ -144,7 +144,7 @@ impl Launch {
         self.start_reading_after(is_it, within).await.map(|(process, line, _)| (process, line))
     }
 
-    /// Starts it, and waits until it prints a line that `is_it`. Returns that line and the rest of its output.
+    /// Starts the process and waits for a line that matches `is_it`. Also returns that line and the remaining output.
     pub(crate) async fn start_reading_after(
         self,
         is_it: impl Fn(&str) -> bool,
@@ -176,7 +176,7 @@ impl Launch {
 }
 
 impl Process {
-    /// An error if it has ended by itself.
+    /// Fails if the process has exited.
     pub(crate) fn check(&mut self) -> Result<(), ProcessError> {
         match self.child.try_wait() {
             Ok(Some(status)) => Err(self.launch.ended(status)),
@@ -185,13 +185,13 @@ impl Process {
         }
     }
 
-    /// The error that says that it did not come up.
+    /// The error for a process that did not become ready in time.
     #[must_use]
     pub(crate) fn not_ready(&self, within: Duration) -> ProcessError {
         ProcessError::NotReady { name: self.launch.name.clone(), within, log: tail(&self.launch.log) }
     }
 
-    /// Its id, while it lives.
+    /// The process ID, until the process has been reaped.
     pub(crate) fn id(&self) -> Option<u32> {
         self.child.id()
     }
@@ -202,7 +202,7 @@ impl Process {
         stdin.write_all(format!("{line}\n").as_bytes()).await
     }
 
-    /// Takes its standard input. It ends when that is dropped.
+    /// Takes the process's standard input. The process exits when the handle is dropped.
     pub(crate) fn take_input(&mut self) -> Option<ChildStdin> {
         self.stdin.take()
     }
@@ -213,35 +213,35 @@ impl Process {
         Ok(kill_process_group(group, if paused { Signal::STOP } else { Signal::CONT })?)
     }
 
-    /// Sends SIGKILL; [`Process::gone`] waits for the end.
+    /// Sends SIGKILL. [`Process::gone`] waits for the exit.
     pub(crate) fn kill(&mut self) -> Instant {
         let killed = Instant::now();
         if self.launch.killed_by_pipe {
             self.stdin = None;
-            // A paused supervisor would not see that. An error means that it is gone already.
+            // A paused supervisor would not see the pipe close. An error means that it has already exited.
             let _ = self.pause(false);
         } else {
-            // An error means that it is gone already, which waiting shows.
+            // An error means that the process has already exited, which `gone` reports.
             let _ = self.child.start_kill();
         }
         killed
     }
 
-    /// Waits for the end of a process that was killed at `killed`.
+    /// Waits for the exit of a process that was killed at `killed`.
     pub(crate) async fn gone(mut self, killed: Instant) -> io::Result<Killed> {
         let status = self.child.wait().await?;
         Ok(Killed { name: self.launch.name.clone(), killed, gone: Instant::now(), status })
     }
 
-    /// Lets it end in good order by writing `line`, and kills it if it has not `within` that time.
+    /// Writes `line` to request a graceful shutdown, and kills the process if it has not exited after `within`.
     pub(crate) async fn finish(mut self, line: &str, within: Duration) {
-        // A broken pipe means that it is gone already.
+        // A broken pipe means that the process has already exited.
         let _ = self.send(line).await;
         self.ends(within).await;
     }
 
-    /// Lets it end in good order by SIGTERM, as a kubelet does, and kills it if it has not `within` that time. Returns
-    /// whether it ended by itself.
+    /// Sends SIGTERM, as a kubelet does, and kills the process if it has not exited after `within`. Returns whether it
+    /// exited in time.
     #[cfg(feature = "suites")]
     pub(crate) async fn terminate(mut self, within: Duration) -> io::Result<bool> {
         if let Some(id) = self.id() {
@@ -250,7 +250,7 @@ impl Process {
         Ok(self.ends(within).await)
     }
 
-    /// Waits for its end, and kills it in the end; whether that was not needed.
+    /// Waits up to `within` for the process to exit, then kills it. Returns whether it exited in time.
     async fn ends(&mut self, within: Duration) -> bool {
         let ended = tokio::time::timeout(within, self.child.wait()).await.is_ok();
         if !ended {
@@ -261,8 +261,8 @@ impl Process {
     }
 }
 
-/// Keeps from `command` the variables that stand for flags of `portolan`: what people have exported is meant for control
-/// planes of theirs, and a run says everything itself.
+/// Removes the `PORTOLAN_*` variables, which set flags, from `command`. They are meant for the user's own control
+/// planes, and a run passes its flags explicitly.
 pub(crate) fn without_flags(command: &mut Command) -> &mut Command {
     let flags = std::env::vars_os().map(|(name, _)| name);
     for flag in flags.filter(|name| name.as_encoded_bytes().starts_with(b"PORTOLAN_")) {
@@ -271,7 +271,7 @@ pub(crate) fn without_flags(command: &mut Command) -> &mut Command {
     command
 }
 
-/// The end of a log file, from the begin of a line.
+/// The end of a log file, starting at a line boundary.
 pub(crate) fn tail(log: &Path) -> String {
     let read = || -> io::Result<String> {
         let mut file = File::open(log)?;
@@ -297,7 +297,7 @@ pub(crate) fn tail(log: &Path) -> String {
 mod tests {
     use super::*;
 
-    /// A program that says when its standard input has ended, as a supervisor then kills its child.
+    /// The shell stands in for a supervisor: it prints a line when standard input closes, instead of killing a child.
     #[tokio::test]
     async fn a_supervisor_lives_to_see_its_pipe_end_when_it_is_dropped() {
         let folder = tempfile::tempdir().unwrap();

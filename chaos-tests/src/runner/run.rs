@@ -33,16 +33,16 @@ use crate::scenario::{Experiment, Scenario};
 use crate::terminal::{Terminal, Tone};
 use crate::verdict::{Details, Evaluation, Observed, Outcome, Trouble, evaluate};
 
-/// How long the policy group may take to be born.
+/// How long the Raft group may take to form.
 const POLICY_WITHIN: Duration = Duration::from_secs(40);
-/// The same where the control planes never reach each other: it will not be.
+/// The timeout when peer connections are blocked, so that the group cannot form.
 const POLICY_WITHIN_BLOCKED: Duration = Duration::from_secs(5);
 /// How often the table is drawn.
 const DRAW_EVERY: Duration = Duration::from_millis(500);
-/// How often a line is written where there is no table, and it is seen whether all processes live.
+/// The interval of progress lines when there is no live table, and of checks that all processes are running.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
-/// What is run, and how.
+/// The scenario and settings of a run.
 #[derive(Debug)]
 pub struct Options {
     /// The scenario.
@@ -53,13 +53,13 @@ pub struct Options {
     pub portolan: Option<PathBuf>,
     /// Whether everything stays up after the verdict, until Ctrl-C.
     pub keep: bool,
-    /// Where the report goes.
+    /// The report directory.
     pub report: PathBuf,
-    /// The start of the run's random choices.
+    /// The random seed.
     pub seed: u64,
 }
 
-/// Runs a scenario; whether every expectation held. Nothing of the run but its report is left.
+/// Runs a scenario, and returns whether every expectation held. Only the report is left behind.
 pub async fn run(options: Options, terminal: &mut Terminal) -> anyhow::Result<bool> {
     let Options { scenario, topology, portolan, keep, report, seed } = options;
     let job = Job { scenario: (&scenario).into(), topology, portolan, keep, report, seed, installed: Installed::new() };
@@ -230,7 +230,7 @@ impl Run {
             clients.push(started.client);
         }
         let ready = Clients::ready(&self.site, clients).await;
-        // A process that exited explains more than the calls that it did not make.
+        // Checked first, because an exited process is a more useful error than the calls that it failed to make.
         self.fleet.check()?;
         Ok((ready?, late))
     }
@@ -427,7 +427,7 @@ fn enter_command() -> String {
 }
 
 impl Stage<'_> {
-    /// Waits for a moment after time 0, seeing that all processes live meanwhile.
+    /// Waits until `at` after time 0, and fails if a process exits in the meantime.
     async fn wait_until(&mut self, at: Duration) -> anyhow::Result<()> {
         let moment = self.zero + at;
         while Instant::now() < moment {

@@ -1,4 +1,4 @@
-//! Where everything of a run is: which process has which address. Made once, before anything starts.
+//! The addresses of all processes of a run, allocated once before any starts.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,41 +27,41 @@ pub struct Site {
 pub struct ControlPlaneSite {
     /// Its cluster.
     pub cluster: ClusterName,
-    /// Where it is, as scopes see it; a cluster's replicas take its zones in order.
+    /// The locality that scopes match. A cluster's replicas are assigned to its zones in order.
     pub locality: Locality,
-    /// Peers.
+    /// The peer address.
     pub peer: SocketAddr,
-    /// xDS.
+    /// The xDS address.
     pub xds: SocketAddr,
-    /// For clients that can do no better than plain text; with it, the other port takes those without a certificate.
+    /// The plaintext xDS address, for clients without mTLS. If set, `xds` also accepts clients without a certificate.
     pub plaintext: Option<SocketAddr>,
     /// The admin interface.
     pub admin: SocketAddr,
     /// Health and metrics.
     pub metrics: SocketAddr,
-    /// What the topology file says of its peer port: `peer`, or an address that nobody listens on.
+    /// The peer address in the topology file: `peer`, or an unused address if peer connections are blocked.
     pub advertised: SocketAddr,
 }
 
-/// A backend's place.
+/// A backend's identity, locality and address.
 #[derive(Debug, Clone)]
 pub struct BackendSite {
-    /// Its name, as it answers.
+    /// The name that it sends in its replies.
     pub name: String,
     /// Its service.
     pub service: ServiceId,
-    /// Where it is.
+    /// Its locality.
     pub locality: Locality,
     /// Where it listens.
     pub address: SocketAddr,
 }
 
-/// A client's place.
+/// A client's locality and settings.
 #[derive(Debug, Clone)]
 pub struct ClientSite {
-    /// Where it is.
+    /// Its locality.
     pub locality: Locality,
-    /// What it does.
+    /// The settings of its group.
     pub group: Clients,
 }
 
@@ -101,7 +101,7 @@ impl Site {
         }
         let mut backends = Vec::new();
         for (number, service) in scenario.services.iter().enumerate() {
-            // One port for all of a service's pods, as in Kubernetes, where every address is its own.
+            // As in Kubernetes, all of a service's pods use the same port if each has its own address.
             let mut common = None;
             for (locality, count) in scenario.backends(number, topology) {
                 for index in 0..count {
@@ -122,7 +122,7 @@ impl Site {
         Ok(Self { control_planes, backends, clients })
     }
 
-    /// Makes what must be in the run's folder before anything starts: its folders, the topology and certificates.
+    /// Creates the run's directories, topology file and certificates, before any process starts.
     pub(crate) async fn prepare(
         &self,
         topology: &Topology,
@@ -133,7 +133,7 @@ impl Site {
         paths.make(clusters).context("cannot create the run's directories")?;
         std::fs::write(paths.topology(), self.rewritten(topology).to_yaml()).context("cannot write the topology")?;
         let (certs, topology) = (paths.certs().display().to_string(), paths.topology().display().to_string());
-        // Where the topology gives addresses that nobody has, the certificates still name those that are dialled.
+        // The certificates name the real addresses, even if the topology advertises unused ones.
         let hosts: Vec<String> = self.control_planes.iter().map(|plane| plane.xds.ip().to_string()).collect();
         let names = hosts.iter().flat_map(|host| ["--name", host]);
         let arguments: Vec<&str> = ["certs", "dev", &certs, "--topology", &topology].into_iter().chain(names).collect();
@@ -141,7 +141,7 @@ impl Site {
         Ok(())
     }
 
-    /// The topology with the run's addresses. All of them are on one network, so that gateways fall away.
+    /// The topology with the run's addresses. All clusters share one network, so gateways are removed.
     fn rewritten(&self, topology: &Topology) -> Topology {
         let mut topology = topology.clone();
         let network = topology.clusters().next().map(|cluster| cluster.network.clone());

@@ -1,4 +1,4 @@
-//! What each step does to the fleet, and what it leaves in the record.
+//! Applies each step to the fleet, and records its effects.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,12 +31,12 @@ pub(super) struct Stage<'a> {
     pub(super) zero: Instant,
     pub(super) observed: &'a mut Observed,
     pub(super) details: &'a mut Details,
-    /// When each backend was scaled away.
+    /// When each scaled-down backend was removed.
     pub(super) removed: &'a mut Vec<(usize, Duration)>,
 }
 
 impl Stage<'_> {
-    /// Carries out one cue; a line that says what happened, if that is worth one.
+    /// Carries out one cue, and returns a progress line if there is anything to report.
     pub(super) async fn cue(&mut self, cue: Cue) -> anyhow::Result<Option<String>> {
         if let Cue::Step(index) = cue {
             self.predict(index).await;
@@ -74,7 +74,7 @@ impl Stage<'_> {
                 && *step == index
             {
                 let (name, mut planes) = (service.to_string(), self.fleet.living_planes());
-                // Scenarios tend to harm the first cluster. The last knows of it only by gossip.
+                // Scenarios usually target the first cluster. Query the last, which knows of it only by gossip.
                 planes.reverse();
                 let output = self.policy.command(&["what-if", flag, "--service", &name, "-o", "json"], &planes).await;
                 match output.and_then(|output| Ok(Prediction::parse(&output)?)) {
@@ -217,14 +217,14 @@ impl Stage<'_> {
     }
 }
 
-/// Whether a process ended by SIGKILL, directly or through its supervisor, which ends as its child did.
+/// Whether a process was killed by SIGKILL, directly or under a supervisor, which exits with 128 plus the signal.
 fn by_kill(status: std::process::ExitStatus) -> bool {
     use std::os::unix::process::ExitStatusExt;
     const SIGKILL: i32 = 9;
     status.signal() == Some(SIGKILL) || status.code() == Some(128 + SIGKILL)
 }
 
-/// The scope that a scenario is mostly about: that of its first step with one.
+/// The scenario's main scope: that of its first step that has one.
 pub(super) fn scope_of_interest(scenario: &Experiment) -> Option<&Scope> {
     scenario.steps.iter().find_map(|step| match step.basic()? {
         Action::Kill { target: Target::Scope(scope), .. }

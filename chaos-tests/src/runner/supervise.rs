@@ -1,4 +1,4 @@
-//! Ties a program that knows nothing of the runner to it: runs it, and kills it when standard input ends.
+//! Runs an unmodified program and kills it when standard input closes, so that it cannot outlive the runner.
 
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use parking_lot::Mutex;
 
-/// Runs `program` until it ends or standard input does; in the latter case it is killed.
+/// Runs `program` until it exits. Kills it if standard input closes first.
 pub fn supervise(program: &Path, arguments: &[String]) -> anyhow::Result<ExitStatus> {
     let child = Command::new(program)
         .args(arguments)
@@ -18,13 +18,13 @@ pub fn supervise(program: &Path, arguments: &[String]) -> anyhow::Result<ExitSta
     let watched = Arc::clone(&child);
     std::thread::spawn(move || {
         let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
-        // An error means that it has ended.
+        // An error means that the child has already exited.
         let _ = watched.lock().kill();
     });
     wait(&child).with_context(|| format!("cannot wait for {}", program.display()))
 }
 
-/// Waits without holding the lock: killing needs it.
+/// Polls instead of blocking, because the thread that kills the child needs the lock.
 fn wait(child: &Mutex<Child>) -> std::io::Result<ExitStatus> {
     loop {
         if let Some(status) = child.lock().try_wait()? {

@@ -12,7 +12,7 @@ pub(super) enum Cue {
         fault: usize,
         active: bool,
     },
-    /// Kubernetes notices a fault.
+    /// Kubernetes detects a fault and marks its backends unready.
     Notice(usize),
     /// A client that starts late starts its Envoy.
     Envoy(usize),

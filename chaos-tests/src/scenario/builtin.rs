@@ -1,6 +1,6 @@
-//! The scenarios that the binary carries, with the topology that they name.
+//! The built-in scenarios and their topologies.
 
-/// A scenario in the binary.
+/// A built-in scenario.
 #[derive(Debug, Clone, Copy)]
 pub struct Builtin {
     /// Its name.
@@ -116,7 +116,7 @@ impl Builtin {
         format!("chaos-tests/scenarios/{}.yaml", self.name)
     }
 
-    /// What it is about: the comment at the file's head.
+    /// The scenario's description: the comment at the top of its file.
     #[must_use]
     pub fn about(&self) -> String {
         let comment = self.text.lines().map_while(|line| line.strip_prefix('#'));

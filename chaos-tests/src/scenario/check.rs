@@ -1,4 +1,4 @@
-//! Checks a scenario file against a topology: every rule in one pass, every mistake with its place.
+//! Validates a scenario file against a topology in one pass, and reports every error with its position.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,20 +20,20 @@ use super::roles::{Roles, service};
 use crate::clients::Kind;
 use crate::measure::Window;
 
-/// The most calls that a scenario may make: they are all kept until the verdict.
+/// The maximum number of calls in a scenario. All are kept in memory until the run is evaluated.
 const MOST_CALLS: f64 = 2_000_000.0;
-/// The most backends: each is a process.
+/// The maximum number of backends. Each is a process.
 const MOST_BACKENDS: usize = 400;
-/// The most clients.
+/// The maximum number of clients.
 const MOST_CLIENTS: usize = 2_000;
-/// The most clients that run as processes.
+/// The maximum number of clients that run as processes.
 const MOST_CLIENT_PROCESSES: usize = 200;
-/// The most control plane replicas in a cluster.
+/// The maximum number of control plane replicas in a cluster.
 const MOST_REPLICAS: u16 = 5;
-/// How many calls wait at a backend with finite capacity, unless the scenario says otherwise.
+/// The default queue length of a backend with finite capacity.
 const QUEUE: u16 = 10;
 
-/// Checks `file`, with `kinds` of client in place of its own unless that is empty; `None` after a mistake was reported.
+/// Validates `file`. A non-empty `kinds` overrides its client kinds. Returns `None` only after reporting an error.
 pub(super) fn check(file: doc::File, topology: &Topology, kinds: &[Kind], report: &mut Report) -> Option<Experiment> {
     for (value, wanted) in [(&file.api_version, super::API_VERSION), (&file.kind, super::KIND)] {
         if **value != wanted {
@@ -86,7 +86,7 @@ pub(super) fn check(file: doc::File, topology: &Topology, kinds: &[Kind], report
             .error(job.span, "a job cannot run in network namespaces")
             .expected("no network faults, `rtt` or `replicas`");
     }
-    // Expectations speak of steps and services: with some of those missing, they would only raise false alarms.
+    // Expectations refer to steps and services. If any of those are invalid, checking them would add spurious errors.
     if !whole || scenario.clients.len() != spec.clients.len() {
         return None;
     }
@@ -436,8 +436,8 @@ fn scale_up(
     Some(Change::ScaleUp { service: id, from: *raw.from, ready_after: time(&raw.ready_after, report)? })
 }
 
-/// A TrafficPolicy document around a `spec` as the scenario gives it. Its name comes from its target, so that a later
-/// policy for the same target replaces the earlier one.
+/// Wraps a scenario's `spec` in a TrafficPolicy document. The name is derived from the target, so that a later policy
+/// for the same target replaces the earlier one.
 fn policy_document(
     spec: &Spanned<serde_json::Value>,
     ids: &[ServiceId],
@@ -484,7 +484,7 @@ fn policy_yaml(name: &str, namespace: &str, spec: &serde_json::Value) -> String 
     .to_string()
 }
 
-/// The services whose clients retry. Retries are a service's policy, so that its clients agree.
+/// The services whose clients retry. Retries are set by a service's policy, so all of its clients must agree.
 fn retried(list: &[doc::Clients], report: &mut Report) -> BTreeSet<ServiceId> {
     for raw in list {
         if list.iter().any(|other| *other.service == *raw.service && other.retries != raw.retries) {
@@ -510,7 +510,7 @@ fn policies_for_retries(retried: &BTreeSet<ServiceId>, policies: &mut Vec<String
     }
 }
 
-/// A time of `5s`, `62ms` or `1m30s`; `None` after a mistake was reported.
+/// Parses a duration such as `5s`, `62ms` or `1m30s`. Returns `None` after reporting an error.
 pub(super) fn time(text: &Spanned<String>, report: &mut Report) -> Option<Duration> {
     let parsed = text.parse::<jiff::SignedDuration>().ok().and_then(|time| Duration::try_from(time).ok());
     if parsed.is_none() {
@@ -521,7 +521,7 @@ pub(super) fn time(text: &Spanned<String>, report: &mut Report) -> Option<Durati
     parsed
 }
 
-/// A time above 0.
+/// Parses a duration that must be positive.
 pub(super) fn positive(text: &Spanned<String>, report: &mut Report) -> Option<Duration> {
     let time = time(text, report)?;
     if time.is_zero() {
@@ -545,7 +545,7 @@ pub(super) fn at_least_one(count: &Spanned<u16>, report: &mut Report) {
     }
 }
 
-/// Report names become file names and plot labels: the rules of a Kubernetes name keep them short and plain.
+/// Validates a name. Names become file names and plot labels, so Kubernetes-style rules keep them short and safe.
 fn checked_name(name: &Spanned<String>, report: &mut Report) -> Option<String> {
     let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     if name.is_empty() || name.len() > 63 || !name.chars().all(plain) {
@@ -557,7 +557,7 @@ fn checked_name(name: &Spanned<String>, report: &mut Report) -> Option<String> {
     Some((**name).clone())
 }
 
-/// `None` given is `Some(None)`; given and bad is `None`.
+/// Validates an optional field. Returns `Some(None)` if it is absent, and `None` if it is invalid.
 pub(super) fn optional<T, U>(given: Option<&T>, check: impl FnOnce(&T) -> Option<U>) -> Option<Option<U>> {
     match given {
         None => Some(None),

@@ -1,5 +1,5 @@
-//! The scenario file's fields as serde reads them: structure alone, every value with its place. What they mean is
-//! checked in [`super::check`].
+//! The structure of a scenario file as serde reads it, with the position of each value. [`super::check`] validates the
+//! values.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -418,7 +418,7 @@ pub(super) enum ScopeText {
     Fields(Vec<(String, String)>),
 }
 
-/// `topology`, or parts by name.
+/// `topology`, or a weight for each name.
 #[derive(Debug)]
 pub(super) enum SharesText {
     Text(String),

@@ -1,4 +1,4 @@
-//! Checks `expect`: each entry is one thing that can be measured, on enough calls to mean something.
+//! Validates `expect`: each entry must have exactly one check, and cover enough calls to be meaningful.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -22,7 +22,7 @@ const KINDS: &str = "exactly one of `inZoneSharePercent`, `regionShares`, `clust
                      `rampsBackOver`, `p99Within`, `processGone`, `writesWithin`, `historyKept`, `maxOverMean`, \
                      `successPercent`, `utilizationPercent`, `asPredicted`";
 
-/// The fewest steps that make a ramp, unless the scenario says otherwise.
+/// The default minimum number of steps in a ramp.
 const RAMP_STEPS: usize = 5;
 
 /// What expectations are checked against.
@@ -236,7 +236,7 @@ impl Expectations<'_> {
         wanted.pop().flatten()
     }
 
-    /// What `pick` finds in the step that the expectation comes after.
+    /// Applies `pick` to the step named by `after`, and reports an error if there is no suitable step.
     fn step_scope<T>(
         &self,
         raw: &Spanned<doc::Expectation>,
@@ -297,7 +297,7 @@ impl Expectations<'_> {
         Some(Wanted::RegionShares { shares, tolerance_points, from_topology: true })
     }
 
-    /// Parts of a whole by name, as fractions of 1.
+    /// Normalizes weights by name to fractions of 1.
     fn parts<K: FromStr + Ord>(
         &self,
         shares: &Spanned<doc::SharesText>,

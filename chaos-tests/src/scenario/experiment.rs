@@ -37,10 +37,10 @@ pub struct Experiment {
     pub(crate) expectations: Vec<Check>,
 }
 
-/// More about a service's backends.
+/// The settings of a service's backends that [`Service`] does not hold.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Pods {
-    /// Backends per zone where that differs from the service's figure. The last match applies.
+    /// Overrides of the service's `backends_per_zone`. The last match applies.
     pub zones: Vec<(Scope, u16)>,
     pub capacity: Option<Capacity>,
 }
@@ -55,13 +55,13 @@ pub(crate) struct Capacity {
     pub declared_in: Vec<Target>,
 }
 
-/// More about a group of clients.
+/// The settings of a group of clients that [`Clients`] does not hold.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Callers {
     /// Each zone has `per_zone` clients of each kind.
     pub kinds: Vec<Kind>,
     pub start: Duration,
-    /// Multiplies the rates in the file, so that other kinds than the file's make the same total demand.
+    /// Multiplies the rates in the file, so that overriding the client kinds keeps the total demand.
     pub scale: f64,
     /// Runs beside each client.
     pub job: Option<Job>,
@@ -95,7 +95,7 @@ pub(crate) enum Change {
         faults: Vec<usize>,
     },
     Demand(Demand),
-    /// Lists the backends of each zone beyond the first `from`, which were not listed before.
+    /// Adds each zone's backends beyond the first `from` to the manifests, which omit them until this step.
     ScaleUp {
         service: ServiceId,
         from: u16,
@@ -205,7 +205,7 @@ impl From<&Scenario> for Experiment {
 }
 
 impl Experiment {
-    /// The same as a [`Scenario`], if that can express all of it.
+    /// Converts to a [`Scenario`], if that can express all of it.
     pub(super) fn into_scenario(self) -> Option<Scenario> {
         let plain = !self.needs_network()
             && self.pods.iter().all(|pods| *pods == Pods::default())
@@ -293,7 +293,7 @@ impl Experiment {
         calls
     }
 
-    /// The window of an expectation by the scenario's own times.
+    /// The window of an expectation, from the scheduled times of the steps.
     pub(crate) fn planned(&self, between: &Between) -> Window {
         match between {
             Between::Times(window) => *window,
@@ -309,7 +309,7 @@ impl Experiment {
         expectation.clients_in.is_some() && of == self.planned(&expectation.window)
     }
 
-    /// Whether policy writes are tried all the time, to see when they work.
+    /// Whether the runner writes policy throughout the run to measure write availability.
     pub(crate) fn probes_writes(&self) -> bool {
         let probing =
             |check: &Check| matches!(check.kind, Goal::Basic(Wanted::WritesWithin { .. } | Wanted::HistoryKept));

@@ -25,7 +25,7 @@ pub(crate) struct Fault {
     pub what: Vec<Part>,
     /// Only the backends of this service.
     pub service: Option<ServiceId>,
-    /// Only the first so many backends of each service in each zone.
+    /// Only this many backends of each service in each zone, starting with the first.
     pub count: Option<u16>,
     /// When Kubernetes marks the backends unready. `None`: never.
     pub unready_after: Option<Duration>,
@@ -98,7 +98,7 @@ pub(super) struct Faults<'a> {
 }
 
 impl Faults<'_> {
-    /// One entry for each such action in `step`; `None` after a mistake was reported.
+    /// One entry for each fault, flap or heal action in `step`. An entry is `None` after an error was reported.
     pub(super) fn actions(&self, step: &doc::Step, report: &mut Report) -> Vec<Option<Change>> {
         let mut faults = Vec::new();
         macro_rules! network {

@@ -21,7 +21,7 @@ pub(crate) struct Job {
     pub method: Method,
 }
 
-/// `None` after a mistake was reported.
+/// Validates a job. Returns `None` only after reporting an error.
 pub(super) fn check(raw: &Spanned<doc::Job>, report: &mut Report) -> Option<Job> {
     at_least_one(&raw.calls, report);
     raw.quota.iter().for_each(|quota| at_least_one(quota, report));

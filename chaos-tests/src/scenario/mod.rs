@@ -31,16 +31,16 @@ pub use model::{Action, Between, Clients, Expectation, Scenario, Service, Step, 
 
 use crate::clients::Kind;
 
-/// The version of scenarios that is read here.
+/// The supported `apiVersion` of scenario files.
 pub const API_VERSION: &str = "portolan.dev/v1alpha1";
 
-/// What a scenario calls itself.
+/// The `kind` of scenario files.
 const KIND: &str = "Scenario";
 
-/// The fewest calls that an expectation may rest on.
+/// The minimum number of calls that an expectation must cover.
 pub const FEWEST_CALLS: usize = 1_000;
 
-/// The fewest calls that a share may rest on.
+/// The minimum number of calls that an expectation about shares must cover.
 pub const FEWEST_CALLS_BEHIND_A_SHARE: usize = 5_000;
 
 /// The topology file that a scenario names, as written there.
@@ -68,7 +68,7 @@ impl Experiment {
         Self::parse_for(file, text, topology, &[])
     }
 
-    /// The same with these kinds of client, unless there are none, in place of those that the file names.
+    /// Like [`Self::parse`], but a non-empty `kinds` overrides the client kinds in the file.
     pub(crate) fn parse_for(file: &str, text: &str, topology: &Topology, kinds: &[Kind]) -> Result<Self, Diagnostics> {
         let document = documents::parse_one(file, text)?;
         let mut report = document.report();

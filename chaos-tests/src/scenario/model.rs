@@ -1,4 +1,4 @@
-//! The checked scenario: what is left of a scenario file once every rule held and every role has a name.
+//! A validated scenario, with every role resolved to a name.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,17 +18,17 @@ pub struct Scenario {
     pub name: String,
     /// The services that have backends.
     pub services: Vec<Service>,
-    /// Who calls them.
+    /// The groups of clients that call the services.
     pub clients: Vec<Clients>,
     /// TrafficPolicies, as YAML documents for `portolan policy apply`, applied before time 0.
     pub policies: Vec<String>,
-    /// Whether the control planes never reach each other.
+    /// Whether connections between control planes are blocked for the whole run.
     pub block_peers: bool,
-    /// How long after a backend's death its readiness goes.
+    /// The delay until a killed backend is marked unready.
     pub detect: Duration,
-    /// What is done, by time.
+    /// The steps, in chronological order.
     pub steps: Vec<Step>,
-    /// How long it takes.
+    /// The length of the run.
     pub duration: Duration,
     /// What must hold; never empty.
     pub expectations: Vec<Expectation>,
@@ -37,7 +37,7 @@ pub struct Scenario {
 /// A service with backends in every zone of every cluster.
 #[derive(Debug, Clone)]
 pub struct Service {
-    /// Which.
+    /// The service's name and namespace.
     pub id: ServiceId,
     /// The Service's port.
     pub port: u16,
@@ -45,7 +45,7 @@ pub struct Service {
     pub backends_per_zone: u16,
     /// How long a backend takes to answer.
     pub latency: Duration,
-    /// Only here; `None`: everywhere.
+    /// The scope that has backends; `None`: everywhere.
     pub within: Option<Scope>,
     /// The service that its backends call once for each request.
     pub calls: Option<ServiceId>,
@@ -54,17 +54,17 @@ pub struct Service {
 /// Clients of a service in every zone of every cluster.
 #[derive(Debug, Clone)]
 pub struct Clients {
-    /// What they call.
+    /// The service that they call.
     pub service: ServiceId,
     /// Clients in each zone of each cluster.
     pub per_zone: u16,
-    /// Calls a second of each client.
+    /// Calls per second from each client.
     pub rate: f64,
     /// The deadline of a call.
     pub timeout: Duration,
     /// Whether calls are retried.
     pub retries: bool,
-    /// Only here; `None`: everywhere.
+    /// The scope that has clients; `None`: everywhere.
     pub within: Option<Scope>,
 }
 
@@ -73,7 +73,7 @@ pub struct Clients {
 pub struct Step {
     /// Its name, unique.
     pub name: String,
-    /// When, after time 0.
+    /// When the step starts, relative to time 0.
     pub at: Duration,
     /// What is done.
     pub action: Action,
@@ -84,61 +84,61 @@ pub struct Step {
 pub enum Action {
     /// SIGKILL.
     Kill {
-        /// Whose processes.
+        /// The processes to kill.
         target: Target,
-        /// Whether backends die.
+        /// Whether to kill backends.
         backends: bool,
-        /// Whether control planes die.
+        /// Whether to kill control planes.
         control_planes: bool,
     },
-    /// Starts again what was killed.
+    /// Restarts killed processes.
     Restart {
-        /// Whose processes.
+        /// The processes to restart.
         target: Target,
     },
-    /// Backends turn unready (and go on answering).
+    /// Marks backends unready. They keep serving.
     Degrade {
-        /// Where.
+        /// The affected scope.
         scope: Scope,
-        /// How many of each zone's, in percent.
+        /// The percentage of each zone's backends.
         percent: u32,
     },
     /// `portolan drain`.
     Drain {
-        /// What.
+        /// The scope to drain.
         scope: Scope,
-        /// How long the way out takes.
+        /// How long traffic takes to leave the scope.
         over: Duration,
-        /// How long the way back takes, once it is given back.
+        /// How long traffic takes to return after the undrain.
         restore_over: Duration,
     },
     /// `portolan undrain`.
     Undrain {
-        /// What.
+        /// The scope to undrain.
         scope: Scope,
     },
     /// `portolan policy apply` of this document.
     Policy {
-        /// YAML.
+        /// The policy, as YAML.
         document: String,
     },
-    /// Backends are added or taken away, as a Deployment's scale does.
+    /// Scales a service down, like a Deployment.
     Scale {
-        /// Whose.
+        /// The service to scale.
         service: ServiceId,
-        /// To this many in each zone.
+        /// The new number of backends in each zone.
         per_zone: u16,
     },
 }
 
-/// Whom a kill or restart is about.
+/// The processes that a kill or restart applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// Everything.
+    /// All processes.
     All,
-    /// What is in a scope.
+    /// The processes in a scope.
     Scope(Scope),
-    /// The control plane that leads the policy group at that moment.
+    /// The control plane that is the Raft leader when the step runs.
     Leader,
 }
 
@@ -147,9 +147,9 @@ pub enum Target {
 pub struct Expectation {
     /// Its name, unique.
     pub name: String,
-    /// Which calls it is about.
+    /// The time window of the measured calls.
     pub window: Between,
-    /// Only the clients here; `None`: all.
+    /// Only the clients in this scope; `None`: all.
     pub clients_in: Option<Scope>,
     /// Only calls of this service; `None`: all.
     pub service: Option<ServiceId>,
@@ -157,62 +157,62 @@ pub struct Expectation {
     pub kind: Wanted,
 }
 
-/// The time that an expectation is about, before it is known when the steps really happened.
+/// The time window of an expectation, before the actual times of the steps are known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Between {
-    /// Fixed moments after time 0.
+    /// Fixed times, relative to time 0.
     Times(Window),
-    /// From a step (its place in [`Scenario::steps`]) until the next, or the end.
+    /// From a step (an index into [`Scenario::steps`]) until the next step or the end of the run.
     AfterStep(usize),
 }
 
 /// What must hold.
 #[derive(Debug, Clone)]
 pub enum Wanted {
-    /// The part of the successful calls that stays in the caller's zone.
+    /// The percentage of successful calls that stay in the caller's zone.
     InZoneSharePercent {
-        /// At least.
+        /// The minimum percentage.
         min: f64,
-        /// At most.
+        /// The maximum percentage.
         max: f64,
     },
-    /// Who answers, by region; fractions of 1.
+    /// The shares of successful calls by backend region.
     RegionShares {
-        /// The fractions; those not named get 0.
+        /// The expected fractions of 1. Regions that are not listed get 0.
         shares: BTreeMap<RegionName, f64>,
-        /// How far off each may be, in points of a hundred.
+        /// The allowed deviation of each share, in percentage points.
         tolerance_points: f64,
         /// Whether they are the topology's failover weights.
         from_topology: bool,
     },
-    /// Who answers, by cluster; fractions of 1.
+    /// The shares of successful calls by backend cluster.
     ClusterShares {
-        /// The fractions; those not named get 0.
+        /// The expected fractions of 1. Clusters that are not listed get 0.
         shares: BTreeMap<ClusterName, f64>,
-        /// How far off each may be, in points of a hundred.
+        /// The allowed deviation of each share, in percentage points.
         tolerance_points: f64,
     },
     /// The killed scope's traffic moved elsewhere within this time.
     MovedWithin {
-        /// The time.
+        /// The time limit.
         within: Duration,
         /// What was killed.
         killed: Scope,
     },
-    /// Failed calls.
+    /// A limit on failed calls.
     Failed {
-        /// At most as many as were in flight at the kill; otherwise `max` alone counts.
+        /// Whether failures are also limited to the number of calls in flight at the kill.
         max_in_flight_at_kill: bool,
-        /// At most this many.
+        /// The maximum number of failed calls.
         max: Option<usize>,
     },
-    /// The returned scope takes its share back as a ramp.
+    /// The recovered scope regains its share gradually.
     RampsBackOver {
-        /// No faster than this.
+        /// The minimum duration of the ramp.
         min: Duration,
-        /// Through at least so many steps.
+        /// The minimum number of steps in the ramp.
         steps: usize,
-        /// What was restarted or given back.
+        /// The scope that was restarted or undrained.
         returned: Scope,
     },
     /// The 99th percentile of latency, compared with a baseline.
@@ -223,39 +223,39 @@ pub enum Wanted {
         /// baseline is the other clients; otherwise it is the same clients.
         of: Window,
     },
-    /// The killed processes were seen to end, and nobody answers where they listened.
+    /// The killed processes exited, and their addresses accept no connections.
     ProcessGone {
-        /// The kill.
+        /// The index of the kill step.
         step: usize,
     },
     /// A policy write is acknowledged within this time after the step.
     WritesWithin {
-        /// The time.
+        /// The time limit.
         within: Duration,
-        /// The step.
+        /// The index of the step.
         step: usize,
     },
     /// Every revision that was acknowledged is still in the history at the end.
     HistoryKept,
-    /// The busiest backend's requests over the mean.
+    /// A limit on the ratio of the busiest backend's requests to the mean.
     MaxOverMean {
-        /// Whose backends.
+        /// The service whose backends are compared.
         service: ServiceId,
-        /// At most.
+        /// The maximum ratio.
         max: f64,
-        /// From this long after the step on.
+        /// The settling time at the start of the window, which is not measured.
         within: Duration,
     },
 }
 
 impl Scenario {
-    /// The window of an expectation by the scenario's own times.
+    /// The window of an expectation, from the scheduled times of the steps.
     #[must_use]
     pub fn planned(&self, between: &Between) -> Window {
         Experiment::from(self).planned(between)
     }
 
-    /// The localities in which a thing confined to `within` exists: every zone of every cluster there, in order.
+    /// Every zone of every cluster in `within`, or in the whole topology if it is `None`, in topology order.
     #[must_use]
     pub fn localities(topology: &Topology, within: Option<&Scope>) -> Vec<Locality> {
         let all = topology.clusters().flat_map(|cluster| {
@@ -268,7 +268,7 @@ impl Scenario {
         all.filter(|locality| within.is_none_or(|scope| scope.contains(locality))).collect()
     }
 
-    /// Whether the scenario writes policy, and so needs the policy group.
+    /// Whether the scenario writes policy, and so needs the Raft group.
     #[must_use]
     pub fn writes_policy(&self) -> bool {
         let by_step = self.steps.iter().any(|step| {
@@ -278,7 +278,7 @@ impl Scenario {
         by_step || !self.policies.is_empty() || self.probes_writes()
     }
 
-    /// Whether policy writes are tried all the time, to see when they work.
+    /// Whether the runner writes policy throughout the run to measure write availability.
     #[must_use]
     pub fn probes_writes(&self) -> bool {
         Experiment::from(self).probes_writes()
@@ -327,7 +327,7 @@ impl fmt::Display for Action {
     }
 }
 
-/// A scope as people say it: `region us-east`.
+/// Formats a scope for display: `region us-east`.
 pub(super) fn spoken(scope: &Scope) -> String {
     scope.to_string().replace('=', " ")
 }

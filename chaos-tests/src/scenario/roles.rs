@@ -12,14 +12,14 @@ use super::document::ScopeText;
 
 const POSITIONS: [&str; 3] = ["first", "last", "largest"];
 
-/// What scopes come to in one topology.
+/// Resolves roles and scopes against one topology.
 pub(super) struct Roles<'a> {
     topology: &'a Topology,
     roles: BTreeMap<String, Scope>,
 }
 
 impl<'a> Roles<'a> {
-    /// Resolves `select`; mistakes go to `report`.
+    /// Resolves `select`, and adds any errors to `report`.
     pub(super) fn new(
         topology: &'a Topology,
         select: &BTreeMap<String, Spanned<ScopeText>>,
@@ -48,7 +48,7 @@ impl<'a> Roles<'a> {
         self.topology
     }
 
-    /// A scope as written; `None` after a mistake was reported.
+    /// Resolves a scope. Returns `None` after reporting an error.
     pub(super) fn scope(&self, text: &Spanned<ScopeText>, report: &mut Report) -> Option<Scope> {
         match &text.value {
             ScopeText::Fields(fields) => self.resolve(fields, text.span, report),
@@ -74,7 +74,7 @@ impl<'a> Roles<'a> {
         scope.cloned()
     }
 
-    /// A name, or the name of a role: `us-east` or `$lost`.
+    /// Resolves a literal name (`us-east`) or a role (`$lost`) to a name.
     pub(super) fn name(&self, text: &str, span: Span, report: &mut Report) -> Option<String> {
         match text.strip_prefix('$') {
             Some(role) => self.role(role, span, report).map(|scope| bare_name(&scope)),
@@ -82,7 +82,7 @@ impl<'a> Roles<'a> {
         }
     }
 
-    /// Puts names in place of `$role` in every text of `value`.
+    /// Replaces each `$role` string in `value` with the name that the role resolves to.
     pub(super) fn substitute(&self, value: &mut serde_json::Value, span: Span, report: &mut Report) {
         match value {
             serde_json::Value::String(text) => {
@@ -134,7 +134,7 @@ impl<'a> Roles<'a> {
         let found = match wanted.as_str() {
             "first" => scopes.first(),
             "last" => scopes.last(),
-            // The first of the largest: `max_by_key` would take the last.
+            // Reversed so that the first wins a tie: `max_by_key` returns the last maximum.
             "largest" => scopes.iter().rev().max_by_key(|(_, size)| *size),
             name => scopes.iter().find(|(scope, _)| bare_name(scope) == name),
         };

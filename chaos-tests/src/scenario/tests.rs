@@ -1,4 +1,4 @@
-//! Scenario files, good and bad.
+//! Tests of valid and invalid scenario files.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ fn topology() -> Topology {
     Topology::parse(builtin::TOPOLOGY_FILE, builtin::TOPOLOGY).unwrap().0
 }
 
-/// A good scenario in which tests change one thing.
+/// A valid scenario in which tests change one thing.
 const GOOD: &str = "\
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
@@ -34,7 +34,7 @@ fn read(text: &str) -> Result<Scenario, String> {
     parse("s.yaml", text, &topology()).map_err(|diagnostics| diagnostics.first().headline())
 }
 
-/// What is said about [`GOOD`] with `from` changed to `to`.
+/// The first error for [`GOOD`] with `from` replaced by `to`.
 #[track_caller]
 fn refusal(from: &str, to: &str) -> String {
     assert!(GOOD.contains(from), "{from}");
@@ -166,7 +166,7 @@ fn a_scenario_that_expects_nothing_is_refused() {
 
 #[test]
 fn an_expectation_needs_a_thousand_calls_and_a_share_five_thousand() {
-    // 4 clients of us-east, 13 s: 1.92 × 52 = 100.
+    // The 4 clients in us-east make 4 × 13 s × 96/s = 4992 calls.
     let said = read(&GOOD.replacen("rate: 200", "rate: 96", 1)).unwrap_err();
     insta::assert_snapshot!(said, @"s.yaml:13:7: the expectation `split` covers only 4992 calls; expected at least 5000; raise `rate` or lengthen the window");
     assert!(read(&GOOD.replacen("rate: 200", "rate: 97", 1)).is_ok());

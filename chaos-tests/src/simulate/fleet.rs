@@ -1,4 +1,4 @@
-//! The fleet: members that really gossip, and a clock and a network between them that are made up here.
+//! A fleet of members that run the real gossip code on a simulated clock and network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -23,18 +23,18 @@ use rand::{RngExt, SeedableRng};
 use super::Arguments;
 use crate::backend::exponential;
 
-/// How long a message is on its way: as between regions, of one continent or of several.
+/// The one-way latency of a message, typical of links within and between continents.
 const LATENCY: RangeInclusive<Duration> = Duration::from_millis(5)..=Duration::from_millis(75);
-/// The members get to know each other in steps of this length, so that chance goes on from the same place.
+/// Initial convergence is awaited in steps of this length, so that the random sequence resumes at the same point.
 const INTRODUCTION: Duration = Duration::from_secs(10);
-/// A change that takes this long will never arrive.
+/// A change that takes this long to propagate counts as lost.
 const LOST: Duration = Duration::from_secs(60);
 const ENDPOINTS: u8 = 10;
 /// How long demand is measured before the members start, so that it is steady.
 const METERED: Duration = Duration::from_secs(60);
 const REPORT: Duration = Duration::from_secs(1);
 
-/// Something that will happen.
+/// A scheduled event.
 enum Event {
     /// A cluster's next round of gossip.
     Round(ClusterName),
@@ -65,13 +65,13 @@ struct Spreading {
     waiting: BTreeSet<ClusterName>,
 }
 
-/// All members, and what is between them.
+/// All members, with the simulated clock and network.
 pub(super) struct Fleet {
     members: BTreeMap<ClusterName, Member>,
     services: Vec<ServiceId>,
     /// The mean calls per second to each service in each cluster.
     pub(super) demand: f64,
-    /// By time; at one moment, in the order in which it was planned.
+    /// Pending events, ordered by time and then by when they were scheduled.
     events: BTreeMap<(Duration, u64), Event>,
     planned: u64,
     now: Duration,
@@ -93,12 +93,12 @@ pub(super) struct Measured {
     pub(super) demand_changes: f64,
     /// The bytes of gossip that a node sends per second. It receives as many.
     pub(super) gossip: f64,
-    /// The same for the heartbeats of the streams that carry it.
+    /// The heartbeat bytes that a node sends per second on its gossip streams.
     pub(super) heartbeats: f64,
 }
 
 impl Fleet {
-    /// Starts a member for each cluster, and waits until they know each other.
+    /// Starts a member for each cluster, and waits until each has the state of all others.
     pub(super) async fn start(arguments: &Arguments, progress: &ProgressBar) -> anyhow::Result<Self> {
         let topology = Arc::new(topology(arguments.clusters)?);
         let services = (0..arguments.services).map(|number| ServiceId::new(format!("service-{number}"), "shop"));
@@ -141,7 +141,7 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Lets `pause` pass, then makes an endpoint somewhere unready or ready again. That changes one gossiped fact.
+    /// Advances time by `pause`, then toggles the readiness of a random endpoint, which changes one gossiped value.
     pub(super) async fn change_after(&mut self, pause: Duration) -> anyhow::Result<()> {
         self.pass(pause).await;
         let cluster = self.members.keys().choose(&mut self.rng).cloned().context("the fleet is empty")?;
@@ -159,8 +159,8 @@ impl Fleet {
         Ok(())
     }
 
-    /// Waits until nothing is spreading, and returns a pause that ends at any moment between two rounds. All that was sent
-    /// has arrived by then. Otherwise a message could carry two changes, which chitchat shuffles without a seed.
+    /// Waits until all changes have propagated. Returns a pause that ends at a random point of a round, after all sent
+    /// messages have arrived. Otherwise a message could carry two changes, which chitchat shuffles without a seed.
     pub(super) async fn settle(&mut self) -> anyhow::Result<Duration> {
         while let Some(((cluster, _), Spreading { since, waiting, .. })) = self.spreading.first_key_value() {
             ensure!(self.now - *since < LOST, "a change in {cluster} did not reach {waiting:?} within {LOST:?}");
@@ -197,7 +197,7 @@ impl Fleet {
         calls.filter(|(_, calls)| *calls > 0.0).collect()
     }
 
-    /// Notes which changes `member` has now.
+    /// Records which pending changes have reached `member`.
     fn reached(&mut self, member: &ClusterName) {
         let remote = self.members[member].gossip.remote();
         self.spreading.retain(|(cluster, service), Spreading { ready, since, waiting }| {
@@ -212,7 +212,7 @@ impl Fleet {
         });
     }
 
-    /// Lets time pass.
+    /// Advances the clock by `time`, and processes the events that are due.
     async fn pass(&mut self, time: Duration) {
         let until = self.now + time;
         while self.events.first_key_value().is_some_and(|((at, _), _)| *at <= until) {
@@ -221,7 +221,7 @@ impl Fleet {
         self.now = until;
     }
 
-    /// Has the next thing happen.
+    /// Processes the next event.
     async fn step(&mut self) -> Option<()> {
         let ((now, _), event) = self.events.pop_first()?;
         self.now = now;
@@ -266,7 +266,7 @@ impl Fleet {
     }
 }
 
-/// So many clusters, each in a region of its own. Their names, which are in every message, are as long as `use1-a`.
+/// A topology with one cluster per region. Cluster names are in every message, so they are as long as `use1-a`.
 fn topology(clusters: u16) -> anyhow::Result<Topology> {
     let mut text =
         "apiVersion: portolan.dev/v1alpha1\nkind: Topology\nmetadata: {name: fleet}\nspec:\n  regions:\n".to_owned();
@@ -277,7 +277,7 @@ fn topology(clusters: u16) -> anyhow::Result<Topology> {
     Ok(Topology::parse("fleet", &text)?.0)
 }
 
-/// A service of whose endpoints so many are ready.
+/// A service with `ready` of its endpoints ready.
 fn service(id: &ServiceId, ready: u8) -> Arc<LocalService> {
     let endpoint = |n: u8| Endpoint {
         address: ([10, 0, 0, n], 8080).into(),

@@ -36,7 +36,7 @@ pub struct Arguments {
     seed: u64,
 }
 
-/// The last line.
+/// The results, printed as JSON on the last line of the output.
 #[derive(Debug, Serialize)]
 struct Figures {
     clusters: u16,
@@ -45,13 +45,13 @@ struct Figures {
     seed: u64,
     change_everywhere_p50_ms: u64,
     change_everywhere_p99_ms: u64,
-    /// What a node sends, and receives as well.
+    /// The bytes that a node sends. It receives as many.
     bytes_per_second_per_node: u64,
-    /// How much of that is heartbeats.
+    /// The part of those bytes that is heartbeats.
     heartbeat_bytes_per_second_per_node: u64,
     /// In the whole fleet.
     demand_changes_per_second: u64,
-    /// With demand: the same while the demand for every service in every cluster has just risen.
+    /// With `--demand`: the results just after demand for every service in every cluster has risen.
     burst: Option<Burst>,
 }
 
@@ -67,14 +67,14 @@ const BURST: f64 = 5.0;
 const BURST_CHANGES: u32 = 20;
 const BURST_PAUSE: Duration = Duration::from_millis(200);
 
-/// What a fleet must stay below.
+/// The limits that a fleet must stay below.
 struct Target {
     change_everywhere_p99_ms: u64,
     bytes_per_second_per_node: u64,
 }
 
 impl Target {
-    /// There is one for 100 clusters and one for 256.
+    /// One target applies up to 100 clusters, and another up to 256.
     fn of(clusters: u16) -> Self {
         if clusters <= 100 {
             Self { change_everywhere_p99_ms: 2_000, bytes_per_second_per_node: 100_000 }
@@ -84,9 +84,9 @@ impl Target {
     }
 }
 
-/// Simulates, and prints the figures: exit status 0 if they are below their targets.
+/// Runs the simulation and prints the results. The exit status is 0 if they meet their targets.
 pub fn run(arguments: &Arguments, terminal: &Terminal) -> anyhow::Result<ExitCode> {
-    // One thread, without which members cannot be simulated.
+    // Simulated members require a single-threaded runtime.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     let figures = runtime.block_on(simulate(arguments))?;
     let held = report(&figures, terminal);
@@ -147,7 +147,7 @@ impl Measured {
     }
 }
 
-/// Prints the table. Says whether both targets were reached.
+/// Prints the table, and returns whether both targets were met.
 fn report(figures: &Figures, terminal: &Terminal) -> bool {
     let target = Target::of(figures.clusters);
     let judged = |what: &str, measured: u64, below: u64, unit: &str| {

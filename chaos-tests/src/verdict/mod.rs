@@ -27,20 +27,20 @@ pub use observed::{Ended, Observed, StepTime, Trouble, Write};
 pub(crate) use prediction::Prediction;
 pub use wording::{list, percents, spoken};
 
-/// What became of one expectation.
+/// The result of one expectation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
     /// The expectation's name.
     pub name: String,
     /// Whether it held.
     pub held: bool,
-    /// What was seen; never empty.
+    /// The measured value; never empty.
     pub measured: String,
-    /// What had to be seen; never empty.
+    /// The expected value; never empty.
     pub wanted: String,
 }
 
-/// What became of every expectation, in the scenario's order; what went wrong with the scenario's own commands follows.
+/// Evaluates every expectation in the scenario's order, then appends a failed outcome for each [`Trouble`].
 #[must_use]
 pub fn judge(scenario: &Scenario, observed: &Observed) -> Vec<Outcome> {
     evaluate(&scenario.into(), observed, &Details::default()).outcomes
@@ -90,7 +90,7 @@ pub(crate) fn evaluate(scenario: &Experiment, observed: &Observed, details: &Det
     evaluation
 }
 
-/// The window from when a step really began until the next one did, or the end.
+/// The window from a step's actual start until the next step's start or the end of the run.
 #[must_use]
 pub fn after_step(observed: &Observed, step: usize) -> Window {
     let until = observed.steps.get(step + 1).map_or(observed.duration, |next| next.began);
@@ -343,7 +343,7 @@ impl Judge<'_> {
     fn writes_within(&self, within: Duration, step: usize) -> (bool, String, String) {
         let wanted = format!("within {}", spoken(within));
         let window = after_step(self.observed, step);
-        // A write that was under way at the kill may have been done before it.
+        // Ignores writes that began before the step, because they may have committed before it.
         let first = self
             .observed
             .writes
@@ -390,7 +390,7 @@ fn shares<K: std::fmt::Display + Ord>(
     (off <= tolerance, format!("{} of {count} calls", percents(fractions)), wanted)
 }
 
-/// Too few calls to say anything: a failure, since nothing was shown.
+/// The outcome for too few calls. It is a failure, because the expectation was not verified.
 fn unseen(calls: usize, wanted: String) -> (bool, String, String) {
     (false, format!("only {calls} calls, too few to evaluate"), wanted)
 }

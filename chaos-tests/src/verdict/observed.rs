@@ -1,4 +1,4 @@
-//! Everything that a run showed, times since its time 0.
+//! The observations of a run. All times are relative to its time 0.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,22 +9,22 @@ use super::prediction::Prediction;
 use crate::clients::Kind;
 use crate::measure::{Arrival, ClientId, Record};
 
-/// What was seen.
+/// The observations of a run.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Observed {
     /// The calls.
     pub record: Record,
-    /// When each of the scenario's steps happened, by its place there.
+    /// When each step ran, by its index in the scenario.
     pub steps: Vec<StepTime>,
     /// The processes that were killed.
     pub ended: Vec<Ended>,
-    /// The policy writes that were tried all the time, if any were.
+    /// The probe's policy writes, if the scenario checks writes.
     pub writes: Vec<Write>,
-    /// The revisions in the policy's history at the end; `None` if nobody asked or it could not be read.
+    /// The revisions in the policy history at the end; `None` if it was not requested or could not be read.
     pub history: Option<Vec<u64>>,
-    /// What the scenario asked for and did not get: policies, drains.
+    /// The operations that failed, such as applying a policy or a drain.
     pub troubles: Vec<Trouble>,
-    /// When the last call began, or later.
+    /// The length of the run. No recorded call began later.
     pub duration: Duration,
 }
 
@@ -58,35 +58,35 @@ pub struct StepTime {
     pub done: Duration,
 }
 
-/// The end of a killed process.
+/// The exit of a killed process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ended {
     /// The step that killed it.
     pub step: usize,
-    /// What people call it.
+    /// The process's name in messages.
     pub name: String,
-    /// From SIGKILL to the end.
+    /// The time from SIGKILL to the exit.
     pub took: Duration,
     /// Whether it ended by the signal.
     pub by_kill: bool,
-    /// Whether somebody still accepts connections where it listened.
+    /// Whether its address still accepts connections.
     pub still_answers: bool,
 }
 
 /// A policy write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Write {
-    /// When it was asked for.
+    /// When the write began.
     pub asked: Duration,
     /// When it was acknowledged, and with which revision.
     pub acknowledged: Option<(Duration, u64)>,
 }
 
-/// A command of the scenario's own that failed.
+/// An operation of the scenario that failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trouble {
-    /// What was to be done.
+    /// The name of the operation.
     pub what: String,
-    /// Why it was not.
+    /// The error message.
     pub message: String,
 }

@@ -1,4 +1,4 @@
-//! Runs made by hand, and their verdicts.
+//! Tests of the evaluation of synthetic runs.
 
 use std::time::Duration;
 
@@ -140,7 +140,7 @@ fn writes_work_again_with_the_first_that_was_asked_for_after_the_step() {
         acknowledged: acknowledged.map(|(at, revision)| (ms(at), revision)),
     };
     let mut observed = fixtures::region_loss();
-    // Asked for before the kill: it may have been done before.
+    // The first write began before the kill, so it may have committed before it.
     observed.writes = vec![write(9_900, Some((10_100, 7))), write(10_200, None), write(13_000, Some((14_000, 8)))];
     let outcome = judged(expectation, &observed);
     assert!(outcome.held && outcome.measured == "after 4 s", "{outcome:?}");

@@ -1,4 +1,4 @@
-//! Figures as people read them.
+//! Formats numbers and lists for display.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -1,4 +1,4 @@
-//! Where every call is kept until the verdict. A scenario's checks bound how many there can be.
+//! Keeps every call in memory until the run is evaluated. Scenario validation limits their number.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,16 +24,16 @@ struct Kept {
     earlier: Vec<EarlierAttempt>,
     /// How often each message was seen.
     errors: BTreeMap<String, usize>,
-    /// Whether calls are thrown away from now on.
+    /// Whether new calls are discarded.
     closed: bool,
-    /// Up to where [`Log::live`] has looked.
+    /// The number of calls that [`Log::live`] has already counted.
     looked_at: usize,
 }
 
-/// What happened since somebody looked last.
+/// The calls that ended since the previous [`Log::live`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Live {
-    /// Calls that succeeded, by client and who answered.
+    /// Successful calls, by client and backend.
     pub answered: BTreeMap<(ClientId, BackendId), usize>,
     /// Calls that failed, by client.
     pub failed: BTreeMap<ClientId, usize>,
@@ -68,7 +68,7 @@ impl Log {
         }
     }
 
-    /// What happened since the last time that this was asked.
+    /// Counts the calls that ended since this method was last called.
     #[must_use]
     pub fn live(&self) -> Live {
         let mut kept = self.kept.lock();
@@ -83,8 +83,8 @@ impl Log {
         live
     }
 
-    /// The calls that began before `until` with their earlier attempts, and every error with its count. What comes later is
-    /// thrown away.
+    /// Takes the calls that began before `until`, their earlier attempts, and the count of each error. Closes the log,
+    /// so later calls are discarded.
     #[must_use]
     pub fn take(&self, until: Duration) -> (Vec<Call>, Vec<EarlierAttempt>, BTreeMap<String, usize>) {
         let Kept { calls, earlier, errors, .. } = {

@@ -1,8 +1,8 @@
 //! The load generator. Each client calls its service at a fixed rate without waiting for earlier calls (open loop), and
 //! every call is recorded.
 //!
-//! Clients run inside the runner's process or behind a pipe to their own, and survive when their region is killed. Each has its own channel to its
-//! cluster's control plane.
+//! Clients run in the runner's process or as piped child processes, and survive when their region is killed. Each has
+//! its own channel to its cluster's control plane.
 
 mod job;
 mod log;
@@ -31,10 +31,10 @@ pub use log::{Live, Log};
 
 /// How long a client may take until its first call succeeds.
 const FIRST_CALL_WITHIN: Duration = Duration::from_secs(40);
-/// Between two tries of that.
+/// The interval between attempts at the first call.
 const TRY_EVERY: Duration = Duration::from_millis(100);
 
-/// Who is behind a name or an address.
+/// Looks up backends by name or address.
 #[derive(Debug)]
 pub struct Directory {
     by_name: HashMap<String, BackendId>,
@@ -42,7 +42,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Of all backends of a site.
+    /// Indexes all backends of `site`.
     #[must_use]
     pub fn new(site: &Site) -> Self {
         let ids = || (0..).map(BackendId);
@@ -94,7 +94,7 @@ pub(crate) struct Client {
     pub job: Option<(Job, Caller)>,
 }
 
-/// Clients that are connected and may begin.
+/// Clients that are connected and ready to start.
 #[derive(Debug)]
 pub struct Clients {
     callers: Vec<Client>,
@@ -113,7 +113,7 @@ pub struct Load {
 }
 
 impl Clients {
-    /// Connects all, and waits until each had a call answered.
+    /// Connects all clients, and waits until each has made a successful call.
     pub async fn connect(site: &Site, paths: &RunPaths) -> anyhow::Result<Self> {
         let local = |site: &ClientSite| {
             anyhow::Ok(Client {
@@ -127,13 +127,13 @@ impl Clients {
         Self::ready(site, site.clients.iter().map(local).collect::<Result<_, _>>()?).await
     }
 
-    /// Waits until each client that starts at time 0 had a call answered.
+    /// Waits until each client that starts at time 0 has made a successful call.
     pub(super) async fn ready(site: &Site, callers: Vec<Client>) -> anyhow::Result<Self> {
         try_join_all(callers.iter().filter(|client| client.start.is_zero()).map(first_call)).await?;
         Ok(Self { callers, directory: Arc::new(Directory::new(site)) })
     }
 
-    /// Begins to call; `zero` is the run's time 0.
+    /// Starts the load. `zero` is the run's time 0.
     #[must_use]
     pub fn start(self, zero: Instant) -> Load {
         let log = Arc::new(Log::new(zero));
@@ -147,7 +147,7 @@ impl Clients {
                 clients.spawn(stop.clone().run_until_cancelled_owned(job::run(job, caller, site.group.timeout, zero)));
             }
             let (rate, changes) = watch::channel(site.group.rate);
-            // Evenly out of step: otherwise all would call in the same instant.
+            // Staggers the clients evenly, so that they do not all call at the same instant.
             let pace = Pace { begin: zero + start, phase: f64::from(id.0) / count, scale, rate: changes };
             let calls = CallsOf {
                 id,
@@ -191,11 +191,11 @@ impl Load {
         }
     }
 
-    /// Calls no more, and waits until the last call ended.
+    /// Stops making calls, and waits for those in flight.
     pub async fn stop(&self) {
         self.stop.cancel();
         self.clients.close();
-        // A call that outlives twice its deadline is a bug of the client, which shows as a call that is not there.
+        // A call that outlives twice its deadline is a client bug, and is missing from the record.
         let _ = tokio::time::timeout(self.longest * 2 + GRACE, self.clients.wait()).await;
     }
 }

@@ -30,7 +30,7 @@ pub(crate) struct Links {
     pub isolated: HashSet<Ipv4Addr>,
     /// The address at which each client reaches its cluster's replicas, like a Service's cluster IP.
     service: Ipv4Addr,
-    /// By client: its replicas, the one of its latest connection first.
+    /// Each client's replicas, starting with the one that its latest connection used.
     pub replicas: HashMap<Ipv4Addr, Vec<Ipv4Addr>>,
     /// The replica of each connection to `service`.
     connections: HashMap<SocketAddrV4, Ipv4Addr>,

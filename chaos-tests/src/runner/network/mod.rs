@@ -46,7 +46,7 @@ const PATIENCE: [Duration; 4] =
 pub(crate) struct Subnet(pub u8);
 
 impl Subnet {
-    /// Each run of a process takes another one, because the kernel removes the previous run's devices asynchronously.
+    /// A new subnet for each run in this process, because the kernel removes the previous run's devices asynchronously.
     pub(crate) fn next() -> Self {
         static NEXT: AtomicU8 = AtomicU8::new(1);
         Self(NEXT.fetch_add(1, Ordering::Relaxed))

@@ -1,4 +1,4 @@
-//! Measures links with real packets, to verify that a fault took hold or ended.
+//! Measures links with real packets, to verify that a fault took effect or ended.
 //!
 //! Each host runs a UDP relay. A probe goes from the runner to one host, across the link to the other, and back to the
 //! runner. Only the middle hop passes the switch.
@@ -27,7 +27,7 @@ pub(crate) fn relay(address: Ipv4Addr) -> io::Result<()> {
         if let Some((&[a, b, c, d, high, low], rest)) = buffer[..length].split_first_chunk()
             && address.octets()[..2] == [a, b]
         {
-            // A lost probe is a result.
+            // A failed send counts as a lost probe.
             drop(socket.send_to(rest, (Ipv4Addr::new(a, b, c, d), u16::from_be_bytes([high, low]))));
         }
     }
