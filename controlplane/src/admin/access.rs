@@ -1,5 +1,5 @@
-//! Who may use the admin port. Requests that a web page can cause are refused, and so are callers without a valid token
-//! where tokens are required.
+//! Access control for the admin port. Rejects requests that a foreign web page can trigger, and requests without a
+//! valid token if tokens are required.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -38,14 +38,14 @@ pub struct AdminAccess {
     pub admin_allowed_host: Vec<String>,
 }
 
-/// The host of a name, an address or a URL.
+/// Extracts the host from a name, an address or a URL.
 fn host_name(text: &str) -> Result<String, String> {
     let host = text.trim().parse::<Uri>().ok().and_then(|uri| uri.host().map(str::to_owned));
     host.ok_or_else(|| format!("`{text}`: expected a host name, such as portolan.example.com"))
 }
 
 impl AdminAccess {
-    /// Checks the token file, and warns of a port that is open to the network.
+    /// Validates the token file, and warns if the port is reachable from the network without tokens or TLS.
     pub(crate) fn check(&self, address: std::net::SocketAddr) -> anyhow::Result<()> {
         self.admin_tokens.as_deref().map(tokens::read).transpose().map_err(anyhow::Error::msg)?;
         let lacks = match (&self.admin_tokens, self.admin_tls) {
@@ -85,7 +85,7 @@ struct Gate {
 
 async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Next) -> Result<Response, Refusal> {
     gate.check_site(request.headers())?;
-    // The other routes are open on the metrics port, too.
+    // Only `/api/` needs a token. The rest is health and metrics, which are public, and the dashboard's static files.
     if let Some(file) = gate.access.admin_tokens.as_ref().filter(|_| request.uri().path().starts_with("/api/")) {
         let name = authenticate(file, &request)?;
         if is_write(&request) {
@@ -96,7 +96,7 @@ async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Next) 
     Ok(next.run(request).await)
 }
 
-/// A what-if question changes nothing, and uses POST only to carry files.
+/// A what-if query changes nothing, and uses POST only to carry files.
 fn is_write(request: &Request) -> bool {
     !request.method().is_safe() && request.uri().path() != "/api/v1/what-if"
 }
@@ -120,7 +120,7 @@ impl Gate {
         }
         if let Some(given) = text(header::ORIGIN) {
             let origin = given.split_once("://").and_then(|(_, origin)| origin.parse::<Authority>().ok());
-            // Off loopback any Host is accepted, so a page could have pointed its own name at this port.
+            // Off loopback any Host is accepted, so an Origin that equals the Host could result from DNS rebinding.
             let is_own = |origin: &Authority| Some(origin) == host.as_ref() && cannot_be_rebound(origin);
             if !origin.is_some_and(|origin| is_own(&origin) || allowed(&origin)) {
                 return refuse("ForeignOrigin", "Origin", &given);
@@ -130,8 +130,8 @@ impl Gate {
     }
 }
 
-/// Whether a web site cannot make its own name resolve to this port under `host` (DNS rebinding). Programs, the CLI among
-/// them, send a single word; a browser would add the port.
+/// Whether `host` is safe from DNS rebinding. Programs such as the CLI send a single label without a port, whereas a
+/// browser would add the port.
 fn cannot_be_rebound(host: &Authority) -> bool {
     let name = host.host().trim_start_matches('[').trim_end_matches(']');
     let is_word = !name.contains('.') && host.port().is_none();
@@ -160,7 +160,7 @@ fn authenticate(file: &Path, request: &Request) -> Result<String, Refusal> {
     Ok(token.name)
 }
 
-/// Which of the stricter modes are on.
+/// Which optional hardening settings are enabled.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Security {

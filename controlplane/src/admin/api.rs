@@ -1,4 +1,4 @@
-//! `/api/v1/…`: the questions.
+//! The read-only `/api/v1` routes for status, clients, services, endpoints, loads and plans.
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ async fn services(State(admin): State<Arc<Admin>>) -> Json<Extended<Services, Se
 pub(super) struct From {
     /// The client's zone.
     from: Option<String>,
-    /// Its cluster, where several span the zone.
+    /// The client's cluster, if several clusters span the zone.
     cluster: Option<String>,
 }
 
@@ -145,7 +145,7 @@ impl Admin {
         Ok(name.query(self.client(from)?))
     }
 
-    /// The place that `from` means. Of several clusters in one zone ours is meant, unless it says otherwise.
+    /// Resolves `from` to a locality. If several clusters span the zone and none is named, the local one is preferred.
     fn client(&self, from: &From) -> Result<Locality, Refusal> {
         let topology = self.topology.borrow().clone();
         let named = match &from.cluster {

@@ -1,5 +1,5 @@
-//! Drains by what they are for: `POST /api/v1/drains?dryRun=` with a Drain's `spec`, whose name is made from its scope
-//! and services; `DELETE /api/v1/drains/SCOPE?dryRun=` ends every Drain of that scope, whatever its name.
+//! Drains addressed by scope. `POST /api/v1/drains?dryRun=` takes a Drain's `spec` and derives the name from its scope
+//! and services. `DELETE /api/v1/drains/SCOPE?dryRun=` ends every Drain of that scope, whatever its name.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ async fn end(
     writer: Writer,
 ) -> Result<Json<Value>, Refusal> {
     let ended = admin.policy.undrain(&scope, &options, writer).await;
-    // Neither kind of drain ends the other.
+    // Ending a Drain does not end a local drain of the same scope, so warn if there is one.
     let drains = |scope| admin.own_overrides().iter().any(|local| local.spec.is_drain_of(&scope));
     let note = scope.parse().is_ok_and(drains).then(|| {
         format!(

@@ -18,7 +18,7 @@ use crate::events::model::Events;
 use crate::policy::Refusal;
 
 const DEFAULT_LIMIT: usize = 1_000;
-/// Below the timeouts of the command line and of common proxies.
+/// The longest long poll. It is below the timeouts of the CLI and of common proxies.
 const MAX_WAIT: Duration = Duration::from_secs(25);
 
 pub(super) fn router(admin: Arc<Admin>) -> Router {
@@ -46,7 +46,7 @@ async fn events(
 ) -> Result<Json<Events>, Refusal> {
     let deadline = Instant::now() + duration("wait", wait.as_deref())?.unwrap_or_default().min(MAX_WAIT);
     let mut filter = Filter {
-        // A follower has had its name checked, and must survive a restart before the services are known again.
+        // A `--follow` request skips the name check, which would fail after a restart until the services are known.
         service: service.map(|name| resolve(&admin, &name, after.is_none())).transpose()?,
         since: duration("since", since.as_deref())?.and_then(|since| Timestamp::now().checked_sub(since).ok()),
         after: after.unwrap_or(0),
@@ -65,7 +65,7 @@ async fn events(
     }
 }
 
-/// The service that `name` means. With `check`, it must exist or be in the history.
+/// Resolves `name` to a service. With `check`, the service must exist or appear in the history.
 fn resolve(admin: &Admin, name: &str, check: bool) -> Result<ServiceId, Refusal> {
     let query = admin.own_query(name)?;
     if check && admin.catalog.endpoints(&query).is_none() && !admin.events.borrow().mentions(&query.service) {

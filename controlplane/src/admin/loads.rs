@@ -1,11 +1,11 @@
-//! What clients report of a service, as the admin interface shows it.
+//! Converts a service's load reports to the admin API's response type.
 
 use portolan_topology::names::ServiceId;
 
 use super::model::{LoadFigures, LoadShown, Loads};
 use crate::lrs::store::{Load, LoadSnapshot};
 
-/// The part of `snapshot` that is of `service`.
+/// The entries of `snapshot` that belong to `service`.
 pub(super) fn of(service: ServiceId, snapshot: LoadSnapshot) -> Loads {
     let mut endpoints: Vec<_> = snapshot.endpoints.into_iter().filter(|(key, _)| key.service == service).collect();
     let loads = snapshot.loads.into_iter().filter(|(key, _)| key.service == service).map(|(key, load)| {

@@ -1,4 +1,4 @@
-//! `/metrics`: what the stages count, in Prometheus' text format, gathered when it is asked for.
+//! `/metrics`: the pipeline's metrics in Prometheus text format, collected at each scrape.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,7 +19,7 @@ use crate::events::model::kind;
 use crate::timings::Timings;
 use crate::xds::counters::Counts;
 
-/// The most paths that get series of their own.
+/// The maximum number of paths that get their own series.
 const MAX_PATHS: usize = 100;
 
 type Labels = Vec<(&'static str, String)>;
@@ -39,7 +39,7 @@ enum Values {
     Histogram(Histogram),
 }
 
-/// Metrics as they are now.
+/// The metric values of one scrape.
 #[derive(Debug)]
 struct Snapshot(Vec<Metric>);
 
@@ -72,7 +72,7 @@ impl Collector for Snapshot {
     }
 }
 
-/// Encodes one value; without labels it has no braces.
+/// Encodes one value, omitting the braces if there are no labels.
 fn labelled(
     encoder: &mut MetricEncoder<'_>,
     labels: &Labels,
@@ -82,7 +82,7 @@ fn labelled(
 }
 
 impl Admin {
-    /// Everything that is counted, as text.
+    /// All metrics in text format.
     pub(super) fn metrics(&self) -> String {
         let Extended { base: status, extension } = self.summary();
         let mut metrics = of_status(&status, &extension);
@@ -143,7 +143,7 @@ fn text(metrics: Vec<Metric>) -> String {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Snapshot(metrics)));
     let mut text = String::new();
-    // Writing to a string has no way to fail.
+    // Writing to a `String` cannot fail.
     let _ = prometheus_client::encoding::text::encode(&mut text, &registry);
     text
 }
@@ -368,7 +368,7 @@ fn of_timings(timings: &Timings) -> [Metric; 3] {
 }
 
 fn of_xds(counts: Counts, encodes: u64) -> Vec<Metric> {
-    // The counters' own names serve: they are the fields of one struct.
+    // The serialized field names of the counters become the label values.
     let Ok(serde_json::Value::Object(fields)) = serde_json::to_value(counts) else { return Vec::new() };
     let event = |name: &str| name.chars().flat_map(snake).collect::<String>();
     let events = fields.iter().filter_map(|(name, count)| Some((vec![("event", event(name))], count.as_u64()?)));

@@ -56,7 +56,7 @@ pub use access::AdminAccess;
 pub(crate) use health::health_router;
 pub(crate) use totals::Totals;
 
-/// Everything that can be asked about.
+/// The state that the admin handlers share.
 pub(crate) struct Admin {
     pub(crate) cluster: ClusterName,
     pub(crate) node: NodeName,
@@ -75,7 +75,7 @@ pub(crate) struct Admin {
     pub(crate) policy: PolicyService,
     pub(crate) overrides: Overrides,
     pub(crate) drill_loads: DrillLoads,
-    /// What of Kubernetes RBAC does not allow to be watched, besides what the source says.
+    /// The resource kinds that RBAC forbids watching, in addition to those that the source reports.
     pub(crate) forbidden: Forbidden,
     pub(crate) federation: Arc<Federation>,
     pub(crate) xds: XdsServer,
@@ -86,7 +86,7 @@ pub(crate) struct Admin {
     pub(crate) xds_refusals: Arc<Refusals>,
 }
 
-/// The admin port.
+/// The routes of the admin port.
 pub(crate) fn router(admin: Arc<Admin>) -> Router {
     health_router(admin.clone())
         .merge(api::router(admin.clone()))

@@ -26,56 +26,56 @@ use crate::topology_file::TopologyStatus;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
-    /// Our cluster.
+    /// The local cluster.
     pub cluster: ClusterName,
-    /// The control plane that answers.
+    /// The responding replica.
     pub node: NodeName,
-    /// All nodes of the cluster, in their order.
+    /// All replicas of the cluster, in their configured order.
     #[serde(default)]
     pub nodes: Vec<NodeShown>,
-    /// Its version.
+    /// The replica's version.
     pub version: String,
-    /// For how long it has run.
+    /// The replica's uptime.
     pub uptime_seconds: u64,
-    /// What is left before it is ready; empty: ready.
+    /// The pending readiness conditions. Empty if the replica is ready.
     pub not_ready: BTreeSet<String>,
     /// The topology file.
     pub topology: TopologyShown,
-    /// The cluster's own source.
+    /// The status of the local discovery source.
     pub source: SourceStatus,
-    /// For how long some of what the source reads cannot be reached.
+    /// How long the source has been fully or partly unreachable.
     pub source_silent_seconds: Option<u64>,
-    /// How long ago our own services were saved as they are served: as they were before a restart, while the source has not
-    /// been read whole since.
+    /// The age of the saved local services. Set while they are served after a restart because the source has not fully
+    /// synced yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_remembered_seconds: Option<u64>,
-    /// Its own certificate.
+    /// The control plane's own certificate.
     pub certificate: CertificateShown,
-    /// Where it listens.
+    /// The listening addresses.
     pub addresses: Addresses,
     /// How the xDS port is protected.
     #[serde(default)]
     pub xds_security: XdsSecurity,
-    /// The networks that may use the plain-text port.
+    /// The networks that may use the plaintext port.
     pub plaintext_from: Vec<String>,
-    /// Policy.
+    /// The state of policy and of the Raft group.
     pub policy: PolicyShown,
-    /// All clusters, our own first.
+    /// All clusters, the local one first.
     pub clusters: Vec<ClusterShown>,
-    /// Clusters that this node calls and that do not answer.
+    /// The clusters that this replica fails to connect to.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unreachable: BTreeMap<ClusterName, UnreachableShown>,
     /// Addresses that two localities list, by service.
     pub duplicates: BTreeMap<ServiceId, BTreeSet<Duplicate>>,
-    /// Gateways of our class.
+    /// The Gateways of Portolan's GatewayClass.
     #[serde(default)]
     pub gateways: BTreeMap<String, GatewayStatus>,
-    /// What is amiss with gateways and their routes.
+    /// Problems with Gateways and their routes.
     #[serde(default)]
     pub gateway_troubles: Vec<Trouble>,
-    /// How many streams of xDS clients are open.
+    /// The number of open xDS streams.
     pub clients: usize,
-    /// How many of them refuse what they were sent.
+    /// The number of clients that NACKed their configuration.
     pub clients_refusing: u32,
 }
 
@@ -117,7 +117,7 @@ pub struct Extension {
     pub problems: Vec<Problem>,
 }
 
-/// Something that an operator must fix. It is listed for as long as it lasts.
+/// A condition that an operator must fix. It is listed until it is resolved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Problem {
@@ -179,7 +179,7 @@ pub struct LimitShown {
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct ServiceTotals {
-    /// For each service that some cluster's clients call.
+    /// The totals of each service that is called from any cluster.
     pub totals: BTreeMap<ServiceId, ServiceTotal>,
 }
 
@@ -190,7 +190,7 @@ pub struct ServiceTotals {
 pub struct ServiceTotal {
     /// First attempts.
     pub demand: f64,
-    /// What the ready endpoints can serve, as far as that is configured or estimated.
+    /// The capacity of the ready endpoints, where it is configured or estimated.
     pub capacity: Option<f64>,
 }
 
@@ -221,17 +221,17 @@ impl Extension {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum XdsSecurity {
-    /// TLS, and clients must show a certificate.
+    /// TLS, and clients must present a certificate.
     #[default]
     Mtls,
-    /// TLS, and clients may show a certificate.
+    /// TLS, and clients may present a certificate.
     Tls,
-    /// Not at all: `--dev`.
+    /// No TLS, as with `--dev`.
     Plaintext,
 }
 
 impl XdsSecurity {
-    /// Of a port with this rule for its clients' certificates; `None`: it speaks plain text.
+    /// The mode of a port with this client certificate requirement. `None` means plaintext.
     #[must_use]
     pub fn of(clients: Option<ClientCertificates>) -> Self {
         match clients {
@@ -242,7 +242,7 @@ impl XdsSecurity {
     }
 }
 
-/// The topology in force, and how its file is.
+/// The topology in effect, and the status of its file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TopologyShown {
@@ -250,7 +250,7 @@ pub struct TopologyShown {
     pub name: String,
     /// The first digits of its content hash.
     pub hash: String,
-    /// How the file is.
+    /// The status of the topology file.
     #[serde(flatten)]
     pub file: TopologyStatus,
 }
@@ -261,30 +261,30 @@ pub struct TopologyShown {
 pub struct CertificateShown {
     /// When it expires.
     pub expires: Timestamp,
-    /// In how many seconds that is; negative once it has.
+    /// Seconds until it expires; negative once it has expired.
     pub expires_in_seconds: i64,
-    /// Why what is in the files now is not in force.
+    /// Why the current certificate files were rejected.
     pub error: Option<String>,
 }
 
-/// Policy, as this node has it.
+/// The policy state on this replica.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PolicyShown {
-    /// The last change applied here.
+    /// The last revision applied here.
     pub revision: u64,
-    /// The Raft group's id, once it is born and joined.
+    /// The Raft group's ID, once the group exists and this cluster has joined it.
     pub group: Option<String>,
-    /// The cluster that leads, if that is known.
+    /// The Raft leader's cluster, if known.
     pub leader: Option<String>,
     /// Voters in the group.
     pub voters: usize,
-    /// Those of them that answer us.
+    /// The number of voters that are reachable from here.
     pub answering: usize,
-    /// The clusters whose Kubernetes objects hold for the federation.
+    /// The config clusters, whose custom resources apply to the whole federation.
     #[serde(default)]
     pub config: Vec<ClusterName>,
-    /// What is amiss with it or with who votes on it, and what mends that.
+    /// A problem with the Raft group or its voters, and how to fix it.
     #[serde(default)]
     pub trouble: Option<String>,
 }
@@ -293,11 +293,11 @@ pub struct PolicyShown {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Voters {
-    /// Who votes on policy, by name.
+    /// The Raft voters, by name.
     pub voters: Vec<Voter>,
-    /// The clusters that the topology marks.
+    /// The clusters that the topology marks as voters.
     pub marked: BTreeSet<ClusterName>,
-    /// What is amiss, and what mends it.
+    /// A problem with the voters, and how to fix it.
     pub trouble: Option<String>,
 }
 
@@ -307,53 +307,53 @@ pub struct Voters {
 pub struct ClusterShown {
     /// Its name.
     pub name: ClusterName,
-    /// Its region; `None`: not in our topology.
+    /// Its region, or `None` if the cluster is not in the local topology.
     pub region: Option<RegionName>,
     /// The zones that it spans.
     #[serde(default)]
     pub zones: Vec<ZoneName>,
-    /// Whether it is ours.
+    /// Whether it is the local cluster.
     pub own: bool,
-    /// How much its state is trusted.
+    /// Its liveness state.
     pub state: Liveness,
-    /// How long ago it was last heard, in milliseconds; `None`: it is fresh or ours, or was never heard.
+    /// Milliseconds since its last heartbeat, or its lag if it is lagging. `None` if fresh, local or never seen.
     pub heard_ms: Option<u64>,
-    /// Whether everything that it tells has arrived.
+    /// Whether all of its published state has arrived.
     pub complete: bool,
-    /// Its services.
+    /// The number of its services.
     pub services: usize,
-    /// Endpoints that take traffic, each service's first port.
+    /// The number of ready endpoints, counting each service's first port.
     pub ready: u64,
-    /// Endpoints listed.
+    /// The number of listed endpoints.
     pub total: u64,
     /// Demand of its clients as a percentage of its ready capacity, where both are known.
     pub utilization_percent: Option<u32>,
-    /// Where it stands in the policy group.
+    /// Its status in the Raft group.
     pub policy: Option<PolicyOfCluster>,
     /// The first digits of the hash of the topology that it runs.
     pub topology: Option<String>,
-    /// How many clients of its control plane refuse what they were sent; `None`: it does not say.
+    /// The number of its clients that NACKed their configuration, or `None` if it does not report that.
     #[serde(default)]
     pub nacked: Option<u32>,
 }
 
-/// A cluster that does not answer the node that tells.
+/// A cluster that the responding replica cannot reach.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct UnreachableShown {
-    /// Where it is called.
+    /// The address that is dialed.
     pub address: String,
-    /// For how many seconds.
+    /// How long it has been unreachable.
     pub seconds: u64,
-    /// Why.
+    /// The connection error.
     pub why: String,
 }
 
-/// Where a cluster stands in the policy group.
+/// A cluster's status in the Raft group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PolicyOfCluster {
-    /// The last change that it has applied.
+    /// The last revision that it has applied.
     pub revision: u64,
     /// `leader`, `voter` or `learner`.
     pub role: String,
@@ -363,9 +363,9 @@ pub struct PolicyOfCluster {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Clients {
-    /// One entry a stream.
+    /// One entry per stream.
     pub clients: Vec<ClientShown>,
-    /// The cluster's other nodes, whose clients are not among these.
+    /// The cluster's other replicas, whose clients are not listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_nodes: Vec<NodeName>,
 }
@@ -382,11 +382,11 @@ pub struct ClientShown {
     pub user_agent: String,
     /// `user_agent_version`.
     pub version: String,
-    /// Its address.
+    /// The client's address.
     pub address: Option<String>,
     /// The identity in its certificate.
     pub identity: Option<String>,
-    /// Where it is taken to be.
+    /// The locality that the control plane assigned to the client.
     pub locality: Locality,
     /// For how long it has been connected, in milliseconds.
     pub connected_ms: u64,
@@ -394,7 +394,7 @@ pub struct ClientShown {
     pub subscriptions: BTreeMap<String, SubscriptionShown>,
 }
 
-/// One type's subscription.
+/// A client's subscription to one resource type.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SubscriptionShown {
@@ -402,15 +402,15 @@ pub struct SubscriptionShown {
     pub names: Vec<String>,
     /// `NOT_SENT`, `SYNCED`, `STALE` or `NACKED`.
     pub state: String,
-    /// For how long it has stood so, in milliseconds; in sync, for how long with what it has.
+    /// Milliseconds since the state or the ACKed version last changed.
     pub state_ms: u64,
-    /// The version sent last.
+    /// The last version sent.
     pub sent: String,
-    /// The version accepted last.
+    /// The last version ACKed.
     pub accepted: String,
-    /// Why it refused what is current.
+    /// The error message, if the client NACKed the current version.
     pub nack: Option<String>,
-    /// How long ago, in milliseconds.
+    /// Milliseconds since the NACK.
     pub nack_ms: Option<u64>,
 }
 
@@ -418,23 +418,23 @@ pub struct SubscriptionShown {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Services {
-    /// All services that are known anywhere, by name.
+    /// The services of all clusters, by name.
     pub services: Vec<ServiceShown>,
 }
 
-/// A service, everywhere.
+/// A service across all clusters.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceShown {
-    /// Which.
+    /// The service's name and namespace.
     pub service: ServiceId,
     /// Its ports.
     pub ports: Vec<Port>,
-    /// What each cluster has of it.
+    /// Its endpoint counts in each cluster.
     pub clusters: BTreeMap<ClusterName, ReadyOfTotal>,
-    /// Whether clients here ask for it.
+    /// Whether a local client subscribes to it.
     pub watched: bool,
-    /// What our own clients ask for, in requests per second, if they report it.
+    /// The demand of local clients in requests per second, if they report it.
     pub demand: Option<f64>,
 }
 
@@ -442,51 +442,51 @@ pub struct ServiceShown {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ReadyOfTotal {
-    /// Those that take traffic.
+    /// The number of ready endpoints.
     pub ready: u64,
-    /// Those listed.
+    /// The number of listed endpoints.
     pub total: u64,
 }
 
-/// `GET /api/v1/loads/SERVICE`: what clients of this control plane reported of a service within the last 10 seconds.
+/// `GET /api/v1/loads/SERVICE`: the load that this control plane's clients reported in the last 10 seconds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Loads {
     /// The service.
     pub service: ServiceId,
-    /// From where to where.
+    /// The load for each pair of source and destination locality.
     pub loads: Vec<LoadShown>,
 }
 
-/// The load of one place's clients on one locality.
+/// The load from the clients of one locality on one destination locality.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LoadShown {
-    /// Where the clients are.
+    /// The clients' locality.
     pub source: Locality,
-    /// Where the endpoints are.
+    /// The endpoints' locality.
     pub upstream: Locality,
-    /// Over all of its endpoints.
+    /// The total over all endpoints of the destination.
     pub total: LoadFigures,
-    /// Of each endpoint, from clients that report each: Envoy.
+    /// The load per endpoint, from clients that report it (Envoy).
     pub endpoints: BTreeMap<SocketAddr, LoadFigures>,
 }
 
-/// What became of requests.
+/// Request rates and outcomes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LoadFigures {
-    /// Requests begun per second.
+    /// Requests issued per second.
     pub requests_per_second: f64,
-    /// Requests that ended well.
+    /// Requests that succeeded.
     pub succeeded: u64,
-    /// Requests that ended otherwise.
+    /// Requests that failed.
     pub failed: u64,
-    /// Requests that are open now.
+    /// Requests in flight.
     pub in_progress: u64,
-    /// Whether requests are open and none ends: what takes connections and answers nothing.
+    /// Whether requests are in flight and none completes, as when a server accepts connections but never responds.
     pub hangs: bool,
-    /// What servers said of their own load (ORCA), by metric: the mean over the requests that told it.
+    /// The servers' ORCA metrics, each averaged over the requests that carried it.
     pub metrics: BTreeMap<String, f64>,
 }
 
@@ -498,11 +498,11 @@ pub struct Endpoints {
     pub service: ServiceId,
     /// The port's number.
     pub port: u16,
-    /// Where the client is, if that was asked.
+    /// The client's locality. It has a zone only if the request named one.
     pub client: Locality,
-    /// The endpoints that are here, by locality.
+    /// The endpoints that this control plane has, by locality.
     pub localities: Vec<EndpointsOf>,
-    /// Localities whose endpoints are not here: nobody here asks for them, or they are on their way.
+    /// The localities whose endpoint lists are missing, because no local client needs them or they have not arrived.
     pub waiting: BTreeSet<Locality>,
 }
 
@@ -510,7 +510,7 @@ pub struct Endpoints {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EndpointsOf {
-    /// Where.
+    /// The locality.
     pub locality: Locality,
     /// Sorted by address.
     pub endpoints: Vec<Endpoint>,
@@ -524,17 +524,17 @@ pub struct Explained {
     pub service: ServiceId,
     /// The port's number.
     pub port: u16,
-    /// Where the client is.
+    /// The client's locality.
     pub client: Locality,
-    /// Whether a client there is connected here and is sent this; else it is what one would get.
+    /// Whether a connected client in that locality is served this plan. Otherwise it is the plan that one would get.
     pub watched: bool,
     /// The plan.
     pub plan: Plan,
-    /// Addresses that stand in a nearer locality too.
+    /// Addresses that a nearer locality also lists.
     pub duplicates: Vec<Duplicate>,
-    /// Localities whose endpoints have been asked for and are not here yet.
+    /// The localities whose endpoint lists were requested and have not arrived.
     pub waiting: BTreeSet<Locality>,
-    /// How many routes decide which calls come here at all; 0: all do.
+    /// The number of routes that decide which calls reach this service. With 0, all calls do.
     #[serde(default, skip_serializing_if = "is_none")]
     pub routes: usize,
 }
@@ -545,13 +545,13 @@ pub struct Explained {
 pub struct ClusterExplained {
     /// The cluster, as `status` shows it.
     pub cluster: ClusterShown,
-    /// Who tells.
+    /// The cluster of the responding control plane.
     pub from: ClusterName,
-    /// The services that it has, as far as we know.
+    /// The cluster's services, as known here.
     pub services: BTreeMap<ServiceId, ReadyOfTotal>,
-    /// How many endpoint lists of it are here.
+    /// The number of its endpoint lists that this control plane has.
     pub lists: usize,
-    /// Sentences: what its state means, and what comes next.
+    /// Sentences that explain the cluster's state and its effects.
     pub because: Vec<String>,
 }
 

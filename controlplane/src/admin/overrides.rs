@@ -137,7 +137,7 @@ impl Admin {
         if spec.reason.chars().count() > MAX_REASON {
             return Err(Refusal::invalid(format!("the reason is longer than {MAX_REASON} characters")));
         }
-        // The rest of a gossiped record is its time left.
+        // Leave room for the remaining duration, which the gossiped record also carries.
         if serde_json::to_vec(&spec).map_err(Refusal::invalid)?.len() > MAX_RECORD - 100 {
             return Err(Refusal::invalid(
                 "the override names too many services: split it, or apply it to all services",

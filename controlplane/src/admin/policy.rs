@@ -19,13 +19,13 @@ use super::Admin;
 use super::access::TokenName;
 use crate::policy::{Refusal, WriteOptions, Writer, Written};
 
-/// The longest name of a person that is kept.
+/// User names are truncated to this many characters.
 const LONGEST_USER: usize = 100;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct ReadOptions {
-    /// Reads through the leader: sees everything that was acknowledged before.
+    /// Reads through the leader, so that the result includes every acknowledged write.
     consistent: bool,
     kind: Option<String>,
     namespace: Option<String>,
@@ -38,7 +38,7 @@ struct HistoryOptions {
 }
 
 pub(super) fn router(admin: Arc<Admin>) -> Router {
-    // What the reader of files takes.
+    // The same size limit as for policy files.
     let objects = get(list).post(apply).put(apply).layer(DefaultBodyLimit::max(MAX_BYTES));
     Router::new()
         .route("/api/v1/policies", objects)
@@ -108,15 +108,15 @@ impl<S: Sync> FromRequestParts<S> for Writer {
     }
 }
 
-/// Who asks, as they say.
+/// The user name that the caller claims. It is not verified.
 fn user(headers: &HeaderMap) -> String {
     let said = headers.get("x-portolan-user").and_then(|value| value.to_str().ok()).map(decoded).unwrap_or_default();
-    // It is shown in terminals, which obey control characters.
+    // The name is printed in terminals, which interpret control characters.
     let name: String = said.trim().chars().filter(|letter| !letter.is_control()).take(LONGEST_USER).collect();
     if name.is_empty() { "unknown".to_owned() } else { name }
 }
 
-/// A percent-encoded text as it was. A `%` that encodes nothing stands for itself.
+/// Decodes percent-encoded text. A `%` that starts no valid escape is kept.
 fn decoded(text: &str) -> String {
     let mut parts = text.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();

@@ -1,4 +1,4 @@
-//! Gathers what is asked: reads the stages' snapshots and makes answers of them. Changes nothing.
+//! Builds the admin API's responses from snapshots of the pipeline stages. Read-only.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -128,7 +128,7 @@ impl Admin {
         CertificateShown { expires, expires_in_seconds, error }
     }
 
-    /// Our own cluster first, then the topology's others in its order, then those that only their facts name.
+    /// The local cluster first, then the others in topology order, then those known only from gossip.
     fn clusters(&self, inputs: &Inputs, extension: &Extension) -> Vec<ClusterShown> {
         let leader = self.federation.policy().standing().borrow().leader.clone();
         let known: Vec<&ClusterName> = inputs.topology.clusters().map(|cluster| &cluster.name).collect();
@@ -252,7 +252,7 @@ fn extension(fleet: &Fleet, raft: &Progress, inputs: &Inputs) -> Extension {
     Extension { no_quorum: raft.no_quorum, fleet: fleet.collect(), ..Extension::default() }
 }
 
-/// Without its endpoint counts.
+/// The status of a remote cluster, without its endpoint counts.
 fn other_cluster(inputs: &Inputs, name: &ClusterName, lagging_ms: Option<u64>, leader: Option<&str>) -> ClusterShown {
     let remote = inputs.remote.clusters.get(name);
     let hash = remote.and_then(|remote| remote.topology_hash);
@@ -263,7 +263,7 @@ fn other_cluster(inputs: &Inputs, name: &ClusterName, lagging_ms: Option<u64>, l
         zones: place.map(|cluster| cluster.zones.clone()).unwrap_or_default(),
         own: false,
         state: remote.filter(|_| lagging_ms.is_none()).map_or(Liveness::Suspect, |remote| remote.liveness),
-        // A fresh cluster was heard within seconds; the moment that stands here is as old as its last change.
+        // For a fresh cluster, `heard` is only as recent as its last change, so it would overstate the age.
         heard_ms: remote
             .filter(|remote| remote.liveness != Liveness::Fresh)
             .and_then(|remote| remote.heard)
@@ -311,7 +311,7 @@ fn unreachable(Unreachable { address, since, why }: Unreachable) -> UnreachableS
     UnreachableShown { address, seconds: since.elapsed().as_secs(), why }
 }
 
-/// A cluster's gossiped role outlives it, so it counts as the leader only while Raft here says that it `leads`.
+/// A gossiped role outlives a failed cluster, so it is shown as leader only while the local Raft state agrees.
 fn standing_shown(standing: PolicyStanding, leads: bool) -> PolicyOfCluster {
     let role = if standing.role == Role::Leader && !leads { Role::Voter } else { standing.role };
     PolicyOfCluster { revision: standing.revision, role: role_name(role).to_owned() }
@@ -325,7 +325,7 @@ fn role_name(role: Role) -> &'static str {
     }
 }
 
-/// As [`portolan_topology::topology::Topology::short_hash`] writes our own.
+/// Formats a hash like [`portolan_topology::topology::Topology::short_hash`].
 fn short(hash: u64) -> String {
     format!("{:04x}", hash >> 48)
 }
@@ -407,7 +407,7 @@ mod tests {
         assert_eq!([Some("usw1-a"), Some("use1-a"), None].map(role), ["leader", "voter", "voter"]);
     }
 
-    /// `checkout.shop` has an endpoint in each cluster, which serves 200 a second; of `cart.shop` nobody says.
+    /// `checkout.shop` has one endpoint of 200 rps in each cluster. The capacity of `cart.shop` is unknown.
     #[test]
     fn a_cluster_is_as_busy_as_its_services_of_known_capacity() {
         let mut inputs = inputs(&["use1-a/a", "use1-b/b"], &[]);

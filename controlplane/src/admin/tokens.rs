@@ -5,7 +5,7 @@ use std::path::Path;
 use portolan_topology::document;
 use ring::digest::{SHA256, digest};
 
-/// A shorter token could be guessed.
+/// The minimum token length. A shorter token could be guessed.
 const SHORTEST: usize = 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

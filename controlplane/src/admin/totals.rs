@@ -1,4 +1,4 @@
-//! Caches the parts of the status that take a pass over all services, so that a scrape at rest takes none.
+//! Caches the parts of the status that need a pass over all services, so that an idle replica's scrapes need none.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -38,7 +38,7 @@ impl Totals {
         })
     }
 
-    /// Only a pass of the planner can add duplicates.
+    /// Calls `find`, unless it found nothing last time and the planner, which alone adds duplicates, has not run since.
     pub(super) fn duplicates(&self, passes: u64, find: impl FnOnce() -> Duplicates) -> Duplicates {
         let mut without = self.without_duplicates.lock();
         let found = if *without == Some(passes) { Duplicates::new() } else { find() };

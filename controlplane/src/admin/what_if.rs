@@ -1,4 +1,4 @@
-//! The HTTP handler of what-if questions. docs/reference/admin-api.md lists the routes.
+//! The HTTP handler for what-if queries. docs/reference/admin-api.md lists the routes.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -22,12 +22,12 @@ use crate::catalog::what_if::{Context, Error, Question};
 use crate::policy::Refusal;
 use crate::policy::refusal::Class;
 
-/// The largest factor on demand.
+/// The largest allowed demand multiplier.
 const MAX_DEMAND: f64 = 1000.0;
 
 pub(super) fn router(admin: Arc<Admin>) -> Router {
     let handler = get(what_if).post(what_if).layer(DefaultBodyLimit::max(2 * MAX_BYTES));
-    // One question at a time, so that they never take more than one core from xDS.
+    // Run one query at a time, so that what-if never takes more than one core from xDS.
     Router::new().route("/api/v1/what-if", handler).with_state((admin, Arc::new(Semaphore::new(1))))
 }
 
@@ -111,7 +111,7 @@ impl Admin {
     }
 }
 
-/// The values that `text` separates by commas.
+/// Parses a comma-separated list.
 fn list<T: FromStr<Err: Display>>(text: &str) -> Result<Vec<T>, Refusal> {
     text.split_terminator(',').map(|item| item.parse().map_err(Refusal::invalid)).collect()
 }

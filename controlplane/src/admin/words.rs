@@ -9,7 +9,7 @@ use portolan_topology::view::Liveness;
 
 use super::model::{ClusterShown, Extension};
 
-/// How long ago, as tables show it: `740ms` is `0s`, then `74s`, `12m`, `3h`, `2d`.
+/// Formats an age for tables: `74s`, `12m`, `3h` or `2d`. 740 ms is `0s`.
 pub(crate) fn age(milliseconds: u64) -> String {
     let seconds = Duration::from_millis(milliseconds).as_secs();
     match seconds {

@@ -1,4 +1,4 @@
-//! Asks a control plane over its admin port: what every command does that reads or writes.
+//! The admin API client, used by every command that talks to a control plane.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -29,9 +29,9 @@ const READ_LIMIT: Duration = Duration::from_secs(30);
 /// The timeout of a write: enough to replicate the largest one over a slow link.
 const WRITE_LIMIT: Duration = Duration::from_secs(180);
 
-/// Where the admin port is when nothing says otherwise.
+/// The default admin address.
 const ADDRESS: &str = "127.0.0.1:7480";
-/// How long a broken port-forward may take to say why.
+/// How long to wait for the error message of a broken port-forward.
 const LAST_WORDS: Duration = Duration::from_secs(2);
 
 // The flags and variables that name a control plane. No doc comment: it would become the help of every command.
@@ -70,7 +70,7 @@ impl Login {
         Ok(())
     }
 
-    /// Starts TLS, if it is asked for.
+    /// Starts TLS if `--admin-ca` is set.
     async fn secure(&self, stream: BoxStream, at: &str) -> anyhow::Result<BoxStream> {
         let Some(ca) = &self.admin_ca else { return Ok(stream) };
         let failed = || format!("{at}: cannot start TLS; check --admin-ca, and that the control plane has --admin-tls");
@@ -78,16 +78,16 @@ impl Login {
     }
 }
 
-/// The control plane that is asked.
+/// The target control plane, and how to reach it.
 #[derive(Debug, Clone)]
 pub(super) struct At {
-    /// Its admin port, if one was given; not looked at where it is asked `in_cluster`.
+    /// The admin address, if one was given. Ignored if `in_cluster` is set.
     pub(super) address: Option<String>,
-    /// The way to one in Kubernetes.
+    /// The settings for a Kubernetes port-forward.
     pub(super) cluster: InCluster,
-    /// Whether that way is meant.
+    /// Whether to connect through the port-forward.
     pub(super) in_cluster: bool,
-    /// The flags that selected it, to repeat in a suggested command.
+    /// The flags that selected the control plane, to repeat in a suggested command.
     flags: String,
     login: Login,
 }
@@ -95,7 +95,7 @@ pub(super) struct At {
 impl FromArgMatches for At {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let Named { address, cluster, login } = Named::from_arg_matches(matches)?;
-        // A flag counts more than a variable, so that what somebody types goes where it says, whatever is exported.
+        // Flags override environment variables, so that an exported variable cannot redirect an explicit target.
         let (by_address, by_cluster) = (matches.value_source("address"), InCluster::named_by(matches));
         if by_address.is_some() && by_address == by_cluster {
             let both = "--address (or PORTOLAN_ADDRESS) and --context, -n, --kubeconfig or --pod (or PORTOLAN_CONTEXT, \
@@ -129,14 +129,14 @@ impl Args for At {
     }
 }
 
-/// Where the control plane is that is asked, as errors name it.
+/// Names the target control plane in error messages.
 impl fmt::Display for At {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.in_cluster { f.write_str(&self.cluster.place()) } else { f.write_str(self.direct()) }
     }
 }
 
-/// A request's query: what is absent is left out.
+/// A query string. Absent values are omitted.
 #[derive(Debug, Default)]
 pub(super) struct Parameters(String);
 
@@ -167,13 +167,13 @@ impl At {
         self.ask(Method::DELETE, path, parameters, Bytes::new())
     }
 
-    /// Like [`At::get`], within a runtime.
+    /// Like [`At::get`], for async callers.
     pub(super) async fn read(&self, path: &str) -> anyhow::Result<Value> {
         let question = request(Method::GET, path, Parameters::default(), Bytes::new())?;
         self.answered(question).await
     }
 
-    /// The host that is asked; `None`: by a port-forward, so that no host of its own is known.
+    /// The target host, or `None` with a port-forward, where the host is unknown.
     pub(super) fn host(&self) -> Option<String> {
         let address: HostPort = self.direct().parse().ok()?;
         (!self.in_cluster).then_some(address.host)
@@ -189,7 +189,7 @@ impl At {
         runtime.block_on(self.answered(request))
     }
 
-    /// Sends `request`, within a runtime.
+    /// Sends `request` with a timeout, and returns the JSON response.
     pub(super) async fn answered(&self, request: Request<Full<Bytes>>) -> anyhow::Result<Value> {
         let limit = if request.method() == Method::GET { READ_LIMIT } else { WRITE_LIMIT };
         let dry_run = request.uri().query().is_some_and(|query| query.split('&').any(|it| it == "dryRun=true"));
@@ -234,7 +234,7 @@ impl At {
     }
 }
 
-/// A question for the admin port.
+/// Builds a request for the admin API.
 pub(super) fn request(
     method: Method,
     path: &str,
@@ -245,14 +245,14 @@ pub(super) fn request(
     let request = Request::builder()
         .method(method)
         .uri(format!("{}{}", path.join("/"), parameters.0))
-        // Who it goes to is known: there is one admin interface behind the port.
+        // A fixed value is enough, because the admin port has no virtual hosts.
         .header("host", "portolan")
         .header("x-portolan-user", escaped(&user()))
         .body(Full::new(body))?;
     Ok(request)
 }
 
-/// Asks over a port-forward; what the kubelet says of one that broke is the reason.
+/// Sends `request` over a port-forward. If that breaks, the kubelet's message becomes the error.
 async fn forwarded(
     forward: Forwarded,
     login: &Login,
@@ -280,12 +280,12 @@ enum NoResponse {
     Timeout { at: String, limit: Duration },
 }
 
-/// A refusal whose message ends with a command to run instead.
+/// An error response whose message ends with a command to run instead.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Suggestion(String);
 
-/// Asks over a connection to an admin port.
+/// Sends `request` over a connection to an admin port.
 async fn over(stream: BoxStream, login: &Login, mut request: Request<Full<Bytes>>, at: &str) -> anyhow::Result<Value> {
     login.authorize(&mut request)?;
     let stream = login.secure(stream, at).await?;
@@ -315,12 +315,12 @@ async fn over(stream: BoxStream, login: &Login, mut request: Request<Full<Bytes>
     }
 }
 
-/// Who runs this.
+/// The local user's login name.
 fn user() -> String {
     ["USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok()).unwrap_or_default()
 }
 
-/// Percent-encoded, but for what stands for itself in a path, a query and a header.
+/// Percent-encodes `text`, except for characters that are safe in a path, a query and a header.
 fn escaped(text: &str) -> String {
     let escape = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b'=' | b'@' | b'/' => {

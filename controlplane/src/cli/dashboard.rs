@@ -1,7 +1,7 @@
-//! `portolan dashboard`: a read-only proxy on loopback that takes a browser to a control plane's dashboard.
+//! `portolan dashboard`: a read-only loopback proxy between a browser and a control plane's dashboard.
 //!
-//! The proxy has the user's port-forward and token. The browser gets a random key instead, which allows only `GET`, and
-//! ends with the command.
+//! The proxy holds the user's port-forward and token. The browser gets a random key instead, which allows only `GET`
+//! and is valid until the command exits.
 
 use std::net::Ipv4Addr;
 use std::process::Stdio;

@@ -1,4 +1,4 @@
-//! `portolan drain` and `portolan undrain`: take a region, cluster or zone out, and give it back.
+//! `portolan drain` and `portolan undrain`: move traffic away from a region, cluster or zone, and back.
 
 use clap::Args;
 use jiff::Timestamp;
@@ -78,7 +78,7 @@ impl Drain {
         written(&answer, self.write.output.format)
     }
 
-    /// The Drain's `spec`, with what was said alone: the control plane knows the defaults.
+    /// The Drain's `spec`, with only the fields that were given. The control plane applies the defaults.
     fn spec(&self) -> Value {
         let given: [(&str, Option<Value>); 9] = [
             ("scope", Some(json!(self.scope))),

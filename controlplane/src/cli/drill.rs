@@ -1,4 +1,4 @@
-//! `portolan drill`: a failover test on the live federation. This file has the checks before it, and the result.
+//! `portolan drill`: a failover test on the live federation. This file has the preflight checks and the output.
 
 mod monitor;
 mod report;
@@ -73,7 +73,7 @@ fn duration(text: &str) -> Result<DurationText, String> {
     allowed.contains(&duration.0).then_some(duration).ok_or_else(|| "expected 30s to 24h".to_owned())
 }
 
-/// As a fraction. The sign is required, because 0.01 could mean either.
+/// Parses a percentage into a fraction. The `%` is required, because 0.01 would be ambiguous.
 fn percentage(text: &str) -> Result<f64, String> {
     let percent = text.strip_suffix('%').and_then(|number| number.parse::<f64>().ok());
     let percent = percent.filter(|percent| (0.0..=100.0).contains(percent));
@@ -112,12 +112,12 @@ impl Drill {
         Start { scope, services, restore_over: *restore_over, lease: *lease, force: *force }
     }
 
-    /// The parameters of a what-if question about the drilled services.
+    /// The parameters of a what-if query for the drilled services.
     fn question(&self) -> Parameters {
         Parameters::default().with("services", what_if::list(&self.services))
     }
 
-    /// Checks what can be checked without a change. Returns the prediction, and the text to confirm.
+    /// Runs the read-only preflight checks. Returns the prediction, and the text to confirm.
     fn prepare(&self) -> anyhow::Result<(Case, String)> {
         let answer = self.at.post(what_if::PATH, self.question().with("drain", Some(&self.scope)), "")?;
         let mut prediction = what_if::parse(&answer, &self.at)?;

@@ -19,7 +19,7 @@ const PATH: &str = "/api/v1/events";
 const WAIT: &str = "20s";
 /// The pause after a failed request.
 const RETRY: Duration = Duration::from_secs(1);
-/// How many services and moves of an event a table shows, unless it is wide.
+/// The maximum number of services and moves shown per event without `-o wide`.
 const SHOWN: usize = 3;
 const HEADER: &str = "TIME (UTC)           KIND      EVENT\n";
 

@@ -1,4 +1,4 @@
-//! How answers are shown: tables for people, JSON and YAML for programs.
+//! Output formats: tables, JSON and YAML.
 
 use clap::{Args, ValueEnum};
 use serde_json::Value;
@@ -50,6 +50,6 @@ pub(super) fn json(value: &Value) -> String {
 /// As YAML.
 pub(super) fn yaml(value: &Value) -> Result<String, Failure> {
     let text = serde_saphyr::to_string(value)?;
-    // An escape keeps its meaning only between double quotes. JSON has them everywhere, and is YAML too.
+    // Control characters get escaped, which YAML allows only in double quotes. JSON is YAML that always has them.
     Ok(if output::lines(&text) == text { text } else { json(value) })
 }

@@ -1,5 +1,5 @@
-//! The way to a control plane's admin port through the API server: a port-forward to one of its pods, as
-//! `kubectl port-forward` makes it, but without a port on this machine. Which pod is a pure choice.
+//! Connects to a control plane's admin port with a port-forward through the API server, like `kubectl port-forward` but
+//! without a local port. Pod selection is pure.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(super) const SELECTOR: &str = "app.kubernetes.io/name=portolan";
 pub(super) const NAMESPACE: &str = "portolan";
 /// The name of the admin port in a pod, and its number where the pod does not name it.
 const ADMIN: (&str, u16) = ("admin", 7480);
-/// The timeout of opening one port-forward. The API server waits far longer for a silent node.
+/// The timeout for opening one port-forward. The API server waits much longer for an unresponsive node.
 const FORWARD_LIMIT: Duration = Duration::from_secs(8);
 
 #[derive(Debug, Clone, Args)]
@@ -42,7 +42,7 @@ pub(super) struct InCluster {
     pod: Option<String>,
 }
 
-/// Why there is no way to a control plane.
+/// Why no port-forward could be opened.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ForwardError {
     #[error(transparent)]
@@ -63,27 +63,27 @@ pub(super) enum ForwardError {
 
 /// A connection to a pod's admin port.
 pub(super) struct Forwarded {
-    /// The bytes.
+    /// The forwarded byte stream.
     pub(super) stream: BoxStream,
-    /// What the kubelet says of a connection that it could not make or keep; resolves when the stream has ended.
+    /// The kubelet's error if it could not open or keep the connection. Resolves when the stream has ended.
     pub(super) trouble: BoxFuture<'static, Option<String>>,
 }
 
 impl InCluster {
-    /// What says that a cluster is meant rather than an address: a flag, a variable, or nothing.
+    /// Whether a flag or an environment variable selects a port-forward. `None` if neither does.
     pub(super) fn named_by(matches: &ArgMatches) -> Option<ValueSource> {
         let named = ["context", "namespace", "pod"].into_iter().filter_map(|id| matches.value_source(id));
-        // The variable is `serve`'s, too: on a host that configures a control plane by it, that one is to be asked.
+        // `serve` also reads PORTOLAN_KUBECONFIG, so the variable alone must not redirect commands on its host.
         let kubeconfig = matches.value_source("kubeconfig").filter(|source| *source == ValueSource::CommandLine);
         named.chain(kubeconfig).max()
     }
 
-    /// Where portolan is installed.
+    /// The namespace that Portolan is installed in.
     pub(super) fn namespace(&self) -> &str {
         self.namespace.as_deref().unwrap_or(NAMESPACE)
     }
 
-    /// The pod or else the namespace, and the cluster, in words.
+    /// Describes the pod, or else the namespace, and the context for error messages.
     pub(super) fn place(&self) -> String {
         let context = self.context.as_ref().map_or(String::new(), |context| format!(" of the context `{context}`"));
         format!("{}{context}", self.pod.clone().unwrap_or_else(|| format!("the namespace `{}`", self.namespace())))
@@ -94,12 +94,12 @@ impl InCluster {
         Self { pod, ..self.clone() }
     }
 
-    /// The cluster's client.
+    /// Creates a Kubernetes client for the cluster.
     pub(super) async fn client(&self) -> Result<Client, ClientError> {
         connect(&Access { kubeconfig: self.kubeconfig.clone(), context: self.context.clone() }).await
     }
 
-    /// The control planes' pods, by name.
+    /// The control plane's pods, sorted by name.
     pub(super) async fn pods(&self, client: &Client) -> Result<Vec<Pod>, ForwardError> {
         let api: Api<Pod> = Api::namespaced(client.clone(), self.namespace());
         let listed = api.list(&ListParams::default().labels(SELECTOR)).await;
@@ -138,8 +138,8 @@ impl InCluster {
     }
 }
 
-/// The pods to try, in order: the one that is named; else those that are ready, then the others that run, which can say
-/// what they are not ready for.
+/// The pods to try, in order: only the named pod, or else the ready pods followed by the other running ones, which can
+/// report why they are not ready.
 fn candidates<'a>(pods: &'a [Pod], namespace: &str, named: Option<&str>) -> Result<Vec<&'a Pod>, ForwardError> {
     let namespace = namespace.to_owned();
     if pods.is_empty() {
@@ -164,7 +164,7 @@ fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Unknown")
 }
 
-/// How a pod is, and why it is no further.
+/// A pod's phase, with the reason if it is waiting or unschedulable.
 pub(super) fn state(pod: &Pod) -> String {
     if pod.metadata.deletion_timestamp.is_some() {
         return "Terminating".to_owned();

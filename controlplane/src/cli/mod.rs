@@ -141,7 +141,7 @@ pub fn main(args: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Exit
     let cli = match Cli::try_parse_from(args) {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version are no mistakes, and clap knows where each goes.
+            // clap also returns `--help` and `--version` as errors, and picks the stream and exit code for each.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
@@ -159,12 +159,12 @@ pub fn main(args: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Exit
     }
 }
 
-/// Why a command did not do what it was asked for.
+/// Why a command failed.
 #[derive(Debug)]
 enum Failure {
-    /// It was asked for wrongly.
+    /// A usage error, with exit status 2.
     Usage(String),
-    /// It failed.
+    /// Any other error, with exit status 1.
     Failed(anyhow::Error),
 }
 
@@ -219,7 +219,7 @@ mod tests {
         );
     }
 
-    /// They stand in zsh's completion script as they are, where a colon ends them.
+    /// Value names appear unescaped in zsh's completion script, where a colon is a delimiter.
     #[test]
     fn no_name_of_a_value_has_a_colon() {
         fn check(command: &clap::Command) {

@@ -1,5 +1,5 @@
-//! The one place that writes to the terminal. Clients, peers and files supply much of the text, so every character that a
-//! terminal would obey is escaped here.
+//! All terminal output goes through this module. Clients, peers and files supply much of the text, so every character
+//! that a terminal would interpret is escaped.
 
 use std::fmt::{self, Write as _};
 use std::io::Write;
@@ -7,7 +7,7 @@ use std::io::Write;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 
-/// One line, or several, on standard output. A reader that has gone away is no failure of ours.
+/// Prints one or more lines to standard output. Write errors, such as a closed pipe, are ignored.
 pub(super) fn print(text: &str) {
     let _ = try_print(text);
 }
@@ -22,12 +22,12 @@ pub(super) fn try_print(text: &str) -> std::io::Result<()> {
     out.flush()
 }
 
-/// A mistake or failure, on standard error.
+/// Prints an error message to standard error.
 pub(super) fn error(message: &str) {
     let _ = prompt(&format!("portolan: {message}\n"));
 }
 
-/// Text on standard error, without a final line break.
+/// Prints to standard error without appending a line break.
 pub(super) fn prompt(text: &str) -> std::io::Result<()> {
     std::io::stderr().lock().write_all(lines(text).as_bytes())
 }
@@ -55,7 +55,7 @@ fn escape(text: &str, keep: &[char]) -> String {
     escaped
 }
 
-/// Escapes the fields of the text log. Their further lines are indented, so that none looks like a log entry.
+/// Escapes the fields of the text log. Continuation lines are indented, so that none looks like a log entry.
 pub(super) struct LogFields;
 
 impl<'w> FormatFields<'w> for LogFields {

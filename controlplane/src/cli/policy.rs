@@ -257,7 +257,7 @@ pub(super) fn read_input(file: &str) -> anyhow::Result<(&str, Vec<u8>)> {
     Ok(("stdin", bytes))
 }
 
-/// Objects, but for JSON.
+/// Prints objects as YAML or as a table. The caller handles JSON.
 fn show(objects: &[Value], format: Format) -> Result<(), Failure> {
     match format {
         Format::Yaml => {
@@ -269,7 +269,7 @@ fn show(objects: &[Value], format: Format) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What a write came to.
+/// Prints the result of a write, and its warnings.
 pub(super) fn written(answer: &Value, format: Format) -> Result<(), Failure> {
     match format {
         Format::Table | Format::Wide => output::print(&policy_text::written(answer)),
@@ -282,7 +282,7 @@ pub(super) fn written(answer: &Value, format: Format) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The kind as it is written, however it was typed.
+/// Parses a kind case-insensitively, and returns its canonical spelling.
 fn kind(text: &str) -> Result<&'static str, String> {
     let known = ["TrafficPolicy", "Drain"];
     known
@@ -291,7 +291,7 @@ fn kind(text: &str) -> Result<&'static str, String> {
         .ok_or_else(|| format!("`{text}` is not a kind of policy object: expected TrafficPolicy or Drain"))
 }
 
-/// An object's key, the kind however it was typed.
+/// Parses an object key. The kind is case-insensitive.
 fn key(text: &str) -> Result<String, String> {
     let wanted = "expected TrafficPolicy/NAMESPACE/NAME or Drain/NAME";
     let mut parts = text.split('/');

@@ -1,4 +1,4 @@
-//! Policy objects and what became of them, as people read them. Pure: from the admin interface's JSON to text.
+//! Renders the admin API's policy objects, write results and history as text. Pure.
 
 use serde_json::Value;
 
@@ -34,7 +34,7 @@ fn row(object: &Value, wide: bool) -> Vec<String> {
     row
 }
 
-/// What the object is for.
+/// A Drain's scope and progress, or a TrafficPolicy's targets.
 fn purpose(object: &Value) -> String {
     let spec = &object["spec"];
     if object["kind"] == "Drain" {
@@ -56,7 +56,7 @@ fn purpose(object: &Value) -> String {
     targets.collect::<Vec<_>>().join(", ")
 }
 
-/// How far a Drain has got, and what still goes there.
+/// A Drain's phase, and the traffic that its scope still receives.
 fn progress(status: &Value) -> String {
     let way = match (status["phase"].as_str(), &status["percent"]) {
         (None, _) => return String::new(),
@@ -73,7 +73,7 @@ fn scope_text(scope: Option<(&String, &Value)>) -> String {
     scope.map_or(String::new(), |(kind, name)| format!("{kind}={}", text(name)))
 }
 
-/// A condition's status, and its reason if it is not as it should be.
+/// A condition's status, with its reason unless it is `True`.
 fn condition(status: &Value, kind: &str) -> String {
     let Some(condition) = status["conditions"].as_array().and_then(|all| all.iter().find(|one| one["type"] == kind))
     else {
@@ -86,7 +86,7 @@ fn condition(status: &Value, kind: &str) -> String {
     }
 }
 
-/// A Drain's reason, or what its conditions say.
+/// A Drain's reason, followed by the messages of the object's conditions.
 fn because(object: &Value) -> String {
     let reason = object["spec"]["reason"].as_str();
     let conditions = object["status"]["conditions"].as_array().into_iter().flatten();
@@ -94,7 +94,7 @@ fn because(object: &Value) -> String {
     if said.is_empty() { "–".to_owned() } else { said.join("; ") }
 }
 
-/// What a write came to, a line for each object.
+/// The result of a write, one line per object.
 pub(super) fn written(answer: &Value) -> String {
     let objects = answer["objects"].as_array().into_iter().flatten();
     let line = |object: &Value| {

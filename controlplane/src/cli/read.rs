@@ -1,4 +1,4 @@
-//! The commands that only read, and what each shows.
+//! The read-only commands: `status`, `clients`, `services`, `endpoints`, `loads` and `explain`.
 
 use std::path::PathBuf;
 
@@ -25,7 +25,7 @@ pub(super) struct Read {
 }
 
 impl Read {
-    /// Asks, and prints the answer; `table` is told whether it may be wide.
+    /// Fetches `path` and prints the response. The second argument of `table` is whether `-o wide` is set.
     fn show<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -111,7 +111,7 @@ pub(super) struct Explain {
     read: Read,
 }
 
-/// What is explained.
+/// The subject of `portolan explain`.
 #[derive(Debug, Clone)]
 enum Subject {
     Service(String),

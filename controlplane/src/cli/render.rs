@@ -1,4 +1,4 @@
-//! What people see: answers of the admin interface as tables. Pure, so that each has a golden test.
+//! Renders admin API responses as tables. Pure, so that each has a golden test.
 
 mod basis;
 mod loads;
@@ -21,7 +21,7 @@ use crate::feedback::paths::percent;
 
 pub(super) use loads::loads;
 
-/// What a cell shows that has nothing to show.
+/// The placeholder for an empty cell.
 const NONE: &str = "–";
 
 const CLUSTER_COLUMNS: [&str; 9] =

@@ -1,4 +1,4 @@
-//! `portolan serve`: flags and environment become a configuration, and the control plane runs until it is told to end.
+//! `portolan serve`: builds the configuration from flags and environment, and runs the control plane until a signal.
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -40,9 +40,9 @@ use crate::publishing::{self, PublisherFrom};
 use crate::source::kube::{KubeConfig, LEASE};
 use crate::topology_file;
 
-/// The file in the data directory that says where a running control plane listens.
+/// The file in the data directory that lists a running control plane's listening addresses.
 const ADDRESSES: &str = "addresses.json";
-/// The folder in the data directory with the certificates of `--dev`.
+/// The subdirectory of the data directory for the certificates of `--dev`.
 const DEV_CERTIFICATES: &str = "dev-certificates";
 
 #[derive(Debug, Args)]
@@ -173,7 +173,7 @@ pub(super) struct Serve {
     dev: bool,
 }
 
-/// A node and where its peer port is.
+/// A replica's name and peer address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct NodeAddress {
     name: NodeName,
@@ -196,7 +196,7 @@ impl FromStr for NodeAddress {
     }
 }
 
-/// A Lease, in the pod's own namespace unless said otherwise.
+/// A Lease's name. The namespace defaults to the pod's own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct LeaseName {
     namespace: Option<String>,
@@ -265,7 +265,7 @@ enum Log {
     Json,
 }
 
-/// A connection is an open file, and many systems let a process have 1,024 of them until it asks for more.
+/// Raises the soft limit on open files, often 1,024, to the hard limit. Each connection needs a file descriptor.
 fn open_many_files() {
     let before = getrlimit(Resource::Nofile);
     let wanted = Rlimit { current: before.maximum, ..before };
@@ -274,13 +274,13 @@ fn open_many_files() {
     }
 }
 
-/// Linux doubles a process's table of open files when it is full, and has whoever opens one wait for all cores (RCU) if the
-/// process has threads. In a storm of clients the listen queue overflows meanwhile. So this is for before the first thread.
+/// Preallocates the file descriptor table. Call it before starting any thread: in a multithreaded process, Linux waits
+/// for RCU each time it doubles the table, and a burst of clients overflows the listen queue meanwhile.
 fn grow_file_table() {
-    /// Eight bytes of the kernel's memory for each.
+    /// The number of entries. Each takes 8 bytes of kernel memory.
     const ROOM: i32 = 1 << 16;
     let limit = getrlimit(Resource::Nofile).current.and_then(|limit| i32::try_from(limit).ok());
-    // The table does not shrink when this one is closed.
+    // The table does not shrink when this descriptor is closed.
     if let Err(error) = fcntl_dupfd_cloexec(std::io::stderr(), limit.unwrap_or(ROOM).min(ROOM) - 1) {
         tracing::debug!(%error, "cannot preallocate the file descriptor table");
     }
@@ -292,16 +292,16 @@ impl Serve {
         start_log(self.log);
         open_many_files();
         grow_file_table();
-        // When thousands of streams are woken, a worker's queue overflows into the shared one. By default that is looked at
-        // once in up to 127 turns: whoever landed there, the next change among them, waited for several rounds of all others.
+        // When thousands of streams wake, a worker's queue overflows into the global queue. By default tokio polls that
+        // as rarely as every 127 ticks, which would delay its tasks, including the next update, by several rounds.
         let runtime = tokio::runtime::Builder::new_multi_thread().global_queue_interval(2).enable_all().build()?;
         let done = runtime.block_on(self.serve());
-        // A task that hangs must not keep the process.
+        // A hung task must not prevent the process from exiting.
         runtime.shutdown_timeout(Duration::from_secs(1));
         done
     }
 
-    /// Flags that contradict each other.
+    /// Rejects invalid combinations of flags.
     fn check_flags(&self) -> Result<(), String> {
         let of_files = self.source.strip_prefix("files:").is_some_and(|folder| !folder.is_empty());
         if self.source != "kube" && !of_files {
@@ -386,7 +386,7 @@ impl Serve {
         let (topology, _) = topology_file::check(&name, &topology_file::read(&self.topology)?, &self.cluster)?;
         let disk = DirDisk::open(&self.data_dir, &format!("{}/{}", self.cluster, self.node))?;
         let addresses_file = self.data_dir.join(ADDRESSES);
-        // What a process before us wrote is no longer so.
+        // Remove the stale addresses of a previous process.
         let _ = std::fs::remove_file(&addresses_file);
         let credentials = Credentials::with_client_ca(&self.credentials(&topology)?, self.xds_client_ca.as_deref())?;
         self.admin.check(self.admin_addr)?;
@@ -423,7 +423,7 @@ impl Serve {
                 () = announce => {}
                 () = signal => tracing::info!("shutting down"),
             }
-            // A replica that is stopping must not remove the one that remains.
+            // A replica that is stopping must not mark the remaining one as not ready.
             drop(marking);
         };
         let served = running.run_until(shutdown).await;
@@ -436,7 +436,7 @@ impl Serve {
             return Ok(CredentialFiles { cert: cert.clone(), key: key.clone(), ca: ca.clone() });
         }
         let folder = self.data_dir.join(DEV_CERTIFICATES);
-        // Nobody else trusts this CA, and an earlier version did not keep its key.
+        // Nothing else trusts this CA, so it can be regenerated. A directory from an older version lacks its key.
         let _ = std::fs::remove_dir_all(&folder);
         certs::dev(&folder, topology, &[], Timestamp::now())?;
         Ok(certs::files_of(&folder, &self.cluster))
@@ -525,14 +525,14 @@ fn watchdog(liveness: Liveness) -> std::io::Result<mpsc::Sender<()>> {
     Ok(stop)
 }
 
-/// Replaced as a whole, so that who waits for the file never reads half of it.
+/// Replaces the file atomically, so that a process waiting for it never reads partial content.
 fn write_addresses(file: &Path, addresses: &Addresses) -> std::io::Result<()> {
     let unfinished = file.with_extension("json~");
     std::fs::write(&unfinished, serde_json::to_vec_pretty(addresses)?)?;
     std::fs::rename(unfinished, file)
 }
 
-/// Returns when the process is told to end.
+/// Returns a future that completes on SIGTERM or SIGINT.
 fn end_asked() -> std::io::Result<impl Future<Output = ()>> {
     use tokio::signal::unix::{SignalKind, signal};
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
@@ -544,8 +544,8 @@ fn end_asked() -> std::io::Result<impl Future<Output = ()>> {
     })
 }
 
-/// The log goes to standard error: standard output is for what was asked for. A second start in one process keeps the
-/// first one's log.
+/// Starts logging to standard error, which keeps standard output for command results. A second call in the same process
+/// has no effect.
 fn start_log(log: Log) {
     // The Kubernetes client and openraft log every retry. Portolan logs their changes of state instead.
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| {

@@ -61,7 +61,7 @@ impl Init {
         }
         let text = draft(&self.name, &clusters);
         output::print(&text);
-        // After printing, so that a draft that needs an edit is not lost.
+        // Validate after printing, so that a draft that needs an edit is not lost.
         Topology::parse("the draft", &text)?;
         Ok(())
     }
@@ -70,7 +70,7 @@ impl Init {
         let client =
             connect(&Access { kubeconfig: self.kubeconfig.clone(), context: Some(context.to_owned()) }).await?;
         let nodes = Api::<Node>::all(client.clone()).list(&ListParams::default()).await.context("cannot list Nodes")?;
-        // Optional: without them, the address is a placeholder and a warning says so.
+        // The Services are optional: without them, the address is a placeholder and a warning is printed.
         let services = Api::<Service>::all(client).list(&ListParams::default().labels(SELECTOR)).await;
         Ok((nodes.items, services.map(|list| list.items).unwrap_or_default()))
     }
@@ -109,7 +109,7 @@ impl Cluster {
 
 fn peer_address(nodes: &[Node], services: &[Service], node_port: Option<u16>) -> Option<HostPort> {
     let on_node = |port| {
-        // If that node fails, the cluster's API server is often gone too.
+        // Prefer a control-plane node: if it fails, the cluster's API server is often down too.
         let node =
             nodes.iter().min_by_key(|node| !node.labels().contains_key("node-role.kubernetes.io/control-plane"))?;
         let internal =
@@ -129,7 +129,7 @@ fn peer_address(nodes: &[Node], services: &[Service], node_port: Option<u16>) ->
     Some(HostPort { host: ingress.hostname.clone().or(ingress.ip.clone())?, port: port.port.try_into().ok()? })
 }
 
-/// The names of the clusters, without what kind, k3d, kubeadm, EKS and GKE put before them in a context.
+/// Derives cluster names from contexts, without the prefixes that kind, k3d, kubeadm, EKS and GKE add.
 fn cluster_names(contexts: &[String]) -> Vec<String> {
     let short = |context: &String| {
         let separators: &[char] = if context.starts_with("gke_") { &['_'] } else { &['/', '@'] };
@@ -144,13 +144,13 @@ fn cluster_names(contexts: &[String]) -> Vec<String> {
     names.iter().enumerate().map(unique).collect()
 }
 
-/// Leaves room for a number within the 63 characters.
+/// Converts `text` to a DNS label, leaving room for a numeric suffix within the 63 characters.
 fn dns_label(text: &str) -> String {
     let label: String = text.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).take(59).collect();
     label.trim_matches('-').to_ascii_lowercase()
 }
 
-/// The file. Names are quoted, because a label such as `0` or `no` is not a string in YAML.
+/// Renders the topology file. Names are quoted, because a label such as `0` or `no` is not a string in YAML.
 fn draft(name: &str, clusters: &[Cluster]) -> String {
     let mut regions = BTreeMap::<&str, Vec<&Cluster>>::new();
     for cluster in clusters {

@@ -1,4 +1,4 @@
-//! `portolan policy voters`: who votes on policy, and the one way to change it.
+//! `portolan policy voters`: shows the Raft voters, and is the only command that sets them.
 
 use clap::Args;
 use portolan_federation::policy::{Answers, VotersChanged};

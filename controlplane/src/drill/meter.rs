@@ -9,7 +9,7 @@ use crate::lrs::store::LoadSnapshot;
 
 /// Fewer added failures than this are not significant.
 const MIN_FAILURES: f64 = 5.0;
-/// Nor is a rise within this many standard deviations. It is high because every service is tested every second.
+/// A rise within this many standard deviations is not significant. It is high, as each service is tested every second.
 const DEVIATIONS: f64 = 4.0;
 
 /// Completed calls.
@@ -54,16 +54,16 @@ impl Meter {
                 summary.failed_per_second += load.issued_per_second * calls.ratio();
             }
         }
-        // The services that call a drilled one can suffer too, so all count.
+        // Compare all services, because the callers of a drilled service can fail too.
         let (mut all, mut expected, mut compared) = (Calls::default(), Calls::default(), Vec::new());
         for (service, calls) in by_service(snapshot) {
             let baseline = self.baseline.get(&service).copied().unwrap_or_default();
             all = Calls { total: all.total + calls.total, failed: all.failed + calls.failed };
-            // Weighted by today's calls, so that a change of the mix of services adds no errors.
+            // Weight the baseline by the current calls, so that a change in the mix of services adds no errors.
             expected = Calls { total: all.total, failed: expected.failed + calls.total * baseline.ratio() };
             compared.push((Some(service), calls, baseline));
         }
-        // One service alone is already listed under its name.
+        // Add the total only for several services. A single one is already listed under its name.
         compared.extend((compared.len() > 1).then_some((None, all, expected)));
         let worse = compared.into_iter().filter(|(_, calls, baseline)| calls.is_worse_than(*baseline));
         let worse = worse.map(|(service, now, was)| AddedErrors { service, baseline: was.ratio(), ratio: now.ratio() });

@@ -26,7 +26,7 @@ use crate::tasks;
 /// The topic in the exchange, and its only key.
 const TOPIC: &str = "drill";
 const INTERVAL: Duration = Duration::from_secs(1);
-/// For how long summaries continue after the traffic should have returned.
+/// How long summaries continue after the traffic should have returned.
 pub(crate) const LINGER: Duration = Duration::from_secs(45);
 
 /// The latest summary of each cluster, and when it arrived.

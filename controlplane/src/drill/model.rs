@@ -1,10 +1,10 @@
-//! What clusters gossip during a drill, and what the admin API returns of it.
+//! The load summaries that clusters gossip during a drill, and the admin API's drill status.
 
 use portolan_federation::exchange::MAX_RECORD;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use serde::{Deserialize, Serialize};
 
-/// A reported rate above this many requests per second is an error.
+/// A reported rate above this many requests per second is invalid.
 const MAX_RATE: f64 = 1e12;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -31,12 +31,12 @@ pub(crate) struct ClusterLoad {
 pub(crate) struct LoadSummary {
     /// The drill's ID.
     pub(crate) drill: u64,
-    /// Makes each summary differ from the last, so that receivers can tell its age.
+    /// Makes each summary differ from the last, so that receivers can determine its age.
     pub(crate) sequence: u64,
     pub(crate) replicas: u32,
     /// The requests per second to the drilled services.
     pub(crate) destinations: Vec<(Locality, f64)>,
-    /// How many of them fail.
+    /// The rate at which those requests fail.
     pub(crate) failed_per_second: f64,
     /// The largest significant rise of an error ratio since the drill began, in any service.
     pub(crate) added_errors: Option<AddedErrors>,
@@ -56,7 +56,7 @@ impl AddedErrors {
         self.ratio - self.baseline
     }
 
-    /// The first of the largest.
+    /// The largest rise, or the first one on a tie.
     pub(super) fn worst(all: impl Iterator<Item = Self>) -> Option<Self> {
         all.reduce(|worst, next| if next.added() > worst.added() { next } else { worst })
     }
@@ -82,7 +82,7 @@ impl LoadSummary {
         self.added_errors = AddedErrors::worst(self.added_errors.take().into_iter().chain(other.added_errors));
     }
 
-    /// As a record. The smallest destinations are left out if they do not fit.
+    /// Encodes the summary as a gossip record. The smallest destinations are dropped until it fits.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut summary = self.clone();
         summary.destinations.iter_mut().for_each(|(_, rate)| *rate = (*rate * 100.0).round() / 100.0);

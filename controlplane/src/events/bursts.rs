@@ -10,10 +10,10 @@ use tokio::time::Instant;
 use super::history::History;
 use super::model::Event;
 
-/// Changes that are merged with others of the same key.
+/// Changes that are merged with others that have the same key.
 pub(super) struct Similar {
     pub(super) key: String,
-    /// For how long after the first one.
+    /// How long after the first change later ones are merged.
     pub(super) window: Duration,
     pub(super) count: u64,
     pub(super) event: Event,

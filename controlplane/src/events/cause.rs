@@ -9,7 +9,7 @@ use portolan_topology::policy::{ActiveDrain, Scope};
 
 use crate::catalog::served::ServedService;
 
-/// Shares that differ by less are equal.
+/// Shares that differ by less than this are equal.
 const EPSILON: f64 = 1e-6;
 
 /// Why traffic moved. Shifts with equal causes are merged, so a cause names no service.
@@ -21,7 +21,7 @@ pub(super) enum Cause {
     Topology,
     ClusterFailed(ClusterName),
     EndpointsLost(ClusterName),
-    /// As many are ready as before, but more are expected to be.
+    /// The number of ready endpoints has not dropped, but the expected number is higher.
     EndpointsUnready(ClusterName),
     PathUnhealthy(ClusterName),
     PathRecovered(ClusterName),
@@ -74,10 +74,10 @@ impl fmt::Display for Cause {
     }
 }
 
-/// What a plan does not show.
+/// State that is needed to explain a change and is not part of the plan.
 pub(super) struct Context<'a> {
     pub(super) has_failed: &'a dyn Fn(&ClusterName) -> bool,
-    /// Whether path health limits the plan's path to a destination, or did a moment ago.
+    /// Whether path health limits the plan's path to a destination, or recently did.
     pub(super) is_limited: &'a dyn Fn(&Locality) -> bool,
 }
 
@@ -126,7 +126,7 @@ impl Destination<'_> {
         self.after.is_some_and(|it| holds(&it.because))
     }
 
-    /// A plan does not show the zones behind a gateway.
+    /// Whether `drain` may apply here. Plans hide the zones behind a gateway, so any zone drain may apply to one.
     fn is_under(&self, drain: &ActiveDrain) -> bool {
         let hidden = matches!(drain.scope, Scope::Zone(_)) && self.either(|it| it.route == Route::Gateway);
         hidden || drain.scope.contains(self.locality)
@@ -188,7 +188,7 @@ pub(super) fn of(before: &ServedService, after: &ServedService, context: &Contex
     let full = |it: &&Destination<'_>| it.is_now(|reason| matches!(reason, Reason::Full { .. } | Reason::Overload));
     let unready = |it: &&Destination<'_>| full(it) && it.after.is_some_and(|planned| planned.ready < planned.total);
     let reordered = |it: &Destination<'_>| it.before.zip(it.after).is_some_and(|(a, b)| a.tier != b.tier);
-    // Rules from the most specific. Within one, the largest change counts.
+    // Rules are tried from the most specific. Within a rule, the largest change wins.
     let cause = (losers().find(failed).map(|it| Cause::ClusterFailed(it.cluster())))
         .or_else(|| losers().find(lost).map(|it| Cause::EndpointsLost(it.cluster())))
         .or_else(|| losers().filter(|it| it.either(ramps)).find_map(drain))

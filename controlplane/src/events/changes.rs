@@ -22,13 +22,13 @@ use crate::overrides::Active;
 use crate::policy::difference;
 use crate::xds::nacks::Nack;
 
-/// Paths that change alike within this time are one event. A healed path explains shifts for as long.
+/// Similar path changes within this window form one event. A recovered path explains shifts for the same time.
 const PATH_WINDOW: Duration = Duration::from_secs(10);
 /// NACKs of one resource type within this time are one event.
 const NACK_WINDOW: Duration = Duration::from_secs(60);
-/// The most policy revisions that are recorded at once, as after a long partition.
+/// The maximum number of policy revisions recorded at once, as after a long partition.
 const MAX_REVISIONS: usize = 100;
-/// The most objects that the message of one revision names.
+/// The maximum number of objects named in one revision's message.
 const MAX_OBJECTS: usize = 3;
 
 /// The clusters that are not fresh, with their states.
@@ -71,11 +71,11 @@ impl Clusters {
 
 type PathKey = (PlanKey, Locality);
 
-/// The paths that are not healthy, and those that have just healed.
+/// The paths that are unhealthy or have just recovered.
 #[derive(Default)]
 pub(super) struct Paths {
     unhealthy: BTreeMap<PathKey, PathShown>,
-    /// Those that were limited, with the time when they healed.
+    /// The recovered paths that had been limited, with the time of recovery.
     healed: BTreeMap<PathKey, Instant>,
 }
 
@@ -131,7 +131,7 @@ pub(super) fn overrides(before: &Active, after: &Active, at: Timestamp) -> Vec<E
     events.collect()
 }
 
-/// An event if policy came from another Raft group as a whole, as after a restore or recovery.
+/// An event if the whole policy was loaded from another Raft group, as after a restore or recovery.
 pub(super) fn group(before: &GroupPolicy, after: &GroupPolicy, at: Timestamp) -> Option<Event> {
     let (group, revision) = (after.group.as_ref()?, after.machine.set().revision);
     let what = match &before.group {

@@ -12,11 +12,11 @@ use super::model::{Event, Move};
 /// The oldest events are dropped beyond this size. An event about one service has about 500 bytes.
 pub(super) const MAX_BYTES: usize = 4 << 20;
 
-/// An event as it is kept.
+/// A stored event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) event: Event,
-    /// For each of the event's moves, its services as sorted indexes into the event's.
+    /// For each of the event's moves, its services as sorted indexes into `event.services`.
     pub(super) members: Vec<Vec<usize>>,
 }
 
@@ -27,7 +27,7 @@ impl From<Event> for Entry {
 }
 
 impl Entry {
-    /// About its size as JSON.
+    /// The approximate size as JSON.
     fn bytes(&self) -> usize {
         let Event { message, services, moves, .. } = &self.event;
         let names: usize = services.iter().map(|it| it.name().len() + it.namespace().len() + 4).sum();
@@ -56,11 +56,11 @@ impl Entry {
 /// Which events a query returns.
 #[derive(Debug, Default)]
 pub(crate) struct Filter {
-    /// Those about this service, and those that are not about particular services.
+    /// Selects events about this service, and events that are not about particular services.
     pub(crate) service: Option<ServiceId>,
-    /// Those that lasted until this time or longer.
+    /// Selects events that lasted at least until this time.
     pub(crate) since: Option<Timestamp>,
-    /// Those that were added or updated after this cursor.
+    /// Selects events that were added or updated after this cursor.
     pub(crate) after: u64,
 }
 
@@ -74,7 +74,7 @@ pub(crate) struct History {
     bytes: usize,
     cursor: u64,
     unsaved: BTreeSet<u64>,
-    /// The events since the start, by kind.
+    /// The number of events since startup, by kind.
     counts: BTreeMap<String, u64>,
     /// The last policy change that was recorded. Raft applies older ones again after a restart.
     pub(super) policy: Option<PolicyMark>,
@@ -95,7 +95,7 @@ impl History {
     /// Adds an event, or updates it if it has an ID. Returns the ID.
     pub(super) fn put(&mut self, entry: impl Into<Entry>, now: Timestamp) -> u64 {
         let mut entry = entry.into();
-        // Following the clock keeps a cursor valid after a crash has lost the last events, and roughly so on other replicas.
+        // A clock-based cursor stays valid after a crash loses the last events, and is roughly valid on other replicas.
         self.cursor = (self.cursor + 1).max(u64::try_from(now.as_microsecond()).unwrap_or(0));
         let is_new = entry.event.id == 0;
         if is_new {

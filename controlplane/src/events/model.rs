@@ -35,7 +35,7 @@ pub(crate) struct Events {
 pub(crate) struct Event {
     /// Stays the same when the event is updated. 0 until it is in the history.
     pub(crate) id: u64,
-    /// The first and the last change that it covers.
+    /// The times of the first and the last change that the event covers.
     pub(crate) at: Timestamp,
     pub(crate) until: Timestamp,
     /// Whether it may still be updated.
@@ -49,7 +49,7 @@ pub(crate) struct Event {
     pub(crate) moves: Vec<Move>,
 }
 
-/// How the traffic of one source locality moved, for all services where it moved alike.
+/// How the traffic of one source locality moved, for all services with the same change of shares.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Move {

@@ -32,10 +32,10 @@ use crate::xds::nacks::Nacks;
 
 /// How often ongoing events are updated.
 const UPDATE_EVERY: Duration = Duration::from_secs(1);
-/// How long events gather before they are saved.
+/// How long events are batched before they are saved.
 const SAVE_AFTER: Duration = Duration::from_secs(2);
 
-/// What the recorder follows.
+/// The inputs that the recorder watches.
 pub(crate) struct Inputs {
     pub(crate) catalog: Arc<LiveCatalog>,
     pub(crate) federation: Arc<Federation>,
@@ -121,7 +121,7 @@ impl Recorder {
                     update = None;
                 }
                 () = either(&mut remote, &mut fleet) => {
-                    // A kept snapshot of the remote state would make its next change copy it.
+                    // Do not keep a snapshot of the remote state: its next update would have to copy it.
                     let fleet = fleet.borrow().clone();
                     let events = self.clusters.update(&remote.borrow(), &fleet, Timestamp::now());
                     self.put(events);
@@ -204,7 +204,7 @@ async fn either<A, B>(a: &mut watch::Receiver<A>, b: &mut watch::Receiver<B>) {
     }
 }
 
-/// Saves events shortly after they begin and end, and the rest once the recorder has `stopped`. A slow disk delays only this.
+/// Saves events shortly after they begin and end, and the rest once `stopped`. A slow disk does not block recording.
 async fn save(mut store: Store, history: watch::Sender<History>, stopped: &CancellationToken) {
     let (mut receiver, mut failing, mut running) = (history.subscribe(), false, true);
     while running {

@@ -18,13 +18,13 @@ use crate::catalog::served::ServedService;
 const JOIN: Duration = Duration::from_secs(10);
 /// A shift ends after this long without a step.
 const QUIET: Duration = Duration::from_secs(10);
-/// The same during a ramp. A very slow ramp changes its weights rarely, and a plan may lose its subscribers midway.
+/// Replaces `QUIET` during a ramp. A slow ramp rarely changes weights, and a plan may lose its subscribers midway.
 const QUIET_RAMP: Duration = Duration::from_secs(600);
-/// A shift that is not a ramp ends at this age. Shares that follow demand may never come to rest.
+/// A shift that is not a ramp ends at this age, because shares that follow demand may never settle.
 const MAX_AGE: Duration = Duration::from_secs(300);
 /// Plans in which no share changed by this much are left out.
 const MIN_CHANGE: f64 = 0.0095;
-/// The most distinct moves that an event keeps.
+/// The maximum number of distinct moves in an event.
 pub(super) const MAX_MOVES: usize = 100;
 
 /// One change of what a plan's clients are served.
@@ -57,7 +57,7 @@ struct Shift {
     /// How many members are on a ramp.
     ramping: usize,
     dirty: bool,
-    /// What the history has of it.
+    /// The entry that was last written to the history.
     published: Option<Entry>,
 }
 
@@ -155,7 +155,7 @@ impl Shift {
         }
     }
 
-    /// The event; `None` if too little has moved.
+    /// The shift's history entry, or `None` if too little traffic has moved.
     fn entry(&self) -> Option<Entry> {
         let moved: Vec<_> = self.members.iter().filter_map(|(key, it)| Some((key, it.percentages()?))).collect();
         let services = Vec::from_iter(BTreeSet::from_iter(moved.iter().map(|(key, _)| &key.service)));

@@ -13,7 +13,7 @@ const PREFIX: &str = "events-";
 const FORMAT: u32 = 1;
 /// A segment is complete once it has this size.
 const SEGMENT_BYTES: usize = 32 << 10;
-/// An event is saved when it begins and when it ends.
+/// Twice the limit in memory, because an event is saved when it begins and again when it ends.
 pub(super) const MAX_BYTES: usize = 2 * history::MAX_BYTES;
 
 #[derive(Serialize, Deserialize)]
@@ -79,7 +79,7 @@ impl Store {
         let bytes = serde_json::to_vec(&Segment { format: FORMAT, policy, entries: self.entries.clone() })?;
         let written = self.disk.write(&name(self.number), &bytes);
         if bytes.len() >= SEGMENT_BYTES {
-            // A failed write must not push out events that are on disk.
+            // Count a failed write as empty, so that it does not evict events that are on disk.
             self.complete.push_back((self.number, if written.is_ok() { bytes.len() } else { 0 }));
             self.number += 1;
             self.entries.clear();

@@ -12,7 +12,7 @@ use crate::catalog::findings::Findings;
 const TOPIC: &str = "feedback";
 /// Shares are gossiped in steps of this size.
 const SHARE_STEPS: f64 = 100.0;
-/// A gossiped rate above this many requests per second is an error.
+/// A gossiped rate above this many requests per second is invalid.
 const MAX_RATE: f64 = 1e12;
 
 pub(super) struct Gossip {
@@ -62,12 +62,12 @@ fn encode(findings: &Findings) -> Option<Vec<u8>> {
     if payload.len() <= MAX_RECORD {
         return Some(payload);
     }
-    // All clusters must agree on the estimates. The limits only refine their view of this cluster's load.
+    // Drop the limits to fit: they only refine the view of our load, while all clusters must agree on the estimates.
     findings.ports.iter_mut().for_each(|port| port.limits.clear());
     serde_json::to_vec(&findings).ok()
 }
 
-/// `None` if it is malformed or has an impossible figure. The cluster then counts as one that says nothing.
+/// `None` if the payload is malformed or has an out-of-range value. The cluster then counts as having no findings.
 fn decode(payload: &[u8]) -> Option<Findings> {
     let findings: Findings = serde_json::from_slice(payload).ok()?;
     let mut limits = findings.ports.iter().flat_map(|port| &port.limits).flat_map(|(_, limits)| limits);

@@ -1,7 +1,7 @@
 //! The feedback stage: turns load reports and probes into demand, path health and capacity estimates for the catalog.
 //!
-//! One replica of a cluster, the publisher, runs the estimators on the reports of all. The others serve its results, and
-//! run the estimators themselves while they cannot reach it.
+//! Each cluster's publisher runs the estimators on the reports of all replicas. The other replicas serve its results,
+//! and run the estimators themselves while they cannot reach it.
 
 mod gossip;
 mod outflow;
@@ -37,7 +37,7 @@ use crate::overrides::Overrides;
 use crate::tasks;
 use crate::xds_common::subscribers::Subscribers;
 
-/// What the stage is connected to.
+/// The stage's dependencies.
 pub(crate) struct Inputs {
     pub(crate) cluster: ClusterName,
     pub(crate) node: NodeName,
@@ -54,7 +54,7 @@ pub(crate) struct Inputs {
 /// A note on each service whose calls keep leaving the region.
 pub(crate) type Outflows = BTreeMap<ServiceId, String>;
 
-/// The outputs of the running stage, and its intake.
+/// The outputs of the running stage, and its input feed of load reports.
 #[derive(Clone)]
 pub(crate) struct Feedback {
     pub(crate) feed: Arc<Feed>,

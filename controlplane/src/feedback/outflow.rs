@@ -1,18 +1,18 @@
-//! Notices a service port whose calls keep leaving their region, and says why. Pure.
+//! Detects a service port whose calls keep leaving their region, and determines the cause. Pure.
 
 use std::time::Duration;
 
 use portolan_topology::estimate::PathStatus;
 use portolan_topology::plan::{Carries, Plan, PlannedLocality, Reason, Tier};
 
-/// More than this fraction of the calls must leave, for this long.
+/// A note is shown once more than `FRACTION` of the calls have left the region for `LASTING`.
 const FRACTION: f64 = 0.05;
 const LASTING: Duration = Duration::from_secs(60);
 
 /// The fraction of a port's calls that load reports show leaving their region.
 #[derive(Debug, Default)]
 pub(super) struct Outflow {
-    /// Since when it has been high, and its latest value.
+    /// When the fraction rose above the threshold, and its latest value.
     high: Option<(Duration, f64)>,
 }
 

@@ -29,9 +29,9 @@ use crate::resources::name::ResourceName;
 const IDLE_AFTER: Duration = Duration::from_secs(30);
 /// How often an idle port is stepped.
 const IDLE_STEP: Duration = Duration::from_secs(2);
-/// How often a port with traffic is stepped between reports, while nothing is wrong.
+/// How often a port with traffic is stepped between reports, while its estimator is quiet.
 const QUIET_STEP: Duration = Duration::from_millis(1200);
-/// How long a source counts as silent after a report stream last said so. Streams say so at least every 2.5 s.
+/// How long a source counts as silent after a report stream last flagged it. Streams do so at least every 2.5 s.
 const SILENT_FOR: Duration = Duration::from_secs(3);
 /// The shortest time between two computations of the other clusters' load.
 const REMOTE_LOAD_EVERY: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ const RATE_OVER: Duration = Duration::from_secs(5);
 /// How long the state of a port without subscribers is kept.
 const KEEP_UNSUBSCRIBED: Duration = Duration::from_secs(600);
 
-/// A service port under one of its two names. Their plans differ, so each has its own estimator.
+/// A service port under its federated or cluster-local name. Their plans differ, so each has its own estimator.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct PortKey {
     pub(super) service: ServiceId,
@@ -67,7 +67,7 @@ impl PortKey {
     }
 }
 
-/// What is saved on disk and shared with the other replicas.
+/// The port state that is saved on disk and shared with the other replicas.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct State {
@@ -87,7 +87,7 @@ pub(super) struct Port {
     /// Whether this replica has changed the limits since it last adopted the publisher's state.
     pub(super) judged_here: bool,
     modes: Modes,
-    /// By source.
+    /// The served plans, by source locality.
     served: BTreeMap<Locality, Arc<ServedService>>,
     silent_until: BTreeMap<Locality, Duration>,
     destinations: Destinations,
@@ -100,7 +100,7 @@ pub(super) struct Port {
     outflow: Outflow,
     last_sample: Option<Duration>,
     next_step: Duration,
-    /// When it last had a subscriber.
+    /// When the port last had a subscriber.
     used: Duration,
 }
 
@@ -125,14 +125,14 @@ impl Port {
         }
     }
 
-    /// Continues from a state that was saved, or that the publisher shares. `None` forgets everything.
+    /// Continues from a saved state or from the publisher's. `None` resets the state.
     pub(super) fn adopt(&mut self, state: Option<State>, now: Duration) {
         self.state = state.map(|state| State { estimator: state.estimator.resumed(now), ..state }).unwrap_or_default();
         self.paths = self.state.estimator.paths(now);
         self.judged_here = false;
     }
 
-    /// Adds the unhealthy paths that another replica found while it judged alone.
+    /// Adds the unhealthy paths that another replica found while it ran its own estimators.
     pub(super) fn absorb(&mut self, key: &PortKey, other: State, now: Duration) {
         self.state.estimator.absorb(other.estimator.resumed(now));
         self.state.answering.extend(other.answering);
@@ -154,7 +154,7 @@ impl Port {
         self.next_step = now;
     }
 
-    /// Takes the port's current subscriptions.
+    /// Replaces the port's subscriptions.
     pub(super) fn serve<'a>(&mut self, subscriptions: impl Iterator<Item = &'a Subscription>, now: Duration) {
         if !self.served.is_empty() {
             self.used = now;
@@ -183,7 +183,7 @@ impl Port {
         (self.remote_loads_at.1, self.next_step) = (true, now);
     }
 
-    /// Takes the reports of the clients at `source`. They count only if a client there subscribes to the port.
+    /// Records the reports of the clients at `source`. They count only if a client there subscribes to the port.
     pub(super) fn record(&mut self, source: &Locality, batch: Batch, now: Duration) {
         if self.is_off() || !self.served.contains_key(source) {
             return;
@@ -210,7 +210,7 @@ impl Port {
         self.rates.iter().map(move |(destination, rate)| (destination, rate * decay))
     }
 
-    /// Measures how many calls leave their region, and returns the note for `status` if that has lasted.
+    /// Measures the fraction of calls that leave their region, and returns a note for `status` if it has stayed high.
     pub(super) fn outflow(&mut self, now: Duration) -> Option<String> {
         let region = self.served.keys().next().map(|source| &source.region).filter(|_| self.has_traffic(now));
         let leaving = self.rates.iter().filter(|(to, _)| region.is_some_and(|region| *region != to.region));
@@ -226,7 +226,7 @@ impl Port {
         &self.state.estimator
     }
 
-    /// A port without traffic follows a change of the zones at its next regular step.
+    /// Whether a step is due. A port without traffic picks up a change of zone states at its next regular step.
     pub(super) fn is_due(&self, zones_changed: bool, now: Duration) -> bool {
         !self.served.is_empty() && (now >= self.next_step || (zones_changed && self.has_traffic(now)))
     }
@@ -324,7 +324,7 @@ impl Port {
         outcome
     }
 
-    /// Reads the estimator's results.
+    /// Copies the estimator's results into the port's paths and findings.
     fn conclude(&mut self, key: &PortKey, now: Duration) {
         let estimator = &self.state.estimator;
         let limits: Vec<_> = estimator.limits().into_iter().map(|(source, it)| (source, Vec::from_iter(it))).collect();
@@ -351,7 +351,7 @@ impl Port {
         listed.into_iter().flat_map(|endpoints| ready(endpoints)).map(|endpoint| endpoint.address).collect()
     }
 
-    /// Takes the result of a probe.
+    /// Records the result of a probe.
     pub(super) fn probed(&mut self, locality: &Locality, started: Duration, answered: bool) -> Probed {
         let answered_before = self.state.answering.contains(&locality.cluster);
         let Some(destination) = self.destinations.get_mut(locality) else { return Probed::NoNews };
@@ -386,7 +386,7 @@ fn describe(destination: &mut Destination, endpoints: &[Endpoint], route: Route)
     destination.weight = weights.fold(0.0, |sum, weight| sum + weight);
 }
 
-/// Three significant digits are short in gossip, and read back as the same number in every cluster.
+/// Rounds to three significant digits, which are short in gossip and parse to the same number in every cluster.
 fn rounded(estimate: Estimate) -> Estimate {
     Estimate::new(format!("{:.2e}", estimate.per_endpoint).parse().unwrap_or(estimate.per_endpoint), estimate.source)
 }

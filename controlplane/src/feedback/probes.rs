@@ -1,7 +1,7 @@
 //! Probes: TCP connections from the control plane to a few ready endpoints of a destination.
 //!
 //! A result counts only for the port that was probed, because a NetworkPolicy may block one service and admit another.
-//! Services share the routine probes instead: they take turns, and when a destination stops answering one, all probe it.
+//! Routine probes rotate among services instead. When a destination stops answering one service, all others probe it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::pending;
@@ -26,11 +26,11 @@ const TIMEOUT: Duration = Duration::from_millis(700);
 /// How many endpoints a probe tries, and how long it waits for one before it also tries the next.
 const ENDPOINTS: u32 = 4;
 const STAGGER: Duration = Duration::from_millis(50);
-/// How often each destination is probed without a reason.
+/// The interval between routine probes of each destination.
 const ROUTINE_EVERY: Duration = Duration::from_secs(30);
-/// A port that has probed a destination this recently does not repeat it for another port's failure.
+/// A port that has probed a destination this recently does not probe it again when another port's probe fails.
 const RECENT: Duration = Duration::from_secs(2);
-/// The most probes that run at once, and how many of them may be routine.
+/// The maximum number of concurrent probes, and how many of them may be routine.
 const MAX_RUNNING: usize = 128;
 const MAX_ROUTINE: usize = 32;
 
@@ -55,7 +55,7 @@ pub(super) struct Probes {
     /// The targets that are urgent or running.
     busy: BTreeSet<Target>,
     next_routine: Duration,
-    /// Varies the endpoints that are tried.
+    /// A counter that rotates the endpoints to try.
     turn: usize,
 }
 
@@ -86,7 +86,7 @@ impl Probes {
         self.routine.extend(new.filter(|target| !self.busy.contains(target)));
     }
 
-    /// `destination` has stopped answering one port. Queues a probe for every other port that it has answered.
+    /// Queues a probe of `destination` for every port that it has answered, after it stopped answering one of them.
     pub(super) fn suspect(&mut self, destination: &Locality, ports: &BTreeMap<PortKey, Port>, now: Duration) {
         for (key, port) in ports {
             let newest = port.probes().find(|(locality, _)| *locality == destination).and_then(|(_, probe)| probe);
@@ -103,8 +103,8 @@ impl Probes {
         }
     }
 
-    /// Queues the routine probes if they are due. Each destination gets up to two: by the port that it answered longest ago,
-    /// and by the port that it left unanswered longest ago.
+    /// Queues the routine probes if they are due. Each destination gets up to two: from the port with the oldest
+    /// successful probe, and from the port with the oldest failed one.
     pub(super) fn schedule(&mut self, ports: &BTreeMap<PortKey, Port>, now: Duration) {
         if now < self.next_routine {
             return;
@@ -120,7 +120,7 @@ impl Probes {
         self.routine.extend(oldest.into_iter().map(|((destination, _), (_, key))| (key.clone(), destination.clone())));
     }
 
-    /// Starts as many waiting probes as may run.
+    /// Starts waiting probes, up to the concurrency limits.
     pub(super) fn start(&mut self, ports: &BTreeMap<PortKey, Port>, now: Duration) {
         while self.running.len() < MAX_RUNNING {
             if self.urgent.is_empty() && self.running.len() < MAX_ROUTINE {

@@ -1,4 +1,4 @@
-//! Keeps the estimator input of a few ports that are in trouble, for `portolan explain --record`.
+//! Records the estimator input of a few ports with unhealthy or suspect paths, for `portolan explain --record`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use portolan_topology::names::ServiceId;
 use super::port::PortKey;
 use crate::catalog::served::NameScope;
 
-/// The most ports that are recorded, and the most bytes for each.
+/// The maximum number of recorded ports, and the maximum bytes for each.
 const PORTS: usize = 16;
 const BYTES_PER_PORT: usize = 1 << 20;
-/// For how long recording goes on after the trouble.
+/// How long recording continues after the port is healthy again.
 const AFTERMATH: Duration = Duration::from_secs(30);
-/// For how long a recording is kept after that.
+/// How long a finished recording is kept.
 const KEPT: Duration = Duration::from_secs(3600);
 
 /// The recordings of one replica.
@@ -25,7 +25,7 @@ pub(crate) struct Recordings(BTreeMap<PortKey, Recording>);
 #[derive(Debug)]
 struct Recording {
     recorder: Recorder,
-    /// Whether it shows more than a suspicion.
+    /// Whether it contains a transition to a state beyond `Suspect`.
     has_verdict: bool,
     until: Duration,
 }
@@ -36,8 +36,8 @@ impl Recordings {
         self.0.get_mut(key).filter(|it| now < it.until).map(|it| &mut it.recorder)
     }
 
-    /// Starts or extends a port's recording, if a step had this `outcome` or left it `troubled`. When there is no room, the
-    /// recording that has ended and is of least interest gives way.
+    /// Starts or extends a port's recording if it is `troubled` or `outcome` requests a probe. When full, evicts the
+    /// oldest finished recording, preferring one without a verdict.
     pub(super) fn follow(&mut self, key: &PortKey, troubled: bool, outcome: &Outcome, now: Duration) {
         if !troubled && outcome.probe.is_empty() {
             return;

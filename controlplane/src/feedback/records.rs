@@ -47,7 +47,7 @@ pub(super) struct Records {
     /// The demand, if it has changed since the last write.
     pub(super) demand: Option<Rates>,
     next_write: Duration,
-    /// Locked by the one write that runs.
+    /// Locked by the write in progress.
     written: Arc<Mutex<Written>>,
     writing: Option<JoinHandle<()>>,
 }
@@ -120,7 +120,7 @@ impl Records {
         }));
     }
 
-    /// Writes what is left, and waits for it.
+    /// Writes the remaining changes, and waits for the write to finish.
     pub(super) async fn close(mut self, ports: &Entries) {
         self.finish().await;
         self.save(ports, self.next_write);

@@ -1,7 +1,7 @@
-//! What the feedback stages of a cluster's replicas send each other, as JSON.
+//! The JSON messages between the feedback stages of a cluster's replicas.
 //!
-//! Every replica shares its clients' subscriptions. A follower forwards its samples, and the publisher shares the state and
-//! the unhealthy paths of every port. A replica that judged alone shares the ports that it limited, for the publisher to absorb.
+//! Every replica shares its clients' subscriptions. Followers forward samples, and the publisher shares every port's
+//! state and unhealthy paths. A replica that ran its own estimators shares the ports that it limited, for merging.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -27,9 +27,9 @@ const OUTFLOWS: &str = "feedback-outflows";
 
 /// A message is sent once it has this many samples. Each takes under 200 bytes.
 const SAMPLES_PER_MESSAGE: usize = 4000;
-/// How long a follower keeps the samples that it forwarded: longer than it takes to notice that the publisher is gone.
+/// How long a follower keeps forwarded samples. It exceeds the time needed to detect the loss of the publisher.
 const KEEP_FORWARDED: Duration = Duration::from_secs(3);
-/// How long a new follower keeps serving its own limits, while the publisher absorbs them.
+/// How long a new follower keeps serving its own limits, while the publisher merges them.
 const HANDOVER: Duration = Duration::from_secs(2);
 
 /// One replica's clients of one service.
@@ -46,7 +46,7 @@ pub(super) struct Clients {
 pub(super) struct Changes {
     /// The services whose [`Replicas::clients`] differ.
     pub(super) clients: BTreeSet<ServiceId>,
-    /// On a follower: all states that follow replace what this replica has.
+    /// On a follower, whether `adopted` replaces all of this replica's states.
     pub(super) resynchronized: bool,
     /// On a follower, the publisher's states; `None` where it has dropped one.
     pub(super) adopted: Vec<(PortKey, Option<State>)>,
@@ -54,7 +54,7 @@ pub(super) struct Changes {
     pub(super) paths: Option<BTreeMap<PortKey, Vec<PathStatus>>>,
     /// On the publisher, the states that other replicas hand over.
     pub(super) handed_over: Vec<(PortKey, State)>,
-    /// Whether this replica's role has changed, and with it what it shares.
+    /// Whether this replica's role has changed, which changes what it shares.
     pub(super) new_role: bool,
 }
 
@@ -95,7 +95,7 @@ impl Replicas {
         self.role == Role::Publisher
     }
 
-    /// Reads the role and the other replicas' state. `hands_over` says whether this replica has limits of its own finding.
+    /// Reads the role and the other replicas' state. `hands_over` returns whether this replica set any limits itself.
     pub(super) fn take_changes(&mut self, hands_over: impl FnOnce() -> bool, now: Duration) -> Changes {
         let role = self.roles.borrow().clone();
         let mut changes = Changes { new_role: role != self.role, ..Changes::default() };
@@ -122,7 +122,7 @@ impl Replicas {
                 changes.handed_over = states.filter_map(read).filter_map(|(key, state)| Some((key, state?))).collect();
             }
             Role::Follower(publisher) if self.adopt_at.is_none() => {
-                // A publisher that has just disconnected has not dropped its states. The role changes next.
+                // The publisher has just disconnected and has not dropped its states. A role change follows.
                 let Some(paths) = seen.get(publisher, PATHS) else {
                     self.adopt_at = Some(now);
                     return Changes { resynchronized: false, ..changes };
@@ -142,7 +142,7 @@ impl Replicas {
         self.seen.topic(CLIENTS).filter_map(|(_, services)| decode(services.get(&name)?)).collect()
     }
 
-    /// Returns the reports that this replica must judge, given its `own`. A follower forwards them instead.
+    /// Returns the reports to evaluate here: `own` and those from other replicas. A follower forwards `own` instead.
     pub(super) fn route(&mut self, own: Vec<(Query, Batch)>, now: Duration) -> Vec<(Query, Batch)> {
         let received = std::iter::from_fn(|| self.samples.try_recv().ok());
         let received: Vec<Vec<(Query, Batch)>> = received.filter_map(|message| decode(&message.payload)).collect();
@@ -156,14 +156,14 @@ impl Replicas {
             size >= SAMPLES_PER_MESSAGE && std::mem::take(&mut size) > 0
         };
         for payload in own.split_inclusive(is_full).filter_map(|batches| serde_json::to_vec(batches).ok()) {
-            // A lost message is a missing report, which is no evidence.
+            // Losing a message is safe, because a missing report is not evidence of failure.
             self.exchange.send_to_publisher(SAMPLES, payload.into());
         }
         self.forwarded.push_back((now, own));
         Vec::new()
     }
 
-    /// The last reports for a publisher that has since been lost. They are the first evidence of the outage that took it.
+    /// The reports last forwarded to a publisher that has since been lost. They are the first evidence of that outage.
     pub(super) fn take_unheard(&mut self) -> Vec<(Query, Batch)> {
         let unheard = if self.judges() { std::mem::take(&mut self.forwarded) } else { VecDeque::new() };
         unheard.into_iter().flat_map(|(_, batches)| batches).collect()
@@ -189,7 +189,7 @@ impl Replicas {
         self.exchange.share(OUTFLOWS, outflows.iter().filter(|_| self.publishes()).map(entry).collect());
     }
 
-    /// On a follower, the publisher's notes.
+    /// On a follower, the publisher's outflow notes.
     pub(super) fn outflows(&self) -> Option<Outflows> {
         let Role::Follower(publisher) = &self.role else { return None };
         let entries = self.seen.get(publisher, OUTFLOWS).into_iter().flat_map(|entries| entries.iter());
@@ -200,7 +200,7 @@ impl Replicas {
         )
     }
 
-    /// The entry with the empty name is always there. It tells followers that this replica's states have arrived.
+    /// The entry with the empty name is always present. It signals to followers that the publisher's states arrived.
     pub(super) fn share_paths<'a>(&self, paths: impl Iterator<Item = (&'a PortKey, &'a Vec<PathStatus>)>) {
         let entry =
             |(key, paths): (&PortKey, _)| Some((key.name().to_string(), serde_json::to_vec(paths).ok()?.into()));

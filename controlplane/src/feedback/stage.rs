@@ -35,7 +35,7 @@ use crate::slots::changed;
 const ORIGIN: Duration = Duration::from_secs(366 * 24 * 3600);
 /// How often the baselines of ports with traffic are saved and shared, and unused ports are dropped.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(30);
-/// The most baselines that one checkpoint saves. With more ports, they take turns.
+/// The maximum number of baselines saved per checkpoint. With more ports, checkpoints rotate through them.
 const CHECKPOINT_PORTS: usize = 50;
 /// How often the figures of unhealthy paths are updated for `status`.
 const SHOW_EVERY: Duration = Duration::from_secs(1);
@@ -55,7 +55,7 @@ pub(super) struct Stage {
     ports: BTreeMap<PortKey, Port>,
     /// The state of each port, as JSON.
     states: Entries,
-    /// What this replica's catalog is asked.
+    /// The queries that this replica's catalog serves, by service.
     queries: BTreeMap<ServiceId, BTreeSet<Query>>,
     /// On the publisher, the other replicas' subscriptions. They make the catalog plan for those clients too.
     held: BTreeMap<ServiceId, Vec<watch::Receiver<Served>>>,
@@ -83,14 +83,14 @@ struct Dirty {
     ports: BTreeSet<PortKey>,
     /// The services whose subscriptions or cluster-local demand have changed, here or at another replica.
     services: BTreeSet<ServiceId>,
-    /// What this replica shares has changed, whether or not a port has.
+    /// Whether the state that this replica shares has changed, even if no port has.
     shared: bool,
 }
 
 impl Stage {
     pub(super) fn new(inputs: Inputs, feed: Arc<Feed>, replicated: bool) -> (Self, Feedback) {
         let (exchange, records) = (inputs.federation.exchange().clone(), Records::new(inputs.disk.clone()));
-        // With several replicas, this one's clients have moved to the others, which count their demand.
+        // With several replicas, the saved demand is not restored: its clients have moved to replicas that count it.
         let demand = if replicated { Rates::new() } else { records.load_demand() };
         let mut stage = Self {
             started: Instant::now(),
@@ -267,7 +267,7 @@ impl Stage {
         }
     }
 
-    /// Discards what suspended mechanisms have learned. A follower leaves the publisher's states to the publisher.
+    /// Discards what suspended mechanisms have learned. A follower resets only the ports that it limited itself.
     fn follow_resets(&mut self, now: Duration) {
         let judges = self.replicas.judges();
         for reset in self.inputs.overrides.take_resets() {
@@ -308,7 +308,7 @@ impl Stage {
         }
     }
 
-    /// Evaluates what the services with traffic show about each zone. Returns whether a zone's state has changed.
+    /// Evaluates each zone from the pooled evidence of services with traffic. Returns whether a zone's state changed.
     fn pool_evidence(&mut self, now: Duration) -> bool {
         let mut last = None;
         let services = self.ports.iter().filter(|(_, port)| port.has_traffic(now)).map(|(key, _)| &key.service);
@@ -362,7 +362,7 @@ impl Stage {
         self.next_checkpoint = now + CHECKPOINT_EVERY;
         self.recordings.lock().expire(now);
         let judges = self.replicas.judges();
-        // A follower keeps the publisher's states, for clients that may come to it.
+        // A follower keeps the publisher's states, because clients may reconnect to it.
         let expired = |port: &Port| port.has_expired(now) && (judges || port.state == State::default());
         self.dirty.ports.extend(self.ports.extract_if(.., |_, port| expired(port)).map(|(key, _)| key));
         let busy = self.ports.iter().filter(|(_, port)| judges && port.has_traffic(now)).map(|(key, _)| key);
@@ -418,7 +418,7 @@ impl Stage {
         }
     }
 
-    /// What this cluster has found out about `service`.
+    /// This cluster's findings for `service`.
     fn findings(&self, service: &ServiceId) -> Findings {
         let ports = self.ports.range(PortKey::all_of(service)).filter_map(|(_, port)| port.state.findings.clone());
         let others = self.replicas.clients(service).into_iter().flat_map(|clients| clients.local_demand);

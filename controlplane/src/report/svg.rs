@@ -1,4 +1,4 @@
-//! Plots over time as inline SVG: stacked areas, bars and lines, with marks at moments. Colours come from the page's
+//! Time series plots as inline SVG: stacked areas, bars and lines, with labeled time marks. Colors come from the page's
 //! style sheet by class, so that they follow its light and dark themes.
 
 use std::fmt::Write as _;
@@ -12,17 +12,17 @@ const BOTTOM: f64 = 26.0;
 /// A plot's frame: the time axis, the value axis and the marks.
 #[derive(Debug, Clone)]
 pub struct Frame<'a> {
-    /// What a screen reader says.
+    /// The title for screen readers.
     pub title: String,
     /// Its height in pixels, at full width.
     pub height: f64,
-    /// The time axis, in seconds.
+    /// The length of the time axis, in seconds.
     pub seconds: f64,
     /// The top of the value axis; above 0.
     pub top: f64,
-    /// What stands behind the numbers of the value axis.
+    /// The suffix of the value axis labels.
     pub unit: &'a str,
-    /// Moments with a name, in seconds.
+    /// The marks, each with its time in seconds and its label.
     pub marks: &'a [(f64, String)],
 }
 
@@ -83,7 +83,7 @@ impl Frame<'_> {
         svg
     }
 
-    /// Areas on top of each other, one for each class; each has a value for each window of `window` seconds.
+    /// Stacked areas, one per layer of (class, name, values). Each value covers `window` seconds.
     pub fn stacked(&self, window: f64, layers: &[(String, String, Vec<f64>)]) -> String {
         let mut svg = String::new();
         let count = layers.iter().map(|(.., values)| values.len()).max().unwrap_or(0);
@@ -91,7 +91,7 @@ impl Frame<'_> {
         for (class, name, values) in layers {
             let top: Vec<f64> = floor.iter().zip(values).map(|(floor, value)| floor + value).collect();
             let mut path = String::new();
-            // A window is a step: slopes would show changes before they happened.
+            // Draw each window as a step, because slopes would show changes before they happened.
             for (index, value) in top.iter().enumerate() {
                 let (from, until) = (index as f64 * window, (index + 1) as f64 * window);
                 let verb = if index == 0 { 'M' } else { 'L' };
@@ -144,7 +144,7 @@ impl Frame<'_> {
     }
 }
 
-/// The next round figure at or above `value`, so that an axis ends well.
+/// The next round number at or above `value`, for the top of an axis.
 pub fn round_up(value: f64) -> f64 {
     if value <= 0.0 {
         return 1.0;
@@ -158,7 +158,7 @@ fn number(value: f64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Text as HTML and SVG take it.
+/// Escapes text for HTML and SVG.
 pub fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }

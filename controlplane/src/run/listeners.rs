@@ -1,4 +1,4 @@
-//! Opens every port but the federation's.
+//! Opens every port except the peer port, which the federation opens.
 
 use std::net::SocketAddr;
 

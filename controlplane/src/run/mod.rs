@@ -33,7 +33,7 @@ use crate::source::files::FilesError;
 use crate::tasks::Tasks;
 use crate::topology_file::TopologyError;
 
-/// How long open streams may go on after the end was asked for.
+/// The grace period for open streams at shutdown.
 const FAREWELL: Duration = Duration::from_millis(500);
 
 /// The longest time that stopping may take after a task failed.
@@ -54,10 +54,10 @@ pub enum StartError {
     /// The certificate cannot be used.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// The description of the gRPC services is damaged.
+    /// The gRPC reflection descriptors are invalid.
     #[error("cannot start gRPC reflection: {0}")]
     Reflection(#[from] tonic_reflection::server::Error),
-    /// The federation's part cannot start.
+    /// The federation layer cannot start.
     #[error(transparent)]
     Federation(#[from] portolan_federation::StartError),
 }
@@ -73,25 +73,25 @@ pub struct Running {
 }
 
 impl Running {
-    /// Where it listens.
+    /// The listening addresses.
     #[must_use]
     pub fn addresses(&self) -> Addresses {
         self.addresses
     }
 
-    /// What is left before it is ready.
+    /// The pending readiness conditions.
     #[must_use]
     pub fn readiness(&self) -> &Readiness {
         &self.pipeline.readiness
     }
 
-    /// What it serves.
+    /// The catalog of served services.
     #[must_use]
     pub fn catalog(&self) -> &Arc<LiveCatalog> {
         &self.pipeline.catalog
     }
 
-    /// Its part of the federation.
+    /// The federation layer.
     #[must_use]
     pub fn federation(&self) -> &Arc<Federation> {
         &self.pipeline.federation
@@ -114,7 +114,7 @@ impl Running {
             }
         };
         tracing::error!(task = failure.task, "stopping the control plane: {failure}");
-        // An orderly stop hands the Leases over at once, but it may wait for the task that failed.
+        // A graceful stop releases the Leases at once, but needs a timeout because it may wait for the failed task.
         let _ = tokio::time::timeout(STOP_AFTER_FAILURE, self.stop()).await;
         Err(failure)
     }
@@ -133,9 +133,9 @@ impl Running {
         if let Some(controllers) = self.controllers {
             controllers.stop().await;
         }
-        // Streams of xDS have no end of their own: those that are still open are cut.
+        // xDS streams never end by themselves, so those still open after the grace period are aborted.
         let _ = tokio::time::timeout(FAREWELL, servers).await;
-        // Before the seat: whoever publishes next wants to relay to it.
+        // Stop publishing before the Raft member stops, because the next publisher relays to that member.
         self.publishing.stop(&self.pipeline.federation).await;
         self.pipeline.federation.policy().stop().await;
     }

@@ -295,19 +295,19 @@ impl Pipeline {
     }
 }
 
-/// Ready means that our own cluster is synced; it never waits for a remote.
+/// Makes readiness wait for the local source to sync. Readiness never waits for a remote cluster.
 fn synced(mut services: watch::Receiver<Arc<LocalServices>>, readiness: &Readiness) {
     let task = readiness.task("source: waiting for the initial sync");
     tokio::spawn(async move {
         if services.wait_for(|services| services.synced).await.is_err() {
-            // The source is gone before it was synced: we will never be ready.
+            // The source stopped before it synced, so this replica never becomes ready.
             pending::<()>().await;
         }
         drop(task);
     });
 }
 
-/// What clients ask for, and what is imported into our Kubernetes.
+/// Merges the endpoint lists that clients need with those that ServiceImports need.
 fn both(
     mut asked: watch::Receiver<Wanted>,
     mut imported: watch::Receiver<BTreeSet<ServicePort>>,
@@ -333,7 +333,7 @@ fn both(
     receiver
 }
 
-/// The policy in force; `None` until this node belongs to the group, unless nobody votes: then there is none.
+/// The policy in effect. It is `None` until this replica has joined the Raft group, unless the topology has no voters.
 fn loaded_policy(
     policy: &policy::Policy,
     mut topology: watch::Receiver<Arc<Topology>>,

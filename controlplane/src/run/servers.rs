@@ -39,7 +39,7 @@ pub(super) async fn start(
         }
         _ => None,
     };
-    // A token arrives after the handshake.
+    // A token arrives after the TLS handshake, so the handshake cannot require a client certificate.
     let handshake = if tokens.is_some() { Some(ClientCertificates::Optional) } else { listeners.xds_tls };
     let rule = match handshake {
         Some(clients) => Rule::Clients { tls: credentials.server(clients)?, trust_domain: inputs.trust_domain.clone() },

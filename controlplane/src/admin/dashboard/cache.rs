@@ -1,4 +1,4 @@
-//! A result that is computed on demand, off the runtime's threads, and shared by all who ask for it.
+//! A result that is computed on demand on a blocking thread, and shared by all callers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::policy::Refusal;
 use crate::policy::refusal::Class;
 
-/// A result is reused for this many times as long as it took, so that computing it takes at most 5% of a core.
+/// A result is reused for this multiple of its computation time, which limits the cost to 5% of a core.
 const REUSE: u32 = 20;
 
 pub(super) struct Cache<T> {
@@ -38,7 +38,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
             return Ok((last.value.clone(), last.started.elapsed()));
         }
         let compute = self.compute.clone();
-        // The task owns the lock, so a caller that gives up does not let a second computation start.
+        // The task owns the lock, so a cancelled caller does not let a second computation start.
         let task = tokio::task::spawn_blocking(move || {
             let started = Instant::now();
             let (value, took) = (Arc::new(compute()), started.elapsed());

@@ -24,9 +24,9 @@ use super::words::plan::{because, because_of_path, caveats, tier};
 use super::{Admin, api};
 use crate::policy::Refusal;
 
-/// The least time for which a summary is reused. The page polls once a second.
+/// The minimum time for which a summary is cached. The page polls once a second.
 const SUMMARY_AGE: Duration = Duration::from_millis(900);
-/// The same for a list.
+/// The minimum time for which a list is cached.
 const LIST_AGE: Duration = Duration::from_secs(3);
 
 struct Dashboard {
@@ -83,7 +83,7 @@ fn with_age(mut answer: Value, age: Duration) -> Json<Value> {
     Json(answer)
 }
 
-/// The plan of `portolan explain`, in the same words.
+/// The plan, with the same wording as `portolan explain`.
 async fn explain(State(dashboard): Shared, service: Path<String>, from: Query<api::From>) -> Answer {
     let Json(Extended { base, extension }) = api::explain(State(dashboard.admin.clone()), service, from).await?;
     let rows = base.plan.by_tier().into_iter().map(|planned| {

@@ -1,4 +1,4 @@
-//! The clusters and what needs attention. Its size does not grow with the number of services.
+//! The overview of clusters and problems. Its size does not grow with the number of services.
 
 use jiff::Timestamp;
 use portolan_topology::policy::{DrainSpec, PolicyObject};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::admin::model::Extended;
 use crate::admin::{Admin, words};
 
-/// The most problems that are listed.
+/// The maximum number of problems listed.
 const MAX_PROBLEMS: usize = 200;
 
 pub(super) fn of(admin: &Admin) -> Value {

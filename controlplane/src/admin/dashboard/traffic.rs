@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::admin::Admin;
 use crate::lrs::store::LoadSnapshot;
 
-/// The most services that are planned for one matrix.
+/// The maximum number of services planned for one matrix.
 const MAX_SERVICES: usize = 250;
 
 /// Totals by source and destination cluster.
@@ -51,7 +51,7 @@ impl<'a> Flows<'a> {
     }
 }
 
-/// What this replica's clients reported, by their locality.
+/// The flows that this replica's clients reported, by client locality.
 pub(super) fn measured(snapshot: &LoadSnapshot) -> Value {
     let mut flows = Flows::default();
     for (key, load) in &snapshot.loads {

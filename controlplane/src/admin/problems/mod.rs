@@ -33,7 +33,7 @@ const BUDGET_EXCEEDED: Kind = Kind { name: "budget_exceeded", severity: Severity
 const POLICY_DIVERGED: Kind = Kind { name: "policy_diverged", severity: Severity::Error };
 const POLICY_DATA_LOST: Kind = Kind { name: "policy_data_lost", severity: Severity::Error };
 
-/// Each of these has a series even while it has no problem.
+/// All kinds. Each has a metric series even while its count is zero.
 pub(super) const KINDS: &[Kind] = &[
     CERTIFICATE_REJECTED,
     CERTIFICATE_UNTRUSTED,
@@ -47,7 +47,7 @@ pub(super) const KINDS: &[Kind] = &[
 
 /// Time enough to replace a CA, and less than the 30 days that cert-manager's default certificate has left at its renewal.
 const CA_NOTICE: SignedDuration = SignedDuration::from_hours(28 * 24);
-/// How long a refusal is reported. It is longer than gRPC's longest reconnect backoff.
+/// How long a refusal remains listed. It is longer than gRPC's longest reconnect backoff.
 const REFUSAL_LASTS: Duration = Duration::from_secs(300);
 
 impl Kind {

@@ -16,7 +16,7 @@ pub(super) fn find(policy: &PolicyService, inputs: &Inputs) -> Vec<Problem> {
     let lost = policy.raft().progress().data_loss;
     let lost = lost.map(|loss| POLICY_DATA_LOST.problem(loss, "see docs/disaster-recovery.md#a-rolled-back-volume"));
     let clusters = policy.agreement.clusters().into_iter().filter_map(|(cluster, mismatch)| {
-        // A cluster that was down during a restore joins when it is back.
+        // A cluster that was down during a restore joins the new group when it returns, so only fresh ones count.
         let is_up = inputs.remote.clusters.get(&cluster)?.liveness == Liveness::Fresh;
         match mismatch {
             Mismatch::Diverged(revision) => Some(format!("{cluster} and {own} have different policy at r{revision}")),

@@ -13,7 +13,7 @@ use crate::admin::model::Problem;
 use crate::catalog::Inputs;
 use crate::overrides::{Effect, LocalOverride};
 
-/// How many objects a problem names.
+/// The maximum number of objects named in one problem.
 const LISTED: usize = 3;
 
 /// One problem for each unknown name.

@@ -20,7 +20,7 @@ pub(crate) fn tier(tier: &Tier) -> String {
     }
 }
 
-/// A tier as a clause names it.
+/// A tier's name for use within a sentence.
 fn tier_word(tier: &Tier) -> &'static str {
     match tier {
         Tier::Zone | Tier::ZoneElsewhere => "zone",
@@ -77,7 +77,7 @@ pub(crate) fn because_of_path(basis: &PlanBasis, destination: &Locality, reason:
     }
 }
 
-/// What a plan's table does not show, one sentence each.
+/// Notes that accompany a plan's table, one sentence each.
 pub(crate) fn caveats(explained: &Explained, basis: &PlanBasis) -> Vec<String> {
     let mut notes: Vec<String> = basis.paths.iter().map(ToString::to_string).collect();
     let modes = basis.modes;

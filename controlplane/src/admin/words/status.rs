@@ -10,16 +10,16 @@ use crate::admin::model::{Extension, PathShown, Problem, Severity, Status};
 use crate::admin::problems::CERTIFICATE_REJECTED;
 use crate::gateway::conditions::{Condition, Trouble};
 
-/// A certificate that is not renewed this many seconds before its end needs somebody.
+/// A certificate needs attention if it expires within this many seconds.
 pub(crate) const EXPIRES_SOON: i64 = 3 * 24 * 3600;
 
-/// A control plane that restarts does not answer for a moment.
+/// An unreachable control plane is reported only after this many seconds, to allow for a restart.
 const RESTARTS: u64 = 10;
 
-/// The most unhealthy paths that `status` lists, unless it is wide.
+/// The maximum number of unhealthy paths that `status` lists without `-o wide`.
 const MAX_PATHS: usize = 20;
 
-/// Everything that needs attention, one sentence each. Long lists are cut short unless `wide` is set.
+/// Everything that needs attention, one sentence each. Long lists are truncated unless `wide` is set.
 pub(crate) fn problems(status: &Status, extension: &Extension, wide: bool) -> Vec<String> {
     let overrides = extension.overrides.iter().map(|it| format!("local override in {it}"));
     let problems = extension.problems.iter().map(problem).chain(path_notes(extension, wide)).chain(overrides);
@@ -72,7 +72,7 @@ fn service_notes(extension: &Extension, wide: bool) -> Vec<String> {
     lines
 }
 
-/// What is to be done about the control plane's own certificate.
+/// Warnings about the control plane's own certificate.
 fn certificate(status: &Status, extension: &Extension) -> Vec<String> {
     let own = &status.certificate;
     // Servers before 0.1.2 do not list it as a problem.
@@ -91,7 +91,7 @@ fn certificate(status: &Status, extension: &Extension) -> Vec<String> {
     in_force.chain(when).collect()
 }
 
-/// What needs attention among the nodes of our own cluster.
+/// Warnings about the replicas of the local cluster.
 fn node_notes(nodes: &[NodeShown]) -> Vec<String> {
     let mut notes = Vec::new();
     for node in nodes.iter().filter(|node| !node.reachable) {
@@ -103,20 +103,20 @@ fn node_notes(nodes: &[NodeShown]) -> Vec<String> {
             notes.push("this cluster has no publisher, so other clusters get no updates from it".to_owned())
         }
         0 | 1 => {}
-        // For a moment at a handover, or cut off from each other: the others believe the newest.
+        // This happens briefly during a handover, or while the replicas are partitioned from each other.
         _ => notes.push("this cluster has several publishers; other clusters use the newest".to_owned()),
     }
     notes
 }
 
-/// What needs somebody's attention.
+/// Warnings about clusters, replicas, the topology, the source, clients and policy.
 fn notes(status: &Status, extension: &Extension) -> Vec<String> {
     let mut notes = Vec::new();
     for cluster in status.clusters.iter().filter(|cluster| !cluster.own) {
         if let Some(used) = not_fresh(cluster, extension) {
             notes.push(format!("{}: {used}. Next: portolan explain cluster={}", cluster.name, cluster.name));
         }
-        // Of a silent one that is no news.
+        // A cluster without heartbeats was reported above, so report failed connections only for a fresh one.
         let unreachable = status.unreachable.get(&cluster.name).filter(|it| it.seconds >= RESTARTS);
         if let Some(it) = unreachable.filter(|_| cluster.state == Liveness::Fresh) {
             let since = age(it.seconds.saturating_mul(1_000));
@@ -135,10 +135,10 @@ fn notes(status: &Status, extension: &Extension) -> Vec<String> {
         }
     }
     for cluster in &status.clusters {
-        // Those of the control plane that answers are told apart, below.
+        // The responding replica's NACKs are reported separately below.
         let here = if cluster.own { status.clients_refusing } else { 0 };
         if let Some(refusing) = cluster.nacked.filter(|refusing| *refusing > here) {
-            // Each node knows its own clients alone.
+            // Each replica lists only its own clients.
             let whose = if cluster.own { "--pod" } else { "--context" };
             notes.push(format!(
                 "{}: {refusing} of its clients NACKed their configuration. Next: portolan clients {whose} NAME",

@@ -1,4 +1,4 @@
-//! Envoy's bootstrap: everything over one delta ADS stream, load reports beside it, its own admin interface as told.
+//! Envoy's bootstrap: one delta ADS stream for all configuration, an LRS stream, and Envoy's admin interface.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -9,11 +9,11 @@ use super::{Client, Security};
 use crate::gateway::objects::ObjectName;
 use crate::xds::GATEWAY;
 
-/// The name of the cluster that is the control plane.
+/// The name of the Envoy cluster for the control plane.
 const PORTOLAN: &str = "portolan";
 const HTTP_OPTIONS: &str = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
 
-/// Of `client`, which serves `gateway` if it is a gateway's, with its admin interface at `admin`.
+/// The bootstrap for `client`, with its admin interface at `admin`. `gateway` is the Gateway that it serves, if any.
 pub(super) fn bootstrap(client: &Client, gateway: Option<&ObjectName>, admin: SocketAddr) -> Value {
     let over_ads = json!({"ads": {}, "resource_api_version": "V3"});
     let control_plane = json!([{"envoy_grpc": {"cluster_name": PORTOLAN}}]);
@@ -36,9 +36,9 @@ pub(super) fn bootstrap(client: &Client, gateway: Option<&ObjectName>, admin: So
         },
         "cluster_manager": {"load_stats_config": stream("GRPC")},
         "layered_runtime": {"layers": [
-            // By its default of 100, one route that matches a UUID would have Envoy refuse all routes of the listener.
+            // With the default limit of 100, one route that matches a UUID makes Envoy NACK all routes of the listener.
             {"name": "portolan", "static_layer": {"re2.max_program_size.error_level": 1_000_000}},
-            // What it has when no layer is named.
+            // Envoy adds this layer by default only if no layers are configured.
             {"name": "admin", "admin_layer": {}},
         ]},
         "static_resources": {"clusters": [control_plane_cluster(client)]},
@@ -68,7 +68,7 @@ fn control_plane_cluster(client: &Client) -> Value {
         "connect_timeout": "1s",
         "typed_extension_protocol_options": {HTTP_OPTIONS: {
             "@type": type_url(HTTP_OPTIONS),
-            // Envoy leaves a silent replica within about five seconds.
+            // Envoy disconnects from an unresponsive replica within about five seconds.
             "explicit_http_config": {"http2_protocol_options": {
                 "connection_keepalive": {"interval": "2s", "timeout": "3s"},
             }},
@@ -78,13 +78,13 @@ fn control_plane_cluster(client: &Client) -> Value {
     if let Security::Tls { ca, identity } = &client.security {
         let san = json!([{"san_type": if is_address { "IP_ADDRESS" } else { "DNS" }, "matcher": {"exact": host}}]);
         let mut tls = json!({
-            // gRPC servers insist on the protocol's name.
+            // gRPC servers require ALPN.
             "alpn_protocols": ["h2"],
             "validation_context": {"trusted_ca": {"filename": ca}, "match_typed_subject_alt_names": san},
         });
         if let Some((certificate, key)) = identity {
-            // Envoy reads them once: it follows only files that SDS names, which takes a second file beside this one.
-            // docs/envoy.md shows it.
+            // Envoy reads these files only once. It reloads only files referenced through SDS, which needs a second
+            // configuration file; see docs/envoy.md.
             tls["tls_certificates"] = json!([{
                 "certificate_chain": {"filename": certificate}, "private_key": {"filename": key},
             }]);

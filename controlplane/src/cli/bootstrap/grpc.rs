@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Client, Security};
 
-/// Of `client`.
+/// The bootstrap for `client`.
 pub(super) fn bootstrap(client: &Client) -> Value {
     let node = json!({
         "id": client.id,
@@ -17,7 +17,7 @@ pub(super) fn bootstrap(client: &Client) -> Value {
     of_node(&node, &client.server, &client.security)
 }
 
-/// Of the client that `node` describes.
+/// The bootstrap for the client that `node` describes.
 pub(in crate::cli) fn of_node(node: &Value, server: &HostPort, security: &Security) -> Value {
     let credentials = match security {
         Security::Plaintext => json!({"type": "insecure"}),
@@ -30,11 +30,11 @@ pub(in crate::cli) fn of_node(node: &Value, server: &HostPort, security: &Securi
         "xds_servers": [{
             "server_uri": server.to_string(),
             "channel_creds": [credentials],
-            // The second lets the Rust client ping every few seconds. Other libraries ignore it.
+            // `portolan_accepts_pings` lets the Rust client ping every few seconds. Other libraries ignore it.
             "server_features": ["xds_v3", "portolan_accepts_pings"],
         }],
         "node": node,
-        // gRPC servers in xDS mode ask by it for their own configuration; clients do not read it.
+        // xDS-enabled gRPC servers request their Listener by this name. Clients ignore it.
         "server_listener_resource_name_template": "grpc/server?xds.resource.listening_address=%s",
     })
 }

@@ -1,4 +1,4 @@
-//! What a topology file or a running control plane knows that a bootstrap needs.
+//! Bootstrap values that are read from a topology file or a running control plane.
 
 use std::net::SocketAddr;
 
@@ -9,18 +9,18 @@ use portolan_topology::topology::Topology;
 
 use crate::admin::model::{Status, XdsSecurity};
 
-/// What clients dial where the chart is installed as documented.
+/// The xDS host name if the chart is installed as documented.
 pub(in crate::cli) const SERVICE: &str = "portolan.portolan.svc";
-/// Its port.
+/// The xDS port of that Service.
 pub(in crate::cli) const XDS_PORT: u16 = 7444;
-/// Its port in plain text, which is closed unless the chart is told to open it.
+/// The plaintext xDS port, which the chart disables by default.
 const PLAINTEXT_PORT: u16 = 7445;
 
-/// Clusters, and how the control plane that was asked is reached.
+/// The known clusters, and the xDS addresses of the queried control plane.
 #[derive(Debug)]
 pub(super) struct Known {
     places: Vec<Place>,
-    /// The running control plane that said so; `None`: a file did.
+    /// The queried control plane, or `None` if the values come from a topology file.
     running: Option<Running>,
 }
 
@@ -37,14 +37,14 @@ struct Running {
     cluster: ClusterName,
     security: XdsSecurity,
     xds: Port,
-    /// `None`: it has no such port.
+    /// `None` if the plaintext port is disabled.
     plaintext: Option<Port>,
 }
 
-/// Where clients dial.
+/// An xDS address for clients.
 #[derive(Debug, Clone)]
 struct Port {
-    /// `None`: not known, as over a port-forward.
+    /// `None` if unknown, as with a port-forward.
     host: Option<String>,
     number: u16,
 }
@@ -59,7 +59,7 @@ impl Known {
         Self { places: topology.clusters().map(place).collect(), running: None }
     }
 
-    /// `host` is the one under which the control plane was asked; it stands for an address that means all interfaces.
+    /// `host` is the host at which the control plane was queried. It replaces a wildcard listening address.
     pub(super) fn from_status(status: &Status, host: Option<&str>) -> Self {
         let reached = |at: SocketAddr| {
             let host = if at.ip().is_unspecified() { host.map(str::to_owned) } else { Some(at.ip().to_string()) };
@@ -77,7 +77,7 @@ impl Known {
         Self { places: places.collect(), running: Some(running) }
     }
 
-    /// Whether the control plane's xDS port speaks plain text.
+    /// Whether the control plane's main xDS port is plaintext.
     pub(super) fn is_plaintext(&self) -> bool {
         self.running.as_ref().is_some_and(|running| running.security == XdsSecurity::Plaintext)
     }
@@ -110,7 +110,7 @@ impl Known {
         }
     }
 
-    /// Where a client at `place` finds its control plane.
+    /// The xDS address for a client in `place`.
     pub(super) fn server(&self, place: &Place, plaintext: bool) -> Result<HostPort, String> {
         let port = match self.running.as_ref().filter(|running| running.cluster == place.cluster) {
             Some(running) if plaintext && !self.is_plaintext() => running.plaintext.clone().ok_or(
@@ -118,7 +118,7 @@ impl Known {
                  chart, xds.plaintext.enabled), or name one with --server",
             )?,
             Some(running) => running.xds.clone(),
-            // A topology says where control planes find each other: clients may have to go elsewhere.
+            // The topology lists only peer addresses, which clients may not be able to use.
             None => Port { host: None, number: if plaintext { PLAINTEXT_PORT } else { XDS_PORT } },
         };
         let Port { host, number } = port;

@@ -92,7 +92,7 @@ pub(super) struct EnvoyArgs {
 }
 
 impl EnvoyArgs {
-    /// A gateway gets none by default: it also forwards HTTP/1.1 uploads, which a busy backend may not read for a while.
+    /// Off by default for a gateway, which also forwards HTTP/1.1 uploads that a busy backend may be slow to read.
     fn tcp_user_timeout(&self) -> Duration {
         let seconds = if cfg!(target_os = "linux") && self.gateway.is_none() { 3 } else { 0 };
         self.tcp_user_timeout.map_or(Duration::from_secs(seconds), |given| given.0)
@@ -103,7 +103,7 @@ pub(super) fn host_and_port(text: &str) -> Result<HostPort, String> {
     HostPort::parse(text, None).map_err(|error| error.to_string())
 }
 
-/// A client and its control plane: what a bootstrap says.
+/// The contents of a bootstrap: the client's identity and how it reaches its control plane.
 #[derive(Debug, Clone, PartialEq)]
 struct Client {
     id: String,
@@ -114,7 +114,7 @@ struct Client {
     security: Security,
 }
 
-/// How a client talks to its control plane.
+/// The transport security between a client and its control plane.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Security {
     Plaintext,
@@ -164,7 +164,7 @@ impl Common {
         self.complete(kind, id, &known).map_err(Failure::Usage)
     }
 
-    /// The flags with what they leave out; otherwise what to add.
+    /// Fills in the values that the flags omit from `known`. An error names the flag to add.
     fn complete(&self, kind: &str, id: Option<String>, known: &Known) -> Result<Client, String> {
         let place = known.place(&self.zone, self.cluster.as_ref())?;
         Ok(Client {

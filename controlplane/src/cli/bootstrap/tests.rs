@@ -1,4 +1,4 @@
-//! Golden tests: exactly what is printed, and what is said when something is missing.
+//! Golden tests of the printed bootstraps, and of the errors for missing values.
 
 use clap::{Args as _, FromArgMatches as _};
 use portolan_client::xds::bootstrap as client;
@@ -23,7 +23,7 @@ fn known() -> Known {
     Known::from_topology(&Topology::parse("topology.yaml", TOPOLOGY).unwrap().0)
 }
 
-/// As the control plane of `use1-b` says it, asked at `host`.
+/// The values from the control plane of `use1-b`, queried at `host`.
 fn running(host: Option<&str>, xds: &str, security: &str, plaintext: Option<&str>) -> Known {
     let cluster = |name: &str, own: bool, zones: &[&str]| {
         json!({"name": name, "region": "us-east", "zones": zones, "own": own, "state": "fresh", "heardMs": null,
@@ -208,7 +208,7 @@ fn what_is_missing_is_named_with_the_mend() {
             known(),
             "the xDS address of cluster `use1-b` is unknown; add --server HOST:PORT, such as portolan.portolan.svc:7445",
         ),
-        // The topology's address is where other control planes dial, and need not lead to this port.
+        // The topology has the peer address, at which the xDS port may not be reachable.
         (
             "--zone us-east-1b --tls-ca a",
             known(),

@@ -1,5 +1,5 @@
-//! Whether two clocks agree, as far as the `Date` of an HTTP answer tells: to the second. Wall clocks order nothing here,
-//! but certificates have a beginning and an end.
+//! Checks clock skew from the `Date` header of HTTP responses, which has a resolution of one second. Portolan orders
+//! nothing by wall clock, but certificate validity depends on it.
 
 use http::HeaderMap;
 use http::header::DATE;
@@ -7,18 +7,18 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::finding::Finding;
 
-/// What a header rounded to the second, and the way to us, may make of two equal clocks.
+/// The apparent skew that rounding and network latency can cause between equal clocks.
 const EQUAL: SignedDuration = SignedDuration::from_secs(3);
-/// From here on a certificate that was just made is not yet valid for the other.
+/// From this skew on, a newly issued certificate is not yet valid on the other machine.
 const FAR: SignedDuration = SignedDuration::from_secs(60);
 
-/// By how much the clock of who answered is ahead of ours.
+/// How far the server's clock is ahead of the local one.
 pub(super) fn ahead(headers: &HeaderMap, now: Timestamp) -> Option<SignedDuration> {
     let date = jiff::fmt::rfc2822::parse(headers.get(DATE)?.to_str().ok()?).ok()?;
     Some(date.timestamp().duration_since(now))
 }
 
-/// Judges the clocks of those whom we asked, by name.
+/// Evaluates the largest skew among the named servers.
 pub(super) fn judge(clocks: &[(String, Option<SignedDuration>)]) -> Option<Finding> {
     let known: Vec<_> = clocks.iter().filter_map(|(name, ahead)| Some((name, (*ahead)?))).collect();
     let (name, ahead) = known.iter().max_by_key(|(_, ahead)| ahead.abs())?;

@@ -1,4 +1,4 @@
-//! What a Kubernetes cluster must have before portolan can run in it, and what must be there once it does.
+//! Checks a Kubernetes cluster's prerequisites and, after installation, Portolan's resources in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,17 +18,17 @@ use super::finding::Finding;
 use crate::kube::api::{Causes, is_ready};
 use crate::source::kube::LEASE;
 
-/// The oldest Kubernetes that the chart installs on: a Pod's `preStop` can sleep.
+/// The oldest Kubernetes version that the chart supports. The chart needs the `preStop` sleep action.
 const OLDEST: (u32, u32) = (1, 30);
-/// The label that says where a node is.
+/// The zone label of a node.
 const ZONE: &str = "topology.kubernetes.io/zone";
-/// The annotations that make a StorageClass the default: the one of today, and one that Kubernetes still heeds.
+/// The annotations that mark the default StorageClass. Kubernetes still honors the beta one.
 const DEFAULT_CLASS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
-/// How many names one line shows.
+/// The maximum number of names on one line.
 const SHOWN: usize = 3;
 
-/// The version, and by how much the API server's clock is ahead of ours.
+/// Checks the Kubernetes version. Also returns how far the API server's clock is ahead of the local one.
 pub(super) async fn version(client: &Client) -> Result<(Finding, Option<SignedDuration>), kube::Error> {
     #[derive(Deserialize)]
     struct Version {
@@ -42,7 +42,7 @@ pub(super) async fn version(client: &Client) -> Result<(Finding, Option<SignedDu
     let ahead = clock::ahead(response.headers(), Timestamp::now());
     let body = response.into_body().collect_bytes().await?;
     let version: Version = serde_json::from_slice(&body).map_err(kube::Error::SerdeError)?;
-    // Some say `30+`.
+    // Some distributions report a minor version such as `30+`.
     let number = |text: &str| text.trim_end_matches(|c: char| !c.is_ascii_digit()).parse().unwrap_or(0);
     let (seen, oldest) = (format!("Kubernetes {}", version.git.trim_start_matches('v')), OLDEST);
     let finding = if (number(&version.major), number(&version.minor)) >= oldest {
@@ -53,18 +53,18 @@ pub(super) async fn version(client: &Client) -> Result<(Finding, Option<SignedDu
     Ok((finding, ahead))
 }
 
-/// What the control planes in `pods` were started with.
+/// The container arguments of `pods`.
 fn arguments(pods: &[Pod]) -> impl Iterator<Item = &str> {
     let containers = pods.iter().filter_map(|pod| pod.spec.as_ref()).flat_map(|spec| &spec.containers);
     containers.flat_map(|container| container.args.iter().flatten()).map(String::as_str)
 }
 
-/// Whether `flag` was among that.
+/// Whether any of `pods` was started with `flag`.
 pub(super) fn have_flag(pods: &[Pod], flag: &str) -> bool {
     arguments(pods).any(|argument| argument == flag)
 }
 
-/// The value that they have for `flag`, also through its environment variable.
+/// The value of `flag` in `pods`, from an argument or the flag's environment variable.
 pub(super) fn setting<'a>(pods: &'a [Pod], flag: &str) -> Option<&'a str> {
     let variable = format!("PORTOLAN{}", flag[1..].replace('-', "_").to_ascii_uppercase());
     let containers = pods.iter().filter_map(|pod| pod.spec.as_ref()).flat_map(|spec| &spec.containers);
@@ -73,8 +73,8 @@ pub(super) fn setting<'a>(pods: &'a [Pod], flag: &str) -> Option<&'a str> {
     given.or_else(|| env.find(|it| it.name == variable)?.value.as_deref())
 }
 
-/// The Leases that say which of them writes and, if there is one, which publishes: what each is for, its namespace and its
-/// name. They are in `namespace` unless said otherwise.
+/// The writer Lease and, if configured, the publisher Lease, each as its purpose, namespace and name. The namespace
+/// defaults to `namespace`.
 pub(super) fn leases<'a>(
     pods: &'a [Pod],
     namespace: &'a str,
@@ -86,7 +86,7 @@ pub(super) fn leases<'a>(
     all.map(move |(what, lease)| (what, lease.split_once('/').unwrap_or((namespace, lease))))
 }
 
-/// Whether every node says its zone; with `cluster`, whether it is one of that cluster's.
+/// Checks that every node has a zone label and, if `cluster` is given, that the cluster spans that zone.
 pub(super) async fn zones(client: &Client, cluster: Option<&Cluster>) -> Finding {
     match Api::<Node>::all(client.clone()).list(&ListParams::default()).await {
         Ok(nodes) => judge_zones(&nodes.items, cluster),
@@ -98,7 +98,7 @@ pub(super) async fn zones(client: &Client, cluster: Option<&Cluster>) -> Finding
     }
 }
 
-/// The label of a node's region does not count: the topology says in which region a zone is.
+/// Region labels are ignored, because the topology maps zones to regions.
 fn judge_zones(nodes: &[Node], cluster: Option<&Cluster>) -> Finding {
     if nodes.is_empty() {
         return Finding::warning("zones", "the cluster has no nodes", "endpoints get their zone from their node");
@@ -128,7 +128,7 @@ fn judge_zones(nodes: &[Node], cluster: Option<&Cluster>) -> Finding {
     Finding::good("zones", format!("{} nodes in {}", nodes.len(), some(&zones)))
 }
 
-/// Whether a control plane gets its volume although nobody says which StorageClass it is of.
+/// Checks that there is a default StorageClass for the control plane's volume.
 pub(super) async fn storage(client: &Client) -> Finding {
     match Api::<StorageClass>::all(client.clone()).list(&ListParams::default()).await {
         Ok(classes) => judge_storage(&classes.items),
@@ -140,7 +140,7 @@ pub(super) async fn storage(client: &Client) -> Finding {
     }
 }
 
-/// Without one it works, too: the chart can be told a class, and a volume may have been made by hand.
+/// A missing default is only a warning: the chart can name a class, or the volume can be provisioned manually.
 fn judge_storage(classes: &[StorageClass]) -> Finding {
     let is_default = |class: &&StorageClass| {
         DEFAULT_CLASS.iter().any(|name| class.annotations().get(*name).is_some_and(|value| value == "true"))
@@ -158,7 +158,7 @@ fn judge_storage(classes: &[StorageClass]) -> Finding {
     Finding::warning("storage", seen, mend)
 }
 
-/// Whether the definitions are there, as the chart would install them.
+/// Returns the `wanted` CRDs that are not established, and a warning if one cannot be read.
 pub(super) async fn definitions(
     client: &Client,
     wanted: &[&str],
@@ -200,13 +200,13 @@ pub(super) fn pods(pods: &[Pod], place: &str) -> Finding {
     let states: Vec<_> = not.iter().map(|pod| format!("{} is {}", pod.name_any(), state(pod))).collect();
     let seen = format!("{} of {} ready: {}", pods.len() - not.len(), pods.len(), some(&states));
     let mend = format!("kubectl -n {} describe pod {}", first.namespace().unwrap_or_default(), first.name_any());
-    // Clients are served as long as one is.
+    // Clients are served as long as one replica is ready.
     if not.len() < pods.len() { Finding::warning("pods", seen, mend) } else { Finding::bad("pods", seen, mend) }
 }
 
 /// Whether the control plane survives the loss of a node or zone.
 pub(super) async fn replicas(client: &Client, pods: &[Pod]) -> Option<Finding> {
-    // `zones` reports a failure to list them.
+    // `zones` reports a failure to list the nodes.
     let nodes = Api::<Node>::all(client.clone()).list(&ListParams::default()).await.map(|list| list.items);
     judge_replicas(pods, &nodes.unwrap_or_default())
 }
@@ -237,7 +237,7 @@ pub(super) fn account(pods: &[Pod]) -> Option<String> {
     pods.first()?.spec.as_ref()?.service_account_name.clone()
 }
 
-/// The first few of many.
+/// Joins the first few `names`, and counts the rest.
 fn some(names: &[String]) -> String {
     let shown = names.iter().take(SHOWN).cloned().collect::<Vec<_>>().join(", ");
     if names.len() > SHOWN { format!("{shown} and {} more", names.len() - SHOWN) } else { shown }

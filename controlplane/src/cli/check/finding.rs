@@ -1,27 +1,27 @@
-//! What a check found: one line each, with its mend.
+//! The results of checks, printed one per line with a suggested fix.
 
-/// How a check ended.
+/// The outcome of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mark {
-    /// It holds.
+    /// The check passed.
     Good,
     /// A stricter mode exists. Even `--strict` passes.
     Advice,
-    /// It does not hold, or could not be looked at, and portolan works without.
+    /// The check failed or could not run, but Portolan can still work.
     Warning,
-    /// Portolan does not work as long as this is so.
+    /// Portolan does not work until this is fixed.
     Bad,
 }
 
-/// What one check found.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Finding {
     pub(super) mark: Mark,
-    /// What was looked at.
+    /// The name of the check.
     pub(super) what: &'static str,
-    /// What was seen.
+    /// What was observed.
     pub(super) seen: String,
-    /// What to do about it.
+    /// The suggested fix.
     pub(super) mend: Option<String>,
 }
 
@@ -43,7 +43,7 @@ impl Finding {
     }
 }
 
-/// The findings as lines, and a closing line.
+/// Formats the findings, one per line, followed by a summary.
 pub(super) fn text(findings: &[Finding]) -> String {
     let width = findings.iter().map(|finding| finding.what.len()).max().unwrap_or(0);
     let mut text = String::new();
@@ -54,7 +54,7 @@ pub(super) fn text(findings: &[Finding]) -> String {
             Mark::Warning => '!',
             Mark::Bad => '✗',
         };
-        // One line a check, whatever an error says.
+        // Keep each finding on one line, even if its error has several.
         let seen = seen.split_whitespace().collect::<Vec<_>>().join(" ");
         let mend = mend.as_ref().map_or(String::new(), |mend| format!(" → {mend}"));
         text.push_str(&format!("{sign} {what:<width$}  {seen}{mend}\n"));

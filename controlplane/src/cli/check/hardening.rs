@@ -10,7 +10,7 @@ fn advice(seen: &str, fix: &str) -> Finding {
     Finding::advice("security", seen, format!("{fix}; see docs/security.md"))
 }
 
-/// From a control plane's `/api/v1/security`.
+/// Recommendations based on a control plane's `/api/v1/security` response.
 pub(super) fn of_control_plane(security: &Value) -> Vec<Finding> {
     let lacks = |key: &str| security[key] == false;
     let all = [
@@ -33,7 +33,7 @@ pub(super) fn of_control_plane(security: &Value) -> Vec<Finding> {
     all.into_iter().filter(|(applies, ..)| *applies).map(|(_, seen, fix)| advice(seen, fix)).collect()
 }
 
-/// From the flags and variables of the control plane's Pods.
+/// Recommendations based on the flags and environment variables of the control plane's Pods.
 pub(super) fn of_pods(pods: &[Pod]) -> Vec<Finding> {
     let all = [
         (

@@ -27,9 +27,9 @@ use crate::admin::model::{Extended, Status};
 use crate::kube::api::Causes;
 use crate::topology_file;
 
-/// Portolan's own definitions.
+/// Portolan's own CRDs.
 const DEFINITIONS: [&str; 2] = ["drains.portolan.dev", "trafficpolicies.portolan.dev"];
-/// The Multi-Cluster Services API's.
+/// The CRDs of the Multi-Cluster Services API.
 const MULTICLUSTER: [&str; 2] = ["serviceexports.multicluster.x-k8s.io", "serviceimports.multicluster.x-k8s.io"];
 
 /// Check an installation and its prerequisites
@@ -60,11 +60,11 @@ pub(super) struct Check {
     at: At,
 }
 
-/// What was found so far.
+/// The findings so far.
 #[derive(Default)]
 struct Report {
     findings: Vec<Finding>,
-    /// Portolan's definitions are there, and it was not said yet whether objects of them count anywhere.
+    /// Whether Portolan's CRDs are installed and the check for a config cluster has yet to run.
     defined: bool,
     clocks: Vec<(String, Option<SignedDuration>)>,
 }
@@ -105,7 +105,7 @@ impl Check {
         Ok(report.findings)
     }
 
-    /// Kubernetes is meant unless only a file or an address was given.
+    /// The Kubernetes checks run unless only a topology file or an address was given.
     fn is_kubernetes(&self) -> bool {
         self.at.in_cluster || (self.topology.is_none() && self.at.address.is_none())
     }
@@ -220,7 +220,7 @@ impl Check {
 }
 
 impl Report {
-    /// Takes in what a control plane says of itself, or why it does not.
+    /// Queries a control plane's status and adds its findings, or a failure if the query fails.
     async fn ask(&mut self, at: &At, topology: Option<&Topology>, mend: &str) {
         let status = at.read("/api/v1/status").await.and_then(|answer| {
             serde_json::from_value::<Extended<Status>>(answer)
@@ -233,7 +233,7 @@ impl Report {
                 }
                 self.findings.extend(plane::judge(&status, topology));
                 self.add_new(extension.problems.into_iter().map(plane::problem).collect());
-                // Older versions do not have this route, nor the modes.
+                // Older versions have neither this route nor the hardening settings.
                 if let Ok(security) = at.read("/api/v1/security").await {
                     self.add_new(hardening::of_control_plane(&security));
                 }

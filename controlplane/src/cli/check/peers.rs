@@ -1,4 +1,4 @@
-//! Whether the other clusters' peer ports can be reached from here, and who answers there.
+//! Checks that the other clusters' peer ports are reachable from this machine, and verifies their identities.
 
 use std::io;
 use std::time::Duration;
@@ -19,19 +19,19 @@ use tokio_util::task::AbortOnDropHandle;
 use super::clock;
 use super::finding::Finding;
 
-/// How long one peer may take.
+/// The timeout for one peer.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// What was seen of one peer.
+/// The result for one peer.
 pub(super) struct Peer {
     pub(super) cluster: ClusterName,
     pub(super) finding: Finding,
-    /// By how much its clock is ahead, if it told.
+    /// How far its clock is ahead, if it sent a `Date` header.
     pub(super) ahead: Option<SignedDuration>,
 }
 
-/// Dials every cluster but `own`. With `credentials` each must answer as the cluster that it is, and let us in. `pre`: it is
-/// before an install, when there may be nobody yet.
+/// Dials every cluster except `own`. With `credentials`, each peer must present its cluster's identity and accept the
+/// certificate. `pre` is set before installation, when peers may not be running yet.
 pub(super) async fn look(
     topology: &Topology,
     own: Option<&ClusterName>,
@@ -79,7 +79,7 @@ fn unreachable(name: &ClusterName, address: &str, error: &io::Error, pre: bool) 
     Finding::bad("peers", seen, mend)
 }
 
-/// Shakes hands and asks for anything: only who is let in gets an answer, and an answer has a date.
+/// Connects with mTLS and sends a request. A response proves that the peer accepts the certificate, and has a `Date`.
 async fn greet(
     topology: &Topology,
     name: &ClusterName,
@@ -89,7 +89,7 @@ async fn greet(
     let expected = SpiffeId::of_cluster(&topology.name, name).map_err(io::Error::other)?;
     let config = credentials.client(expected).map_err(io::Error::other)?;
     let stream = tls::dial(&TokioNet, config, address).await?;
-    // Who is not let in is told so by the end of the connection.
+    // A peer rejects a certificate by closing the connection.
     let refused = |error: hyper::Error| {
         io::Error::new(io::ErrorKind::ConnectionReset, format!("the peer rejects our certificate ({error})"))
     };

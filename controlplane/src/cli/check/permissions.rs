@@ -1,5 +1,5 @@
-//! Rights: what who installs portolan must be allowed, what the command line needs, and what control planes need. Asked of
-//! the API server, which alone knows.
+//! The RBAC permissions that the installing user, the CLI and the control plane need. They are checked with access
+//! reviews, because only the API server can evaluate them.
 
 use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec, SubjectAccessReview,
@@ -11,14 +11,14 @@ use kube::{Api, Client};
 use super::finding::Finding;
 use crate::kube::api::Causes;
 
-/// A right, in a namespace or everywhere.
+/// A namespaced or cluster-wide permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Right<'a> {
     pub(super) verb: &'static str,
     pub(super) group: &'static str,
     /// `resource` or `resource/subresource`.
     pub(super) resource: &'static str,
-    /// The one object that it is about, if it is not about all.
+    /// The name of the object that the permission is limited to, if any.
     pub(super) name: Option<&'a str>,
     pub(super) namespaced: bool,
 }
@@ -31,7 +31,7 @@ const fn inside(verb: &'static str, group: &'static str, resource: &'static str)
     Right { verb, group, resource, name: None, namespaced: true }
 }
 
-/// What it takes to agree by a Lease on who does what one node alone does. Roles name it; what is made has no name yet.
+/// The permissions for leader election with the Lease `name`. RBAC cannot restrict `create` by name.
 pub(super) fn lease(name: &str) -> [Right<'_>; 3] {
     let right = |verb| inside(verb, "coordination.k8s.io", "leases");
     let of_it = |verb| Right { name: Some(name), ..right(verb) };
@@ -46,7 +46,7 @@ pub(super) fn replica(name: &str) -> [Right<'_>; 2] {
 /// What `--xds-token-audience` needs.
 pub(super) const TOKENS: &[Right<'static>] = &[everywhere("create", "authentication.k8s.io", "tokenreviews")];
 
-/// What `helm install` makes.
+/// The permissions that `helm install` needs.
 pub(super) const INSTALL: &[Right<'static>] = &[
     everywhere("create", "apiextensions.k8s.io", "customresourcedefinitions"),
     everywhere("create", "rbac.authorization.k8s.io", "clusterroles"),
@@ -62,11 +62,11 @@ pub(super) const INSTALL: &[Right<'static>] = &[
     inside("create", "networking.k8s.io", "networkpolicies"),
 ];
 
-/// What the command line needs. A port-forward begins with a GET; from Kubernetes 1.35 on it takes `create` besides.
+/// The permissions that the CLI needs. A port-forward starts with a GET, and also needs `create` from Kubernetes 1.35.
 pub(super) const COMMAND_LINE: &[Right<'static>] =
     &[inside("list", "", "pods"), inside("get", "", "pods/portforward"), inside("create", "", "pods/portforward")];
 
-/// What a control plane needs besides its Leases: with those, what the chart's roles give by default, no more and no less.
+/// The control plane's permissions. Together with those for its Leases, they equal the chart's default roles.
 pub(super) const CONTROL_PLANE: &[Right<'static>] = &[
     everywhere("list", "", "services"),
     everywhere("watch", "", "services"),
@@ -96,10 +96,10 @@ pub(super) const CONTROL_PLANE: &[Right<'static>] = &[
     everywhere("patch", "gateway.networking.k8s.io", "grpcroutes/status"),
 ];
 
-/// What the settings of Pods take besides, where `source.watchPods` is on.
+/// The additional permissions for `source.watchPods`.
 pub(super) const PODS: &[Right<'static>] = &[everywhere("list", "", "pods"), everywhere("watch", "", "pods")];
 
-/// What ServiceImports take besides, where `source.writeImports` is on.
+/// The additional permissions for `source.writeImports`.
 pub(super) const IMPORTS: &[Right<'static>] = &[
     everywhere("create", "multicluster.x-k8s.io", "serviceimports"),
     everywhere("patch", "multicluster.x-k8s.io", "serviceimports"),
@@ -113,7 +113,7 @@ pub(super) const IMPORTS: &[Right<'static>] = &[
     everywhere("delete", "discovery.k8s.io", "endpointslices"),
 ];
 
-/// What gateways take besides, where `source.watchGateways` is on.
+/// The additional permissions for `source.watchGateways`.
 pub(super) const GATEWAYS: &[Right<'static>] = &[
     everywhere("list", "gateway.networking.k8s.io", "gatewayclasses"),
     everywhere("watch", "gateway.networking.k8s.io", "gatewayclasses"),
@@ -129,16 +129,16 @@ pub(super) const GATEWAYS: &[Right<'static>] = &[
     everywhere("watch", "", "secrets"),
 ];
 
-/// Who is asked about.
+/// The subject of an access review.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Who<'a> {
-    /// Whose kubeconfig it is.
+    /// The kubeconfig's user.
     Us,
     /// The service account of control planes, by namespace and name.
     Account(&'a str, &'a str),
 }
 
-/// Asks for each of `rights` in turn; `what` names the check.
+/// Runs an access review for each of `rights`. `what` names the check.
 pub(super) async fn check(
     client: &Client,
     what: &'static str,
@@ -169,7 +169,7 @@ pub(super) async fn check(
     Finding::bad(what, format!("{whose} may not {}", missing.join(", ")), mend)
 }
 
-/// As kubectl has it: `get leases.coordination.k8s.io/portolan`.
+/// Formats a permission in kubectl's notation: `get leases.coordination.k8s.io/portolan`.
 fn words(right: &Right<'_>) -> String {
     let Right { verb, group, resource, name, .. } = right;
     let group = if group.is_empty() { String::new() } else { format!(".{group}") };
@@ -224,10 +224,10 @@ mod tests {
     use serde_json::Value;
 
     const LEAST: &str = include_str!("../../../../deploy/helm/golden/least.yaml");
-    /// Watches Pods.
+    /// A rendered chart that watches Pods.
     const FULL: &str = include_str!("../../../../deploy/helm/golden/full.yaml");
 
-    /// What the roles that a rendering binds give: whether in the namespace alone, group, resource, verb.
+    /// The permissions that a rendered chart's bound roles grant, as (namespaced, group, resource, verb).
     fn granted(chart: &str) -> BTreeSet<(bool, String, String, String)> {
         let documents: Vec<Value> =
             chart.split("\n---\n").map(|document| serde_saphyr::from_str(document).unwrap()).collect();

@@ -1,4 +1,4 @@
-//! What a running control plane says of itself, judged. Pure.
+//! Evaluates the status of a running control plane. Pure.
 
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
@@ -10,7 +10,7 @@ use crate::admin::words::age;
 /// This program's version.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Judges one control plane; `topology` is the file that the cluster should run, where one was given.
+/// Evaluates one control plane. `topology` is the file that the cluster should run, if one was given.
 pub(super) fn judge(status: &Status, topology: Option<&Topology>) -> Vec<Finding> {
     let mut findings = vec![version(status), ready(status), source(status), policy(status)];
     findings.extend(running_topology(status, topology));
@@ -34,7 +34,7 @@ pub(super) fn judge(status: &Status, topology: Option<&Topology>) -> Vec<Finding
     findings
 }
 
-/// Whether policy can be written as Kubernetes objects; nothing is said if it can.
+/// Warns if policy custom resources have no effect because the topology has no config cluster.
 pub(super) fn objects(status: &Status) -> Option<Finding> {
     let seen = "TrafficPolicies and Drains in Kubernetes have no effect: the topology has no config cluster";
     let mend = "add config: true to one cluster's controlPlane; until then use portolan policy apply";
@@ -116,7 +116,7 @@ fn running_topology(status: &Status, given: Option<&Topology>) -> Vec<Finding> {
         findings.push(Finding::bad("topology", first_line(error), mend));
     }
     let given = given.map(Topology::short_hash);
-    // The warnings of a file that was given here were told with the file.
+    // If the given file is the running topology, its warnings have already been reported.
     if given.as_ref() != Some(&ours.hash) {
         findings.extend(ours.file.warnings.iter().map(|warning| topology_warning("topology", warning)));
     }
@@ -139,7 +139,7 @@ fn running_topology(status: &Status, given: Option<&Topology>) -> Vec<Finding> {
     findings
 }
 
-/// What is probably not meant in a topology, without the excerpt.
+/// Converts a topology warning to a finding, without its source excerpt.
 pub(super) fn topology_warning(what: &'static str, warning: &str) -> Finding {
     let seen = first_line(warning).replacen(": warning: ", ": ", 1);
     Finding::warning(what, seen, "portolan topology check shows the source line")

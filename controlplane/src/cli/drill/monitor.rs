@@ -12,7 +12,7 @@ use crate::drill::model::{AddedErrors, LoadSummary, Status};
 
 /// A cluster's reports are missing once its latest summary is this old.
 pub(super) const SILENCE: Duration = Duration::from_secs(10);
-/// They are also missing if its clients reported at least [`STEADY_RATE`] calls a second, and now report this fraction.
+/// Reports also count as missing if a rate of at least [`STEADY_RATE`] calls a second falls below this fraction.
 const REMAINDER: f64 = 0.1;
 const STEADY_RATE: f64 = 5.0;
 
@@ -22,7 +22,7 @@ pub(super) enum Abort {
     Errors(String),
     Overload(String),
     MissingReports(String),
-    /// Ctrl-C, a failed write, or a drain that ended otherwise.
+    /// Ctrl-C, a failed write, or a drain that expired or was deleted.
     Other(String),
 }
 
@@ -66,7 +66,7 @@ impl Sample {
 struct Seen {
     at: Duration,
     load: LoadSummary,
-    /// Its rate and replicas before the drain.
+    /// The cluster's request rate and number of reporting replicas before the drain.
     baseline: Option<(f64, u32)>,
 }
 
@@ -77,7 +77,7 @@ pub(super) struct Monitor {
     limit: f64,
     ignored: Vec<ClusterName>,
     clusters: BTreeMap<ClusterName, Option<Seen>>,
-    /// Those that have a summary of every cluster.
+    /// The samples taken while every cluster had a recent summary.
     pub(super) samples: Vec<Sample>,
     /// The last sample before the drain.
     pub(super) baseline: Option<Sample>,
@@ -94,7 +94,7 @@ impl Monitor {
         self.clusters.len()
     }
 
-    /// Takes a status that was read at `now`.
+    /// Records a status that was read at `now`.
     pub(super) fn observe(&mut self, status: Status, now: Duration) {
         for listed in status.clusters.into_iter().filter(|listed| !self.ignored.contains(&listed.cluster)) {
             let seen = self.clusters.entry(listed.cluster.clone()).or_default();
@@ -165,7 +165,7 @@ impl Monitor {
     }
 }
 
-/// With at most two decimals.
+/// Formats a fraction as a percentage with at most two decimals.
 pub(super) fn percent(fraction: f64) -> String {
     let digits = if fraction < 0.01 { 1e4 } else { 1e3 };
     format!("{}%", (fraction * digits).round() / (digits / 100.0))
@@ -180,7 +180,7 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    /// The clusters `a`, which is always well, `b`, after `change`, and `old`, which sends nothing.
+    /// Three clusters: `a` is healthy, `b` is modified by `change`, and `old` sends no summary.
     fn status(change: impl FnOnce(&mut u64, &mut LoadSummary)) -> Status {
         let at = Locality { region: "r".parse().unwrap(), zone: None, cluster: "a".parse().unwrap() };
         let well = LoadSummary { drill: 7, replicas: 2, destinations: vec![(at, 100.0)], ..LoadSummary::default() };

@@ -1,4 +1,4 @@
-//! The report of a drill. It has the keys and the page of a scenario's report, and predicted beside measured shares.
+//! The report of a drill. It has the format of a chaos scenario's report, plus predicted and measured shares.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(super) struct Report {
     requests: Requests,
     steps: Vec<Step>,
     expectations: Vec<Check>,
-    /// Always empty: load summaries do not tell clients apart.
+    /// Always empty, because load summaries do not distinguish clients.
     clients: [(); 0],
     aborted: Option<String>,
     destinations: Vec<Destination>,
@@ -66,7 +66,7 @@ struct Destination {
     measured: Option<f64>,
 }
 
-/// The name of the region, cluster or zone of `locality`, whichever `scope` is.
+/// The name of the region, cluster or zone of `locality`, at the same level as `scope`.
 fn group(scope: &Scope, locality: &Locality) -> String {
     match scope {
         Scope::Region(_) => locality.region.to_string(),

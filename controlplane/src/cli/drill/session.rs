@@ -1,4 +1,4 @@
-//! Runs a drill: steps and renews its drain, watches the federation meanwhile, and restores.
+//! Runs a drill: raises and renews its drain, monitors the federation, and then restores traffic.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use crate::drill::model::Status;
 use crate::policy::drain::drill::Renewal;
 
 const POLL: Duration = Duration::from_secs(1);
-/// The timeout of a read, which may be repeated before reports count as missing, and of a write.
+/// The timeouts of a read and of a write. A read can be retried before reports count as missing.
 const READ_LIMIT: Duration = Duration::from_secs(5);
 const WRITE_LIMIT: Duration = Duration::from_secs(15);
-/// How often utilization is checked, and for how long that may fail.
+/// How often utilization is checked, and how long the check may keep failing before the drill aborts.
 const OVERLOAD_EVERY: Duration = Duration::from_secs(3);
 const OVERLOAD_LIMIT: Duration = Duration::from_secs(30);
 /// The number of samples before the drain. Every replica has been counted by the last.
@@ -31,10 +31,10 @@ const BASELINE_SAMPLES: usize = 3;
 /// Traffic has returned once the scope has this much of its former share.
 pub(super) const RETURNED: f64 = 0.8;
 
-/// What happened.
+/// The record of a drill.
 pub(super) struct Run {
     pub(super) monitor: Monitor,
-    /// When each step began, and how much it drained. 0 is the restore.
+    /// When each step began, and the percentage that it drained. 0 is the restore.
     pub(super) steps: Vec<(Duration, u32)>,
     pub(super) abort: Option<Abort>,
     /// The last sample before the restore.
@@ -194,7 +194,7 @@ impl Session<'_> {
         }
     }
 
-    /// A what-if question without changes compares the reported demand with capacity, under the current step.
+    /// Detects overload with a what-if query without changes, which compares the current demand with capacity.
     async fn watch_overload(&self, predicted: &Case) -> Abort {
         let was_well = predicted.services.iter().filter(|service| service.before.outcome < Outcome::OverCapacity);
         let was_well: std::collections::BTreeSet<_> = was_well.map(|service| &service.service).collect();
@@ -228,7 +228,7 @@ impl Session<'_> {
         }
     }
 
-    /// Deletes the drain. After a complete drill, also waits for the traffic to return. A signal ends either.
+    /// Deletes the drain and, after a complete drill, waits for the traffic to return. A signal interrupts both.
     async fn restore(&self, abort: Option<Abort>, signals: &mut Signals) {
         let Drill { scope, lease, restore_over, .. } = self.drill;
         abort.iter().for_each(|abort| self.say(&format!("aborting: {}", abort.reason())));

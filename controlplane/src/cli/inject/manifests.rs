@@ -14,7 +14,7 @@ const DIRECTORY: &str = "/var/run/secrets/portolan.dev";
 /// The annotation that carries the CA, so that no namespace needs a copy of it.
 const CA: &str = "portolan.dev/ca";
 const BOOTSTRAP: &str = "GRPC_XDS_BOOTSTRAP_CONFIG";
-/// Where objects have a Pod's metadata and spec: a Pod, a Deployment and its like, a CronJob, and a PodTemplate.
+/// The JSON pointers to a Pod's metadata and spec in a Pod, a Deployment or similar, a CronJob and a PodTemplate.
 const TEMPLATES: [&str; 4] = ["", "/spec/template", "/spec/jobTemplate/spec/template", "/template"];
 
 /// What clients need to find and verify their control plane.
@@ -117,7 +117,7 @@ impl Injection {
     }
 }
 
-/// As kubectl reads it: 0440 is octal, and `yes` is true.
+/// Parses YAML as kubectl does: 0440 is octal, and `yes` is true.
 fn parse(document: &str) -> anyhow::Result<Vec<Value>> {
     let options = serde_saphyr::options! {
         with_snippet: false,

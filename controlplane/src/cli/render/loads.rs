@@ -4,7 +4,7 @@ use super::NONE;
 use crate::admin::model::{LoadFigures, Loads};
 use crate::cli::format::table;
 
-/// A row for each source and destination; wide: with what servers say of themselves, and each endpoint that is reported apart.
+/// One row per source and destination. `wide` adds ORCA metrics and a row for each reported endpoint.
 pub(crate) fn loads(loads: &Loads, wide: bool) -> String {
     let mut header = vec!["FROM", "TO", "REQUESTS", "OK", "FAILED", "OPEN"];
     if wide {

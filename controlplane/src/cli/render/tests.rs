@@ -1,4 +1,4 @@
-//! Golden tests: exactly what people see.
+//! Golden tests of the rendered tables.
 
 use std::num::NonZeroU32;
 

@@ -10,7 +10,7 @@ use crate::cli::format::table;
 
 /// With more services than this, only those that are not ok are listed.
 const FEW_SERVICES: usize = 10;
-/// The most names in one sentence.
+/// The maximum number of names in one sentence.
 const FEW_NAMES: usize = 5;
 
 pub(in crate::cli) fn prediction(prediction: &Prediction, wide: bool) -> String {
@@ -27,7 +27,7 @@ pub(in crate::cli) fn prediction(prediction: &Prediction, wide: bool) -> String 
     text
 }
 
-/// `brief` leaves out everything about what is ok.
+/// Renders one case. `brief` omits the locality table and the services that are ok.
 fn case(case: &Case, brief: bool, wide: bool) -> String {
     let is_affected = |service: &&ServicePrediction| service.after.outcome != Outcome::Ok;
     let outcomes: BTreeSet<Outcome> = case.services.iter().map(|service| service.after.outcome).collect();
@@ -95,7 +95,7 @@ fn service_row(service: &ServicePrediction) -> Vec<String> {
     ]
 }
 
-/// Which services' figures are uncertain.
+/// Notes on the services whose capacity or demand is estimated or unknown.
 fn capacity_notes(prediction: &Prediction) -> Vec<String> {
     let of = |wanted: fn(&ServicePrediction) -> bool| {
         let services = prediction.cases.iter().flat_map(|case| &case.services).filter(|service| wanted(service));
