@@ -322,7 +322,7 @@ pub struct ClusterShown {
     pub complete: bool,
     /// The number of its services.
     pub services: usize,
-    /// The number of ready endpoints, counting each service's first port.
+    /// The number of ready endpoints, counting the port with the most for each service and zone.
     pub ready: u64,
     /// The number of listed endpoints.
     pub total: u64,
