@@ -1,7 +1,7 @@
-//! Kubernetes Events: what is wrong with an object, said where its owner looks (`kubectl describe`).
+//! Publishes problems with objects as Kubernetes Events, which `kubectl describe` shows.
 //!
-//! Who says something does not wait: what does not fit the queue is dropped, since whatever is still wrong is said again. The
-//! same about the same object is said once in ten minutes.
+//! Callers do not block: an Event is dropped if the queue is full, since persistent problems are reported again.
+//! Identical Events about one object are published at most once in ten minutes.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -15,20 +15,20 @@ use tokio::time::Instant;
 use super::api::Causes;
 use crate::tasks;
 
-/// How many wait to be said.
+/// The capacity of the queue.
 const QUEUE: usize = 256;
-/// How long the same is not said again.
+/// How long duplicates of an Event are suppressed.
 const AGAIN_AFTER: Duration = Duration::from_secs(600);
-/// The longest note that an API server takes.
+/// The longest note that an API server accepts.
 const LONGEST_NOTE: usize = 1024;
-/// How often an API server that is too busy for an Event is asked, at most.
+/// The maximum number of attempts per Event while the API server is overloaded.
 const TRIES: u32 = 5;
-/// Before the second try; longer each time.
+/// The delay before the second attempt. It grows linearly.
 const AGAIN: Duration = Duration::from_millis(500);
-/// At most so many are remembered; the oldest go first.
+/// The size limit of the deduplication cache. At the limit, expired entries are dropped, or all if none has expired.
 const REMEMBERED: usize = 10_000;
 
-/// Says what is wrong with objects. Clones share it.
+/// Publishes warning Events. Clones share one queue.
 #[derive(Debug, Clone)]
 pub struct Events {
     queue: Option<mpsc::Sender<Said>>,
@@ -42,7 +42,7 @@ struct Said {
 }
 
 impl Events {
-    /// Says them to the API server of `client`; `instance` is the node that says them.
+    /// Starts publishing to the API server of `client`. `instance` identifies the reporting replica.
     #[must_use]
     pub fn start(client: Client, instance: String) -> Self {
         let (sender, queue) = mpsc::channel(QUEUE);
@@ -51,24 +51,24 @@ impl Events {
         Self { queue: Some(sender) }
     }
 
-    /// Says nothing: where there is no Kubernetes.
+    /// A publisher that discards all Events, for use without Kubernetes.
     #[must_use]
     pub fn none() -> Self {
         Self { queue: None }
     }
 
-    /// Says that something is wrong with an object: `reason` is one word in PascalCase, `note` a sentence.
+    /// Reports a problem with an object. `reason` is one word in PascalCase, and `note` is a sentence.
     pub fn warn(&self, about: ObjectReference, reason: &'static str, note: impl Into<String>) {
         if let Some(queue) = &self.queue {
-            // A full queue: what is still wrong is said again.
+            // Dropping the Event is safe, because persistent problems are reported again.
             let _ = queue.try_send(Said::new(about, reason, note.into()));
         }
     }
 
-    /// The same for who has much to say and can wait: nothing is dropped.
+    /// Like [`Events::warn`], but waits for room in the queue instead of dropping the Event.
     pub(super) async fn warn_in_turn(&self, about: ObjectReference, reason: &'static str, note: &str) {
         if let Some(queue) = &self.queue {
-            // It is closed at the end.
+            // The queue closes only at shutdown.
             let _ = queue.send(Said::new(about, reason, note.to_owned())).await;
         }
     }
@@ -99,10 +99,10 @@ async fn publish(client: Client, reporter: Reporter, mut queue: mpsc::Receiver<S
             action: "Reconcile".to_owned(),
             secondary: None,
         };
-        // A recorder that remembers would count a second note of one reason about an object as the first one again.
+        // A reused recorder would count a different note with the same object and reason as a repeat of the first.
         let recorder = || Recorder::new(client.clone(), reporter.clone());
         let mut published = recorder().publish(&event, &about).await;
-        // The client has waited for as long as the answer said, if it said anything.
+        // The client has already waited for any `Retry-After`.
         for tried in 1..TRIES {
             if !matches!(&published, Err(kube::Error::Api(status)) if matches!(status.code, 429 | 503 | 504)) {
                 break;
@@ -118,7 +118,7 @@ async fn publish(client: Client, reporter: Reporter, mut queue: mpsc::Receiver<S
     }
 }
 
-/// What was said, and when.
+/// The deduplication cache: when each Event was last published.
 #[derive(Default)]
 struct Memory {
     said: HashMap<(String, &'static str, String), Instant>,
@@ -177,7 +177,7 @@ mod tests {
         let (queue, mut received) = mpsc::channel(1);
         let events = Events { queue: Some(queue) };
         events.warn(ObjectReference::default(), "Invalid", "ä".repeat(LONGEST_NOTE));
-        // The queue is full: this is dropped, and nobody waits.
+        // The queue is full, so this Event is dropped without blocking.
         events.warn(ObjectReference::default(), "Invalid", "another");
         let note = received.try_recv().unwrap().note;
         assert!(note.len() <= LONGEST_NOTE && note.ends_with('…'), "{}", note.len());

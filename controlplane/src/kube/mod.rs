@@ -13,5 +13,5 @@ pub(crate) mod tokens;
 
 pub use api::client;
 
-/// Who we are to an API server that tells apart who owns which field of an object.
+/// Portolan's field manager name for server-side apply.
 pub(crate) const FIELD_MANAGER: &str = "portolan";

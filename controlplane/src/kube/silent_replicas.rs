@@ -1,10 +1,10 @@
-//! Marks a replica's Pod as not ready when its node goes silent. Kubernetes takes 40 s or more to do the same, and until
-//! then the Services send new connections there: all of them, for clients in that replica's zone.
+//! Marks a replica's Pod as not ready when its Node goes silent. Kubernetes takes 40 s or more to do the same, and
+//! until then the Services send new connections there: all of them, for clients in that replica's zone.
 //!
-//! A replica is marked only if it shows no sign of life: its peer and xDS ports accept no connection, nothing arrives on its
-//! stream to this replica, and its Pod stays unchanged. A replica that fails to reach another writes a heartbeat to its own
-//! Pod. So one that is alive is either heard or changes its Pod, whichever direction is blocked. The kubelet sets the
-//! condition again once it is back.
+//! A replica is marked only if its peer and xDS ports accept no connection, nothing arrives on its stream to this
+//! replica, and its Pod stays unchanged. A replica that fails to reach another writes a heartbeat to its own Pod. A
+//! live replica is therefore either heard or changes its Pod, whichever direction is blocked. The kubelet restores the
+//! condition when it recovers.
 
 #[cfg(test)]
 mod tests;
@@ -55,7 +55,7 @@ impl Streams for Federation {
 /// This replica.
 pub(crate) struct Own {
     pub(crate) name: NodeName,
-    /// The other replicas are taken to use the same.
+    /// The xDS port. The other replicas are assumed to use the same one.
     pub(crate) xds_port: u16,
     pub(crate) net: Arc<dyn Net>,
     pub(crate) streams: Arc<dyn Streams>,
@@ -81,7 +81,7 @@ struct Other {
     own: Arc<Own>,
     name: NodeName,
     port: u16,
-    /// Its Pod's IP address while it is ready. DNS is not asked, because it may have failed with the same node.
+    /// Its Pod's IP address while it is ready. DNS is not used, because it may have failed with the same Node.
     host: Option<String>,
     /// While it is unreachable: its Pod's resource version, and when that was first seen.
     unchanged: Option<(Option<String>, Instant)>,
@@ -137,7 +137,7 @@ impl Other {
         self.unchanged.take_if(|(seen, _)| *seen != version);
         let (_, since) = self.unchanged.get_or_insert_with(|| (version.clone(), Instant::now()));
         let is_silent = since.elapsed() >= SILENCE;
-        // The last endpoint is never removed. A terminating Pod keeps its Ready condition, but is no endpoint.
+        // Never remove the last endpoint. A terminating Pod keeps its Ready condition, but is not an endpoint.
         let another_remains = is_ready(&own) && own.metadata.deletion_timestamp.is_none();
         if is_silent && another_remains {
             let message = format!("{} cannot reach this replica", self.own.name);

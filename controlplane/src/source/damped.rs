@@ -1,4 +1,4 @@
-//! A source whose flapping endpoints are held back, on tokio's clock.
+//! Applies flap damping to a source, using tokio's clock.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use super::flap::Damper;
 use super::{Changes, Services, Source, SourceStatus, publish};
 use crate::tasks::Tasks;
 
-/// `source`, with flapping endpoints held back. Ends with it, or when nobody listens.
+/// Wraps `source` to report flapping endpoints as not ready. Stops when the source ends or all receivers are dropped.
 #[must_use]
 pub fn damped(source: Source) -> Source {
     damp(source, None).0
 }
 
-/// Like [`damped`], from the source's `changes` if it knows them. Also returns the changes of the result.
+/// Like [`damped`], using the source's `changes` if it tracks them. Also returns the changes of the result.
 pub(crate) fn damp(source: Source, changes: Option<Changes>) -> (Source, Changes) {
     let Source { services, gateways, mut status } = source;
     let mut services = changes.unwrap_or_else(|| services.into());
@@ -54,7 +54,7 @@ pub(crate) fn damp(source: Source, changes: Option<Changes>) -> (Source, Changes
     (Source { services: services_out.snapshots(), gateways, status: status_out }, services_out)
 }
 
-/// The source's status, with what is held back.
+/// The source's status, with a warning for each suppressed endpoint.
 fn with_held(status: &Arc<SourceStatus>, damper: &Damper) -> Arc<SourceStatus> {
     let mut status = status.clone();
     for (service, address) in damper.held() {

@@ -1,5 +1,5 @@
-//! The `files` source: watches a folder of manifests. The file system's events make it read the files that they name,
-//! and a listing every few seconds makes up for events that were lost.
+//! The `files` source, which watches a folder of manifests. File system events trigger a read of the affected files,
+//! and a full listing every few seconds covers lost events.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,22 +22,22 @@ use crate::gateway_model::extension::Extension as GatewayExtension;
 use crate::gateway_model::objects::GatewayObjects;
 use crate::tasks;
 
-/// Events that may wait while the folder is read. One that finds no room is made up for by those before it.
+/// The capacity of the event queue. Dropping an event is safe, because the queued ones trigger a read.
 const EVENTS: usize = 64;
-/// A file is read once the folder has been quiet for this long: a write in several parts is seen whole. One that was
-/// renamed into its place is whole already.
+/// A file is read once the folder has been quiet for this long, so that a write in several parts is complete. A file
+/// that was renamed into place is read immediately.
 const QUIET: Duration = Duration::from_millis(20);
 /// A folder that is never quiet is read this often.
 const NEVER_QUIET: Duration = Duration::from_millis(200);
 /// How often the whole folder is listed.
 const RESCAN: Duration = Duration::from_secs(2);
 
-/// What happened in the folder, as far as it concerns what is read of it.
+/// A file system event, classified by whether the write is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Event {
-    /// A file came into its place with all that it holds.
+    /// A complete file was renamed into place.
     Whole,
-    /// Anything else: there may be more to come.
+    /// Any other change. More writes may follow.
     Part,
 }
 
@@ -46,39 +46,39 @@ impl Event {
         let Ok(event) = event else { return Some(Self::Part) };
         let is_beside = |path: &PathBuf| path.parent() == Some(folder) && !is_manifest(path);
         match event.kind {
-            // Our own reading is an event, too, and `Both` repeats what `From` and `To` said.
+            // This source's own reads cause `Access` events, and `Both` duplicates `From` and `To`.
             EventKind::Access(_) | EventKind::Modify(ModifyKind::Name(RenameMode::Both)) => None,
-            // Of any name: a volume of Kubernetes swaps the folder that its files lead to.
+            // Any name counts, because a Kubernetes volume is updated by swapping the folder that its files link to.
             EventKind::Modify(ModifyKind::Name(RenameMode::To)) => Some(Self::Whole),
-            // A file on its way, under a name that is not read.
+            // A file that is not a manifest, such as a temporary file.
             _ if !event.paths.is_empty() && event.paths.iter().all(is_beside) => None,
             _ => Some(Self::Part),
         }
     }
 }
 
-/// Where the watcher puts what it sees.
+/// Collects the watcher's events.
 #[derive(Clone)]
 struct Inbox {
     events: mpsc::Sender<Event>,
-    /// The manifests that events have named; all, if one named anything else.
+    /// The manifests that events have named, or all if an event named any other path.
     files: Arc<Mutex<Selection<String>>>,
 }
 
 /// Why the folder cannot be a source.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
-    /// It cannot be listed at the start.
+    /// The folder cannot be listed at startup.
     #[error("--source files:{}: cannot read the folder: {source}", folder.display())]
     Unreadable {
         /// The folder.
         folder: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
 }
 
-/// A running source; dropping it ends it.
+/// A running source. Dropping it stops the source.
 #[derive(Debug)]
 pub struct FilesSource {
     source: Source,
@@ -86,7 +86,7 @@ pub struct FilesSource {
     _task: AbortOnDropHandle<()>,
 }
 
-// Part of the public API. The locks around the changed keys hide it from the compiler, but a panic leaves those sets valid.
+// These impls are public API. The locks on the changed keys prevent the auto impls, but a panic leaves the keys valid.
 impl std::panic::UnwindSafe for FilesSource {}
 impl std::panic::RefUnwindSafe for FilesSource {}
 
@@ -97,7 +97,7 @@ impl FilesSource {
         std::fs::read_dir(&folder).map_err(unreadable)?;
         let (events, seen) = mpsc::channel(EVENTS);
         let events = Inbox { events, files: Arc::default() };
-        // The watch begins before the first look, so that nothing falls between the two.
+        // Start the watch before the first read, so that no change is missed.
         let watcher = watch_folder(&folder, &events);
         let state = Folder::new(folder.display().to_string());
         let mut read = look(Read { lister: Lister::default(), state }, folder.clone(), Selection::all()).await;
@@ -118,7 +118,7 @@ impl FilesSource {
         Ok(Self { source, extension, _task: task })
     }
 
-    /// What it shows.
+    /// The source's outputs.
     #[must_use]
     pub fn source(&self) -> Source {
         self.source.clone()
@@ -129,7 +129,7 @@ impl FilesSource {
     }
 }
 
-/// What the source shows.
+/// The senders of the source's outputs.
 struct Shown {
     services: Services,
     gateways: watch::Sender<Arc<GatewayObjects>>,
@@ -149,7 +149,7 @@ async fn run(
     loop {
         // `events` is held here, so `seen` never ends.
         if let Ok(Some(event)) = tokio::time::timeout_at(rescan, seen.recv()).await {
-            // What has come until now is all read by the next look.
+            // The next read covers all queued events.
             let mut whole = event == Event::Whole;
             while let Ok(event) = seen.try_recv() {
                 whole &= event == Event::Whole;
@@ -158,7 +158,7 @@ async fn run(
             let quiet = || deadline.min(Instant::now() + QUIET);
             while !whole && matches!(tokio::time::timeout_at(quiet(), seen.recv()).await, Ok(Some(_))) {}
         }
-        // A folder that was replaced under its name has a new identity, and the old watch is deaf.
+        // A replaced folder has a new identity, and the old watch gets no events from it.
         let now = identity(&folder);
         let mut files = std::mem::take(&mut *events.files.lock());
         if watcher.is_none() || now != inode {
@@ -184,7 +184,7 @@ fn show(state: &mut Folder, services: &Services) {
     }
 }
 
-/// Watches the folder; `None` where that cannot be done: the regular look must do.
+/// Watches the folder. Returns `None` on failure, which leaves only the periodic rescan.
 fn watch_folder(folder: &Path, events: &Inbox) -> Option<RecommendedWatcher> {
     let (Inbox { events, files }, own) = (events.clone(), folder.to_owned());
     let handler = move |event: notify::Result<notify::Event>| {
@@ -194,7 +194,7 @@ fn watch_folder(folder: &Path, events: &Inbox) -> Option<RecommendedWatcher> {
         });
         if let Some(event) = Event::of(&own, event) {
             files.lock().add(&name.map_or(Selection::all(), |name| [name].into_iter().collect()));
-            // A full channel holds some that will be heard.
+            // If the channel is full, the queued events trigger the read.
             let _ = events.try_send(event);
         }
     };
@@ -219,14 +219,14 @@ fn identity(folder: &Path) -> Option<std::time::SystemTime> {
     std::fs::metadata(folder).ok()?.created().ok()
 }
 
-/// What was read of the folder.
+/// The state that is kept between reads of the folder.
 struct Read {
     lister: Lister,
     state: Folder,
 }
 
 async fn look(mut read: Read, folder: PathBuf, files: Selection<String>) -> Read {
-    // Reading and parsing block; a panic in there would be a bug of ours, and is passed on.
+    // Reading and parsing block. A panic there is a bug, and is propagated.
     let looked = tokio::task::spawn_blocking(move || {
         let refused = match files.keys().and_then(|names| read.lister.reread(&folder, names)) {
             Some(files) => read.state.take_some(files),
@@ -243,7 +243,7 @@ async fn look(mut read: Read, folder: PathBuf, files: Selection<String>) -> Read
         Ok(read) => read,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
-            // The runtime is shutting down, and we with it.
+            // The runtime is shutting down.
             Err(_) => std::future::pending().await,
         },
     }
@@ -304,7 +304,7 @@ endpoints:
         tokio::time::timeout(Duration::from_secs(20), wait).await.unwrap().unwrap();
         health(&mut source, Some(Health::NotReady)).await;
 
-        // As editors and `kubectl` do: a new file in the place of the old.
+        // Replace the file by renaming, as editors and `kubectl` do.
         std::fs::write(at("slice.tmp"), slice(true)).unwrap();
         std::fs::rename(at("slice.tmp"), at("slice.yaml")).unwrap();
         health(&mut source, Some(Health::Ready)).await;

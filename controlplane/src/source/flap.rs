@@ -1,6 +1,6 @@
-//! Endpoints that flap are held back: one that turned unready [`DOWNS`] times within [`WITHIN`] is shown as not ready
-//! for [`FIRST`] after it last went down, twice as long each time it does so again, [`LONGEST`] at most. Losing
-//! readiness is never held back. Pure; time is handed in.
+//! Flap damping. An endpoint that turns unready [`DOWNS`] times within [`WITHIN`] is suppressed: it is reported as not
+//! ready for [`FIRST`] after it last went down. The penalty doubles with each repeat, up to [`LONGEST`]. A loss of
+//! readiness is never delayed. Pure; the caller supplies the time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -15,29 +15,29 @@ const DOWNS: usize = 3;
 const WITHIN: Duration = Duration::from_secs(10);
 const FIRST: Duration = Duration::from_secs(10);
 const LONGEST: Duration = Duration::from_secs(5 * 60);
-/// What has been quiet for this long is forgotten.
+/// An endpoint's history is dropped after this long without a loss of readiness.
 const FORGET: Duration = Duration::from_secs(10 * 60);
 const PRUNE_EVERY: Duration = Duration::from_secs(10);
 
-/// What an endpoint has been through.
+/// An endpoint's flap history.
 #[derive(Debug, Default)]
 struct Past {
     /// When it turned unready, the last few times.
     downs: VecDeque<Duration>,
-    /// For how long it was held back last.
+    /// The duration of the last suppression.
     penalty: Option<Duration>,
-    /// Until when it is held back.
+    /// When the suppression ends.
     until: Duration,
 }
 
-/// Holds flapping endpoints back.
+/// Suppresses flapping endpoints.
 #[derive(Debug, Default)]
 pub(super) struct Damper {
     given: LocalServices,
     pasts: HashMap<(ServiceId, SocketAddr), Past>,
-    /// The endpoints that are held back, and until when.
+    /// The suppressed endpoints, and when each is released.
     held: BTreeMap<(ServiceId, SocketAddr), Duration>,
-    /// The services that may differ from what was shown.
+    /// The services that may differ from the last output.
     stale: Selection<ServiceId>,
     /// When `pasts` is pruned next.
     prune_at: Duration,
@@ -64,7 +64,7 @@ impl Damper {
         }
     }
 
-    /// Updates `shown` to what is to be shown at `now`, and returns the services that changed.
+    /// Updates `shown` to the damped services at `now`, and returns the services that changed.
     pub(super) fn show(&mut self, shown: &mut LocalServices, now: Duration) -> Selection<ServiceId> {
         let mut stale = std::mem::take(&mut self.stale);
         self.held.extract_if(.., |_, until| *until <= now).for_each(|((id, _), _)| _ = stale.insert(id));
@@ -90,12 +90,12 @@ impl Damper {
         !self.stale.is_empty() || self.next().is_some_and(|at| at <= now)
     }
 
-    /// When the next endpoint is let back.
+    /// When the next endpoint is released.
     pub(super) fn next(&self) -> Option<Duration> {
         self.held.values().min().copied()
     }
 
-    /// The endpoints that are held back.
+    /// The suppressed endpoints.
     pub(super) fn held(&self) -> impl Iterator<Item = &(ServiceId, SocketAddr)> {
         self.held.keys()
     }
@@ -109,7 +109,7 @@ impl Past {
         }
         let flaps = self.downs.len() == DOWNS && self.downs.front().is_some_and(|first| now <= *first + WITHIN);
         if flaps {
-            // Counted anew from here, so that the next penalty has a cause of its own.
+            // Restart the count, so that the same transitions do not cause the next penalty.
             self.downs = VecDeque::from([now]);
             let penalty = self.penalty.map_or(FIRST, |before| (2 * before).min(LONGEST));
             self.penalty = Some(penalty);
@@ -120,7 +120,7 @@ impl Past {
     }
 }
 
-/// `service` with those endpoints not ready that are `held`.
+/// `service` with its `held` endpoints marked as not ready.
 fn without(service: &LocalService, held: impl Fn(SocketAddr) -> bool) -> LocalService {
     let mut shown = service.clone();
     let all = shown.endpoints.values_mut().flat_map(EndpointsByZone::values_mut).flatten();
@@ -130,11 +130,11 @@ fn without(service: &LocalService, held: impl Fn(SocketAddr) -> bool) -> LocalSe
     shown
 }
 
-/// The addresses that were ready and are listed as something else now.
+/// The addresses that changed from `Ready` to `NotReady`.
 fn turned_unready(before: &LocalService, now: &LocalService) -> BTreeSet<SocketAddr> {
     let with = |service: &LocalService, ready: bool| -> BTreeSet<SocketAddr> {
         let all = service.endpoints.values().flat_map(EndpointsByZone::values).flatten();
-        // Draining is on its way out, and does not come back.
+        // Draining does not count as a flap, because a draining endpoint does not return.
         let wanted = if ready { Health::Ready } else { Health::NotReady };
         all.filter(|endpoint| endpoint.health == wanted).map(|endpoint| endpoint.address).collect()
     };
@@ -152,7 +152,7 @@ mod tests {
     const A: &str = "10.0.0.1:80";
     const B: &str = "10.0.0.2:80";
 
-    /// A damper with what it shows.
+    /// A damper with its output.
     #[derive(Default)]
     struct Damper(super::Damper, LocalServices);
 
@@ -194,7 +194,7 @@ mod tests {
         Duration::from_secs(1_000 + seconds)
     }
 
-    /// Down and up again at each of these moments; `B` is well all the time. What is ready after the last.
+    /// Flaps `A` at each of the `moments` while `B` stays ready. Returns the endpoints that are ready at the end.
     fn flap(damper: &mut Damper, moments: &[u64]) -> Vec<String> {
         let mut shown = damper.take(&services(&[(A, true), (B, true)]), at(moments[0]));
         for moment in moments {

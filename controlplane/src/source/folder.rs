@@ -1,7 +1,7 @@
-//! A folder of manifests: which of its files' contents count. Pure; whoever lists the folder hands in what it found.
+//! Tracks the effective content of a folder of manifests. Pure; the caller supplies the listings.
 //!
-//! A file that does not parse keeps its last good content. A file that is gone takes its objects with it, and a folder
-//! that cannot be listed changes nothing.
+//! A file that does not parse keeps its last valid content. Deleting a file removes its objects. If the folder cannot
+//! be listed, nothing changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,45 +19,45 @@ use crate::catalog::details::Details;
 use crate::gateway_model::extension::Extension;
 use crate::gateway_model::objects::GatewayObjects;
 
-/// What one listing found: each file's name once, and what it holds.
+/// The result of one listing: each file's name, once, and its content.
 pub(super) type Listing<'a> = Box<dyn Iterator<Item = (String, Content)> + 'a>;
 
-/// The services whose EndpointSlices have other content, each with one of the files that changed.
+/// The services whose EndpointSlices have changed, each with one of the changed files.
 type ChangedSlices = BTreeMap<ServiceId, String>;
 
 /// A file's content.
 #[derive(Debug)]
 pub(super) enum Content {
-    /// What it was when it was read last.
+    /// Unchanged since the last read.
     Same,
-    /// These bytes.
+    /// The bytes that were read.
     Bytes(Vec<u8>),
-    /// It cannot be read: why.
+    /// The read failed with this error.
     Unreadable(String),
 }
 
 #[derive(Debug, Default)]
 struct File {
-    /// Whether the listing that is being taken over has it.
+    /// Whether the file is in the listing that is being applied.
     listed: bool,
-    /// The hash of what was last looked at, good or bad.
+    /// The hash of the last content read, whether valid or not.
     seen: Option<u64>,
     good: Option<Manifest>,
     error: Option<Box<str>>,
     warnings: Box<[String]>,
 }
 
-/// A folder's files, as they count.
+/// The effective state of a folder's files.
 #[derive(Debug)]
 pub(super) struct Folder {
     /// The folder as the operator gave it.
     name: String,
-    /// Boxed, since half of a growing tree is room to spare.
+    /// Boxed, because about half of the slots in a growing B-tree are unused.
     files: BTreeMap<Box<str>, Box<File>>,
     listed: bool,
     /// Why the folder cannot be listed now.
     error: Option<String>,
-    /// Objects that stand in several files.
+    /// Warnings by file, such as for objects that are defined in several files.
     repeated: Vec<(String, String)>,
     /// The files with an error or a warning.
     noted: BTreeSet<Box<str>>,
@@ -90,7 +90,7 @@ impl Folder {
         }
     }
 
-    /// Takes over a listing of all files. Says which are newly refused, with the reason, for the log.
+    /// Applies a listing of all files. Returns the new errors, for the log.
     pub(super) fn take(&mut self, listing: Result<Listing<'_>, String>) -> Vec<String> {
         let listing = match listing {
             Ok(listing) => listing,
@@ -141,7 +141,7 @@ impl Folder {
         (changed, refused)
     }
 
-    /// Joins the services whose slices have `changed`, or everything if more has.
+    /// Rebuilds the services whose slices have `changed`, or all services if it is `None`.
     fn rejoin(&mut self, changed: Option<ChangedSlices>) {
         let is_simple =
             |changed: &ChangedSlices| self.services.synced && (changed.is_empty() || self.repeated.is_empty());
@@ -172,7 +172,7 @@ impl Folder {
             .map(|files| (files[0].0.clone(), files.iter().map(|(_, name)| (*name).to_owned()).collect()))
             .collect();
         (self.repeated, self.around) = (repeated, around);
-        // What a file that never parsed would have held is not known: until then absence means nothing.
+        // A file that has never parsed may define any service, so the source is not synced until it parses.
         let synced = self.services.synced || (self.listed && self.files.values().all(|file| file.good.is_some()));
         self.details = Arc::new(Details { synced, services: details });
         let good = self.files.values().filter_map(|file| file.good.as_ref());
@@ -231,7 +231,7 @@ impl Folder {
 }
 
 impl File {
-    /// Looks at the file's content. Returns the services whose slices have changed, or `None` if more has.
+    /// Applies the file's content. Returns the services whose slices have changed, or `None` if anything else has.
     fn look(&mut self, path: &str, content: Content) -> Option<Vec<ServiceId>> {
         let unchanged = Some(Vec::new());
         let bytes = match content {
@@ -266,7 +266,7 @@ impl File {
 
 fn read(path: &str, bytes: &[u8], has_content: bool) -> Result<(Manifest, Box<[String]>), String> {
     let text = document::decode(path, bytes).map_err(|error| error.to_string())?;
-    // Whoever rewrites a file in place truncates it first.
+    // An in-place rewrite truncates the file first.
     if has_content && text.trim().is_empty() {
         return Err(format!("{path}: the file is empty; delete the file to remove its objects"));
     }
@@ -304,7 +304,7 @@ mod tests {
             assert_eq!(refused.len(), 1, "{broken:?}");
             assert_eq!(names(&folder), ["a.shop", "c.shop"]);
             assert!(folder.status().errors["m/a.yaml"].starts_with("m/a.yaml"), "{broken:?}");
-            // Told once, shown as long as it is so.
+            // The error is logged once, and stays in the status until it is fixed.
             assert_eq!(folder.take(listing(&[("a.yaml", broken), ("b.yaml", &service("c"))])), Vec::<String>::new());
             assert_eq!(folder.status().errors.len(), 1);
             folder.take(listing(&[("a.yaml", &service("a")), ("b.yaml", &service("b"))]));

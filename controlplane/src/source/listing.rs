@@ -10,11 +10,11 @@ use tokio::time::Instant;
 
 use super::folder::{Content, Listing};
 
-/// A file system may give two writes that come close together the same time: only a file that was read this long after
-/// it was first seen as it is now is not read again.
+/// Two writes in quick succession may get the same timestamp. A file is therefore read again until one read comes this
+/// long after its stamp was first seen.
 const SETTLED: Duration = Duration::from_secs(3);
 
-/// A hash of what the file system says of a file. Whoever writes to one, or puts another in its place, changes this.
+/// A hash of a file's metadata. It changes when the file is written or replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Stamp(u64);
 
@@ -33,7 +33,7 @@ impl Stamp {
         Some(Self(Xxh3DefaultBuilder.hash_one((file, modified, changed))))
     }
 
-    /// Elsewhere every file is read.
+    /// Other platforms have no stamp, so every file is read.
     #[cfg(not(unix))]
     fn of(_: &Path) -> Option<Self> {
         None
@@ -44,20 +44,19 @@ impl Stamp {
 #[derive(Debug, Clone, Copy)]
 struct Known {
     stamp: Stamp,
-    /// When it was first seen with this stamp; `None`: that was long enough before it was read.
+    /// When this stamp was first seen. `None` once the file has been read at least [`SETTLED`] later.
     since: Option<Instant>,
 }
 
-/// Lists one folder again and again.
+/// Lists one folder repeatedly, and skips reading unchanged files.
 #[derive(Debug, Default)]
 pub(super) struct Lister {
-    /// The last listing, sorted, and what was read of each file.
+    /// The last listing, sorted, with each file's stamp at its last read.
     files: Vec<(Box<str>, Option<Known>)>,
 }
 
 impl Lister {
-    /// The folder's manifests, sorted; each is read when its turn comes, so that they are never all in memory. Subfolders
-    /// are left out.
+    /// The folder's manifests, sorted, without subfolders. Files are read lazily, so that they are never all in memory.
     pub(super) fn list(&mut self, folder: &Path) -> io::Result<Listing<'_>> {
         let mut is_there = vec![false; self.files.len()];
         let mut new = Vec::new();
@@ -74,7 +73,7 @@ impl Lister {
         self.files.retain(|_| is_there.next() == Some(true));
         self.files.extend(new.into_iter().map(|name| (name, None)));
         self.files.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-        // One that is replaced meanwhile may be listed twice.
+        // A file that is replaced during the listing may appear twice.
         self.files.dedup_by(|one, other| one.0 == other.0);
         let (now, folder) = (Instant::now(), folder.to_owned());
         Ok(Box::new(
@@ -84,11 +83,11 @@ impl Lister {
         ))
     }
 
-    /// Reads only these files. `None` if one of them is new or gone, which takes a listing.
+    /// Reads only these files. Returns `None` if one is new or deleted, which requires a full listing.
     pub(super) fn reread(&mut self, folder: &Path, names: &BTreeSet<String>) -> Option<Listing<'static>> {
         let files = names.iter().map(|name| {
             let at = self.files.binary_search_by_key(&name.as_str(), |(known, _)| known).ok()?;
-            // Whatever happens, the next listing reads it again.
+            // Force the next listing to read the file again.
             self.files[at].1 = None;
             Some((name.clone(), read(&folder.join(name), &mut None, Instant::now())?))
         });
@@ -96,9 +95,9 @@ impl Lister {
     }
 }
 
-/// `None`: gone since it was listed, or a folder with a file's name.
+/// Returns `None` if the file was deleted since the listing, or is a folder.
 fn read(path: &Path, known: &mut Option<Known>, now: Instant) -> Option<Content> {
-    // Before it is read: what is written meanwhile shows the next time.
+    // Take the stamp before reading, so that a concurrent write is detected next time.
     let stamp = Stamp::of(path);
     let since = match known.filter(|known| Some(known.stamp) == stamp) {
         Some(Known { since: None, .. }) => return Some(Content::Same),
@@ -145,7 +144,7 @@ mod tests {
         std::fs::write(at("a.yaml"), "one").unwrap();
         std::fs::write(at("b.yaml"), "b").unwrap();
         assert_eq!(look(), [is("a.yaml", Some("one")), is("b.yaml", Some("b"))]);
-        // As long as before, and maybe in the same moment of the file system's clock.
+        // The same length, and possibly the same file system timestamp.
         std::fs::write(at("a.yaml"), "two").unwrap();
         assert_eq!(look(), [is("a.yaml", Some("two")), is("b.yaml", Some("b"))]);
         tokio::time::advance(SETTLED).await;

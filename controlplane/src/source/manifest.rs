@@ -1,8 +1,8 @@
-//! Kubernetes manifests: `Service`, `EndpointSlice`, what counts of `Pod` and `Node`, and lists of them, as
-//! `kubectl get -o yaml` prints them; the Gateway API's are in [`gateway`]. Pure.
+//! Parses Kubernetes manifests as `kubectl get -o yaml` prints them: `Service`, `EndpointSlice`, the relevant fields of
+//! `Pod` and `Node`, and lists of these. [`gateway`] parses the Gateway API kinds. Pure.
 //!
-//! Other kinds and unknown fields are ignored, but for those in a `spec` of the Gateway API. A known object that is malformed
-//! is a mistake, and its file is refused whole.
+//! Other kinds and unknown fields are ignored, except for unknown fields in a Gateway API `spec`. A malformed object of
+//! a known kind is an error, and its whole file is rejected.
 
 pub mod gateway;
 mod unread;
@@ -27,18 +27,18 @@ use super::objects::{
     health, is_tcp, port_name, port_number,
 };
 
-/// The objects of one file. There may be thousands of files with an object or two each, so that nothing here has room to
-/// spare, as a tree's nodes have.
+/// The objects of one file. There may be thousands of files with one or two objects each, so this uses boxed slices,
+/// which have no spare capacity, unlike B-tree nodes.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Manifest {
     services: Box<[Service]>,
-    /// By name; their namespaces are their Services'.
+    /// By name. Each slice is in its Service's namespace.
     slices: Box<[(Box<str>, Slice)]>,
-    /// Those that say something of their own.
+    /// Only Pods with Portolan annotations.
     pods: Box<[(ObjectName, Settings)]>,
-    /// Those with a zone.
+    /// Only Nodes with a zone.
     nodes: Box<[(ObjectName, ZoneName)]>,
-    /// What gateways are made from, if there is anything.
+    /// The gateway inputs, if there are any.
     gateways: Option<Box<GatewayObjects>>,
     extension: Option<Box<Extension>>,
 }
@@ -112,8 +112,8 @@ pub fn parse(file: &str, text: &str) -> Result<(Manifest, Vec<Warning>), Diagnos
 /// A cluster's services.
 pub(crate) type Services = BTreeMap<ServiceId, Arc<LocalService>>;
 
-/// What a file's objects come to, all files together, by service; one that is as it was `before` keeps its allocation. Of
-/// an object that stands in several files the first file's counts, in the order given; the others are told of.
+/// Joins the objects of all files into services. A service that is unchanged from `before` keeps its allocation. If
+/// several files define an object, the first in the given order wins, and the others get a warning.
 #[must_use]
 pub fn join<'a>(
     manifests: impl IntoIterator<Item = (&'a str, &'a Manifest)>,
@@ -175,7 +175,7 @@ fn join_one(service: &Service, slices: &[&Slice], around: &Surroundings) -> Join
     ((!service.unapplied.alias).then(|| around.local_service(service, slices)), details::of(service, slices))
 }
 
-/// Joins one service from the `manifests` that mention it, which repeat no object.
+/// Joins one service from the `manifests` that mention it. They must not contain duplicate objects.
 pub(super) fn rejoin(id: &ServiceId, manifests: &[&Manifest], around: &Surroundings) -> Option<JoinedService> {
     let service = manifests.iter().flat_map(|it| &it.services).find(|service| service.id == *id)?;
     let mut slices: Vec<_> = manifests.iter().flat_map(|it| &it.slices).filter(|(_, it)| it.service == *id).collect();
@@ -184,7 +184,7 @@ pub(super) fn rejoin(id: &ServiceId, manifests: &[&Manifest], around: &Surroundi
 }
 
 impl Manifest {
-    /// The services that it has a Service or EndpointSlice of.
+    /// The services for which this file has a Service or an EndpointSlice.
     pub(super) fn mentions(&self) -> BTreeSet<&ServiceId> {
         self.services.iter().map(|service| &service.id).chain(self.slices.iter().map(|(_, it)| &it.service)).collect()
     }
@@ -200,7 +200,7 @@ impl Manifest {
     }
 }
 
-/// Files that are joined, and what there is to tell of each.
+/// The files being joined, and their warnings.
 struct Files<'a> {
     manifests: Vec<(&'a str, &'a Manifest)>,
     repeated: Vec<(String, String)>,
@@ -245,7 +245,7 @@ impl Metadata {
         ObjectName::new(self.namespace(), &self.name)
     }
 
-    /// What our annotations say.
+    /// The settings from the object's Portolan annotations.
     fn settings(&self, report: &mut Report) -> Settings {
         let texts = self.annotations.iter().map(|(key, text)| (key.as_str(), text.value.as_str()));
         let label = |key: &str| self.labels.get(key).map(|text| text.value.as_str());
@@ -325,7 +325,7 @@ struct TargetRef {
     name: Option<String>,
 }
 
-/// An object of which only the metadata counts.
+/// An object of which only the metadata is used.
 #[derive(Deserialize)]
 struct MetadataObject {
     metadata: Metadata,
@@ -401,7 +401,7 @@ impl Reader {
         };
         let mut ports = Vec::with_capacity(object.ports.len());
         for port in object.ports.iter().filter(|port| is_tcp(port.protocol.as_deref())) {
-            // A port without a number stands for all of them, which no client can dial.
+            // A port without a number means all ports, which a client cannot dial.
             let Some(number) = port.port.as_ref().and_then(|number| number_of(number, report)) else { continue };
             ports.push(SlicePort { name: port_name(port.name.as_deref()), number });
         }
@@ -437,7 +437,7 @@ impl Reader {
 }
 
 impl Manifest {
-    /// The Gateway API's objects, and what else gateways need, if there is any.
+    /// The Gateway API objects and other gateway inputs, if there are any.
     #[must_use]
     pub fn gateways(&self) -> Option<&GatewayObjects> {
         self.gateways.as_deref()
@@ -462,7 +462,7 @@ impl Manifest {
 
 impl EndpointObject {
     fn read(&self, family: Family, whole: Span, places: &mut Places, report: &mut Report) -> Option<SliceEndpoint> {
-        // Several addresses of one endpoint are the same pod: Kubernetes lets consumers use the first alone.
+        // All addresses of an endpoint belong to one Pod, and Kubernetes lets consumers use only the first.
         let Some(text) = self.addresses.first() else {
             report.error(whole, "an endpoint of this EndpointSlice has no address");
             return None;

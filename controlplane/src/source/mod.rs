@@ -32,11 +32,11 @@ use crate::gateway_model::objects::GatewayObjects;
 /// A running source.
 #[derive(Debug, Clone)]
 pub struct Source {
-    /// What it shows.
+    /// The discovered services.
     pub services: watch::Receiver<Arc<LocalServices>>,
-    /// The objects that gateways are made from.
+    /// The gateway inputs.
     pub gateways: watch::Receiver<Arc<GatewayObjects>>,
-    /// How it is.
+    /// The source's status.
     pub status: watch::Receiver<Arc<SourceStatus>>,
 }
 
@@ -44,16 +44,16 @@ pub struct Source {
 pub(crate) type Changes = tracked::Receiver<LocalServices, ServiceId>;
 type Services = tracked::Sender<LocalServices, ServiceId>;
 
-/// The outputs of a source that were added after 0.1.0. Each is updated before its counterpart in [`Source`].
+/// The outputs of a source that the public [`Source`] lacks. Each is updated before its counterpart there.
 #[derive(Debug, Clone)]
 pub(crate) struct Extension {
-    /// The same as [`Source::services`], if the source knows what changes.
+    /// The same as [`Source::services`], with the changed keys, if the source tracks them.
     pub(crate) services: Option<Changes>,
     pub(crate) details: watch::Receiver<Arc<Details>>,
     pub(crate) gateways: watch::Receiver<Arc<GatewayExtension>>,
 }
 
-/// For a source that has none of them.
+/// For a source that has no additional outputs.
 impl Default for Extension {
     fn default() -> Self {
         let details = Details { synced: true, ..Details::default() };
@@ -74,18 +74,18 @@ fn publish<T: PartialEq>(slot: &watch::Sender<Arc<T>>, value: impl Into<Arc<T>>)
     });
 }
 
-/// How a source is.
+/// The status of a source.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SourceStatus {
-    /// What it reads, as given: `files:manifests`, `kube`.
+    /// The source's name as configured, such as `files:manifests` or `kube`.
     pub source: String,
     /// Whether the first complete listing has been read.
     pub synced: bool,
-    /// Since when some of what it reads cannot be reached: what it shows of that is as old.
+    /// Since when some input has been unreachable. The data from that input dates from this time.
     pub silent_since: Option<Timestamp>,
-    /// What is wrong now, by file, folder or type: the last good content of each stands.
+    /// The current errors, by file, folder or kind. The last valid content of each remains in effect.
     pub errors: BTreeMap<String, String>,
-    /// What is odd but taken, by file.
+    /// The current warnings, by file, object or service.
     pub warnings: BTreeMap<String, String>,
 }

@@ -1,5 +1,5 @@
-//! Services, EndpointSlices, Pods and Nodes as sources keep them: the few fields that count, however they were read, and
-//! what they come to together. Pure.
+//! The fields of Services, EndpointSlices, Pods and Nodes that both sources keep, and how they are joined into local
+//! services. Pure.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -19,29 +19,29 @@ pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// The label by which a Node names its zone.
 pub(super) const NODE_ZONE: &str = "topology.kubernetes.io/zone";
 
-/// What our annotations begin with.
+/// The prefix of Portolan's annotations.
 const PREFIX: &str = "portolan.dev/";
-/// An endpoint's share against its peers; of a Service: each of its endpoints', unless its Pod says otherwise.
+/// An endpoint's relative weight. On a Service, it is the default for its Pods.
 const WEIGHT: &str = "weight";
-/// Requests a second: of a Service, what a ready endpoint of weight 1 carries; of a Pod, what it carries itself.
+/// Capacity in requests per second. On a Service, that of a ready endpoint of weight 1; on a Pod, the Pod's own.
 const CAPACITY: &str = "capacity";
-/// How long the share of a new endpoint grows; of a Service, or of a Pod if its Service says nothing.
+/// How long a new endpoint's share ramps up. A Pod's value is used only if its Service has none.
 const WARMUP: &str = "warmup";
-/// Which of an object's labels names its shard; of a Service: each of its endpoints', unless its Pod says otherwise.
+/// The key of the object's label that names its shard. A Service's shard is the default for its Pods.
 const SHARD_LABEL: &str = "shard-label";
-/// The largest weight: a hundred such endpoints stay far from where a priority's sum of weights must end (2³²).
+/// The largest weight. A hundred such endpoints stay far below the limit on a priority's total weight (2³²).
 const MAX_WEIGHT: u32 = 1_000;
 /// The largest capacity.
 const MAX_CAPACITY: u32 = 10_000_000;
 /// The longest warm-up.
 const MAX_WARMUP: Duration = Duration::from_secs(3600);
-/// The longest name of a shard: what a label of Kubernetes holds.
+/// The longest shard name, which is the limit of a Kubernetes label value.
 const MAX_SHARD: usize = 63;
 
 /// An object's labels, by key.
 type Labels<'a> = dyn Fn(&str) -> Option<&'a str> + 'a;
 
-/// What annotations say of an object.
+/// The settings from an object's annotations.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Settings {
     /// [`WEIGHT`].
@@ -50,13 +50,13 @@ pub(super) struct Settings {
     pub capacity: Option<NonZeroU32>,
     /// [`WARMUP`].
     pub warmup: Option<Duration>,
-    /// What the label named by [`SHARD_LABEL`] says.
+    /// The value of the label named by [`SHARD_LABEL`].
     pub shard: Option<Shard>,
 }
 
 impl Settings {
-    /// Reads the annotations that are ours. A mistake is told by its annotation's key, and that annotation does not
-    /// count; it takes nothing else away, since whoever mistypes a number must not lose a service by it.
+    /// Parses Portolan's annotations. An invalid one is ignored and returned with its key. The others still apply,
+    /// because a mistyped number must not remove a service.
     pub(super) fn read<'a>(
         annotations: impl IntoIterator<Item = (&'a str, &'a str)>,
         labels: &Labels<'a>,
@@ -79,7 +79,7 @@ impl Settings {
         (settings, mistakes)
     }
 
-    /// Whether nothing was said.
+    /// Whether no setting is present.
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -117,7 +117,7 @@ fn unknown_annotation(name: &str) -> String {
     }
 }
 
-/// Somebody's text, cut where it would fill a screen.
+/// Truncates user input for an error message.
 fn short(text: &str) -> String {
     const MOST: usize = 40;
     let mut shown: String = text.chars().take(MOST).collect();
@@ -127,7 +127,7 @@ fn short(text: &str) -> String {
     shown
 }
 
-/// A family of addresses.
+/// An IP address family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Family {
     V4,
@@ -135,7 +135,7 @@ pub(super) enum Family {
 }
 
 impl Family {
-    /// The one that Kubernetes calls so.
+    /// Parses the Kubernetes name of a family.
     pub(super) fn named(name: &str) -> Option<Self> {
         match name {
             "IPv4" => Some(Self::V4),
@@ -153,9 +153,9 @@ impl Family {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Service {
     pub id: ServiceId,
-    /// The first of its families, where it says which it has.
+    /// The first entry of `ipFamilies`, if set.
     pub family: Option<Family>,
-    /// Those of TCP, in its order.
+    /// The TCP ports, in the Service's order.
     pub ports: Vec<Port>,
     pub settings: Settings,
     pub unapplied: Unapplied,
@@ -189,18 +189,18 @@ pub(super) struct SliceEndpoint {
 /// Where an endpoint runs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct Place {
-    /// As the slice says.
+    /// The zone given in the slice.
     pub zone: Option<ZoneName>,
     /// Its Node, if the slice names no zone.
     pub node: Option<Box<str>>,
 }
 
-/// Places, each of them once: most endpoints share theirs with others.
+/// Interns places, because most endpoints share theirs with others.
 #[derive(Debug, Default)]
 pub(super) struct Places(BTreeSet<Arc<Place>>);
 
 impl Places {
-    /// The one that is like `place`.
+    /// The shared instance that equals `place`.
     pub(super) fn shared(&mut self, place: Place) -> Arc<Place> {
         if let Some(known) = self.0.get(&place) {
             return known.clone();
@@ -211,17 +211,17 @@ impl Places {
     }
 }
 
-/// What stands around a cluster's services.
+/// The Pod and Node data that is joined with services.
 #[derive(Debug, Default)]
 pub(super) struct Surroundings {
-    /// What Pods say, by namespace and name.
+    /// Pod settings, by namespace and name.
     pub pods: HashMap<(String, String), Settings>,
     /// Zones by Node.
     pub nodes: HashMap<String, ZoneName>,
 }
 
 impl Surroundings {
-    /// What the Pod behind it says.
+    /// The settings of an endpoint's Pod.
     fn pod(&self, service: &Service, endpoint: &SliceEndpoint) -> Option<&Settings> {
         let pod = endpoint.pod.as_ref().filter(|_| !self.pods.is_empty())?;
         self.pods.get(&(service.id.namespace().to_owned(), pod.to_string()))
@@ -232,7 +232,7 @@ impl Surroundings {
         endpoint.place.zone.clone().or_else(of_node)
     }
 
-    /// What a Service and its slices come to.
+    /// Joins a Service with its slices.
     pub(super) fn local_service(&self, service: &Service, slices: &[&Slice]) -> LocalService {
         let capacity = self.capacity(service, slices);
         let of_port = |port: &Port| (port.number, self.endpoints(service, port, slices, capacity));
@@ -245,26 +245,26 @@ impl Surroundings {
         }
     }
 
-    /// What an endpoint of weight 1 carries. If only Pods say what they carry, the least of them stands for it.
+    /// The capacity of an endpoint of weight 1. If the Service sets none, it is the lowest capacity among its Pods.
     fn capacity(&self, service: &Service, slices: &[&Slice]) -> Option<NonZeroU32> {
         let least = || self.said(service, slices).filter_map(|pod| pod.capacity).min();
         service.settings.capacity.or_else(least)
     }
 
-    /// How its new endpoints warm up: all alike, since xDS has one warm-up for a service. If only Pods say how long they
-    /// take, the longest of them stands for all.
+    /// The warm-up period, of which xDS has only one per service. If the Service sets none, it is the longest among its
+    /// Pods.
     fn warmup(&self, service: &Service, slices: &[&Slice]) -> Option<Duration> {
         let longest = || self.said(service, slices).filter_map(|pod| pod.warmup).max();
         service.settings.warmup.or_else(longest)
     }
 
-    /// What the Pods behind a service's slices say.
+    /// The settings of the Pods in a service's slices.
     fn said(&self, service: &Service, slices: &[&Slice]) -> impl Iterator<Item = &Settings> {
         slices.iter().flat_map(|slice| &slice.endpoints).filter_map(|endpoint| self.pod(service, endpoint))
     }
 
-    /// The endpoints of one port. An address that several slices list stands once: where it is best off. A Pod that
-    /// goes may leave its address to the next while both are listed.
+    /// The endpoints of one port. An address in several slices appears once, with its best health, because a new Pod
+    /// may reuse the address of a terminating one while both are listed.
     fn endpoints(
         &self,
         service: &Service,
@@ -272,14 +272,14 @@ impl Surroundings {
         slices: &[&Slice],
         capacity: Option<NonZeroU32>,
     ) -> EndpointsByZone {
-        // A Pod with addresses of two families is listed once for each, and is one endpoint: that of the Service's first
-        // family, unless nothing has an address of it.
+        // A dual-stack Pod is listed once per family, but is one endpoint. Use the Service's first family, unless no
+        // endpoint has an address in it.
         let is_of = |family, endpoint: &SliceEndpoint| Family::of(endpoint.address) == family;
         let mut all = slices.iter().flat_map(|slice| &slice.endpoints);
         let family = service.family.filter(|family| all.any(|endpoint| is_of(*family, endpoint)));
         let mut best: BTreeMap<SocketAddr, &SliceEndpoint> = BTreeMap::new();
         for slice in slices {
-            // A Service's port is joined to a slice's by name; a single port has none on either side.
+            // Service and slice ports are matched by name. A single port may be unnamed on both sides.
             let Some(target) = slice.ports.iter().find(|target| target.name == port.name) else { continue };
             for endpoint in slice.endpoints.iter().filter(|it| family.is_none_or(|family| is_of(family, it))) {
                 let address = SocketAddr::new(endpoint.address, target.number);
@@ -299,20 +299,20 @@ impl Surroundings {
             let listed = Endpoint { address, weight, health: endpoint.health, shard };
             zones.entry(self.zone(endpoint)).or_default().push(listed);
         }
-        // They stay for as long as nothing changes. A copy has no room to spare; asked to shrink a block by less than
-        // half, the allocator leaves it as it is.
+        // These vectors are long-lived, so clone them to drop spare capacity. The allocator ignores a request to shrink
+        // a block by less than half.
         zones.values_mut().for_each(|endpoints| *endpoints = endpoints.clone());
         zones.into()
     }
 }
 
-/// The weight of who carries `own` where weight 1 stands for `one`: the nearest whole number.
+/// The weight for capacity `own`, given capacity `one` at weight 1, rounded to the nearest integer.
 fn weight_for(own: NonZeroU32, one: NonZeroU32) -> NonZeroU32 {
     let nearest = (own.get() + one.get() / 2) / one;
     NonZeroU32::new(nearest.min(MAX_WEIGHT)).unwrap_or(NonZeroU32::MIN)
 }
 
-/// Lower is better off.
+/// Lower is healthier.
 fn rank(health: Health) -> u8 {
     match health {
         Health::Ready => 0,
@@ -321,7 +321,7 @@ fn rank(health: Health) -> u8 {
     }
 }
 
-/// An endpoint's health by its conditions. Absent ones mean: ready, as ready as serving, not terminating.
+/// An endpoint's health from its conditions. Defaults: `ready` is true, `serving` is `ready`, `terminating` is false.
 pub(super) fn health(ready: Option<bool>, serving: Option<bool>, terminating: Option<bool>) -> Health {
     let ready = ready.unwrap_or(true);
     if terminating.unwrap_or(false) {
@@ -338,12 +338,12 @@ pub(super) fn is_tcp(protocol: Option<&str>) -> bool {
     protocol.is_none_or(|protocol| protocol == "TCP")
 }
 
-/// A port's name; an empty one is none.
+/// A port's name. An empty name counts as absent.
 pub(super) fn port_name(name: Option<&str>) -> Option<String> {
     name.filter(|name| !name.is_empty()).map(str::to_owned)
 }
 
-/// A port's number, if it is one.
+/// A port's number, if it is in the valid range.
 pub(super) fn port_number(number: i64) -> Option<u16> {
     u16::try_from(number).ok().filter(|port| *port > 0)
 }

@@ -44,7 +44,7 @@ pub(crate) fn leave_out(
     start(services, Expected::new(stored), publishers, move |entries| exchange.share(TOPIC, entries))
 }
 
-/// Runs until the source ends or nobody listens. `publishers` resolves to the publisher's counts, if this replica follows one.
+/// Runs until the source ends or all receivers are dropped. On a follower, `publishers` yields the publisher's counts.
 fn start(
     mut services: Changes,
     mut expected: Expected,

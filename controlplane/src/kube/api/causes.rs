@@ -17,7 +17,7 @@ impl fmt::Display for Causes<'_> {
             if let Some(status) = cause.downcast_ref::<Box<Status>>() {
                 let message =
                     if status.message.is_empty() { format!("HTTP {}", status.code) } else { status.message.clone() };
-                // The client library prints the whole structure.
+                // `kube` formats an API error with the debug output of its whole `Status`.
                 text = text.replace(&format!("ApiError: {status} ({status:?})"), &message);
                 part = message;
             }

@@ -1,7 +1,7 @@
-//! The one place that makes a Kubernetes client: from a kubeconfig and one of its contexts, or from what a pod is given.
+//! Creates Kubernetes clients, from a kubeconfig context or from the Pod's service account.
 //!
-//! The client dials by itself: the API server is outside the federation, and its sockets do not come from a `Net`. Tests
-//! hand in a [`kube::Client`] over whatever they like.
+//! The client opens its own sockets instead of using a `Net`, because the API server is outside the federation. Tests
+//! pass in a [`kube::Client`] with their own transport.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,87 +15,87 @@ use tower::util::MapFutureLayer;
 
 use super::proxy;
 
-/// How long the API server's port may take to answer. A longer silence is an unreachable server, not a slow one.
+/// The connect timeout. An API server that takes longer counts as unreachable.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// How long one watch lasts before it is renewed where it ended. One that is silent a little longer is taken for dead, so
-/// this is how soon a connection that hangs half open is noticed.
+/// How long a watch request lasts before it is resumed. A watch that is silent for a little longer is considered dead,
+/// so this bounds the time to detect a half-open connection.
 pub(crate) const RENEW_SECONDS: u32 = 30;
-/// How long a control plane waits for the next byte of an answer: a little longer than any watch is silent.
+/// A control plane's read timeout. It is a little longer than a healthy watch can be silent.
 const READ_LIMIT: Duration = Duration::from_secs(RENEW_SECONDS as u64 + 10);
-/// The longest that an API server's `Retry-After` holds up its answer.
+/// The longest delay that a `Retry-After` header can add to a response.
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
-/// Who we say that we are.
+/// The `User-Agent` header.
 const USER: &str = concat!("portolan/", env!("CARGO_PKG_VERSION"));
 
-/// Which API server is meant.
+/// Selects an API server.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Access {
-    /// A kubeconfig file. `None`: the one that `KUBECONFIG` or the home directory names, if there is one; else the
-    /// service account of the pod that we are in.
+    /// A kubeconfig file. `None` uses the one from `KUBECONFIG` or the home directory, and falls back to the Pod's
+    /// service account.
     pub kubeconfig: Option<PathBuf>,
     /// A context of the kubeconfig; `None`: its current one.
     pub context: Option<String>,
 }
 
-/// Why there is no client.
+/// Why a client cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// A kubeconfig was named, and cannot be used.
+    /// The specified kubeconfig cannot be used.
     #[error("{}: {source}", path.display())]
     Kubeconfig {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The cause.
         source: Box<KubeconfigError>,
     },
-    /// A context was named, and the kubeconfig has no such.
+    /// The kubeconfig does not define the specified context.
     #[error("{kubeconfig}: there is no context `{context}`; expected {known}")]
     UnknownContext {
-        /// The file, or which would have been read.
+        /// The file's path, or a placeholder if none was specified.
         kubeconfig: String,
         /// The context.
         context: String,
-        /// Those that there are.
+        /// The contexts that the kubeconfig defines.
         known: String,
     },
-    /// A context was named, and cannot be used.
+    /// The specified context cannot be used.
     #[error("the context `{context}` cannot be used: {source}")]
     Context {
         /// The context.
         context: String,
-        /// What is wrong.
+        /// The cause.
         source: Box<KubeconfigError>,
     },
-    /// Nothing was named, and neither a kubeconfig nor a pod's service account is there.
+    /// No kubeconfig or context was specified, and neither the default kubeconfig nor a service account is usable.
     #[error(
         "cannot find a Kubernetes API server: there is no usable kubeconfig ({kubeconfig}) and no Pod service \
          account ({in_cluster}); pass a file with --kubeconfig"
     )]
     Nowhere {
-        /// What the kubeconfig lacks.
+        /// The error from the default kubeconfig.
         kubeconfig: Box<KubeconfigError>,
-        /// What a pod would have.
+        /// The error from the in-cluster configuration.
         in_cluster: Box<InClusterError>,
     },
-    /// What the configuration says cannot be used.
+    /// The configuration was loaded, but no client can be built from it.
     #[error("cannot create the Kubernetes client: {0}")]
     Unusable(#[from] Box<kube::Error>),
 }
 
-/// Makes the client of a command. Nothing is asked of the API server: it may be away, and come.
+/// Creates a client for a CLI command. It sends no request, so the API server need not be reachable yet.
 pub async fn connect(access: &Access) -> Result<Client, ClientError> {
     let config = configuration(access).await?;
     Client::try_from(config).map_err(|error| ClientError::Unusable(Box::new(error)))
 }
 
-/// The same for a control plane, which asks for as long as it runs. A connection that is silent is given up, and nothing is
-/// asked again behind the back of who asked: each failure is told, and `status` names it.
+/// Like [`connect`], for a long-running control plane. Silent connections time out, and automatic retries are disabled,
+/// so that the caller sees each failure and `status` reports it.
 pub async fn connect_to_watch(access: &Access) -> Result<Client, ClientError> {
     let config = configuration(access).await?;
     watching(config).map_err(|error| ClientError::Unusable(Box::new(error)))
 }
 
-/// `client`, calling `answered` at each request that succeeds.
+/// Wraps `client` to call `answered` after each successful request.
 pub(crate) fn telling(client: &Client, answered: impl Fn() + Clone + Send + 'static) -> Client {
     let (namespace, client) = (client.default_namespace().to_owned(), client.clone());
     let service = tower::service_fn(move |request: Request<Body>| {
@@ -113,13 +113,13 @@ pub(crate) fn telling(client: &Client, answered: impl Fn() + Clone + Send + 'sta
 
 fn watching(mut config: Config) -> kube::Result<Client> {
     config.read_timeout = Some(READ_LIMIT);
-    // What counts is the silence since the question, not since the connection had nothing to do.
+    // Measure the read timeout from the request, not from when the connection became idle.
     config.reset_reader_on_write = true;
     config.default_retry = false;
     Ok(ClientBuilder::try_from(config)?.with_layer(&MapFutureLayer::new(patient)).build())
 }
 
-/// Hands on an answer once the API server wants to be asked again, if it says when.
+/// Delays an error response by its `Retry-After` header, if it has one.
 async fn patient<B, E>(answer: impl Future<Output = Result<Response<B>, E>>) -> Result<Response<B>, E> {
     let answer = answer.await?;
     if answer.status().is_client_error() || answer.status().is_server_error() {
@@ -152,7 +152,7 @@ async fn configuration(access: &Access) -> Result<Config, ClientError> {
     let mut config = match (config, &access.kubeconfig, &access.context) {
         (Ok(config), ..) => Ok(config),
         (Err(source), Some(path), _) => Err(ClientError::Kubeconfig { path: path.clone(), source: Box::new(source) }),
-        // A pod has no contexts: who names one does not mean its service account.
+        // An explicit context rules out the fallback to the Pod's service account.
         (Err(source), None, Some(context)) => {
             Err(ClientError::Context { context: context.clone(), source: Box::new(source) })
         }
@@ -166,7 +166,7 @@ async fn configuration(access: &Access) -> Result<Config, ClientError> {
     Ok(config)
 }
 
-/// Whether the kubeconfig has the context; if not, which it has.
+/// Checks that the kubeconfig defines `context`. The error lists the contexts that it does define.
 fn has(file: &Kubeconfig, context: &str, access: &Access) -> Result<(), ClientError> {
     let names: Vec<&str> = file.contexts.iter().map(|known| known.name.as_str()).collect();
     if names.contains(&context) {

@@ -5,7 +5,7 @@ use std::fmt;
 use kube::Client;
 use portolan_topology::names::ClusterName;
 
-/// Which of a cluster's services the other clusters are told of.
+/// Which of a cluster's services are published to other clusters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Exporting {
     /// All services
@@ -15,34 +15,34 @@ pub enum Exporting {
     Declared,
 }
 
-/// The Lease of the node that writes for its cluster, unless it has another name.
+/// The default name of the Lease that elects the replica that writes to Kubernetes.
 pub const LEASE: &str = "portolan";
 
-/// What the source must be told.
+/// Settings of the Kubernetes source.
 #[derive(Clone)]
 pub struct KubeConfig {
-    /// Who asks. Tests hand in one over whatever they like.
+    /// The API client. Tests pass in one with their own transport.
     pub client: Client,
-    /// What people call the API server: `kube`, or `kube:CONTEXT`.
+    /// The API server's display name: `kube`, or `kube:CONTEXT`.
     pub name: String,
-    /// The cluster of the topology whose services these are.
+    /// The name of this cluster in the topology.
     pub cluster: ClusterName,
-    /// Whether Pods are watched for their annotations. Their number makes it costly.
+    /// Whether Pods are watched for their annotations. This is expensive, because there are many Pods.
     pub pods: bool,
-    /// Whether gateways are watched, with all routes and certificates, as far as the API server has them; that takes the right
-    /// to read Secrets. Routes of Services are watched in any case.
+    /// Whether to watch Gateways, all routes and certificates, as far as their kinds are installed. This requires
+    /// permission to read Secrets. Routes attached to Services are always watched.
     pub gateways: bool,
-    /// Which of the services that it shows the other clusters are told of.
+    /// Which discovered services are published to other clusters.
     pub exporting: Exporting,
-    /// Whether what the clusters export becomes ServiceImports here, with Services and EndpointSlices; that takes the right to
-    /// write those.
+    /// Whether to create ServiceImports, Services and EndpointSlices here for the services that clusters export. This
+    /// requires permission to write those kinds.
     pub imports: bool,
-    /// The Lease, in the client's namespace, of the node that writes to this Kubernetes.
+    /// The name of the Lease, in the client's namespace, that elects the replica that writes to Kubernetes.
     pub lease: String,
 }
 
 impl KubeConfig {
-    /// With what suits nearly everybody.
+    /// Creates the default settings.
     #[must_use]
     pub fn new(client: Client, name: String, cluster: ClusterName) -> Self {
         Self {

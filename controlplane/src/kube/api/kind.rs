@@ -1,4 +1,4 @@
-//! The types that are watched, and what the API server calls them.
+//! The watched resource kinds and their API names.
 
 use kube::api::{ApiResource, GroupVersionKind};
 
@@ -25,7 +25,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// As the API server and RBAC name it.
+    /// The resource name, as used by the API server and RBAC.
     pub(crate) fn resource(self) -> &'static str {
         match self {
             Self::Service => "services",
@@ -44,7 +44,7 @@ impl Kind {
         }
     }
 
-    /// Its version and name in objects.
+    /// The `apiVersion` and `kind` of its objects.
     pub(crate) fn type_(self) -> (&'static str, &'static str) {
         match self {
             Self::Service => ("v1", "Service"),
@@ -55,7 +55,7 @@ impl Kind {
             Self::Gateway => ("gateway.networking.k8s.io/v1", "Gateway"),
             Self::HttpRoute => ("gateway.networking.k8s.io/v1", "HTTPRoute"),
             Self::GrpcRoute => ("gateway.networking.k8s.io/v1", "GRPCRoute"),
-            // Releases before 1.5 have no other version of it.
+            // Gateway API releases before 1.5 serve no newer version of this kind.
             Self::ReferenceGrant => ("gateway.networking.k8s.io/v1beta1", "ReferenceGrant"),
             Self::Secret => ("v1", "Secret"),
             Self::ServiceImport => ("multicluster.x-k8s.io/v1alpha1", "ServiceImport"),
@@ -65,8 +65,8 @@ impl Kind {
         }
     }
 
-    /// Whether nothing can be said without it: of any service, or of any gateway. A route that cannot be read is not one
-    /// that is gone.
+    /// Whether services or gateways cannot be published without this kind. For example, an unreadable route must not be
+    /// treated as deleted.
     pub(crate) fn is_needed(self) -> bool {
         !matches!(
             self,
@@ -80,12 +80,12 @@ impl Kind {
         )
     }
 
-    /// Whether it belongs to an API that has to be installed.
+    /// Whether the kind comes from a CRD, which may not be installed.
     pub(crate) fn is_installed_apart(self) -> bool {
         self == Self::ServiceImport || self.type_().0.starts_with(GROUP)
     }
 
-    /// As clients ask for it, unless they have a type of their own for it.
+    /// The resource descriptor for dynamically typed requests.
     pub(crate) fn api_resource(self) -> ApiResource {
         let (version, name) = self.type_();
         let (group, version) = version.split_once('/').unwrap_or(("", version));

@@ -1,5 +1,5 @@
-//! A watched kind as one immutable snapshot: whole from the first complete listing on, and the last state while the API
-//! server is away.
+//! Mirrors a watched kind as an immutable snapshot. It is complete after the first listing, and keeps its last state
+//! while the API server is unreachable.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -21,7 +21,7 @@ use crate::tasks;
 /// An object's namespace (empty: none) and name.
 pub(crate) type Name = (String, String);
 
-/// The kinds that cannot be watched for want of rights, in words; shared by a node's mirrors.
+/// An error message for each kind that RBAC forbids watching. Shared by a replica's mirrors.
 #[derive(Debug, Clone)]
 pub(crate) struct Forbidden(Arc<watch::Sender<BTreeMap<String, String>>>);
 
@@ -32,7 +32,7 @@ impl Default for Forbidden {
 }
 
 impl Forbidden {
-    /// Them, by the names that RBAC has for them.
+    /// Subscribes to the messages, keyed by RBAC resource name.
     pub(crate) fn kinds(&self) -> watch::Receiver<BTreeMap<String, String>> {
         self.0.subscribe()
     }
@@ -45,11 +45,11 @@ impl Forbidden {
     }
 }
 
-/// What one mirror says there. It says nothing any more when it goes.
+/// One mirror's entry in [`Forbidden`]. Dropping it removes the entry.
 struct Entry {
     kind: String,
     forbidden: Forbidden,
-    /// Whether the last request failed: what lasts is logged once.
+    /// Whether the last request failed, so that a persistent failure is logged only once.
     failing: AtomicBool,
 }
 
@@ -58,7 +58,7 @@ impl Entry {
         Self { kind, forbidden, failing: AtomicBool::new(false) }
     }
 
-    /// A request was answered as it should be.
+    /// Clears the failure after a successful request.
     fn answered(&self) {
         self.failing.store(false, Relaxed);
         self.set(None);
@@ -77,7 +77,7 @@ impl Drop for Entry {
     }
 }
 
-/// As RBAC names the kind behind a path: `/apis/portolan.dev/v1alpha1/drains` is `drains.portolan.dev`.
+/// The RBAC resource name for a URL path: `/apis/portolan.dev/v1alpha1/drains` is `drains.portolan.dev`.
 fn kind_of(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').collect();
     match parts.as_slice() {
@@ -87,14 +87,14 @@ fn kind_of(path: &str) -> String {
     }
 }
 
-/// What is known of a kind.
+/// A snapshot of a kind's objects.
 #[derive(Debug)]
 pub(crate) struct Mirrored<T> {
-    /// Whether a listing was read completely: until then absence means nothing.
+    /// Whether a listing has completed. Until then, an object that is absent here may still exist.
     pub(crate) synced: bool,
-    /// Whether the API server has never known the kind: there are no objects of it before it is installed.
+    /// Whether the kind has never been installed, and therefore has no objects.
     pub(crate) missing: bool,
-    /// What was made of each object.
+    /// The projection of each object.
     pub(crate) objects: BTreeMap<Name, Arc<T>>,
 }
 
@@ -110,7 +110,7 @@ impl<T> Clone for Mirrored<T> {
     }
 }
 
-/// A kind under watch, until it is dropped.
+/// A running watch of one kind. Dropping it stops the watch.
 #[derive(Debug)]
 pub(crate) struct Mirror<T> {
     slot: watch::Receiver<Arc<Mirrored<T>>>,
@@ -118,9 +118,9 @@ pub(crate) struct Mirror<T> {
 }
 
 impl<T: Send + Sync + 'static> Mirror<T> {
-    /// Begins to watch a kind in all namespaces; `resource` is `()` for those that the compiler knows. `project` takes from
-    /// an object what is needed of it, so that memory does not grow with the rest; `None` leaves it out.
-    /// A kind that RBAC forbids is told of in `forbidden`.
+    /// Starts watching a kind in all namespaces. `resource` is `()` for statically typed kinds. `project` extracts the
+    /// needed fields to save memory, or returns `None` to skip the object. If RBAC forbids the watch, that is reported
+    /// in `forbidden`.
     pub(crate) fn start<K>(
         client: &Client,
         resource: &K::DynamicType,
@@ -133,7 +133,7 @@ impl<T: Send + Sync + 'static> Mirror<T> {
     {
         let (sender, slot) = watch::channel(Arc::default());
         let entry = Arc::new(Entry::new(kind_of(&K::url_path(resource, None)), forbidden.clone()));
-        // A watch that is taken up again tells nothing until something happens.
+        // A resumed watch yields no event until an object changes, so recovery is detected from the HTTP response.
         let client = telling(client, {
             let entry = entry.clone();
             move || entry.answered()
@@ -143,12 +143,12 @@ impl<T: Send + Sync + 'static> Mirror<T> {
         Self { slot, _task: task }
     }
 
-    /// What is known now.
+    /// The current snapshot.
     pub(crate) fn now(&mut self) -> Arc<Mirrored<T>> {
         self.slot.borrow_and_update().clone()
     }
 
-    /// Returns when something else is known.
+    /// Waits for a new snapshot.
     pub(crate) async fn changed(&mut self) {
         if self.slot.changed().await.is_err() {
             std::future::pending().await
@@ -177,12 +177,12 @@ async fn follow<K, T>(
                 put(&mut listing, object, project);
                 continue;
             }
-            // A listing counts as a whole, or not at all.
+            // A listing is applied atomically.
             Ok(watcher::Event::InitDone) => {
                 let objects = std::mem::take(&mut listing);
                 slot.send_replace(Arc::new(Mirrored { synced: true, missing: false, objects }));
             }
-            // Nothing is copied unless somebody still looks at the last state.
+            // `make_mut` copies only if a reader still holds the previous snapshot.
             Ok(watcher::Event::Apply(object)) => {
                 slot.send_modify(|known| put(&mut Arc::make_mut(known).objects, object, project));
             }
@@ -195,7 +195,7 @@ async fn follow<K, T>(
                 }
                 let failing = entry.failing.swap(true, Relaxed);
                 match &error {
-                    // A kind whose definition is not installed: it may come. What was seen of one stands when it goes.
+                    // The CRD may be installed later. If it was removed, the last snapshot is kept.
                     watcher::Error::InitialListFailed(kube::Error::Api(status)) if status.code == 404 => {
                         if !failing {
                             tracing::info!(
@@ -221,7 +221,7 @@ async fn follow<K, T>(
     }
 }
 
-/// What the API server answered instead.
+/// The API server's error status, if the error has one.
 fn refusal(error: &watcher::Error) -> Option<&kube::core::Status> {
     match error {
         watcher::Error::InitialListFailed(kube::Error::Api(status))
@@ -258,7 +258,7 @@ mod tests {
 
     use super::*;
 
-    /// An API server that has no namespaces, and forbids to watch them once.
+    /// An API server that has no namespaces, and rejects the first watch as forbidden.
     async fn forgiving(request: Request<Body>, watches: Arc<AtomicUsize>) -> Result<Response<Answer>, kube::Error> {
         let status = |code: u16| Response::builder().status(code);
         let answer = if !request.uri().query().unwrap_or_default().contains("watch=true") {

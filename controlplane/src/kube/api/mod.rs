@@ -14,19 +14,19 @@ use k8s_openapi::api::core::v1::{ObjectReference, Pod};
 
 pub(crate) use self::causes::Causes;
 
-/// Selects the cluster's own Services and EndpointSlices: those that stand for imports show what the others have.
+/// Selects the cluster's own Services and EndpointSlices, excluding those derived from ServiceImports.
 pub(crate) const NOT_IMPORTED: &str = "!multicluster.kubernetes.io/service-name";
 
-/// What people should be told of what is watched.
+/// Problems with watched resources, to be reported to users.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Notes {
-    /// Objects, and what is wrong with or odd about each.
+    /// The error or warning of each affected object.
     pub(crate) objects: Vec<(ObjectReference, String)>,
-    /// What RBAC does not allow to be watched, by kind.
+    /// A message for each kind that RBAC forbids watching.
     pub(crate) forbidden: BTreeMap<String, String>,
 }
 
-/// Whether its condition `Ready` is true.
+/// Whether the Pod's `Ready` condition is true.
 pub(crate) fn is_ready(pod: &Pod) -> bool {
     let conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
     conditions.into_iter().any(|condition| condition.type_ == "Ready" && condition.status == "True")

@@ -1,4 +1,4 @@
-//! Which proxy leads to an API server: as kubectl has it, so that both reach the same. Pure.
+//! Selects the proxy for an API server by kubectl's rules, so that both reach the same server. Pure.
 
 use http::Uri;
 use hyper_util::client::proxy::matcher::Matcher;
@@ -12,13 +12,13 @@ pub(super) fn named(file: &Kubeconfig, context: Option<&str>) -> Option<String> 
     cluster.cluster.as_ref()?.proxy_url.clone().filter(|url| !url.is_empty())
 }
 
-/// The proxy on the way to `server`: the one that is `named` for it, else the environment's, unless that excepts the server.
+/// The proxy for `server`: the `named` one, or else the environment's unless `NO_PROXY` excludes the server.
 pub(super) fn to(server: &Uri, named: Option<String>, variable: impl Fn(&str) -> Option<String>) -> Option<Uri> {
     let url = match named {
         Some(url) => url,
         None => of_environment(server, variable)?,
     };
-    // Many write HOST:PORT. What is no URL at all was refused with the kubeconfig.
+    // A bare HOST:PORT is common. An invalid URL was already rejected when the kubeconfig was loaded.
     let url = if url.contains("://") { url } else { format!("http://{url}") };
     url.parse().ok()
 }
@@ -34,7 +34,7 @@ fn of_environment(server: &Uri, variable: impl Fn(&str) -> Option<String>) -> Op
     (passes && !is_loopback(server.host()?)).then_some(url)
 }
 
-/// No proxy leads to this machine: kind's API servers are here.
+/// Loopback hosts bypass the proxy. The API servers of kind clusters listen there.
 fn is_loopback(host: &str) -> bool {
     let address = host.trim_start_matches('[').trim_end_matches(']').parse::<std::net::IpAddr>();
     host == "localhost" || address.is_ok_and(|address| address.is_loopback())
@@ -56,7 +56,7 @@ mod tests {
         };
         let through = Some("http://10.0.0.9:3128/".to_owned());
         assert_eq!(proxy("https://api.example.com:6443", ""), through);
-        // It is the server that may be excepted, not the proxy itself.
+        // `NO_PROXY` is matched against the server, not the proxy.
         assert_eq!(proxy("https://api.example.com:6443", "10.0.0.0/8, .internal"), through);
         for (server, except) in [
             ("https://api.example.com:6443", "localhost,example.com"),

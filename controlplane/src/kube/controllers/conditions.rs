@@ -1,9 +1,9 @@
-//! Conditions of an object's status, as the Kubernetes API wants them. Pure.
+//! Builds status conditions that follow the Kubernetes API conventions. Pure.
 
 use jiff::Timestamp;
 use serde_json::Value;
 
-/// A condition with what the API wants of each. It keeps its time while its status stays.
+/// Fills in a condition's standard fields. `lastTransitionTime` is kept while `status` is unchanged.
 pub(super) fn dated(mut condition: Value, generation: Option<i64>, before: &Value, now: Timestamp) -> Value {
     let same = |old: &&Value| old["type"] == condition["type"] && old["status"] == condition["status"];
     let since = before.as_array().and_then(|before| before.iter().find(same));

@@ -49,8 +49,8 @@ pub(crate) struct Controllers {
 }
 
 impl Controllers {
-    /// Starts it. `wanted` takes the endpoint lists that are needed for what is written; `notes` has what the owners of
-    /// objects are told.
+    /// Starts the controllers. The endpoint lists that imports need are sent to `wanted`. `notes` has the problems to
+    /// report as Events.
     pub(crate) fn start(
         context: &Context,
         config: &KubeConfig,
@@ -83,7 +83,7 @@ impl Controllers {
         Self { lease, tasks }
     }
 
-    /// Ends it: nothing is written any more, then the Lease is given up.
+    /// Stops the controllers, and then releases the Lease.
     pub(crate) async fn stop(self) {
         drop(self.tasks);
         self.lease.release().await;

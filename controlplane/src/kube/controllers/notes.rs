@@ -1,5 +1,5 @@
-//! Tells the owners of objects what the source cannot use of them, and those of the installation what RBAC forbids, as
-//! Events, on the node that holds the Lease. What is forbidden is said of the Lease itself: it is always there.
+//! Reports the source's problems with objects, and RBAC denials, as Events from the Lease holder. RBAC denials are
+//! attached to the Lease, because it always exists.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,26 +14,26 @@ use crate::kube::api::Notes;
 use crate::kube::events::Events;
 use crate::kube::lease::Standing;
 
-/// What is still wrong is said again, for Events are forgotten after an hour.
+/// How often persistent problems are reported again, because Events expire after an hour.
 const AGAIN_AFTER: Duration = Duration::from_secs(600);
-/// The reason of each: what is used of the object, and what is not, the note says.
+/// The Event reason for a problem with an object. The note explains which parts of the object are used.
 const REASON: &str = "Invalid";
-/// The reason of what RBAC does not allow.
+/// The Event reason for an RBAC denial.
 const FORBIDDEN: &str = "Forbidden";
 
-/// What there is to be told.
+/// The controller's inputs.
 pub(super) struct Inputs {
-    /// Reads the Lease, which is in its namespace.
+    /// Reads the Lease, which is in the client's namespace.
     pub(super) client: Client,
     /// The Lease's name.
     pub(super) lease: String,
-    /// What the source has to say.
+    /// The problems that the source found.
     pub(super) notes: watch::Receiver<Arc<Notes>>,
-    /// What else may not be watched, by kind.
+    /// The RBAC denials of other watches, by kind.
     pub(super) forbidden: watch::Receiver<BTreeMap<String, String>>,
 }
 
-/// Says them while the Lease is ours, for as long as it runs.
+/// Publishes the Events whenever this replica holds the Lease.
 pub(super) async fn run(mut inputs: Inputs, events: Events, mut lease: watch::Receiver<Standing>) {
     while lease.wait_for(|standing| standing.mine).await.is_ok() {
         let now = inputs.notes.borrow_and_update().clone();
@@ -62,7 +62,7 @@ pub(super) async fn run(mut inputs: Inputs, events: Events, mut lease: watch::Re
 }
 
 impl Inputs {
-    /// The Lease. Without its uid `kubectl describe` would not show the Event.
+    /// A reference to the Lease. Without the UID, `kubectl describe` would not show the Event.
     async fn about(&self) -> ObjectReference {
         let namespace = self.client.default_namespace();
         let leases: Api<Lease> = Api::namespaced(self.client.clone(), namespace);

@@ -1,4 +1,4 @@
-//! `Drain`, as an API server keeps it.
+//! The `Drain` custom resource.
 
 #![allow(
     unreachable_pub,

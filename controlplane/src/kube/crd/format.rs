@@ -1,13 +1,13 @@
-//! Formats of numbers that an API server knows. Those of Rust's unsigned ones are none of them: each object that is applied
-//! would be answered with a warning for each such field.
+//! Replaces the schema formats of Rust's unsigned integers. The API server does not know them, and would return a
+//! warning for each such field whenever an object is applied.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{JSONSchemaProps, JSONSchemaPropsOrArray};
 
-/// Says the same of every number in `schema` by formats that are known, and bounds.
+/// Rewrites every unsigned integer in `schema` as an `int64` with bounds.
 pub(super) fn known(schema: &mut JSONSchemaProps) {
     let most = match schema.format.as_deref() {
         Some("uint32") => Some(f64::from(u32::MAX)),
-        // The format's own bound is below that of a u64.
+        // The range of `int64` already ends below `u64::MAX`.
         Some("uint64") => None,
         _ => return inside(schema),
     };

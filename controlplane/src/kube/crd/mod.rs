@@ -1,10 +1,9 @@
-//! Policy as Kubernetes objects: the custom resource definitions, derived from the types here, and printed by
-//! `portolan crds` for who installs them.
+//! The custom resource definitions for policy. They are derived from the types here, and printed by `portolan crds`.
 //!
-//! These types are the *shape* of the objects, with the rules that an API server can check by itself. Whether an object
-//! makes sense is said by [`portolan_topology::policy::document`] alone, which reads the object as it is; what is not
-//! supported yet is in the schema all the same: an API server then keeps it and the object is refused by name, where a
-//! field that the schema does not know would be dropped in silence.
+//! These types define the schema and the rules that an API server can check by itself. Semantic validation is left to
+//! [`portolan_topology::policy::document`], which parses the raw object. Unsupported fields are in the schema too, so
+//! that the API server stores them and Portolan can reject them by name. The API server would silently drop a field
+//! that is not in the schema.
 
 mod drain;
 mod extension;
@@ -21,9 +20,9 @@ pub use drain::{Drain, DrainSpec, DrainStatus};
 pub use status::{ClusterStatus, Condition};
 pub use traffic_policy::{TrafficPolicy, TrafficPolicySpec, TrafficPolicyStatus};
 
-/// A time as the policy's reader takes it, units from large to small: `500ms`, `5s`, `1m30s`.
+/// A duration as the policy parser accepts it, with units from large to small: `500ms`, `5s`, `1m30s`.
 const DURATION: &str = "^([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?([0-9]+us)?([0-9]+ns)?$";
-/// A label of DNS.
+/// A DNS label.
 const LABEL: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$";
 
 /// All definitions, by name.
@@ -36,7 +35,7 @@ pub fn all() -> Vec<CustomResourceDefinition> {
     all
 }
 
-/// A definition's file in `deploy/crds/`, and its text.
+/// Each definition's file name in `deploy/crds/`, and its content.
 pub fn files() -> Result<Vec<(String, String)>, serde_saphyr::ser::Error> {
     let file = |crd: &CustomResourceDefinition| {
         let name = format!("{}.yaml", crd.spec.names.plural);

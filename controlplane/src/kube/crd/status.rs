@@ -1,4 +1,4 @@
-//! What Portolan says of a policy object.
+//! The status types shared by the policy resources.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

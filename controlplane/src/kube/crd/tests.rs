@@ -1,4 +1,4 @@
-//! The definitions against what the policy's reader takes: one shape, said twice, must not drift apart.
+//! Checks that the CRD schemas and the policy parser agree.
 
 use portolan_topology::policy::document::parse_extended;
 use serde_json::{Map, Value, json};
@@ -10,7 +10,7 @@ fn schema(crd: &CustomResourceDefinition) -> Value {
     serde_json::to_value(schema.unwrap()).unwrap()["properties"]["spec"].clone()
 }
 
-/// A value that the schema takes, with every field that it knows.
+/// A value that the schema accepts, with every field set.
 fn fullest(schema: &Value) -> Value {
     if let Some(values) = schema["enum"].as_array() {
         return values[0].clone();
@@ -40,7 +40,7 @@ fn object(crd: &CustomResourceDefinition, spec: &Value) -> String {
     json!({"apiVersion": version, "kind": crd.spec.names.kind, "metadata": metadata, "spec": spec}).to_string()
 }
 
-/// What the schema lets through, the reader knows: it may refuse it as a whole, never as a field that is none.
+/// The parser knows every field of the schema. It may reject the object, but never for an unknown field.
 #[test]
 fn the_reader_knows_every_field_of_the_schema() {
     for crd in all() {
@@ -51,7 +51,7 @@ fn the_reader_knows_every_field_of_the_schema() {
     }
 }
 
-/// What the reader keeps of an object, the schema knows: an API server would drop the rest in silence.
+/// The schema has every field that the parser keeps. An API server would silently drop any other.
 #[test]
 fn the_schema_knows_every_field_that_the_reader_keeps() {
     let traffic = json!({
@@ -99,11 +99,11 @@ fn covers(schema: &Value, value: &Value, at: &str) {
     }
 }
 
-/// The files that the chart and people install are these.
+/// The chart and users install these files.
 #[test]
 fn the_files_in_deploy_are_what_the_code_derives() {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-    // A chart can read no file outside of its folder: it has a copy.
+    // A chart cannot read files outside its directory, so it has a copy.
     for folder in ["deploy/crds", "deploy/helm/portolan/files/crds"] {
         for (name, text) in files().unwrap() {
             let there = std::fs::read_to_string(format!("{root}/{folder}/{name}")).unwrap_or_default();

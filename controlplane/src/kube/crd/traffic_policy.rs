@@ -1,4 +1,4 @@
-//! `TrafficPolicy`, as an API server keeps it.
+//! The `TrafficPolicy` custom resource.
 
 #![allow(
     unreachable_pub,

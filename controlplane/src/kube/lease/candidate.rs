@@ -1,4 +1,4 @@
-//! One node's view of a Lease, and what it does next. Pure: the time is told, the API server is the caller's.
+//! One replica's Lease election logic. Pure: the caller supplies the time and makes the API requests.
 
 use std::time::Duration;
 
@@ -6,41 +6,41 @@ use tokio::time::Instant;
 
 use super::Timing;
 
-/// What a Lease object says, as far as it matters here.
+/// The fields of a Lease that the election uses.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Record {
-    /// Who holds it; `None`: it was released.
+    /// The holder's identity, or `None` if the Lease was released.
     pub(super) holder: Option<String>,
-    /// How long it holds without being renewed.
+    /// How long the Lease is valid without a renewal.
     pub(super) duration: Duration,
-    /// How often it has changed hands.
+    /// How often the holder has changed.
     pub(super) transitions: u32,
-    /// Changes with each renewal: compared for being the same, and for nothing else.
+    /// The renewal time. It is compared only for equality.
     pub(super) renewed: String,
 }
 
-/// What a node does about a Lease.
+/// A replica's next action on a Lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Act {
-    /// It does not exist: make it, ours.
+    /// The Lease does not exist. Create it with this replica as the holder.
     Create,
-    /// It is ours, or free, or has run out: write ourselves into it, over the version that was read.
+    /// The Lease is ours, free or expired. Write this replica as the holder, conditional on the version that was read.
     Take {
-        /// How often it will have changed hands.
+        /// The transition count to write.
         transitions: u32,
     },
-    /// Somebody else holds it.
+    /// Another replica holds the Lease.
     Wait,
 }
 
-/// A node that wants a Lease.
+/// A replica that competes for a Lease.
 #[derive(Debug)]
 pub(super) struct Candidate {
     identity: String,
     timing: Timing,
-    /// What was read last, and when it was first read like that.
+    /// The last record read, and when it was first seen.
     seen: Option<(Record, Instant)>,
-    /// When the request that renewed it last was sent. Earlier than it was written, so that we err on the safe side.
+    /// When the last successful renewal was sent. That precedes the write, so the expiry is conservative.
     renewed: Option<Instant>,
 }
 
@@ -49,11 +49,11 @@ impl Candidate {
         Self { identity, timing, seen: None, renewed: None }
     }
 
-    /// What to do now that `found` was read. `now` is after the answer: a record counts as unchanged from when it was in
-    /// our hands, never from before.
+    /// The next action after reading `found`. `now` must be taken after the response, so that a record's age is never
+    /// overestimated.
     pub(super) fn next(&mut self, found: Option<&Record>, now: Instant) -> Act {
         let Some(found) = found else {
-            // Deleted: whoever makes it next holds it.
+            // The Lease was deleted, so the next replica to create it holds it.
             (self.seen, self.renewed) = (None, None);
             return Act::Create;
         };
@@ -68,7 +68,7 @@ impl Candidate {
             Some(holder) if *holder == self.identity => Act::Take { transitions: found.transitions },
             Some(_) => {
                 self.renewed = None;
-                // A Lease without a duration is not for the taking: its holder may have meant ours.
+                // A Lease without a duration is not treated as expired. Assume the configured duration.
                 let duration = if found.duration.is_zero() { self.timing.duration } else { found.duration };
                 if now.duration_since(since) < duration {
                     return Act::Wait;
@@ -79,22 +79,22 @@ impl Candidate {
         }
     }
 
-    /// The API server took what we wrote with a request sent at `sent`.
+    /// Records that the API server accepted a write that was sent at `sent`.
     pub(super) fn wrote(&mut self, sent: Instant) {
         self.renewed = Some(sent);
     }
 
-    /// It was given up.
+    /// Records that the Lease was released or has expired.
     pub(super) fn released(&mut self) {
         self.renewed = None;
     }
 
-    /// Until when it is ours unless it is renewed; `None`: it is not ours.
+    /// When this replica's hold ends without a renewal, or `None` if it is not the holder.
     pub(super) fn until(&self) -> Option<Instant> {
         self.renewed.map(|renewed| renewed + self.timing.renew_limit)
     }
 
-    /// Whether it is ours at `now`.
+    /// Whether this replica holds the Lease at `now`.
     pub(super) fn holds(&self, now: Instant) -> bool {
         self.until().is_some_and(|until| now < until)
     }

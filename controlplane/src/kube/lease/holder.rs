@@ -1,4 +1,4 @@
-//! The Lease's edge: reads and writes the object, and tells who holds it.
+//! The I/O side of the election: reads and writes the Lease, and publishes its status.
 
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ use super::{Claim, Standing};
 use crate::kube::api::Causes;
 use crate::tasks;
 
-/// How long giving it up may take at the end.
+/// The timeout for releasing the Lease at shutdown.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// A node's claim to a Lease: asks for it as long as it lives. Dropped without [`Lease::release`] it runs out by itself.
+/// Competes for a Lease until dropped. If it is dropped without [`Lease::release`], the Lease is left to expire.
 pub struct Lease {
     standing: watch::Receiver<Standing>,
     release: CancellationToken,
@@ -28,7 +28,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Begins to ask for it.
+    /// Starts competing for the Lease.
     #[must_use]
     pub fn start(client: Client, claim: Claim) -> Self {
         let (slot, standing) = watch::channel(Standing::default());
@@ -44,13 +44,13 @@ impl Lease {
         Self { standing, release, task }
     }
 
-    /// A slot that always holds how it stands.
+    /// Subscribes to the Lease's status.
     #[must_use]
     pub fn standing(&self) -> watch::Receiver<Standing> {
         self.standing.clone()
     }
 
-    /// Gives it up, if it is ours, so that another node takes it at once. What only its holder may do must have ended.
+    /// Releases the Lease if held, so that another replica need not wait for expiry. Stop holder-only work first.
     pub async fn release(self) {
         self.release.cancel();
         let _ = self.task.await;
@@ -62,7 +62,7 @@ struct Holder {
     candidate: Candidate,
     claim: Claim,
     slot: watch::Sender<Standing>,
-    /// The object as we wrote it last.
+    /// The Lease object as this replica last wrote it.
     written: Option<api::Lease>,
 }
 
@@ -72,7 +72,7 @@ impl Holder {
         loop {
             tokio::select! {
                 () = release.cancelled() => break,
-                // Whatever a request does: what could not be renewed in time is not ours any more.
+                // A Lease that was not renewed in time is lost, regardless of any request's outcome.
                 () = lapse(self.candidate.until()) => {
                     self.candidate.released();
                     self.tell(|standing| standing.mine = false);
@@ -80,7 +80,7 @@ impl Holder {
                 () = sleep_until(next) => {
                     let started = Instant::now();
                     next = started + self.claim.timing.interval;
-                    // A request that hangs is given up in time for another, and at the latest when what is ours lapses.
+                    // Time out early enough for another attempt, and no later than the end of this replica's hold.
                     let limit = started + self.claim.timing.renew_limit / 2;
                     let limit = self.candidate.until().map_or(limit, |until| until.min(limit));
                     let asked = timeout_at(limit, self.ask());
@@ -96,11 +96,11 @@ impl Holder {
         let _ = tokio::time::timeout(FAREWELL, self.give_up()).await;
     }
 
-    /// Reads the Lease, and writes it if it is ours or for the taking.
+    /// Reads the Lease, and renews or acquires it if possible.
     async fn ask(&mut self) -> Result<(), kube::Error> {
         let found = self.api.get_opt(&self.claim.name).await?;
         let record = found.as_ref().map(Record::of);
-        // Not before the answer: what was read is at most as old as the request, and must not count as older than it is.
+        // Take the time after the response, so that the record's age is never overestimated.
         let now = Instant::now();
         let (transitions, taken) = match self.candidate.next(record.as_ref(), now) {
             Act::Wait => {
@@ -128,13 +128,13 @@ impl Holder {
                 self.tell(|standing| *standing = Standing { mine, holder, transitions, error: None });
                 Ok(())
             }
-            // Somebody was faster: the next look shows who.
+            // Another replica wrote first. The next read shows the holder.
             Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    /// The object, ours; over `before`, so that nothing else in it is lost and a concurrent write is refused.
+    /// The Lease with this replica as holder. Building on `before` keeps other fields and detects concurrent writes.
     fn lease(&self, transitions: u32, before: Option<&api::Lease>) -> api::Lease {
         let now = MicroTime(Timestamp::now());
         let mut lease = before.cloned().unwrap_or_else(|| api::Lease {

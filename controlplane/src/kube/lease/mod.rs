@@ -1,9 +1,9 @@
-//! A Lease: which of a cluster's nodes does what only one may do.
+//! Leader election among a cluster's replicas, with a Kubernetes Lease.
 //!
-//! [`candidate`] decides, without I/O; [`holder`] asks the API server. Wall clocks are never compared: a Lease has run
-//! out when it has not changed for its duration *by the watcher's own clock*, and its holder stops before that by its
-//! own. So two nodes never hold it at once, however far their clocks are apart. The times written into the object are for
-//! people.
+//! [`candidate`] decides without I/O, and [`holder`] makes the API requests. Wall clocks are never compared: a Lease
+//! expires when it has been unchanged for its duration *on the observer's clock*, and the holder steps down earlier on
+//! its own clock. Two replicas therefore never hold it at once, regardless of clock offset. The timestamps in the
+//! object are informational.
 
 mod candidate;
 mod holder;
@@ -17,16 +17,16 @@ pub use holder::Lease;
 /// How long a Lease lasts and how often it is renewed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Others take it when it has not changed for this long. Whole seconds: the object has no finer ones.
+    /// Other replicas acquire the Lease once it is unchanged for this long. The object stores only whole seconds.
     pub duration: Duration,
-    /// The holder gives up when it could not renew for this long; less than `duration`.
+    /// The holder steps down after this long without a renewal. Must be less than `duration`.
     pub renew_limit: Duration,
-    /// How often the holder renews, and the others look.
+    /// How often the holder renews the Lease, and the others poll it.
     pub interval: Duration,
 }
 
 impl Default for Timing {
-    /// Another node takes over within 12 s of its holder's death: the duration, and one look.
+    /// Another replica takes over within 12 s of the holder's failure: the duration plus one polling interval.
     fn default() -> Self {
         Self {
             duration: Duration::from_secs(10),
@@ -36,29 +36,28 @@ impl Default for Timing {
     }
 }
 
-/// What a Lease is about, and who asks for it.
+/// Identifies a Lease and the candidate for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// Its namespace.
+    /// The Lease's namespace.
     pub namespace: String,
-    /// Its name.
+    /// The Lease's name.
     pub name: String,
-    /// Who asks: unique among *processes*, so that a node that restarts does not take itself for the one it was.
+    /// The candidate's identity. It is unique per *process*, so that a restarted replica does not inherit the Lease.
     pub identity: String,
-    /// How long it lasts.
+    /// The Lease's duration and renewal timing.
     pub timing: Timing,
 }
 
-/// How a Lease stands, as one node sees it.
+/// The status of a Lease, as seen by one replica.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Standing {
-    /// Whether we hold it. Turns false before anybody else can hold it.
+    /// Whether this replica holds the Lease. Turns false before another replica can acquire it.
     pub mine: bool,
-    /// Who holds it, when that was last read; `None`: nobody, or not known.
+    /// The holder at the last read. `None` if there is none, or it is unknown.
     pub holder: Option<String>,
-    /// How often it has changed hands: each holder has a higher one than every holder before, until somebody deletes the
-    /// object.
+    /// How often the holder has changed. It increases with each new holder, until the Lease object is deleted.
     pub transitions: u32,
-    /// Why it could not be read or written the last time, if that failed.
+    /// The error of the last read or write, if it failed.
     pub error: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Candidates against a model of an API server, in any order of delays and losses; and the edge against one in memory.
+//! Tests candidates against a model API server with arbitrary delays and losses, and the I/O against an in-memory one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::candidate::{Act, Candidate, Record};
 use super::{Claim, Lease, Standing, Timing};
 
-/// One look of one candidate: when, and how long the answer, the write and its answer are under way.
+/// One poll by one candidate: its start time, and the delays of the read, the write and their responses.
 #[derive(Debug, Clone)]
 struct Look {
     who: usize,
@@ -44,18 +44,18 @@ fn looks() -> impl Strategy<Value = Vec<Look>> {
 
 /// What happens next in the model.
 enum Event {
-    /// The server reads the object for a look.
+    /// The server reads the object for a poll.
     Read(Look),
-    /// Its answer arrives.
+    /// The response to the read arrives.
     Answer(Look, Option<(Record, u64)>),
     /// A write arrives at the server, over the version that was read.
     Write { look: Look, over: Option<u64>, record: Record, sent: u64 },
-    /// The answer to a write that was taken arrives.
+    /// The response to an accepted write arrives.
     Wrote { who: usize, sent: u64 },
 }
 
 proptest! {
-    /// Nobody holds what somebody else holds, whatever is late or lost.
+    /// At most one candidate holds the Lease, regardless of delays and losses.
     #[test]
     fn at_most_one_holds_it(looks in looks()) {
         let timing = Timing::default();
@@ -110,8 +110,8 @@ proptest! {
     }
 }
 
-/// Leases in memory, with the optimistic concurrency of the real one. What a real server does, `cargo kube` shows; this
-/// one can be cut off from one of its clients alone, and its time is the test's.
+/// An in-memory Lease server with optimistic concurrency. `cargo kube` tests a real server. This one can be partitioned
+/// from a single client, and runs in simulated time.
 #[derive(Default)]
 struct Server {
     object: Option<Value>,
@@ -168,7 +168,7 @@ fn lease(server: &Arc<Mutex<Server>>, who: &'static str) -> Lease {
 
 async fn until(lease: &Lease, wanted: impl Fn(&Standing) -> bool) -> Standing {
     let mut standing = lease.standing();
-    // Of the paused time, which runs for as long as somebody looks at the Lease again.
+    // The timeout is in simulated time, which keeps advancing while a candidate polls.
     let found = tokio::time::timeout(Duration::from_secs(600), standing.wait_for(|standing| wanted(standing))).await;
     found.unwrap_or_else(|_| panic!("{:?}", lease.standing().borrow())).unwrap().clone()
 }
@@ -181,7 +181,7 @@ async fn one_holds_it_and_the_other_says_who() {
     let second = lease(&server, "two");
     let seen = until(&second, |standing| standing.holder.is_some()).await;
     assert_eq!((seen.mine, seen.holder.as_deref()), (false, Some("one")));
-    // Many renewals later it is still the first's.
+    // After many renewals, the first candidate still holds the Lease.
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(first.standing().borrow().mine && !second.standing().borrow().mine);
 }
@@ -200,7 +200,7 @@ async fn a_holder_that_is_cut_off_stops_before_another_begins() {
     let taken = until(&second, |standing| standing.mine).await;
     assert_eq!(taken.transitions, 1);
     assert!(cut.elapsed() <= Duration::from_secs(15), "taken over after {:?}", cut.elapsed());
-    // Back again, the first sees whose it is.
+    // After the partition heals, the first candidate sees the new holder.
     server.lock().cut.clear();
     let seen = until(&first, |standing| standing.holder.as_deref() == Some("two")).await;
     assert!(!seen.mine);

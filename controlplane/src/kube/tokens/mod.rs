@@ -25,11 +25,11 @@ use super::api::Causes;
 
 /// How long a verdict is reused, and how often the signing keys are read.
 const FRESH: Duration = Duration::from_secs(60);
-/// How long a client waits for a review, including its time in the queue. Also the timeout of a request to the API server,
-/// and how long that is left alone after a failure.
+/// How long a client waits for a review, including its time in the queue. Also the timeout of a request to the API
+/// server, and how long reviews are suspended after a failure.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Concurrent reviews of tokens with a known signature, and separately of all others, so that forged tokens delay no
-/// real one.
+/// The limit on concurrent reviews. Tokens with a known signature have a separate pool, so that forged tokens cannot
+/// delay real ones.
 const REVIEWS: usize = 16;
 const MAX_VERDICTS: usize = 50_000;
 
@@ -67,7 +67,7 @@ struct State {
     keys: Arc<Keys>,
     /// When the API server last answered.
     contact: Option<Timestamp>,
-    /// When and why it last did not.
+    /// The time and cause of the last failure to reach the API server.
     failure: Option<(Instant, String)>,
     verdicts: HashMap<String, (Instant, Result<(), TokenError>)>,
     /// The reviews that are queued or running, by token.

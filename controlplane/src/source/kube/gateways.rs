@@ -1,5 +1,5 @@
-//! The Gateway API's objects of the API server, and what else gateways need: certificates, and which ports of other
-//! clusters' services speak HTTP/2. Pure. A type that the API server does not have is one without objects: it may come.
+//! Tracks Gateway API objects and the other inputs of gateways: certificates, and the HTTP/2 ports of imported
+//! services. Pure. A kind that is not installed has no objects, and may be installed later.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,12 +19,12 @@ use crate::gateway_model::objects::{
 };
 use crate::kube::api::kind::Kind;
 
-/// A port that speaks HTTP/2 in plain text says so by this `appProtocol`.
+/// The `appProtocol` of a port that serves cleartext HTTP/2.
 const CLEARTEXT_HTTP2: &str = "kubernetes.io/h2c";
 
 /// The kinds that the routes of Services need. They are always watched.
 pub(super) const OF_SERVICES: [Kind; 3] = [Kind::HttpRoute, Kind::GrpcRoute, Kind::ServiceImport];
-/// The kinds that gateways need besides.
+/// The additional kinds that gateways need.
 pub(super) const OF_GATEWAYS: [Kind; 7] = [
     Kind::GatewayClass,
     Kind::Gateway,
@@ -35,10 +35,10 @@ pub(super) const OF_GATEWAYS: [Kind; 7] = [
     Kind::BackendTlsPolicyAlpha,
 ];
 
-/// An object of a gateway, whole but for what does not count.
+/// A Gateway API object, reduced to the fields that are used.
 type Spec<S> = Arc<GatewayObject<S>>;
 
-/// What one watch tells.
+/// An event from one watch.
 #[derive(Debug)]
 pub(super) enum Seen {
     Class(Event<Object<Class>>),
@@ -87,7 +87,7 @@ impl Seen {
     }
 }
 
-/// Everything that is known of them.
+/// The current state of all gateway-related kinds.
 #[derive(Debug, Default)]
 pub(super) struct Gateways {
     classes: Kept<Class>,
@@ -103,7 +103,7 @@ pub(super) struct Gateways {
 }
 
 impl Gateways {
-    /// Takes what a watch tells; whether something has changed.
+    /// Applies a watch event, and returns whether anything changed.
     pub(super) fn take(&mut self, seen: Seen) -> bool {
         match seen {
             Seen::Class(event) => !self.classes.take(event).is_empty(),
@@ -136,7 +136,7 @@ impl Gateways {
         }
     }
 
-    /// All of it together. `services` are the cluster's own ports that speak HTTP/2 in plain text.
+    /// A snapshot of all objects. `services` has the cleartext HTTP/2 ports of the local Services.
     pub(super) fn objects<'a>(&self, services: impl Iterator<Item = (&'a Name, &'a [u16])>) -> GatewayObjects {
         let ports = |imported| {
             move |(name, ports): (&Name, &[u16])| {
@@ -178,7 +178,7 @@ impl Gateways {
         !self.backend_tls.objects.is_empty() || !self.backend_tls_alpha.objects.is_empty()
     }
 
-    /// What is wrong with or odd about objects.
+    /// The errors and warnings about objects.
     pub(super) fn noted(&self) -> impl Iterator<Item = Noted<'_>> {
         let all = [
             (Kind::GatewayClass, &self.classes.notes),
@@ -226,7 +226,7 @@ pub(super) fn namespace(object: DynamicObject) -> Projected<Labels> {
     Projected::of(Ok(Some(object.metadata.labels.unwrap_or_default())))
 }
 
-/// A route, if a Service is among its parents. What is wrong with others is not ours to tell where gateways are not.
+/// A route, if it has a Service or ServiceImport parent. With gateways disabled, other routes are not validated.
 pub(super) fn route_of_service<R: DeserializeOwned>(object: DynamicObject) -> Projected<Spec<RouteSpec<R>>> {
     let parents = object.data.get("spec").and_then(|spec| spec["parentRefs"].as_array());
     let is_service = |parent: &serde_json::Value| matches!(parent["kind"].as_str(), Some("Service" | "ServiceImport"));
@@ -243,14 +243,14 @@ fn metadata(of: ObjectMeta) -> Metadata {
     }
 }
 
-/// A GatewayClass, if it is ours.
+/// A GatewayClass, if it names Portolan's controller.
 pub(super) fn class(object: DynamicObject) -> Projected<Class> {
     let spec = object.data.get("spec").cloned().unwrap_or_default();
     let ours = spec["controllerName"].as_str() == Some(CONTROLLER);
     Projected::of(Ok(ours.then(|| Class { parameters: !spec["parametersRef"].is_null() })))
 }
 
-/// A Secret, if it is one of certificates. Others are not asked for.
+/// A Secret, if it has the TLS type. The watch requests no other type.
 pub(super) fn secret(object: Secret) -> Projected<Arc<Certificate>> {
     let mut data = object.data.unwrap_or_default();
     let mut take = |key: &str| data.remove(key).map(|bytes| bytes.0).unwrap_or_default();
@@ -331,7 +331,7 @@ mod tests {
         let gateway = &shown.gateways[&ObjectName::new("shop", "edge")];
         assert_eq!((gateway.metadata.generation, gateway.spec.listeners[0].port), (Some(3), 80));
         assert!(state.gateways().is_none(), "told once");
-        // Its definition goes while we cannot look: that is named, and what was seen stands.
+        // The CRD is removed unnoticed. That is reported, and the last known state remains in effect.
         let told = take(&mut state, without(&[Kind::Gateway]));
         assert!(told[0].contains("gateways.gateway.networking.k8s.io are no longer served"), "{told:?}");
         assert_eq!((state.status().errors.len(), state.gateways().is_none()), (1, true));
@@ -388,7 +388,7 @@ mod tests {
         let import = json!({"group": "multicluster.x-k8s.io", "kind": "ServiceImport", "name": "a"});
         assert!(of(json!([import]), json!([])).unwrap().is_some());
         assert!(of(json!([gateway]), json!([])).unwrap().is_none());
-        // Somebody else's that we cannot read is not ours to complain of; one of a Service is.
+        // An invalid route is an error only if it is attached to a Service.
         assert!(of(json!([gateway]), json!("?")).unwrap().is_none());
         assert!(of(json!([service]), json!("?")).is_err());
     }

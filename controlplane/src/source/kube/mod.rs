@@ -1,8 +1,8 @@
-//! The `kube` source: watches a cluster's API server. Of each object only what counts is kept, in [`project`]ed form;
-//! [`state`] joins the projections, and [`watch`] gets them and gets over whatever breaks.
+//! The `kube` source, which watches a cluster's API server. [`project`] reduces each object to the fields that are
+//! used, [`state`] joins the projections, and [`watch`] fetches the objects and recovers from failures.
 //!
-//! What was seen last stands while the API server is away or refuses. A listing counts once it is complete: until then
-//! nothing goes for being absent.
+//! The last known state remains in effect while the API server is unreachable or rejects requests. A listing is applied
+//! only when it is complete, so a partial one removes nothing.
 
 mod gateways;
 mod project;
@@ -31,10 +31,10 @@ use crate::kube::api::Notes;
 pub use crate::kube::api::config::{KubeConfig, LEASE};
 use crate::tasks;
 
-/// How many changes are taken together when more are waiting: a relist is one.
+/// The maximum number of queued updates that are processed as one batch.
 const AT_ONCE: usize = 1024;
 
-/// A running source; dropping it ends it.
+/// A running source. Dropping it stops the source.
 #[derive(Debug)]
 pub struct KubeSource {
     source: Source,
@@ -45,12 +45,12 @@ pub struct KubeSource {
     _task: AbortOnDropHandle<()>,
 }
 
-// Part of the public API. The locks around the changed keys hide it from the compiler, but a panic leaves those sets valid.
+// These impls are public API. The locks on the changed keys prevent the auto impls, but a panic leaves the keys valid.
 impl std::panic::UnwindSafe for KubeSource {}
 impl std::panic::RefUnwindSafe for KubeSource {}
 
 impl KubeSource {
-    /// Starts watching. The API server may be away, and come. `topology` says which zones the cluster has.
+    /// Starts watching. The API server need not be reachable yet. `topology` supplies the cluster's zones.
     #[must_use]
     pub fn start(config: &KubeConfig, topology: slot::Receiver<Arc<Topology>>, rng: &mut StdRng) -> Self {
         let state = State::new(config.name.clone(), Watched { pods: config.pods, gateways: config.gateways });
@@ -72,7 +72,7 @@ impl KubeSource {
         Self { source, extension, notes: notes_out, zones: zones_out, _task: task }
     }
 
-    /// What it shows.
+    /// The source's outputs.
     #[must_use]
     pub fn source(&self) -> Source {
         self.source.clone()
@@ -82,13 +82,13 @@ impl KubeSource {
         self.extension.clone()
     }
 
-    /// What the owners of objects should be told.
+    /// The problems to report as Kubernetes Events.
     pub(crate) fn notes(&self) -> slot::Receiver<Arc<Notes>> {
         self.notes.clone()
     }
 }
 
-/// Where what is known goes.
+/// The senders of the source's outputs.
 struct Slots {
     services: Services,
     gateways: slot::Sender<Arc<GatewayObjects>>,

@@ -1,5 +1,5 @@
-//! What is kept of each Kubernetes object. Pure. An object that cannot be used is refused whole, with the reason; what is
-//! odd but does no harm is told, and the rest of the object counts.
+//! Reduces Kubernetes objects to the fields that are used. Pure. An unusable object is rejected as a whole, with a
+//! reason. A harmless problem causes a warning, and the rest of the object is used.
 
 use std::net::IpAddr;
 
@@ -16,12 +16,12 @@ use crate::source::objects::{
     port_name, port_number,
 };
 
-/// What an object comes to.
+/// The result of projecting an object.
 #[derive(Debug)]
 pub(super) struct Projected<P> {
-    /// What is kept of it; `None`: it is none of ours. An error: it cannot be used.
+    /// The projection. `None` if the object is irrelevant, and an error if it is unusable.
     pub kept: Result<Option<P>, String>,
-    /// What is odd about it.
+    /// Warnings about the object.
     pub odd: Vec<String>,
 }
 
@@ -31,10 +31,10 @@ impl<P> Projected<P> {
     }
 }
 
-/// A Service, with what gateways want to know of it.
+/// A Service, with the fields that gateways need.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ServiceObject {
-    /// What is joined with its slices.
+    /// The part that is joined with the Service's slices.
     pub joined: Service,
     /// Its ports that speak HTTP/2 in plain text.
     pub cleartext_http2: Vec<u16>,
@@ -80,13 +80,13 @@ fn read_service(object: &core::Service, odd: &mut Vec<String>) -> Result<Option<
 /// An EndpointSlice, with what Events about it need.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SliceObject {
-    /// What is joined with its Service.
+    /// The part that is joined with the slice's Service.
     pub joined: Slice,
-    /// Without it `kubectl describe` would not show an Event.
+    /// Without the UID, `kubectl describe` would not show an Event.
     pub uid: Option<Box<str>>,
 }
 
-/// An EndpointSlice. The names of its `pods` are kept if they are watched: otherwise they say nothing.
+/// An EndpointSlice. Pod names are kept only if `pods` are watched, because they are unused otherwise.
 pub(super) fn slice(object: discovery::EndpointSlice, pods: bool) -> Projected<SliceObject> {
     let mut odd = Vec::new();
     let joined = read_slice(&object, pods, &mut odd);
@@ -95,7 +95,7 @@ pub(super) fn slice(object: discovery::EndpointSlice, pods: bool) -> Projected<S
 }
 
 fn read_slice(object: &discovery::EndpointSlice, pods: bool, odd: &mut Vec<String>) -> Result<Option<Slice>, String> {
-    // A slice of no Service is somebody else's business.
+    // Ignore a slice that belongs to no Service.
     let Some(service) = object.metadata.labels.as_ref().and_then(|labels| labels.get(SERVICE_NAME)) else {
         return Ok(None);
     };
@@ -110,7 +110,7 @@ fn read_slice(object: &discovery::EndpointSlice, pods: bool, odd: &mut Vec<Strin
     }
     let mut ports = Vec::with_capacity(object.ports.as_ref().map_or(0, Vec::len));
     for port in object.ports.iter().flatten().filter(|port| is_tcp(port.protocol.as_deref())) {
-        // A port without a number stands for all of them, which no client can dial.
+        // A port without a number means all ports, which a client cannot dial.
         let Some(number) = port.port else { continue };
         let number = port_number(number.into()).ok_or_else(|| format!("{number} is not a port"))?;
         ports.push(SlicePort { name: port_name(port.name.as_deref()), number });
@@ -129,7 +129,7 @@ fn read_slice(object: &discovery::EndpointSlice, pods: bool, odd: &mut Vec<Strin
 }
 
 fn read_endpoint(endpoint: &discovery::Endpoint, family: &str) -> Result<(IpAddr, Health), String> {
-    // Several addresses of one endpoint are the same Pod: Kubernetes lets consumers use the first alone.
+    // All addresses of an endpoint belong to one Pod, and Kubernetes lets consumers use only the first.
     let text = endpoint.addresses.first().ok_or("an endpoint has no address")?;
     let address: Option<IpAddr> = text.parse().ok();
     let address = address.filter(|address| address.is_ipv4() == (family == "IPv4"));
@@ -146,7 +146,7 @@ fn read_place(endpoint: &discovery::Endpoint, odd: &mut Vec<String>) -> Place {
     Place { node: endpoint.node_name.as_deref().filter(|_| zone.is_none()).map(Into::into), zone }
 }
 
-/// What is wrong with a zone is told once, however many endpoints of a slice are in it.
+/// Parses a zone. An invalid one is reported once per slice, not once per endpoint.
 fn read_zone(zone: &str, odd: &mut Vec<String>) -> Option<ZoneName> {
     let wrong = match ZoneName::new(zone) {
         Ok(zone) => return Some(zone),
@@ -158,14 +158,14 @@ fn read_zone(zone: &str, odd: &mut Vec<String>) -> Option<ZoneName> {
     None
 }
 
-/// What a Pod says of itself, if anything.
+/// The settings from a Pod's annotations, if it has any.
 pub(super) fn pod(metadata: &ObjectMeta) -> Projected<Settings> {
     let mut odd = Vec::new();
     let settings = settings(metadata, &mut odd);
     Projected { kept: Ok((!settings.is_empty()).then_some(settings)), odd }
 }
 
-/// A Node's zone. Its region is the topology's word, not its label's.
+/// A Node's zone. The region comes from the topology, not from the Node's label.
 pub(super) fn node(metadata: &ObjectMeta) -> Projected<ZoneName> {
     let Some(zone) = metadata.labels.as_ref().and_then(|labels| labels.get(NODE_ZONE)).filter(|zone| !zone.is_empty())
     else {
@@ -176,7 +176,7 @@ pub(super) fn node(metadata: &ObjectMeta) -> Projected<ZoneName> {
     Projected { kept: Ok(kept), odd }
 }
 
-/// What our annotations say.
+/// The settings from an object's Portolan annotations.
 fn settings(metadata: &ObjectMeta, odd: &mut Vec<String>) -> Settings {
     let texts = metadata.annotations.iter().flatten().map(|(key, text)| (key.as_str(), text.as_str()));
     let label = |key: &str| metadata.labels.as_ref()?.get(key).map(String::as_str);
@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(dns.unwrap().unwrap().joined.ports, [Port { number: 53, name: Some("tcp".into()) }]);
     }
 
-    /// A slice with one endpoint that says nothing but its address; `field` is replaced.
+    /// A slice with one endpoint that has only an address, and with `field` replaced.
     fn slice_with(field: &str, value: Value) -> Projected<SliceObject> {
         let mut object = json!({
             "metadata": {"name": "a-1", "namespace": "shop", "labels": {"kubernetes.io/service-name": "a"}},

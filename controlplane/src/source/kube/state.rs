@@ -1,4 +1,4 @@
-//! What the watches have told so far, and what it comes to. Pure; time is handed in.
+//! Accumulates watch events, and derives services and status from them. Pure; the caller supplies the time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
@@ -23,10 +23,10 @@ use crate::kube::api::kind::Kind;
 use crate::source::objects::{Settings, Surroundings};
 use crate::source::{SourceStatus, details};
 
-/// What identifies an object of a type.
+/// Identifies an object within its kind.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Name {
-    /// Empty for objects that are in none.
+    /// Empty for cluster-scoped objects.
     pub namespace: Box<str>,
     pub name: Box<str>,
 }
@@ -53,15 +53,15 @@ pub(super) struct Object<P> {
 pub(super) enum Failure {
     /// RBAC does not allow it.
     Forbidden(String),
-    /// The API server has no such type: it may be installed.
+    /// The kind is not installed. It may be installed later.
     Missing,
-    /// The API server answers something else than objects.
+    /// The API server returned another error.
     Refused(String),
-    /// There is no answer.
+    /// The API server did not respond.
     Unreachable(String),
 }
 
-/// What one watch tells.
+/// An event from one watch.
 #[derive(Debug)]
 pub(super) enum Update {
     Service(Event<Object<ServiceObject>>),
@@ -70,11 +70,11 @@ pub(super) enum Update {
     Pod(Event<Object<Settings>>),
     Gateways(Seen),
     Failed(Kind, Failure),
-    /// A request for objects of this type was answered as it should be.
+    /// A request for objects of this kind succeeded.
     Answered(Kind),
 }
 
-/// What is wrong with or odd about an object.
+/// The errors and warnings about an object.
 #[derive(Debug, PartialEq)]
 pub(super) struct Note {
     pub uid: Option<Box<str>>,
@@ -100,7 +100,7 @@ impl<P> Default for Kept<P> {
     }
 }
 
-/// An object that is not what it was: its name, what was kept of it, and what is.
+/// A changed object: its name, and its old and new projections.
 pub(super) type Change<P> = (Name, Option<P>, Option<P>);
 
 impl<P: Clone + PartialEq> Kept<P> {
@@ -152,7 +152,7 @@ impl<P: Clone + PartialEq> Kept<P> {
     }
 }
 
-/// What is kept of an object, and what is to be told. Of one that cannot be used the last good state stands.
+/// An object's projection and its warnings. An unusable object keeps its last valid state.
 fn settled<P: Clone>(projected: Projected<P>, before: Option<&P>) -> (Option<P>, Option<String>) {
     let Projected { kept, mut odd } = projected;
     let kept = kept.unwrap_or_else(|wrong| {
@@ -170,7 +170,7 @@ pub(super) struct Watched {
     pub gateways: bool,
 }
 
-/// Everything that is known, and what of it has not been joined yet.
+/// The state of all watched kinds, and the changes that have not been joined yet.
 #[derive(Debug)]
 pub(super) struct State {
     name: String,
@@ -178,25 +178,25 @@ pub(super) struct State {
     services: Kept<ServiceObject>,
     slices: Kept<SliceObject>,
     nodes: Kept<ZoneName>,
-    /// The cluster's zones by the topology; empty: not known.
+    /// The cluster's zones in the topology. Empty if they are unknown.
     zones: Vec<ZoneName>,
-    /// Nodes in none of those, in words.
+    /// A warning for each Node outside those zones.
     misplaced: BTreeMap<Name, String>,
     pods: Kept<Settings>,
     gateways: Gateways,
     around: Surroundings,
     slices_of: HashMap<ServiceId, BTreeSet<Name>>,
     strays: Strays,
-    /// When something was heard last.
+    /// The time of the last update from any watch.
     heard: Timestamp,
-    /// When there was an answer about each type last; of one without any, when it failed first.
+    /// The time of the last response for each kind, or of the first failure if there has been no response.
     answered: BTreeMap<Kind, Timestamp>,
     failures: BTreeMap<Kind, Failure>,
     synced: bool,
     stale: BTreeSet<ServiceId>,
     details: Arc<Details>,
     gateways_synced: bool,
-    /// Whether what gateways are made from has changed since the last look.
+    /// Whether the gateway inputs have changed since they were last published.
     gateways_changed: bool,
     #[cfg(test)]
     shown: LocalServices,
@@ -230,14 +230,14 @@ impl State {
         }
     }
 
-    /// Takes what a watch tells. Says what a log should hold.
+    /// Applies a watch event, and returns the messages to log.
     pub(super) fn take(&mut self, update: Update, now: Timestamp) -> Vec<String> {
         let kind = update.kind();
         self.heard = now;
         if let Update::Failed(_, failure) = update {
             return self.fail(kind, failure, now);
         }
-        // The beginning of a listing is only a question; everything else is an answer.
+        // `Init` precedes the list request. Every other event shows that the API server responded.
         let mut told = Vec::new();
         if !update.is_question() {
             self.answered.insert(kind, now);
@@ -263,7 +263,7 @@ impl State {
             Update::Node(event) => {
                 let changes = self.nodes.take(event);
                 if !changes.is_empty() {
-                    // Rare, and most slices name their zones themselves.
+                    // Node changes are rare, and most slices specify their zones.
                     self.stale.extend(self.slices_of.keys().cloned());
                 }
                 for (name, _, zone) in changes {
@@ -313,7 +313,7 @@ impl State {
         }
     }
 
-    /// Marks the services whose endpoints are these Pods. One pass for all of them: a listing tells of many at once.
+    /// Marks the services of these Pods as stale. It makes one pass, because a listing changes many Pods at once.
     fn mark_services_of(&mut self, changes: &[Change<Settings>]) {
         if changes.is_empty() {
             return;
@@ -343,13 +343,13 @@ impl State {
         if news && !never_there { vec![format!("{}: {}", self.name, spoken(kind, &failure))] } else { Vec::new() }
     }
 
-    /// Whether a failure says all that there is to be known of the type. After any other, and once there was a listing,
-    /// what was seen stands and grows old.
+    /// Whether a failure is conclusive: the kind was never listed, and is forbidden or not installed. After any other
+    /// failure, the last known state remains in effect and ages.
     fn is_answer(&self, kind: Kind, failure: &Failure) -> bool {
         !self.listed(kind) && matches!(failure, Failure::Forbidden(_) | Failure::Missing)
     }
 
-    /// Takes in which zones the topology gives its cluster; `None`: the topology does not have it now.
+    /// Updates the cluster's zones from the topology. `None` means that the cluster is not in the topology.
     pub(super) fn place(&mut self, cluster: Option<&Cluster>) {
         self.zones = cluster.map_or_else(Vec::new, |cluster| cluster.zones.clone());
         let nodes = self.nodes.objects.iter();
@@ -360,7 +360,7 @@ impl State {
         &self.around.nodes
     }
 
-    /// What there is to say of a Node in `zone`. One that the topology does not give the cluster is as good as none.
+    /// The warning for a Node in `zone`, if the topology does not list that zone for the cluster.
     fn misplaced(&self, zone: &ZoneName) -> Option<String> {
         let wrong = || {
             let known: Vec<_> = self.zones.iter().map(ZoneName::as_str).collect();
@@ -383,15 +383,15 @@ impl State {
         }
     }
 
-    /// Synced once each type is listed, or is one that services do without and RBAC forbids. Once so it stays. What
-    /// gateways are made from counts apart.
+    /// Sets `synced` once each kind is listed, or is optional and forbidden by RBAC. The flag is never cleared. The
+    /// gateway inputs have a separate flag.
     fn settle(&mut self) {
         let failure = |kind| self.failures.get(&kind);
         let forbidden = |kind| matches!(failure(kind), Some(Failure::Forbidden(_)));
         let known = |kind: Kind| self.listed(kind) || (!kind.is_needed() && forbidden(kind));
         let synced = [Kind::Service, Kind::EndpointSlice, Kind::Node, Kind::Pod].into_iter().all(known);
         let absent = |kind: Kind| failure(kind) == Some(&Failure::Missing);
-        // Routes of Services are read wherever that is allowed; who wants gateways says so, and waits for it.
+        // Forbidden routes of Services are skipped, unless gateways are enabled, which wait for them.
         let allowed = |kind: Kind| self.watched.gateways || !forbidden(kind);
         let of_services = gateways::OF_SERVICES.into_iter().all(|kind| known(kind) || absent(kind) || !allowed(kind));
         let of_gateways = gateways::OF_GATEWAYS.into_iter().all(|kind| known(kind) || absent(kind));
@@ -405,7 +405,7 @@ impl State {
         }
     }
 
-    /// What gateways are made from, if that is not what was shown last.
+    /// The gateway inputs, if they have changed since the last call.
     pub(super) fn gateways(&mut self) -> Option<GatewayObjects> {
         if !self.gateways_synced || !std::mem::take(&mut self.gateways_changed) {
             return None;
@@ -432,7 +432,7 @@ impl State {
     /// Updates `shown`, and returns the services that changed.
     pub(super) fn show(&mut self, shown: &mut LocalServices) -> Selection<ServiceId> {
         let mut changed = Selection::default();
-        // Before the first complete listings, part of a service may be all of it that has been seen.
+        // Until the first listings are complete, a service may be only partly known.
         if !self.synced {
             return changed;
         }
@@ -452,7 +452,7 @@ impl State {
                 all.extend(details.map(|details| (id.clone(), details)));
             }
             let service = service.filter(|service| !service.unapplied.alias);
-            // Without ports there is nothing to be missed: a headless Service may have none, and is not kept then.
+            // A slice without ports is never a stray: its Service may be headless without ports, and so not kept.
             let callable = slices.iter().copied().filter(|(_, slice)| !slice.joined.ports.is_empty());
             self.strays.look(service.is_some(), &id, callable, self.heard);
             let joined = service.map(|service| self.around.local_service(service, &of_service));
@@ -465,7 +465,7 @@ impl State {
     }
 
     pub(super) fn status(&self) -> SourceStatus {
-        // A type that was never there is no failure.
+        // A kind that was never installed is not an error.
         let failures = self.failures.iter().filter(|(kind, it)| **it != Failure::Missing || self.listed(**kind));
         let errors = failures.map(|(kind, failure)| (kind.resource().to_owned(), spoken(*kind, failure)));
         let silent = self.failures.iter().filter(|(kind, failure)| !self.is_answer(**kind, failure));
@@ -480,7 +480,7 @@ impl State {
         }
     }
 
-    /// What is wrong with or odd about objects, for those who look at them.
+    /// The problems to report as Kubernetes Events.
     pub(super) fn notes(&self) -> Notes {
         let reference = |kind: Kind, name: &Name, uid: Option<&str>| {
             let (api_version, kind) = kind.type_();
@@ -494,7 +494,7 @@ impl State {
             }
         };
         let note = |(kind, name, note): Noted<'_>| (reference(kind, name, note.uid.as_deref()), note.text.clone());
-        // A Node is known by its name alone to who describes it.
+        // `kubectl describe` finds a Node's Events by using its name as the UID.
         let misplaced = self.misplaced.iter();
         let misplaced = misplaced.map(|(name, text)| (reference(Kind::Node, name, Some(&name.name)), text.clone()));
         let forbidden = self.failures.iter().filter(|(_, failure)| matches!(failure, Failure::Forbidden(_)));

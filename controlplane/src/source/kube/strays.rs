@@ -1,5 +1,5 @@
-//! EndpointSlices without their Service. Pure. Kubernetes makes slices after it and removes them after it, so that nothing is said
-//! of one at first; one that stays tells its owner of a name that is wrong, or of a Service that is missed.
+//! Tracks EndpointSlices without a Service. Pure. Kubernetes creates and deletes slices after their Service, so a stray
+//! is not reported at first. One that persists indicates a wrong name or a missing Service.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,15 @@ use super::project::SliceObject;
 use super::state::{Name, Note, Noted};
 use crate::kube::api::kind::Kind;
 
-/// How long a slice may be without its Service before it is named.
+/// How long a slice may lack its Service before it is reported.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
 
-/// Slices without their Service, since when, and what there is to say of each.
+/// The slices without a Service, each with the time when that was first seen and a warning.
 #[derive(Debug, Default)]
 pub(super) struct Strays(BTreeMap<Name, (Timestamp, Note)>);
 
 impl Strays {
-    /// Takes in whether a Service `is_there` to which `slices` with endpoints belong.
+    /// Records whether the Service of these `slices` exists.
     pub(super) fn look<'a>(
         &mut self,
         is_there: bool,
@@ -36,12 +36,12 @@ impl Strays {
         }
     }
 
-    /// It is gone, or belongs to another Service.
+    /// Forgets a slice that was changed or deleted.
     pub(super) fn remove(&mut self, slice: &Name) {
         self.0.remove(slice);
     }
 
-    /// Those that have been without it for long.
+    /// The slices that have lacked their Service for at least [`PATIENCE`].
     pub(super) fn noted(&self, now: Timestamp) -> impl Iterator<Item = Noted<'_>> {
         let long = self.0.iter().filter(move |(_, (since, _))| now.duration_since(*since) >= PATIENCE);
         long.map(|(name, (_, note))| (Kind::EndpointSlice, name, note))

@@ -1,5 +1,5 @@
-//! Watches of the API server: one for each type, all as one stream of updates. A watch that breaks is taken up where it
-//! ended; one whose place is forgotten (410 Gone) lists again, page by page.
+//! Merges one watch per kind into a single stream of updates. A broken watch is resumed from its last resource version.
+//! If that has expired (410 Gone), the kind is listed again, page by page.
 
 use std::fmt::Debug;
 use std::pin::Pin;
@@ -29,28 +29,28 @@ use crate::kube::api::backoff::WatchBackoff;
 use crate::kube::api::client::{RENEW_SECONDS, telling};
 use crate::kube::api::kind::Kind;
 
-/// How many objects a page of a listing holds: all that is held of whole objects at a time.
+/// The page size of a listing. It bounds how many full objects of a kind are in memory at once.
 const PAGE: u32 = 500;
 
-/// What happens in the API server.
+/// The merged updates of all watches.
 pub(super) type Updates = SelectAll<Pin<Box<dyn Stream<Item = Update> + Send>>>;
 
-/// Every watch that `config` wants.
+/// Starts every watch that `config` enables.
 pub(super) fn all(config: &KubeConfig, mut rng: StdRng) -> Updates {
-    // A watch that is taken up again tells nothing until something happens: that it was answered is heard elsewhere.
+    // A resumed watch yields no event until an object changes, so successful responses are reported separately.
     let (answers, answered) = mpsc::unbounded_channel();
     let client = |kind| {
         let answers = answers.clone();
-        // Nobody listens at the end.
+        // The receiver is gone only at shutdown.
         telling(&config.client, move || drop(answers.send(Update::Answered(kind))))
     };
     let settings = || watcher::Config::default().page_size(PAGE).timeout(RENEW_SECONDS);
     let mut retry = || WatchBackoff::new(Some(rng.random()));
-    // What stands for the services of other clusters is not this one's.
+    // Exclude the objects that are derived from ServiceImports.
     let own = || settings().labels(NOT_IMPORTED);
     let services = watcher(Api::<Service>::all(client(Kind::Service)), own()).backoff(retry());
     let slices = watcher(Api::<EndpointSlice>::all(client(Kind::EndpointSlice)), own()).backoff(retry());
-    // Of these only the metadata counts, and only the metadata is asked for.
+    // Only the metadata of Nodes and Pods is used, so only that is requested.
     let nodes = watcher(Api::<PartialObjectMeta<Node>>::all(client(Kind::Node)), settings()).backoff(retry());
     let mut updates: Updates = SelectAll::new();
     updates.push(UnboundedReceiverStream::new(answered).boxed());
@@ -90,7 +90,7 @@ pub(super) fn all(config: &KubeConfig, mut rng: StdRng) -> Updates {
             gateway(of(Kind::BackendTlsPolicy), gateways::backend_tls, Seen::BackendTls),
             gateway(of(Kind::BackendTlsPolicyAlpha), gateways::backend_tls, Seen::BackendTlsAlpha),
         ]);
-        // Of the Secrets no others are asked for.
+        // Request only TLS Secrets.
         let of_tls = settings().fields(&format!("type={TLS_SECRET}"));
         let secrets = watcher(Api::<Secret>::all(client(Kind::Secret)), of_tls).backoff(retry());
         updates.push(gateway((Kind::Secret, secrets), gateways::secret, Seen::Secret));
@@ -146,7 +146,7 @@ where
         .boxed()
 }
 
-/// What an error means; `None`: nothing, since a new listing follows at once.
+/// Classifies a watch error. Returns `None` for 410 Gone, because a new listing follows.
 fn failure(kind: Kind, error: &watcher::Error) -> Option<Failure> {
     let status = match error {
         watcher::Error::InitialListFailed(kube::Error::Api(status))

@@ -1,6 +1,6 @@
-//! The Gateway API's objects in manifests, and what else gateways need: certificates, and which ports speak HTTP/2.
+//! Parses Gateway API objects and the other gateway inputs from manifests: certificates, and HTTP/2 ports.
 //!
-//! A malformed object is a mistake of its file. What is well formed and cannot be served is said in its conditions.
+//! A malformed object invalidates its file. A valid one that cannot be served is reported in its conditions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::gateway_model::objects::{
     CLASS, CleartextHttp2, GROUP, GatewayObjects, Metadata, Object, ObjectName, SecretObject, TLS_SECRET,
 };
 
-/// What of `appProtocol` counts.
+/// The only `appProtocol` value that has an effect.
 const CLEARTEXT_HTTP2: &str = "kubernetes.io/h2c";
 
-/// A Service or ServiceImport, of which only this counts here.
+/// The fields of a Service or ServiceImport that gateways need.
 #[derive(Deserialize)]
 struct WithPorts {
     metadata: Metadata,
@@ -42,7 +42,7 @@ struct Port {
     app_protocol: Option<String>,
 }
 
-/// Takes in an object, if it is of a kind that gateways are made from. Returns whether it is.
+/// Adds an object if its kind is a gateway input, and returns whether it is.
 pub(super) fn add(
     objects: &mut GatewayObjects,
     extension: &mut Extension,
@@ -68,7 +68,7 @@ pub(super) fn add(
                 }
             }
         },
-        // In any case and version: if it were ignored, requests would be sent in plain text.
+        // Match any letter case and version: ignoring the policy would send requests in plain text.
         _ if kind.trim().eq_ignore_ascii_case("BackendTLSPolicy") => {
             if let Some(Object::<BackendTlsSpec> { metadata, spec }) = document.read_into(Fields::Any, report) {
                 let targets = spec.targets();
@@ -124,7 +124,7 @@ fn insert<S: DeserializeOwned>(
     document: &Document,
     report: &mut Report,
 ) {
-    // No API server has looked at a file, and a rule whose `matches` is misspelt would take every request.
+    // Reject unknown fields: no API server validated the file, and a misspelled `matches` would match every request.
     let Some(object) = document.read_into::<Object<S>>(Fields::KnownWithin("spec"), report) else { return };
     let name = object.metadata.object_name();
     if into.insert(name.clone(), Arc::new(object)).is_some() {
@@ -136,8 +136,8 @@ fn twice(kind: &str, name: &ObjectName, document: &Document, report: &mut Report
     report.error(document.span(), format!("duplicate {kind} {name} in this file"));
 }
 
-/// All files' objects together. Of an object that stands in several files the first file's counts, in the order given;
-/// the others are told of.
+/// Merges the objects of all files. If several files define an object, the first in the given order wins, and the
+/// others get a warning.
 pub fn join<'a>(
     files: impl IntoIterator<Item = (&'a str, &'a GatewayObjects)>,
     synced: bool,

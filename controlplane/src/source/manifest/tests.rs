@@ -2,7 +2,7 @@ use portolan_topology::service::Endpoint;
 
 use super::*;
 
-/// One line a port and address: `checkout.shop:80 grpc z-1 10.0.0.1:9090 Ready`.
+/// One line per port and address: `checkout.shop:80 grpc z-1 10.0.0.1:9090 Ready`.
 fn shown(manifest: &Manifest) -> Vec<String> {
     let (services, _) = join([("test.yaml", manifest)], &BTreeMap::new());
     let mut lines = Vec::new();
@@ -49,7 +49,7 @@ metadata: {{name: checkout-x, namespace: shop, labels: {{kubernetes.io/service-n
     )
 }
 
-/// Shaped as `kubectl get service,endpointslice -o yaml` prints it, with fields that nobody here reads.
+/// Output of `kubectl get service,endpointslice -o yaml`, including fields that the parser ignores.
 const KUBECTL: &str = r#"apiVersion: v1
 items:
 - apiVersion: v1
@@ -263,7 +263,7 @@ fn all_mistakes_of_a_file_are_told_at_once() {
 }
 
 proptest::proptest! {
-    /// Whatever stands in a file, reading it ends in objects or in mistakes.
+    /// Parsing any content returns objects or errors, and never panics.
     #[test]
     fn nothing_in_a_file_can_break_the_reader(cut in 0..KUBECTL.len(), garbage in "[ -~\\n]{0,20}") {
         if KUBECTL.is_char_boundary(cut) {

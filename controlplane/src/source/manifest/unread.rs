@@ -1,4 +1,4 @@
-//! The objects of a manifest that are not read. They never stop a file, and get a warning if they look meant for Portolan.
+//! Handles objects of unsupported kinds. They are ignored, with a warning if they seem meant for Portolan.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ fn is_read(kind: &str) -> bool {
     READ.iter().any(|(known, _)| known.eq_ignore_ascii_case(kind.trim()))
 }
 
-/// Reports a document that no reader took.
+/// Reports a document that no parser handled.
 pub(super) fn report(document: &Document, report: &mut Report) {
     let span = document.text_at(&["kind"]).map_or(document.span(), |kind| kind.span);
     let (version, kind) = match (document.text_at(&["apiVersion"]), document.kind()) {

@@ -1,5 +1,5 @@
-//! How many endpoints of each zone and port are expected to be ready: the most that were ready, capped by the number that is
-//! listed. Without history it is the number listed. Draining endpoints do not count. Pure; time is handed in.
+//! The expected ready endpoints per zone and port: the most that were ready, capped by the number listed. Without
+//! history it is the number listed. Draining endpoints do not count. Pure; the caller supplies the time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -102,7 +102,7 @@ fn zones(service: &LocalService) -> impl Iterator<Item = (Key, EndpointCounts)> 
     })
 }
 
-/// `endpoints` without `count` unready ones. Those that were not listed `before` go first, and those that were ready last.
+/// `endpoints` without `count` unready ones. Those absent from `before` are dropped first, previously ready ones last.
 fn without(endpoints: &[Endpoint], count: usize, before: &[Endpoint]) -> Vec<Endpoint> {
     let was = |endpoint: &Endpoint| {
         let at = before.binary_search_by_key(&endpoint.address, |it| it.address).ok()?;
@@ -126,7 +126,7 @@ pub(super) struct Expected {
 }
 
 impl Expected {
-    /// Continues from what was shown before a restart. Time starts at zero.
+    /// Resumes from the output that was stored before a restart. Time starts at zero.
     pub(super) fn new(stored: BTreeMap<ServiceId, Arc<LocalService>>) -> Self {
         let count = |counts: EndpointCounts| Count {
             expected: counts.total - counts.draining,
@@ -157,7 +157,7 @@ impl Expected {
         std::mem::take(&mut self.shared_changed).then(|| self.shared.clone())
     }
 
-    /// Updates `shown` from `part`, which has those of the `changed` services that exist. Returns those that differ.
+    /// Updates `shown` from `part`, which has the `changed` services that exist. Returns those that differ.
     pub(super) fn show(
         &mut self,
         mut part: LocalServices,

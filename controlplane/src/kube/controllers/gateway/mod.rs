@@ -1,8 +1,7 @@
-//! The conditions of GatewayClasses, Gateways and their routes, written where their owners look.
+//! Writes the status of GatewayClasses, Gateways and routes.
 //!
-//! [`status`] says what an object's status should be, without I/O; [`run`] makes it so, on the node that holds the Lease.
-//! Of a route's `parents` only the entries of our controller are ours; no other is touched, and an object whose status
-//! says what it should is not written.
+//! [`status`] computes each status without I/O, and [`run`] writes it on the replica that holds the Lease. In a route's
+//! `parents`, only this controller's entries are changed. A status that is up to date is not written.
 
 mod status;
 
@@ -25,17 +24,17 @@ use crate::kube::api::kind::Kind;
 use crate::kube::api::mirror::{Forbidden, Mirror, Name};
 use crate::kube::lease::Standing;
 
-/// Changes are gathered for this long.
+/// Changes are batched for this long.
 const GATHER: Duration = Duration::from_millis(200);
-/// When something could not be written, all is looked at again after this.
+/// The delay before reconciling again after a failed write.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// An object, as far as its status goes.
+/// The fields of an object that are needed to write its status.
 #[derive(Debug)]
 struct Seen {
     version: Option<String>,
     generation: Option<i64>,
-    /// Of a GatewayClass: whether it has parameters.
+    /// Whether the object is a GatewayClass with `parametersRef`.
     parameters: bool,
     status: Value,
 }
@@ -52,18 +51,18 @@ impl Seen {
     }
 }
 
-/// What it needs.
+/// The controller's inputs.
 pub(super) struct Inputs {
     pub(super) client: Client,
-    /// What became of each object.
+    /// The computed status of each object.
     pub(super) statuses: watch::Receiver<Arc<Statuses>>,
-    /// Where kinds go that RBAC forbids.
+    /// Collects the kinds that RBAC forbids watching.
     pub(super) forbidden: Forbidden,
-    /// Whether gateways are watched, and not the routes of Services alone.
+    /// Whether gateways are watched, in addition to the routes of Services.
     pub(super) gateways: bool,
 }
 
-/// Writes what is said of each while the Lease is ours, for as long as it runs.
+/// Writes statuses whenever this replica holds the Lease.
 pub(super) async fn run(inputs: Inputs, mut lease: watch::Receiver<Standing>) {
     while lease.wait_for(|standing| standing.mine).await.is_ok() {
         tokio::select! {
@@ -73,7 +72,7 @@ pub(super) async fn run(inputs: Inputs, mut lease: watch::Receiver<Standing>) {
     }
 }
 
-/// The status to write to an object; `None`: it says so already, or nothing is to be said of it.
+/// The status to write to an object. `None` if it is up to date, or there is no status for the object.
 fn wanted(statuses: &Statuses, kind: Kind, name: &Name, seen: &Seen, now: Timestamp) -> Option<Value> {
     let object = || ObjectName::new(&name.0, &name.1);
     let of = |route: RouteKind| {
@@ -129,14 +128,14 @@ impl Writer {
         }
     }
 
-    /// Returns whether nothing is left to be tried again.
+    /// Returns `false` if a write must be retried.
     async fn reconcile(&mut self) -> bool {
         let statuses = self.statuses.borrow_and_update().clone();
         let now = Timestamp::now();
         let mut done = true;
         let seen: Vec<_> = self.mirrors.iter_mut().map(|(kind, mirror)| (*kind, mirror.now())).collect();
         for (kind, mirrored) in seen {
-            // Before anything was planned, nothing is known of any but the classes.
+            // Until the first plan, only the status of GatewayClasses is known.
             if !statuses.synced && kind != Kind::GatewayClass {
                 continue;
             }
@@ -149,8 +148,8 @@ impl Writer {
         done
     }
 
-    /// Writes a status. The object must still be the one that was seen: lists are replaced whole, and another controller
-    /// may have put its own entry in.
+    /// Writes a status if the object's resource version is unchanged. A merge patch replaces whole lists, and another
+    /// controller may have added an entry.
     async fn write(&self, kind: Kind, name: &Name, seen: &Seen, status: Value) -> bool {
         let api: Api<DynamicObject> = match name.0.as_str() {
             "" => Api::all_with(self.client.clone(), &kind.api_resource()),
@@ -159,7 +158,7 @@ impl Writer {
         let patch = json!({"metadata": {"resourceVersion": seen.version}, "status": status});
         match api.patch_status(&name.1, &PatchParams::default(), &Patch::Merge(patch)).await {
             Ok(_) => true,
-            // It has changed or gone: the watch tells, and then it is looked at again.
+            // The object was changed or deleted. The watch event triggers another reconciliation.
             Err(kube::Error::Api(answer)) if matches!(answer.code, 404 | 409) => true,
             Err(error) => {
                 tracing::warn!(kind = kind.type_().1, namespace = name.0, name = name.1, error = %Causes(&error), "cannot write status");

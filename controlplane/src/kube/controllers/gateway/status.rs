@@ -1,5 +1,5 @@
-//! What the statuses of GatewayClasses, Gateways and routes should be, in the shape of the Gateway API. Pure. Each answers
-//! what is to be written over `before`; `None`: it says so already.
+//! Computes the Gateway API status of GatewayClasses, Gateways and routes. Pure. Each `of_*` function for an object
+//! returns the patch to apply to `before`, or `None` if that is up to date.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
@@ -8,7 +8,7 @@ use super::super::conditions::dated;
 use crate::gateway::conditions::{Condition, GatewayStatus, ListenerStatus, ParentStatus};
 use crate::gateway_model::objects::{CONTROLLER, GROUP, ParentRef};
 
-/// Of a GatewayClass of ours.
+/// The status patch for one of this controller's GatewayClasses.
 pub(super) fn of_class(parameters: bool, generation: Option<i64>, before: &Value, now: Timestamp) -> Option<Value> {
     let condition = if parameters {
         let message = "`parametersRef` is not supported".to_owned();
@@ -20,7 +20,7 @@ pub(super) fn of_class(parameters: bool, generation: Option<i64>, before: &Value
     changed(before, [("conditions", wanted)])
 }
 
-/// Of a Gateway of ours.
+/// The status patch for one of this controller's Gateways.
 pub(super) fn of_gateway(told: &GatewayStatus, before: &Value, now: Timestamp) -> Option<Value> {
     let generation = told.observed_generation;
     let wanted = conditions(&told.conditions, generation, &before["conditions"], now);
@@ -41,7 +41,7 @@ fn of_listener(told: &ListenerStatus, generation: Option<i64>, before: &Value, n
     })
 }
 
-/// Of a route, whose parents of ours are `told`. Entries of other controllers stay as and where they are.
+/// The status patch for a route. `told` has this controller's parents. Other controllers' entries are preserved.
 pub(super) fn of_route(told: &[ParentStatus], before: &Value, now: Timestamp) -> Option<Value> {
     let there = before["parents"].as_array().map_or(&[][..], Vec::as_slice);
     let (ours, others): (Vec<&Value>, Vec<&Value>) =
@@ -64,7 +64,7 @@ pub(super) fn of_route(told: &[ParentStatus], before: &Value, now: Timestamp) ->
     Some(json!({"parents": parents}))
 }
 
-/// As the route names it, with what the API server fills in.
+/// The reference as written in the route, with the API server's defaults.
 fn parent(of: &ParentRef) -> Value {
     let mut parent = Map::new();
     let mut put = |field: &str, value: Option<Value>| parent.extend(value.map(|value| (field.to_owned(), value)));
@@ -78,7 +78,7 @@ fn parent(of: &ParentRef) -> Value {
     Value::Object(parent)
 }
 
-/// Our conditions, after those of types that are not ours.
+/// The existing conditions of other types, followed by `ours`.
 fn conditions(ours: &[Condition], generation: Option<i64>, before: &Value, now: Timestamp) -> Value {
     let is_ours = |entry: &&Value| ours.iter().any(|condition| entry["type"] == condition.r#type.as_str());
     let others = before.as_array().into_iter().flatten().filter(|entry| !is_ours(entry)).cloned();
@@ -91,7 +91,7 @@ fn conditions(ours: &[Condition], generation: Option<i64>, before: &Value, now: 
     others.chain(ours).collect()
 }
 
-/// The fields that are not as they should be.
+/// The `wanted` fields that differ from `before`.
 fn changed<const N: usize>(before: &Value, wanted: [(&str, Value); N]) -> Option<Value> {
     let other = wanted.into_iter().filter(|(field, value)| before[*field] != *value);
     let other: Map<String, Value> = other.map(|(field, value)| (field.to_owned(), value)).collect();
@@ -122,7 +122,7 @@ mod tests {
         let parent = json!({"group": GROUP, "kind": "Gateway", "name": "edge", "sectionName": "web"});
         assert_eq!((&ours["parentRef"], &ours["controllerName"]), (&parent, &json!(CONTROLLER)));
         assert_eq!(ours["conditions"][0]["observedGeneration"], 1);
-        // The others' order is not ours to mend.
+        // The position of other controllers' entries must not cause a write.
         let turned = json!({"parents": [ours, other]});
         assert_eq!(of_route(&[told(true, 1)], &turned, at(9)), None, "nothing has changed");
         assert_eq!(of_route(&[], &first, at(9)).unwrap(), json!({"parents": [other]}));

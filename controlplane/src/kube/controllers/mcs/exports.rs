@@ -1,4 +1,4 @@
-//! What the cluster exports: its ServiceExports, or all services of a namespace that is labelled for it, or everything.
+//! Determines the exported services: those with a ServiceExport, those in a labeled namespace, or all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use crate::kube::api::config::Exporting;
 use crate::kube::api::mirror::{Forbidden, Mirror, Mirrored};
 use crate::tasks;
 
-/// ServiceExports, as RBAC names them.
+/// The RBAC resource name of ServiceExports.
 const DECLARATIONS: &str = "serviceexports.multicluster.x-k8s.io";
 /// A namespace with this label exports all its services.
 const EXPORT_LABEL: &str = "portolan.dev/export";
 
-/// What a Service says that matters to other clusters.
+/// The fields of a Service that matter to other clusters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Shape {
     created: i64,
@@ -42,7 +42,7 @@ pub(super) struct Declared {
     pub(super) status: serde_json::Value,
 }
 
-/// Follows the cluster's exports.
+/// Watches the cluster's exports.
 pub(crate) fn follow(client: &Client, exporting: Exporting, forbidden: &Forbidden) -> watch::Receiver<Arc<Exports>> {
     let nothing_read = Exports { all: exporting == Exporting::All, ..Exports::default() };
     let (slot, receiver) = watch::channel(Arc::new(nothing_read));
@@ -51,7 +51,7 @@ pub(crate) fn follow(client: &Client, exporting: Exporting, forbidden: &Forbidde
     let mut namespaces = Mirror::start(client, &(), watcher::Config::default(), forbidden, labelled);
     let mut declared = declarations(client, forbidden);
     tasks::spawn("service exports", async move {
-        // Others that read the same kinds come and go; what was forbidden once need not be waited for again.
+        // Other mirrors of these kinds clear their entries when dropped, so remember every kind that was forbidden.
         let mut hidden = BTreeMap::new();
         loop {
             hidden.extend(unreadable.borrow_and_update().clone());
@@ -92,7 +92,7 @@ pub(super) fn declarations(client: &Client, forbidden: &Forbidden) -> Mirror<Dec
     })
 }
 
-/// What a Service says to others.
+/// Extracts the exported fields of a Service.
 fn shape(service: Service) -> Option<Shape> {
     let name = (service.metadata.namespace.as_deref(), service.metadata.name.as_deref());
     let api_server = name == (Some(API_SERVER.0), Some(API_SERVER.1));
@@ -126,7 +126,7 @@ fn labelled(namespace: Namespace) -> Option<bool> {
     Some(labels.get(EXPORT_LABEL).is_some_and(|value| value == "true"))
 }
 
-/// What is exported; `hidden` has the kinds that RBAC forbids to be read. Pure.
+/// Computes the exports. `hidden` has the kinds that RBAC forbids reading. Pure.
 fn exports(
     exporting: Exporting,
     services: &Mirrored<Shape>,
@@ -138,22 +138,22 @@ fn exports(
     let labelled: BTreeSet<&str> =
         namespaces.objects.iter().filter(|(_, labelled)| ***labelled).map(|((_, name), _)| name.as_str()).collect();
     let exported = services.objects.iter().filter(|(_, shape)| shape.refused.is_none()).filter_map(|(name, shape)| {
-        // A declaration adds nothing to what is exported anyway, and must not make it younger.
+        // A redundant ServiceExport must not make the export newer.
         let anyway = all || labelled.contains(name.0.as_str());
         let since = if anyway { shape.created } else { declared.objects.get(name)?.created };
         let id: ServiceId = format!("{}.{}", name.1, name.0).parse().ok()?;
         let (headless, affinity, ports) = (shape.headless, shape.affinity, shape.ports.clone());
         Some((id, Export { since, headless, affinity, ports }))
     });
-    // What was declared once must not go because the kind cannot be listed any more; where it was never installed, nothing
-    // is declared. Who tells of everything does not wait for what it may not read.
+    // Declared exports must not be withdrawn because ServiceExports cannot be listed. If the CRD was never installed,
+    // there are none. A cluster that exports everything does not wait for forbidden kinds.
     let declared_known = declared.synced || declared.missing || (all && hidden.contains_key(DECLARATIONS));
     let namespaces_known = namespaces.synced || (all && hidden.contains_key("namespaces"));
     let synced = services.synced && namespaces_known && declared_known;
     Exports { synced, all, services: Arc::new(exported.collect()) }
 }
 
-/// Whether a declared export can be followed, in the words of its `Valid` condition.
+/// The status, reason and message of a ServiceExport's `Valid` condition.
 pub(super) fn validity(shape: Option<&Shape>) -> (bool, &'static str, String) {
     match shape {
         None => (false, "NoService", "no Service with this name exists in the namespace".to_owned()),
@@ -164,8 +164,8 @@ pub(super) fn validity(shape: Option<&Shape>) -> (bool, &'static str, String) {
     }
 }
 
-/// Whether other clusters have been told of a declared export, in the words of its `Ready` condition. `published`: whether
-/// this control plane shows the Service.
+/// The status, reason and message of a ServiceExport's `Ready` condition. `published` is whether this control plane has
+/// discovered the Service.
 pub(super) fn readiness(valid: bool, published: bool) -> (bool, &'static str, &'static str) {
     match (valid, published) {
         (false, _) => (false, "Pending", "the export is not valid"),
@@ -206,7 +206,7 @@ mod tests {
         let declared =
             mirrored(vec![("shop", "checkout", export()), ("shop", "none", export()), ("open", "door", export())]);
         let nothing = BTreeMap::new();
-        // Only what its declaration alone exports is as old as that.
+        // An export takes its ServiceExport's creation time only if nothing else exports the service.
         for (exporting, exported, since) in [
             (Exporting::Declared, vec!["door.open", "checkout.shop"], 9),
             (Exporting::All, vec!["door.open", "cart.shop", "checkout.shop"], 5),
@@ -264,7 +264,7 @@ mod tests {
             assert!(!synced(exporting, Mirrored::default(), &[]), "{exporting:?}");
             assert!(synced(exporting, missing(), &[]), "{exporting:?}");
         }
-        // What was declared once must not go because it may not be read any more.
+        // Declared exports must not be withdrawn because RBAC forbids reading them.
         assert!(!synced(Exporting::Declared, Mirrored::default(), &[DECLARATIONS]));
         assert!(synced(Exporting::All, Mirrored::default(), &[DECLARATIONS]));
         assert!(Exports::everything().of(&local(&[])).synced);

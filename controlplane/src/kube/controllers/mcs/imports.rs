@@ -1,5 +1,5 @@
-//! Makes the cluster's ServiceImports, the Services that are derived from them and their EndpointSlices what the plan says.
-//! What somebody else wrote is left alone.
+//! Reconciles ServiceImports, their derived Services and their EndpointSlices with the plan. Objects that Portolan does
+//! not manage are left unchanged.
 
 use std::collections::BTreeSet;
 
@@ -16,12 +16,12 @@ use super::{MANAGED_BY, SLICE_MANAGED_BY, SOURCE_CLUSTER, US, service_import};
 use crate::kube::api::mirror::{Forbidden, Mirror, Mirrored, Name};
 use crate::kube::events::Events;
 
-/// What is said of a ServiceImport of somebody else.
+/// The Event message for a ServiceImport that Portolan does not manage.
 const NOT_OURS: &str = "this ServiceImport is not managed by Portolan, which leaves it unchanged and writes no \
                         EndpointSlices for it; delete it to let Portolan create its own";
 
 pub(super) struct Imports {
-    /// All of them: of a name there can be only one.
+    /// All ServiceImports, including unmanaged ones, because their names may collide with planned ones.
     imports: Mirror<Observed>,
     services: Mirror<Observed>,
     slices: Mirror<Observed>,
@@ -30,7 +30,7 @@ pub(super) struct Imports {
 }
 
 impl Imports {
-    /// Begins to watch what is there. `wanted` takes the endpoint lists that are needed.
+    /// Starts watching the existing objects. The endpoint lists that the plan needs are sent to `wanted`.
     pub(super) fn new(
         client: &Client,
         forbidden: &Forbidden,
@@ -48,7 +48,7 @@ impl Imports {
         }
     }
 
-    /// Returns when something else is there.
+    /// Waits until a watched object changes.
     pub(super) async fn changed(&mut self) {
         tokio::select! {
             () = self.imports.changed() => {}
@@ -60,7 +60,7 @@ impl Imports {
     /// Writes what differs from the plan.
     pub(super) async fn reconcile(&mut self, seen: &Seen<'_>, objects: &mut Objects) {
         let (imports, services, slices) = (self.imports.now(), self.services.now(), self.slices.now());
-        // Without the API's own kinds there is nothing to be written, and of what is not read nothing is known.
+        // Wait until all three kinds are listed. That never happens without the ServiceImport CRD.
         if !(imports.synced && services.synced && slices.synced) {
             return;
         }
@@ -97,7 +97,7 @@ async fn write(
     services: &Mirrored<Observed>,
     slices: &Mirrored<Observed>,
 ) {
-    // A writer that has just begun may not have heard yet of all that an import is made of.
+    // A writer that has just started may not yet have the state of every cluster behind an import.
     let known = |name: &Name| imports.objects.get(name).is_none_or(|import| plan.may_write(name, &import.clusters()));
     for (name, (import, wanted)) in &plan.services {
         if known(import) {
@@ -119,7 +119,7 @@ async fn write(
     }
 }
 
-/// Removes what is ours and not in the plan, where that is known to be right.
+/// Deletes managed objects that are not in the plan, where the plan confirms that this is safe.
 async fn remove(
     plan: &Plan,
     objects: &mut Objects,

@@ -1,11 +1,10 @@
-//! Multi-Cluster Services (KEP-1645): which of the cluster's services the others are told of, and the objects from which
-//! any consumer in this cluster sees theirs.
+//! Multi-Cluster Services (KEP-1645): selects the services to publish to other clusters, and writes the objects through
+//! which any consumer in this cluster reaches theirs.
 //!
-//! [`exports`] reads ServiceExports and tells the federation; every node does. On the node that holds the Lease,
-//! [`writer`] says what becomes of them and, where that is wanted, has [`imports`] make what [`plan`] says: ServiceImports,
-//! Services that give them an address, EndpointSlices.
-//! A cluster that is silent keeps its slices: they go when it is known to be dead, has left the topology, or no longer
-//! exports. An import, and with it its address, outlives the death of its clusters.
+//! On every replica, [`exports`] reads ServiceExports for the federation. On the Lease holder, [`writer`] writes their
+//! conditions. If imports are enabled, [`imports`] also applies the [`plan`]: ServiceImports, the Services that give
+//! them an address, and EndpointSlices. A silent cluster keeps its slices until it is known to have failed, leaves the
+//! topology, or stops exporting. An import and its address survive the failure of its clusters.
 
 pub(crate) mod exports;
 mod imports;
@@ -20,19 +19,19 @@ pub(crate) mod writer;
 
 use kube::api::{ApiResource, GroupVersionKind};
 
-/// The group of the API's own kinds.
+/// The API group of ServiceExport and ServiceImport.
 const GROUP: &str = "multicluster.x-k8s.io";
 /// The cluster that a slice's endpoints are in.
 const SOURCE_CLUSTER: &str = "multicluster.kubernetes.io/source-cluster";
-/// The imported service that a slice or a Service is of.
+/// The imported service that a slice or a derived Service belongs to.
 const SERVICE_NAME: &str = "multicluster.kubernetes.io/service-name";
-/// The Service whose address leads to a slice's endpoints.
+/// The Service whose address is proxied to a slice's endpoints.
 const PROXIED_SERVICE: &str = "kubernetes.io/service-name";
-/// Who writes an EndpointSlice.
+/// The label that names the manager of an EndpointSlice.
 const SLICE_MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
-/// Who writes a ServiceImport, or the Service that is derived from one.
+/// The label that names the manager of a ServiceImport or its derived Service.
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
-/// We do.
+/// Portolan's value for the managed-by labels.
 const US: &str = "portolan.dev";
 
 fn resource(kind: &str, plural: &str) -> ApiResource {

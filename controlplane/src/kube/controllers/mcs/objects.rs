@@ -1,5 +1,5 @@
-//! Writes and removes objects for the plan, one request at a time. Fields that are somebody else's are never taken over
-//! but on objects that are ours. What fails is tried again, and what is refused later each time.
+//! Writes and deletes the plan's objects, one request at a time. Field ownership is forced only on objects that
+//! Portolan manages. Failed requests are retried, and rejected ones with exponential backoff.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::kube::api::Causes;
 use crate::kube::api::mirror::Name;
 use crate::kube::events::Events;
 
-/// What failed without being refused is tried again after this.
+/// The retry delay after a failure other than a rejection.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
 
 pub(super) struct Objects {
@@ -31,7 +31,7 @@ impl Objects {
         Self { client, events, refusals: Refusals::default(), again: None }
     }
 
-    /// When something is to be tried again of what was asked since the last call.
+    /// Takes the earliest retry time of the requests since the last call.
     pub(super) fn again(&mut self) -> Option<Instant> {
         self.again.take()
     }
@@ -40,7 +40,7 @@ impl Objects {
         Api::namespaced_with(self.client.clone(), &name.0, resource)
     }
 
-    /// Makes an object as it is `wanted`, unless it is so already.
+    /// Applies `wanted`, unless the existing object already matches it.
     pub(super) async fn apply(
         &mut self,
         resource: &ApiResource,
@@ -51,14 +51,14 @@ impl Objects {
         if there.is_some_and(|there| there.is(wanted)) {
             return;
         }
-        // One that is not known to be ours may be somebody else's: then there is a conflict.
+        // The object may have another manager, so without `force` the apply fails with a conflict.
         let ours = there.is_some_and(|there| there.ours);
         let parameters = PatchParams { force: ours, ..PatchParams::apply(FIELD_MANAGER) };
         let uid = there.and_then(|there| there.uid.as_deref());
         self.patch(resource, "", name, uid, wanted, &parameters).await;
     }
 
-    /// Writes an object's status; of one that is not `ours`, only what nobody else says.
+    /// Applies an object's status. Unless the object is `ours`, fields of other managers are not overwritten.
     pub(super) async fn tell(
         &mut self,
         resource: &ApiResource,
@@ -74,7 +74,7 @@ impl Objects {
         self.patch(resource, "/status", name, uid, &wanted, &parameters).await;
     }
 
-    /// `uid`: of the object, if it is there. Without it `kubectl describe` would not show the Event.
+    /// `uid` is that of the existing object, if any. Without it, `kubectl describe` would not show the Event.
     async fn patch(
         &mut self,
         resource: &ApiResource,
@@ -85,7 +85,7 @@ impl Objects {
         parameters: &PatchParams,
     ) {
         let subject = (format!("{}{part}", resource.kind), name.clone());
-        // Who is refused a status is refused it whatever it says.
+        // A rejected status write is assumed to fail regardless of its content, so its backoff ignores the content.
         let asked = if part.is_empty() { wanted } else { &Value::Null };
         if let Some(until) = self.refusals.until(&subject, asked, Instant::now()) {
             return self.later(until);
@@ -97,13 +97,13 @@ impl Objects {
         };
         let error = match written {
             Ok(_) => return self.refusals.remove(&subject),
-            // The object is gone meanwhile.
+            // The object has been deleted.
             Err(kube::Error::Api(status)) if status.code == 404 && !part.is_empty() => return,
             Err(error) => error,
         };
         tracing::warn!(kind = subject.0, namespace = name.0, name = name.1, error = %Causes(&error), "cannot write MCS object");
         if is_refusal(&error) {
-            // One that is refused (an address that no slice may have) does not hold up the others.
+            // A rejected object (such as a slice with a disallowed address) does not block the others.
             let about = reference(resource, name, uid.map(str::to_owned));
             self.events.warn(about, "NotWritten", format!("rejected by the API server: {}", Causes(&error)));
             let again = self.refusals.add(subject, asked, Instant::now());
@@ -113,7 +113,7 @@ impl Objects {
         }
     }
 
-    /// Removes an object that is ours: this one, not another that took its name meanwhile.
+    /// Deletes a managed object. The UID precondition protects a newer object with the same name.
     pub(super) async fn remove(&mut self, resource: &ApiResource, name: &Name, there: &Observed) {
         let subject = (format!("{}/delete", resource.kind), name.clone());
         if let Some(until) = self.refusals.until(&subject, &Value::Null, Instant::now()) {
@@ -131,7 +131,7 @@ impl Objects {
                     "deleted MCS object: no cluster exports the service"
                 );
             }
-            // Somebody was faster.
+            // The object was already deleted or replaced.
             Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => {}
             Err(error) => {
                 tracing::warn!(kind = resource.kind, namespace = name.0, name = name.1, error = %Causes(&error), "cannot delete MCS object");
@@ -146,7 +146,7 @@ impl Objects {
     }
 }
 
-/// Whether the same would be refused again. Everything else may be tried again soon.
+/// Whether the same request would be rejected again. Other errors may be retried soon.
 fn is_refusal(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if (400..500).contains(&status.code) && status.code != 429)
 }
@@ -174,7 +174,7 @@ mod tests {
     use super::super::{MANAGED_BY, US, observed, service_import};
     use super::*;
 
-    /// An API server that takes Events, and refuses everything else, each path in its own words.
+    /// An API server that accepts Events and rejects all other requests, with the path as the error message.
     async fn refusing(
         request: Request<Body>,
         events: mpsc::UnboundedSender<Value>,

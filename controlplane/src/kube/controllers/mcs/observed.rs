@@ -1,4 +1,4 @@
-//! What is kept of an object that is there: whose it is, and what the plan may say of it. Pure.
+//! The projection of an existing object: its manager, and the fields that the plan may set. Pure.
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -7,10 +7,10 @@ use serde_json::{Map, Value, json};
 
 use super::{MANAGED_BY, SERVICE_NAME, SLICE_MANAGED_BY, US};
 
-/// An object of a kind that is written here.
+/// An existing ServiceImport, derived Service or EndpointSlice.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Observed {
-    /// Whether we wrote it; of others' nothing but the uid is kept.
+    /// Whether Portolan manages the object. If not, only its UID is kept.
     pub(super) ours: bool,
     pub(super) uid: Option<String>,
     /// Labels, owners, and the fields of its kind.
@@ -51,7 +51,7 @@ impl Observed {
         Self { ours, uid: metadata.uid, fields: kept.into() }
     }
 
-    /// Whether it is as it is wanted. Where it is, and of what type, is not compared: by that it was found.
+    /// Whether the object matches `wanted`. Name, namespace and type are skipped, because they were the lookup key.
     pub(super) fn is(&self, wanted: &Value) -> bool {
         let type_ = ["apiVersion", "kind"];
         let mut fields = wanted.as_object().into_iter().flatten().filter(|(name, _)| !type_.contains(&name.as_str()));
@@ -64,30 +64,30 @@ impl Observed {
         })
     }
 
-    /// A label's value; empty: it has none.
+    /// A label's value, or an empty string if it is absent.
     pub(super) fn label(&self, label: &str) -> &str {
         self.fields["metadata"]["labels"][label].as_str().unwrap_or_default()
     }
 
-    /// The service that a slice or a derived Service is of.
+    /// The imported service that a slice or a derived Service belongs to.
     pub(super) fn service(&self) -> &str {
         self.label(SERVICE_NAME)
     }
 
-    /// The clusters that an import came from, as its status says.
+    /// The source clusters in an import's status.
     pub(super) fn clusters(&self) -> Vec<String> {
         let clusters = self.fields["status"]["clusters"].as_array().into_iter().flatten();
         clusters.filter_map(|cluster| cluster["cluster"].as_str().map(str::to_owned)).collect()
     }
 
-    /// The addresses that a Service was given.
+    /// The cluster IPs assigned to a Service.
     pub(super) fn addresses(&self) -> Vec<String> {
         let addresses = self.fields["spec"]["clusterIPs"].as_array().into_iter().flatten();
         addresses.filter_map(|address| address.as_str().map(str::to_owned)).collect()
     }
 }
 
-/// Whether `there` says everything that `wanted` says. The API server adds fields to objects, but not to members of lists.
+/// Whether `there` has every field of `wanted`. The API server adds fields to objects, but not to list elements.
 fn contains(there: &Value, wanted: &Value) -> bool {
     match (there, wanted) {
         (Value::Object(there), Value::Object(wanted)) => {
@@ -109,7 +109,7 @@ mod tests {
         })
     }
 
-    /// The object as the API server would have it.
+    /// The object with the fields that the API server adds.
     fn there(mut object: Value) -> Observed {
         object["metadata"]["uid"] = "1".into();
         object["metadata"]["managedFields"] = json!([{"manager": "somebody"}]);

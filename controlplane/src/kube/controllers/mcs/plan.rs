@@ -1,8 +1,7 @@
-//! Which ServiceImports, Services and EndpointSlices there should be, and which exports contradict each other, from what
-//! every cluster exports. Pure.
+//! Computes the desired ServiceImports, Services and EndpointSlices, and the conflicts between exports, from the
+//! exports of all clusters. Pure.
 //!
-//! Of exports that contradict each other the older holds, as KEP-1645 has it; of two equally old ones that of the cluster
-//! whose name comes first.
+//! In a conflict the oldest export wins, as KEP-1645 specifies. Ties go to the cluster whose name sorts first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,56 +18,56 @@ use super::{GROUP, MANAGED_BY, SERVICE_NAME, US};
 use crate::exports::Exports;
 use crate::kube::api::mirror::Name;
 
-/// What the plan is made from.
+/// The inputs of the plan.
 pub(super) struct Seen<'a> {
     pub(super) cluster: &'a ClusterName,
     pub(super) topology: &'a Topology,
-    /// The namespaces that this cluster has: services of others are not imported.
+    /// This cluster's namespaces. Services in other namespaces are not imported.
     pub(super) namespaces: &'a BTreeSet<String>,
     pub(super) exports: &'a Exports,
     pub(super) local: &'a LocalServices,
     pub(super) remote: &'a Remote,
 }
 
-/// What is there already and not ours to decide.
+/// Existing state that the plan takes as given.
 #[derive(Default)]
 pub(super) struct Given {
-    /// The ServiceImports that somebody else wrote: these services are left to them.
+    /// The ServiceImports that Portolan does not manage. The plan skips these services.
     pub(super) others: BTreeSet<Name>,
-    /// The uids of ours: what belongs to an import goes with it, even if nobody is there to remove it.
+    /// The UIDs of managed imports. Owner references let Kubernetes delete their dependents without Portolan.
     pub(super) owners: BTreeMap<Name, String>,
-    /// The addresses that the derived Services were given, by their names.
+    /// The cluster IPs of the derived Services, by name.
     pub(super) addresses: BTreeMap<Name, Vec<String>>,
 }
 
-/// What there should be.
+/// The desired objects.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Plan {
     /// ServiceImports, without status.
     pub(super) imports: BTreeMap<Name, Value>,
-    /// The clusters of each import: its status.
+    /// The source clusters of each import, for its status.
     pub(super) clusters: BTreeMap<Name, Vec<String>>,
-    /// The Services that are derived from imports, with the import of each: they give it its address, and kube-proxy sends on
-    /// what comes there.
+    /// The derived Services, each with the name of its import. A derived Service provides the import's address, which
+    /// kube-proxy forwards.
     pub(super) services: BTreeMap<Name, (Name, Value)>,
     /// EndpointSlices.
     pub(super) slices: BTreeMap<Name, Value>,
-    /// What is exported, and left to the import that somebody else wrote.
+    /// Exported services that are skipped because they have an unmanaged ServiceImport.
     pub(super) left: BTreeSet<Name>,
-    /// Clusters of which it is not known what they have: what there is of them stays.
+    /// Clusters whose exports are not fully known. Their existing objects are kept.
     pub(super) unknown: BTreeSet<ClusterName>,
-    /// Clusters that are known to be dead: none of their slices stays, even if nothing else is known of them.
+    /// Failed clusters. Their slices are deleted, even if their exports are unknown.
     pub(super) dead: BTreeSet<ClusterName>,
-    /// The lists of these are not here yet, or cannot be had: what there is of them stays, until more is known.
+    /// Services whose endpoint list from a cluster is pending or unavailable. Their existing slices are kept.
     pub(super) waiting: BTreeSet<(ClusterName, ServiceId)>,
 }
 
-/// What exports do not agree on.
+/// A conflict between the exports of one service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Conflict {
-    /// In the words of the API, joined by commas.
+    /// The condition reasons that the API defines, joined by commas.
     pub(super) reason: String,
-    /// For people: what differs, and which export holds.
+    /// A human-readable description of the differences, and of which export wins.
     pub(super) message: String,
 }
 
@@ -78,7 +77,7 @@ pub(super) struct Exported<'a> {
     pub(super) export: &'a Export,
 }
 
-/// The lists that the plan needs.
+/// The endpoint lists that the plan needs.
 pub(super) fn wanted(remote: &Remote, namespaces: &BTreeSet<String>) -> BTreeSet<ServicePort> {
     let services = remote.clusters.values().flat_map(|cluster| &cluster.services);
     let exported = services.filter(|(id, _)| namespaces.contains(id.namespace()));
@@ -87,13 +86,13 @@ pub(super) fn wanted(remote: &Remote, namespaces: &BTreeSet<String>) -> BTreeSet
     ports.map(|(service, port)| ServicePort { service: service.clone(), port }).collect()
 }
 
-/// What exports contradict each other in, by service.
+/// The conflicts between exports, by service.
 pub(super) fn conflicts(seen: &Seen<'_>) -> BTreeMap<ServiceId, Conflict> {
     let services = by_service(seen).into_iter();
     services.filter_map(|(id, exported)| Some((id.clone(), conflict(&exported)?))).collect()
 }
 
-/// Makes the plan.
+/// Computes the desired objects.
 pub(super) fn plan(seen: &Seen<'_>, given: &Given) -> Plan {
     let mut plan = Plan { unknown: unknown(seen), dead: dead(seen), ..Plan::default() };
     for (id, exported) in by_service(seen) {
@@ -126,7 +125,7 @@ pub(super) fn plan(seen: &Seen<'_>, given: &Given) -> Plan {
     plan
 }
 
-/// Of which clusters absence means nothing.
+/// The clusters whose exports may be incomplete here.
 fn unknown(seen: &Seen<'_>) -> BTreeSet<ClusterName> {
     let known = |cluster: &ClusterName| {
         if cluster == seen.cluster {
@@ -142,8 +141,8 @@ fn dead(seen: &Seen<'_>) -> BTreeSet<ClusterName> {
     clusters.filter(|(_, cluster)| cluster.liveness == Liveness::Failed).map(|(name, _)| name.clone()).collect()
 }
 
-/// Everybody's exports, the oldest first, but of clusters that have left the topology. Those of dead ones count: an
-/// import that went with its last cluster would come back with another address, and callers remember the old one.
+/// All exports by service, oldest first, except from clusters that have left the topology. Failed clusters count: an
+/// import deleted with its last cluster would return with a new address, while callers still use the old one.
 fn by_service<'a>(seen: &Seen<'a>) -> BTreeMap<&'a ServiceId, Vec<Exported<'a>>> {
     let mut services: BTreeMap<&ServiceId, Vec<Exported<'_>>> = BTreeMap::new();
     let mut add = |cluster: &'a ClusterName, id: &'a ServiceId, export: &'a Export| {
@@ -170,7 +169,7 @@ fn by_service<'a>(seen: &Seen<'a>) -> BTreeMap<&'a ServiceId, Vec<Exported<'a>>>
     services
 }
 
-/// What the exports, oldest first, do not agree on.
+/// The conflict among `exported`, which is sorted oldest first.
 fn conflict(exported: &[Exported<'_>]) -> Option<Conflict> {
     let (oldest, younger) = exported.split_first()?;
     let mut said: Vec<(&str, String)> = Vec::new();
@@ -183,7 +182,7 @@ fn conflict(exported: &[Exported<'_>]) -> Option<Conflict> {
         }
         for port in &export.ports {
             let older = exported.iter().take_while(|it| it.cluster != *cluster).flat_map(|it| &it.export.ports);
-            // A port without a name stands alone in a Service.
+            // An unnamed port must be a Service's only port.
             let excludes = |other: &ExportedPort| is_same(other, port) || other.name.is_some() != port.name.is_some();
             if let Some(other) = older.into_iter().find(|other| excludes(other) && *other != port) {
                 let (theirs, first) = (written(port), written(other));
@@ -215,12 +214,12 @@ fn written(port: &ExportedPort) -> String {
     format!("{name}{}/{}{app}", port.number, port.protocol)
 }
 
-/// Whether a Service can have only one of two ports.
+/// Whether two ports collide by name, or by number and protocol.
 fn is_same(one: &ExportedPort, other: &ExportedPort) -> bool {
     one.name == other.name || (one.number, &one.protocol) == (other.number, &other.protocol)
 }
 
-/// All ports, of those that are the same that of the oldest export.
+/// The union of the exports' ports. On a collision, the oldest export's port wins.
 fn union(exported: &[Exported<'_>]) -> Vec<ExportedPort> {
     let mut ports: Vec<ExportedPort> = Vec::new();
     for port in exported.iter().flat_map(|it| &it.export.ports) {
@@ -243,12 +242,12 @@ fn import(id: &ServiceId, oldest: &Export, ports: &[ExportedPort]) -> Value {
     })
 }
 
-/// An import as the owner of what is written for it.
+/// The `ownerReferences` that point to an import.
 fn owner(id: &ServiceId, uid: &str) -> Value {
     json!([{"apiVersion": format!("{GROUP}/v1alpha1"), "kind": "ServiceImport", "name": id.name(), "uid": uid}])
 }
 
-/// What `sessionAffinity` says, always: what is left out would stay as it was.
+/// The session affinity fields. `sessionAffinity` is always set, because an omitted field would keep its old value.
 fn affinity(export: &Export) -> Value {
     match export.affinity {
         Some(seconds) => {
@@ -269,7 +268,7 @@ fn port_of(port: &ExportedPort) -> Value {
     written
 }
 
-/// A name that is no other Service's: 60 characters at most, where 63 are allowed.
+/// The derived Service's name, with a hash to avoid collisions. It has at most 60 of the 63 allowed characters.
 fn derived_name(id: &ServiceId) -> String {
     let (name, hash) = (id.name(), xxh3_64(id.name().as_bytes()) >> 32);
     format!("{}-clusterset-{hash:08x}", name.get(..40).unwrap_or(name))
@@ -277,7 +276,7 @@ fn derived_name(id: &ServiceId) -> String {
 
 /// A Service without a selector: its endpoints are the import's slices.
 fn service(name: &str, id: &ServiceId, oldest: &Export, ports: &[ExportedPort], owner: Option<&Value>) -> Value {
-    // With several ports each needs a name; a first one without stands alone.
+    // Multiple ports must all be named. If the first is unnamed, it is the only one.
     let named = ports.first().is_some_and(|port| port.name.is_some());
     let ports = ports.iter().filter(|port| port.name.is_some() == named).map(|port| {
         let mut written = port_of(port);
@@ -291,7 +290,7 @@ fn service(name: &str, id: &ServiceId, oldest: &Export, ports: &[ExportedPort], 
     json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec})
 }
 
-/// The metadata of what belongs to an import, if that is there already.
+/// Adds the import's owner reference to `metadata`, if the import exists.
 pub(super) fn belonging(mut metadata: Value, owner: Option<&Value>) -> Value {
     if let Some(owner) = owner {
         metadata["ownerReferences"] = owner.clone();
@@ -304,27 +303,27 @@ fn is_among(cluster: &ClusterName, clusters: &[String]) -> bool {
 }
 
 impl Plan {
-    /// Whether it is known of each of `clusters` what it has.
+    /// Whether the exports of all `clusters` are fully known.
     pub(super) fn knows(&self, clusters: &[String]) -> bool {
         !self.unknown.iter().any(|unknown| is_among(unknown, clusters))
     }
 
-    /// Whether the import `name`, which came from `clusters`, may be changed: not while one of them is unknown. A dead
-    /// one says no more: if its export is in the plan, the others need not wait for it.
+    /// Whether the import `name` may be updated: not while one of its source `clusters` is unknown. A failed cluster
+    /// sends no more updates, so it does not block the write if its export is in the plan.
     pub(super) fn may_write(&self, name: &Name, clusters: &[String]) -> bool {
         let planned = |cluster| self.clusters.get(name).is_some_and(|planned| is_among(cluster, planned));
         let mut unknown = self.unknown.iter().filter(|unknown| is_among(unknown, clusters));
         unknown.all(|cluster| self.dead.contains(cluster) && planned(cluster))
     }
 
-    /// Whether an import that came from `clusters` may go when the plan does not have it.
+    /// Whether an import with these source `clusters` may be deleted when it is not in the plan.
     pub(super) fn may_remove_import(&self, clusters: &[String]) -> bool {
-        // One without clusters may have come from any.
+        // An import that lists no clusters may have come from any.
         if clusters.is_empty() { self.unknown.is_empty() } else { self.knows(clusters) }
     }
 
-    /// Whether a slice that is ours, and that the plan does not have, may go: one of a dead cluster always, but none of
-    /// a cluster of which nothing is known, and none while the list that would replace it is on its way.
+    /// Whether a managed slice that is not in the plan may be deleted. That is always so for a failed cluster.
+    /// Otherwise the cluster must be known, and its endpoint list must not be pending.
     pub(super) fn may_remove_slice(&self, cluster: &str, service: &Name) -> bool {
         let is_in = |names: &BTreeSet<ClusterName>| names.iter().any(|name| name.as_str() == cluster);
         let waits = |(name, id): &(ClusterName, ServiceId)| {

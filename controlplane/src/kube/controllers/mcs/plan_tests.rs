@@ -1,4 +1,4 @@
-//! The plan: what there should be, and what may go.
+//! Tests of the desired objects, and of which objects may be deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ spec:
         - {name: far, network: far, controlPlane: {address: 127.0.0.4}}
 ";
 
-/// What use1-a sees.
+/// The state as seen from use1-a.
 struct World {
     topology: Topology,
     namespaces: BTreeSet<String>,
@@ -254,7 +254,7 @@ fn an_import_with_an_address_has_it_from_a_service_that_leads_to_its_slices() {
     assert!(service["spec"].get("selector").is_none());
     assert_eq!(service["metadata"]["labels"][SERVICE_NAME], "checkout");
     assert!(checkout_import(&world.plan())["spec"].get("ips").is_none());
-    // Once it has its address, and the import is there to own what belongs to it.
+    // The derived Service gets its address, and the import exists as an owner.
     world.given.addresses.insert(derived.clone(), vec!["10.96.0.9".to_owned()]);
     world.given.owners.insert(name(), "u1".to_owned());
     let plan = world.plan();
@@ -338,7 +338,7 @@ fn an_import_and_its_address_outlive_the_only_cluster_until_that_has_left() {
     let dead = world.plan();
     assert_eq!((&dead.imports, &dead.services, &dead.clusters), (&alive.imports, &alive.services, &alive.clusters));
     assert!(dead.slices.is_empty() && dead.may_remove_slice("use1-b", &name()));
-    // A writer that has just begun may never hear what a dead cluster exported.
+    // A writer that has just started may never receive a failed cluster's exports.
     world.told("use1-b", |told| {
         told.complete = false;
         told.services.clear();
@@ -386,8 +386,8 @@ fn what_is_not_known_removes_nothing() {
     let [b, c] = ["use1-b", "use1-c"].map(str::to_owned);
     assert!(!unknown.may_remove_slice("use1-c", &name()));
     assert!(!unknown.knows(&[b.clone(), c.clone()]) && !unknown.may_remove_import(&[b.clone(), c]));
-    // One of which nothing was ever heard does not keep what came from others. An import that does not say from whom it came
-    // may have come from it.
+    // An unknown cluster does not block the deletion of other clusters' imports. An import that lists no clusters may
+    // have come from it.
     assert!(unknown.knows(&[]) && unknown.may_remove_import(&[b]) && !unknown.may_remove_import(&[]));
     world.told("use1-c", |told| told.complete = true);
     world.exports.synced = false;
@@ -395,8 +395,8 @@ fn what_is_not_known_removes_nothing() {
 }
 
 proptest! {
-    /// Whatever is exported: ports of one name once, the oldest's; a conflict is said exactly if two differ; each address
-    /// of a cluster once.
+    /// For any exports: each port name appears once and comes from the oldest export, a conflict is reported exactly if
+    /// two exports differ, and each address of a cluster appears once.
     #[test]
     fn the_plan_holds_together(
         exported in proptest::collection::btree_map(0..3_usize, (0..4_i64, 79..82_u16, any::<bool>()), 0..3),

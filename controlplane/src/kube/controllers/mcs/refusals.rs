@@ -1,4 +1,4 @@
-//! What the API server refused, and when it is asked again: later each time, while the same is wanted. Pure.
+//! Exponential backoff for requests that the API server rejected. It resets when the request changes. Pure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::kube::api::mirror::Name;
 const FIRST: Duration = Duration::from_secs(5);
 const LONGEST: Duration = Duration::from_secs(600);
 
-/// What a request was about: its kind, with `/status` for that part, and its object.
+/// Identifies a request: the kind, optionally with `/status` or `/delete`, and the object's name.
 pub(super) type Subject = (String, Name);
 
 #[derive(Debug, Default)]
@@ -28,15 +28,15 @@ struct Refused {
 }
 
 impl Refusals {
-    /// Until when the same need not be asked again; `None`: now.
+    /// When the same request may be retried, or `None` if it may be sent immediately.
     pub(super) fn until(&self, subject: &Subject, wanted: &Value, now: Instant) -> Option<Instant> {
         let refused = self.of.get(subject).filter(|refused| refused.wanted == *wanted)?;
         (refused.again > now).then_some(refused.again)
     }
 
-    /// It was refused; when it is asked again.
+    /// Records a rejection, and returns the retry time.
     pub(super) fn add(&mut self, subject: Subject, wanted: &Value, now: Instant) -> Instant {
-        // What nobody asks for any more.
+        // Drop the entries of requests that have not been retried.
         self.of.retain(|_, refused| refused.again + LONGEST > now);
         let before = self.of.get(&subject).filter(|refused| refused.wanted == *wanted);
         let wait = before.map_or(FIRST, |refused| (2 * refused.wait).min(LONGEST));
@@ -45,7 +45,7 @@ impl Refusals {
         again
     }
 
-    /// It was taken.
+    /// Clears the backoff after a successful request.
     pub(super) fn remove(&mut self, subject: &Subject) {
         self.of.remove(subject);
     }

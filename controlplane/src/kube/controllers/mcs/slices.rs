@@ -1,5 +1,5 @@
-//! The EndpointSlices of an imported service: each of one cluster, one port and one address family, and at most 100
-//! endpoints. Pure.
+//! Builds the EndpointSlices of an imported service. Each covers one cluster, port and address family, and has at most
+//! 100 endpoints. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::plan::{Exported, Plan, Seen, belonging};
 use super::{PROXIED_SERVICE, SERVICE_NAME, SLICE_MANAGED_BY, SOURCE_CLUSTER, US};
 
-/// How many endpoints one slice holds, as Kubernetes' own controller does it.
+/// The maximum number of endpoints per slice, as in the Kubernetes controller.
 const PER_SLICE: usize = 100;
 
 /// What a service's slices have in common.
@@ -19,14 +19,14 @@ pub(super) struct Of<'a> {
     pub(super) id: &'a ServiceId,
     /// The ports of its import.
     pub(super) ports: &'a [ExportedPort],
-    /// The Service that stands for it here, if it has an address.
+    /// The derived Service's name, unless the import is headless.
     pub(super) derived: Option<&'a str>,
     /// The import, as their owner.
     pub(super) owner: Option<&'a Value>,
 }
 
-/// Adds a cluster's slices of a service, unless it is dead. A port is the same everywhere by its name, whatever its
-/// number; one that is called otherwise, by its number.
+/// Adds a cluster's slices of a service, unless the cluster has failed. Ports are matched by name, or by number if no
+/// name matches.
 pub(super) fn add(seen: &Seen<'_>, plan: &mut Plan, of: &Of<'_>, exported: &Exported<'_>) {
     let cluster = exported.cluster;
     if plan.dead.contains(cluster) {
@@ -34,13 +34,13 @@ pub(super) fn add(seen: &Seen<'_>, plan: &mut Plan, of: &Of<'_>, exported: &Expo
     }
     let network = |name: &ClusterName| seen.topology.cluster(name).map(|cluster| &cluster.network);
     if network(cluster) != network(seen.cluster) {
-        // Its pods cannot be reached from here, and its gateways are no endpoints of the service.
+        // The cluster's pods are unreachable from this network, and its gateways are not endpoints of the service.
         return;
     }
-    // Endpoints are known of TCP ports alone.
+    // Endpoints are known only for TCP ports.
     for port in of.ports.iter().filter(|port| port.protocol == "TCP") {
         let own = || exported.export.ports.iter().filter(|own| own.protocol == "TCP");
-        // One whose name another port of the import has is that one, whatever its number.
+        // A port whose name matches another port of the import is not matched by number.
         let is_another = |own: &ExportedPort| of.ports.iter().any(|it| it.protocol == "TCP" && it.name == own.name);
         let same = own().find(|own| own.name == port.name);
         let same = same.or_else(|| own().find(|own| own.number == port.number && !is_another(own)));
@@ -50,7 +50,7 @@ pub(super) fn add(seen: &Seen<'_>, plan: &mut Plan, of: &Of<'_>, exported: &Expo
             endpoints.map(|endpoints| groups(endpoints, &BTreeSet::new()))
         } else {
             let key = (cluster.clone(), ServicePort { service: of.id.clone(), port: own.number });
-            // A last resort is for clients of xDS. In a slice it would take no traffic, and name a Pod that is gone.
+            // Last-resort endpoints are for xDS clients. In a slice they would get no traffic, and name deleted Pods.
             seen.remote.lists.get(&key).map(|list| groups(&list.endpoints, &list.last_resort))
         };
         let Some(grouped) = grouped else {
@@ -100,8 +100,7 @@ fn family(ipv6: bool) -> &'static str {
     if ipv6 { "IPv6" } else { "IPv4" }
 }
 
-/// A name that no other slice has: neither a service's name nor a cluster's has a dot, and a cluster's export has a
-/// number once.
+/// A unique slice name: service and cluster names have no dots, and a port number appears once in a cluster's export.
 fn name(id: &ServiceId, cluster: &ClusterName, port: u16, (ipv6, target): &(bool, u16), number: usize) -> String {
     format!("{}.{cluster}.{port}-{target}-{}-{number}", id.name(), family(*ipv6).to_lowercase())
 }
@@ -136,7 +135,7 @@ fn slice(
     if let Some(derived) = of.derived {
         labels[PROXIED_SERVICE] = derived.into();
     }
-    // As the API server writes it: one without a name is called nothing.
+    // The API server stores an unnamed port with an empty name.
     let mut port_written = json!({"name": port.name.as_deref().unwrap_or_default(), "port": target, "protocol": "TCP"});
     if let Some(app) = &port.app_protocol {
         port_written["appProtocol"] = app.as_str().into();

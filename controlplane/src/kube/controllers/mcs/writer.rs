@@ -1,5 +1,5 @@
-//! What is written of Multi-Cluster Services, on the node that holds the Lease: the conditions of the cluster's own
-//! exports and, where that is wanted, [`Imports`].
+//! The Multi-Cluster Services writer, which runs on the Lease holder. It writes the conditions of the cluster's
+//! ServiceExports and, if enabled, [`Imports`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,21 +24,21 @@ use crate::kube::api::mirror::{Mirror, Name};
 use crate::kube::events::Events;
 use crate::kube::lease::Standing;
 
-/// Changes are gathered for this long: what a rolling restart changes is not written pod by pod.
+/// Changes are batched for this long, so that a rolling restart is not written pod by pod.
 const GATHER: Duration = Duration::from_millis(200);
 
-/// What the writer needs to know.
+/// The writer's inputs.
 pub(crate) struct Inputs {
     pub(crate) context: Context,
     pub(crate) client: Client,
     pub(crate) events: Events,
     /// Whether imports are written.
     pub(crate) imports: bool,
-    /// Where to say which endpoint lists are needed for them.
+    /// Receives the set of endpoint lists that the imports need.
     pub(crate) wanted: watch::Sender<BTreeSet<ServicePort>>,
 }
 
-/// Writes while the Lease is ours, for as long as it runs.
+/// Runs the writer whenever this replica holds the Lease.
 pub(crate) async fn run(inputs: Inputs, mut lease: watch::Receiver<Standing>) {
     loop {
         if lease.wait_for(|standing| standing.mine).await.is_err() {
@@ -140,7 +140,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes the conditions of one of our own exports.
+    /// Writes the conditions of a local ServiceExport.
     async fn tell(
         &mut self,
         name: &Name,
@@ -175,7 +175,7 @@ impl<'a> Writer<'a> {
         let conditions: Vec<Value> = conditions.into_iter().map(|it| dated(it, None, before, now)).collect();
         let there = before.as_array().into_iter().flatten();
         if !conditions.iter().all(|wanted| there.clone().any(|there| there == wanted)) {
-            // Another implementation of the API may have said these first.
+            // Do not force the write: another MCS implementation may own these conditions.
             let (uid, status) = (export.uid.as_deref(), json!({"conditions": conditions}));
             self.objects.tell(&service_export(), name, uid, &status, false).await;
         }

@@ -1,25 +1,25 @@
-//! What becomes of a policy object of Kubernetes. Pure.
+//! Decides whether a Kubernetes policy object is written, already applied or rejected. Pure.
 
 use portolan_topology::names::ClusterName;
 use portolan_topology::policy::{Extended, Owner, PolicyObject, PolicySet};
 use portolan_topology::topology::Topology;
 
-/// The object as the policy's reader took it, or why it did not.
+/// The parsed object, or the reason why it was rejected.
 pub(super) type Read = Result<Extended<PolicyObject>, Verdict>;
 
-/// Why a Drain is refused that would leave a service no endpoint.
+/// The reason for rejecting a Drain that would leave a service without endpoints.
 pub(super) const LEAVES_NOTHING: &str = "LeavesNothing";
 
-/// What an object's owner is told.
+/// The result that is reported in an object's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It is policy; how it stands is known by the control plane.
+    /// The object is stored as policy. The control plane supplies the rest of its status.
     Accepted,
-    /// It is not.
+    /// The object was rejected.
     Refused {
-        /// In one word.
+        /// A one-word, machine-readable reason.
         reason: &'static str,
-        /// For people.
+        /// A human-readable explanation.
         message: String,
     },
 }
@@ -28,14 +28,14 @@ impl Verdict {
     pub(super) fn refused(reason: &'static str, message: impl Into<String>) -> Self {
         let message = message.into();
         match reason {
-            // What another owns is a conflict, in the words of the objects' own API.
+            // The custom resources report an object with another owner as a conflict.
             "Owned" => Self::Refused { reason: "Conflicted", message },
             LEAVES_NOTHING => Self::Refused { reason, message: message + "; it is retried when its spec changes" },
             _ => Self::Refused { reason, message },
         }
     }
 
-    /// Whether policy takes no writes now, this one or another.
+    /// Whether the policy store currently rejects all writes.
     pub(super) fn is_read_only(&self) -> bool {
         matches!(self, Self::Refused { reason: "ReadOnly", .. })
     }
@@ -44,15 +44,15 @@ impl Verdict {
 /// What to do about an object.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Judged {
-    /// Policy says so already, in our name.
+    /// The stored policy matches the object, and this cluster owns it.
     Holds,
     /// It must be written.
     ToWrite(Box<Extended<PolicyObject>>),
-    /// It is not taken.
+    /// The object is rejected.
     Not(Verdict),
 }
 
-/// Judges the object `key` of the Kubernetes of `cluster` against what policy holds.
+/// Compares the object `key`, from the API server of `cluster`, with the stored policy.
 pub(super) fn judge(
     key: &str,
     read: Read,
@@ -84,8 +84,8 @@ fn not_config(topology: &Topology, cluster: &ClusterName) -> Verdict {
     Verdict::refused("NotAConfigCluster", format!("cluster {cluster} is not a config cluster of the topology; {mend}"))
 }
 
-/// The objects that were written for the Kubernetes of `cluster` and are `gone` from it. An object that is in conflict or
-/// cannot be read is not gone: what it said last stands.
+/// The keys of stored objects that `cluster` owns and that are `gone` from its API server. A conflicting or invalid
+/// object is not gone: its last accepted version remains in effect.
 pub(super) fn gone(
     set: &PolicySet,
     topology: &Topology,

@@ -1,8 +1,7 @@
-//! TrafficPolicies and Drains of the cluster's Kubernetes: into policy, if the topology names the cluster as a config
-//! cluster, and their status back.
+//! Writes TrafficPolicy and Drain resources into policy if this is a config cluster, and writes their status back.
 //!
-//! One node of the cluster does it, the one that holds the Lease. [`judge`] and [`status`] are pure; here is what asks
-//! and writes. An object that cannot be taken has a status that says why, and holds up no other.
+//! Only the Lease holder does this. [`judge`] and [`status`] are pure, and this module does the I/O. A rejected object
+//! gets a status with the reason, and does not block others.
 
 mod judge;
 mod status;
@@ -29,7 +28,7 @@ use crate::kube::events::Events;
 use crate::kube::lease::Standing;
 use crate::kube::{FIELD_MANAGER, crd};
 
-/// How often statuses are looked at when nothing else changed: what other clusters have applied comes by gossip.
+/// How often statuses are refreshed without a change, because other clusters' progress arrives by gossip.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
 /// A policy object as the API server has it.
@@ -43,12 +42,12 @@ pub(super) struct Object {
     uid: Option<String>,
     generation: Option<i64>,
     created: Option<Timestamp>,
-    /// `apiVersion`, `kind`, `metadata` and `spec`, as the policy's reader takes them.
+    /// `apiVersion`, `kind`, `metadata` and `spec`, as input for the policy parser.
     document: Value,
     status: Value,
 }
 
-/// Follows the cluster's policy objects for as long as it runs; writes while the Lease is ours.
+/// Reconciles the cluster's policy objects whenever this replica holds the Lease.
 pub(crate) async fn run(context: Context, client: Client, mut lease: watch::Receiver<Standing>, events: Events) {
     loop {
         if lease.wait_for(|standing| standing.mine).await.is_err() {
@@ -62,14 +61,14 @@ pub(crate) async fn run(context: Context, client: Client, mut lease: watch::Rece
     }
 }
 
-/// The writes of one look at the objects. Without a leader each would wait for one in vain: the first tells for all.
+/// The writes of one reconciliation. Without a Raft leader each would time out, so the first such result is reused.
 #[derive(Debug, Default)]
 struct Writes {
     read_only: Option<Verdict>,
 }
 
 impl Writes {
-    /// What becomes of `write`, which is not begun any more once policy takes none.
+    /// Runs `write`, unless an earlier write found the policy store read-only.
     async fn next(&mut self, write: impl Future<Output = Verdict>) -> Verdict {
         if let Some(verdict) = &self.read_only {
             return verdict.clone();
@@ -132,7 +131,7 @@ impl Writer {
         let cluster = &self.context.cluster;
         let mut verdicts = BTreeMap::new();
         let mut writes = Writes::default();
-        // Of two policies on one target the one that was written first wins.
+        // If two policies have the same target, the older one wins.
         let mut oldest_first: Vec<_> = objects.iter().collect();
         oldest_first.sort_by_key(|(_, object)| object.created);
         for (key, object) in oldest_first {
@@ -157,7 +156,7 @@ impl Writer {
                 tracing::warn!(%key, %message, "cannot delete the policy of a deleted Kubernetes object yet");
             }
             if verdict.is_read_only() {
-                // So does that of the others that are gone.
+                // The remaining deletions would fail too.
                 break;
             }
         }
@@ -174,7 +173,7 @@ impl Writer {
         }
     }
 
-    /// Writes the object's status, if it is another than the one that it has.
+    /// Writes the object's status if it has changed.
     async fn tell(&self, object: &Object, verdict: &Verdict, told: Option<&Value>) {
         if let Verdict::Refused { reason, message } = verdict {
             let uid = object.uid.clone();
@@ -193,7 +192,7 @@ impl Writer {
         }
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
         if let Err(error) = api.patch_status(&object.name, &parameters, &Patch::Apply(&patch)).await {
-            // Deleted meanwhile, or told again at the next look.
+            // The object was deleted, or the next reconciliation retries the write.
             tracing::debug!(key = object.key, error = %Causes(&error), "cannot write status");
         }
     }

@@ -1,4 +1,4 @@
-//! An object's status: what the control plane says of it, in the shape of the API. Pure.
+//! Converts the control plane's status of a policy object to its Kubernetes status. Pure.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
@@ -6,11 +6,11 @@ use serde_json::{Map, Value, json};
 use super::super::conditions::dated;
 use super::judge::{LEAVES_NOTHING, Verdict};
 
-/// What only people who ask a control plane are told: it is in no status.
+/// Fields that the control plane reports but the Kubernetes status omits.
 const NOT_TOLD: [&str; 4] = ["createdRevision", "by", "at", "owner"];
 
-/// The status to write over `before`; `None`: it says so already. `told` is what the control plane says of what policy
-/// holds, which may be an older version of an object that is not accepted now.
+/// The status to write, or `None` if `before` is up to date. `told` is the control plane's status of the stored object,
+/// which may be an older version if the current one is rejected.
 pub(super) fn of(
     verdict: &Verdict,
     told: Option<&Value>,
@@ -39,16 +39,15 @@ pub(super) fn of(
     (status != *before).then_some(status)
 }
 
-/// The refusal in `status` that holds for as long as the object is of this generation. A Drain that would have left a service
-/// nothing must not begin by itself days later, in a moment in which that service has no ready endpoint to lose.
+/// The rejection in `status` that is final for this generation. A Drain that would have left a service without
+/// endpoints must not start by itself days later, when that service happens to have no ready endpoint to lose.
 pub(super) fn final_refusal(status: &Value, generation: Option<i64>) -> Option<Verdict> {
     let is_final = |it: &&Value| it["reason"] == LEAVES_NOTHING && it["observedGeneration"].as_i64() == generation;
     let message = status["conditions"].as_array()?.iter().find(is_final)?["message"].as_str()?;
     Some(Verdict::Refused { reason: LEAVES_NOTHING, message: message.to_owned() })
 }
 
-/// A cluster that has the object's revision has it, however many revisions of other objects it has applied since: the
-/// status of one object does not change with each change of another.
+/// Caps a cluster's applied revision at the object's, so that changes to other objects do not change this status.
 fn reached(mut cluster: Value, revision: Option<u64>) -> Value {
     if let (Some(applied), Some(revision)) = (cluster["revision"].as_u64(), revision) {
         cluster["revision"] = applied.min(revision).into();

@@ -1,4 +1,4 @@
-//! What becomes of objects, and what their owners are told.
+//! Tests of the decisions about policy objects, and of their statuses.
 
 use std::future::ready;
 
@@ -55,7 +55,7 @@ fn what_policy_does_not_say_in_our_name_is_written() {
     assert_eq!(judged(&PolicySet::default(), "use1-a", drain(10)), Judged::ToWrite(Box::new(drain(10).into())));
     assert_eq!(judged(&set(drain(20), of("use1-a")), "use1-a", drain(10)), Judged::ToWrite(Box::new(drain(10).into())));
     assert_eq!(judged(&set(drain(10), of("use1-a")), "use1-a", drain(10)), Judged::Holds);
-    // Whether another's may be taken over is for the one who writes to know.
+    // The write itself decides whether an object with another owner may be taken over.
     assert_eq!(judged(&set(drain(10), Owner::Admin), "use1-a", drain(10)), Judged::ToWrite(Box::new(drain(10).into())));
 }
 
@@ -95,7 +95,7 @@ fn only_what_was_ours_and_is_known_to_be_gone_is_removed() {
     assert!(gone(&set(drain(10), of("use1-a")), "use1-a", false).is_empty());
     assert!(gone(&set(drain(10), Owner::Admin), "use1-a", true).is_empty());
     assert!(gone(&set(drain(10), of("use1-b")), "use1-a", true).is_empty());
-    // Once it is no config cluster, its objects are others' to take over, not its to remove.
+    // A former config cluster does not delete its objects. Other clusters may take them over.
     assert!(gone(&set(drain(10), of("use1-b")), "use1-b", true).is_empty());
 }
 
@@ -143,7 +143,7 @@ fn a_status_has_the_api_s_shape_and_is_written_once() {
         })
     );
     assert_eq!(status::of(&Verdict::Accepted, Some(&told(4)), Some(3), &first, at(200)), None);
-    // Another object's change does not touch it.
+    // A change to another object does not affect this status.
     let mut later = told(4);
     later["clusters"][0]["revision"] = 12.into();
     assert_eq!(status::of(&Verdict::Accepted, Some(&later), Some(3), &first, at(200)), None);

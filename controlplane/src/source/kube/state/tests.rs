@@ -59,7 +59,7 @@ fn synced() -> State {
     state
 }
 
-/// `a.shop 10.1.0.1:8080 Ready 1`, one line an endpoint or service without.
+/// One line per endpoint, such as `a.shop 10.1.0.1:8080 Ready 1`, and one per service without endpoints.
 fn shown(services: &LocalServices) -> Vec<String> {
     let mut lines = Vec::new();
     for (id, service) in &services.services {
@@ -132,7 +132,7 @@ fn slices_that_stay_without_their_service_are_named() {
     state.take(Update::Service(Event::Apply(object("a", service("a", None)))), at(140));
     state.services();
     assert!(heard(&mut state, 200).is_empty());
-    // Who is deleted is not missed.
+    // A slice that is deleted with its Service causes no warning.
     state.take(Update::Service(Event::Delete(object("a", service("a", None)))), at(300));
     state.take(Update::Slice(Event::Delete(object("a-1", slice("a", 1, Health::Ready)))), at(300));
     state.services();
@@ -148,7 +148,7 @@ fn an_object_that_turns_bad_keeps_its_last_good_state_and_is_named() {
     let warnings = state.status().warnings;
     assert_eq!(warnings["EndpointSlice shop/a-1"], "it is broken; its last valid state remains in effect");
     assert_eq!(warnings["Service shop/b"], "it is broken; the object is ignored");
-    // A relist of the same tells the same.
+    // Relisting the same objects gives the same warnings.
     take(&mut state, listed(Update::Slice, vec![bad("a-1")]));
     assert_eq!((state.services(), state.status().warnings), (None, warnings));
     take(&mut state, [Update::Slice(Event::Delete(bad("a-1"))), Update::Service(Event::Delete(bad("b")))]);
@@ -186,7 +186,7 @@ fn silence_is_told_with_its_age_until_there_is_an_answer() {
     assert_eq!(state.status().silent_since, Some(answer), "a watch that hangs is silent before it is given up");
     state.take(Update::Slice(Event::Init), later);
     assert_eq!(state.status().silent_since, Some(answer), "a question is no answer");
-    // A watch that is taken up where it ended tells of no object.
+    // A resumed watch recovers without any object event.
     assert_eq!(
         state.take(Update::Answered(Kind::EndpointSlice), later),
         ["kube: the watch of endpointslices.discovery.k8s.io has recovered"]
@@ -265,7 +265,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
 }
 
 proptest! {
-    /// However things came to be as they are, what is shown is what one listing of them would show.
+    /// Any sequence of changes gives the same result as one listing of the final state.
     #[test]
     fn changes_come_to_the_same_as_a_listing(ops in ops()) {
         let (mut services, mut slices) = (BTreeMap::new(), BTreeMap::new());
