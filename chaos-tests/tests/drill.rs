@@ -12,7 +12,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_portolan-chaos");
-/// No single wait is longer, however loaded the machine is.
+/// The timeout of any single wait, however loaded the machine is.
 const LIMIT: Duration = Duration::from_secs(120);
 
 const TOPOLOGY: &str = "
@@ -62,7 +62,7 @@ spec:
   outlierDetection: {ejectWholeLocality: false}
 ";
 
-/// Its processes end with the runner.
+/// A running scenario. Its processes exit when the runner does.
 struct Federation {
     _runner: Child,
     directory: tempfile::TempDir,

@@ -1,12 +1,12 @@
-//! What can be known of the Dockerfile where no engine builds it: that it asks cargo for what there is, with the
-//! workspace's compiler, copies what was built, and runs it on the Debian release whose C library it was linked against.
+//! Static checks of the Dockerfile: it builds existing cargo targets with the workspace's compiler, copies the built
+//! binaries, and runs them on the Debian release whose C library they were linked against.
 
 use std::process::Command;
 
 use serde_json::Value;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-/// The Debian release by both of its names.
+/// The Debian release's codename and numbered name.
 const RELEASE: (&str, &str) = ("trixie", "debian13");
 
 /// The words after each `flag`.

@@ -1,4 +1,4 @@
-//! The program as people and its own runner start it: exit statuses, messages, and processes that never outlive their
+//! The binary as users and the runner start it: exit statuses, messages, and child processes that never outlive the
 //! runner.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -18,7 +18,7 @@ fn said(output: &Output) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// A child that is killed if the test fails on the way.
+/// A child process that is killed on drop, so that a failed test does not leak it.
 struct Kept(Child);
 
 impl Drop for Kept {
@@ -74,7 +74,7 @@ fn a_backend_says_which_address_it_cannot_have() {
     let address = taken.local_addr().unwrap().to_string();
     let mut command = Command::new(PROGRAM);
     command.args(["backend", "--name=b", &format!("--listen={address}")]);
-    // Its standard input stays open: it must end by itself.
+    // Standard input stays open, so the process must exit by itself.
     let mut refused = Kept(command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
     let mut message = String::new();
     refused.0.stderr.as_mut().unwrap().read_to_string(&mut message).unwrap();
@@ -182,7 +182,7 @@ spec:
         - {name: only, controlPlane: {address: only.example.com, voter: true}}
 ";
 
-/// Longer than the tests wait: they end it.
+/// Runs longer than the tests wait, so the tests must stop it.
 const SCENARIO: &str = "\
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
@@ -199,8 +199,8 @@ spec:
     - {name: failed, failed: {maxInFlightAtKill: true}}
 ";
 
-/// A run of [`SCENARIO`] whose folder is in `temporary`, by somebody who has exported a flag of a control plane: the run's
-/// own would refuse to start with it.
+/// Starts a run of [`SCENARIO`] with its folder in `temporary`. The environment sets a control plane flag that would
+/// keep the run's control planes from starting if they inherited it.
 fn tiny_run(scenario: &Path, temporary: &Path) -> Kept {
     let mut command = Command::new(PROGRAM);
     command.arg("run").arg(scenario).env("TMPDIR", temporary).env("PORTOLAN_DEV", "true");
@@ -212,7 +212,7 @@ fn folders(temporary: &Path) -> Vec<PathBuf> {
     entries.filter(|path| path.file_name().unwrap().to_str().unwrap().starts_with("portolan-chaos-")).collect()
 }
 
-/// Every address that the run's processes listen at, from the files that it made.
+/// Every address that the run's processes listen on, read from the run's files.
 fn addresses(folder: &Path) -> Vec<SocketAddr> {
     let bootstrap = std::fs::read(folder.join("bootstrap/only-here-a.json")).unwrap();
     let bootstrap: serde_json::Value = serde_json::from_slice(&bootstrap).unwrap();
@@ -225,10 +225,10 @@ fn addresses(folder: &Path) -> Vec<SocketAddr> {
     backends.chain([control_plane]).collect()
 }
 
-/// Waits until nobody accepts connections there.
+/// Waits until `address` refuses connections.
 fn wait_until_gone(address: SocketAddr) {
-    // A connection that is held open ends when the process does; a process that is ending may still accept some. One that is
-    // writing to a busy disk ends only after that.
+    // An open connection closes when the process exits, but an exiting process may still accept new ones. A process
+    // that is writing to a busy disk exits only after the write.
     for _ in 0..1000 {
         let Ok(stream) = TcpStream::connect(address) else { return };
         stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
@@ -245,7 +245,7 @@ fn a_run_leaves_nothing_behind_however_it_ends() {
     std::fs::write(&scenario, SCENARIO).unwrap();
     std::fs::write(temporary.path().join("topology.yaml"), TOPOLOGY).unwrap();
 
-    // SIGKILL: the processes go by themselves, the folder with the next run.
+    // SIGKILL: the child processes exit by themselves, and the next run removes the folder.
     let mut killed = tiny_run(&scenario, temporary.path());
     killed.read_until("time 0");
     let [left] = &folders(temporary.path())[..] else { panic!("one run, one folder") };
@@ -256,7 +256,7 @@ fn a_run_leaves_nothing_behind_however_it_ends() {
     killed.0.wait().unwrap();
     listening.into_iter().for_each(wait_until_gone);
 
-    // SIGTERM: everything goes at once.
+    // SIGTERM: the runner stops the processes and removes the folder immediately.
     let mut ended = tiny_run(&scenario, temporary.path());
     ended.read_until("time 0");
     assert!(!left.exists(), "the next run removes what a killed one left");

@@ -1,7 +1,7 @@
-//! What a unary call through the balancing channel costs, against a bare tonic channel to the same server, interleaved.
+//! The cost of a unary call over the balancing channel and over a bare tonic channel to the same server, interleaved.
 //!
-//! The server has a thread of its own. Latency is that of calls one after another, throughput that of 64 at a time. Prints
-//! a table and, as its last line, one JSON object.
+//! The server runs on its own thread. Latency is measured with sequential calls, throughput with 64 concurrent calls.
+//! Prints a table and, as its last line, one JSON object.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its result")]
 #![expect(clippy::disallowed_methods, reason = "a benchmark measures real time, over real loopback sockets")]
@@ -24,7 +24,7 @@ const CALLS: usize = 4000;
 const AT_ONCE: usize = 64;
 const EACH: usize = 150;
 
-/// One side's round: median microseconds of a call, and calls a second.
+/// One round on one channel: the median latency in microseconds, and calls per second.
 struct Round {
     p50: f64,
     throughput: f64,
@@ -109,7 +109,7 @@ fn main() {
         round(&bare).await;
         let mut rounds = Vec::new();
         for i in 0..ROUNDS {
-            // Who goes first changes, since the machine may slow down or speed up within a round.
+            // Alternate the order, because the machine may slow down or speed up within a round.
             let pair = if i % 2 == 0 {
                 let ours = round(&ours).await;
                 (ours, round(&bare).await)

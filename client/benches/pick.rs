@@ -1,9 +1,9 @@
 //! How long a pick takes, against `tower::balance::p2c` with pending requests, side by side in one run.
 //!
-//! Our picks have what a service in use has: unequal weights, and a tenth of the endpoints in their slow start. The guard
-//! is dropped at once in both. That is the pick of a client with few requests open, which finds its first endpoint idle. The
-//! columns `BUSY` are the other end: two requests for each endpoint are open, so that ours looks at up to sixteen, and tower
-//! at two as always. Prints a table and, as its last line, one JSON object.
+//! The balancer has realistic endpoints: unequal weights, and a tenth of them in slow start. Both sides drop the guard
+//! immediately, which models a lightly loaded client whose first candidate is idle. The `BUSY` columns show the other
+//! extreme: two requests per endpoint are in flight, so the balancer examines up to sixteen candidates and tower still
+//! examines two. Prints a table and, as its last line, one JSON object.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its result")]
 #![expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
@@ -55,7 +55,7 @@ fn balancer(endpoints: usize) -> Balancer {
     balancer
 }
 
-/// Nanoseconds a pick.
+/// Nanoseconds per pick.
 fn picks(balancer: &Balancer, n: u32) -> f64 {
     let start = Instant::now();
     for _ in 0..n {
@@ -65,7 +65,7 @@ fn picks(balancer: &Balancer, n: u32) -> f64 {
     start.elapsed().as_nanos() as f64 / f64::from(n)
 }
 
-/// The same for picks that are held, as those of a request that lasts.
+/// Nanoseconds per pick that is held, as for a long-lived request.
 fn held_picks(balancer: &Balancer, n: u32) -> f64 {
     let start = Instant::now();
     for _ in 0..n {
@@ -75,7 +75,7 @@ fn held_picks(balancer: &Balancer, n: u32) -> f64 {
     start.elapsed().as_nanos() as f64 / f64::from(n)
 }
 
-/// Nanoseconds a pick when every one of these threads picks; each from the balancer given to it.
+/// Nanoseconds per pick when one thread per entry of `balancers` picks concurrently.
 fn threads(balancers: &[&Balancer]) -> f64 {
     let barrier = Barrier::new(balancers.len());
     let times: Vec<f64> = std::thread::scope(|scope| {
@@ -119,7 +119,7 @@ fn tower(endpoints: usize) -> Tower {
     Balance::new(ServiceList::new::<()>((0..endpoints).map(service).collect()))
 }
 
-/// Nanoseconds from readiness, which picks, to the end of a call that is answered at once.
+/// Nanoseconds from `poll_ready`, where tower picks, to the end of a call that completes immediately.
 fn tower_picks(balance: &mut Tower, n: u32) -> f64 {
     let mut cx = Context::from_waker(Waker::noop());
     let start = Instant::now();
@@ -136,7 +136,7 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// One size: medians of our time, tower's, and their ratio within a round.
+/// The results for one size: the medians of the balancer's time, tower's time, and their ratio within a round.
 struct Line {
     ours: f64,
     tower: f64,
@@ -151,7 +151,7 @@ fn compare(endpoints: usize) -> (Line, Line) {
         .map(|_| balancer.pick(&RequestInfo::default()).expect("endpoints are ready").hold())
         .collect();
     let mut cx = Context::from_waker(Waker::noop());
-    // Answers that nobody asks for are pending.
+    // A response future counts as pending until it is polled or dropped.
     let mut pending = Vec::new();
     for _ in 0..2 * endpoints {
         while tower.poll_ready(&mut cx).is_pending() {}
@@ -184,7 +184,7 @@ fn main() {
         println!("{endpoints:>10} {} {}", columns(idle), columns(busy));
     }
 
-    // One balancer for two threads, against a balancer for each: the same loop, sharing nothing.
+    // Compares two threads that share a balancer with two threads that run the same loop and share nothing.
     let (shared, other) = (balancer(1000), balancer(1000));
     let round = |_| {
         let one = threads(&[&shared]);

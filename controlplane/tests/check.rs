@@ -1,4 +1,4 @@
-//! `portolan check` as people run it, against two control planes on loopback.
+//! The `portolan check` command, against two control planes on loopback.
 
 #![expect(clippy::unwrap_used, reason = "what a test cannot set up fails it")]
 
@@ -15,7 +15,7 @@ use portolan_federation::policy::Standing;
 
 use common::{LIMIT, Site};
 
-/// Runs it, and hands back its exit status, and its lines with what differs from run to run taken out.
+/// Runs `portolan check`, and returns its exit status and output.
 async fn check(site: &Site, arguments: &[&str]) -> (i32, String) {
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_portolan"));
     command.arg("check").args(arguments).current_dir(site.path("")).env_clear().stdin(Stdio::null());
@@ -24,7 +24,7 @@ async fn check(site: &Site, arguments: &[&str]) -> (i32, String) {
     (output.status.code().unwrap(), said)
 }
 
-/// The same text with the ports and hashes of this run as words.
+/// Replaces this run's ports and hashes in `text` with placeholders.
 fn plain(text: &str, site: &Site, running: &[&Running]) -> String {
     let topology = std::fs::read_to_string(site.path("topology.yaml")).unwrap();
     let (topology, _) = portolan_topology::topology::Topology::parse("topology.yaml", &topology).unwrap();
@@ -83,7 +83,7 @@ i security   every cluster may write policy → set controlPlane.writer: true on
     assert_eq!(status, 1);
     assert!(said.ends_with("portolan: 1 check failed\n"), "{said}");
 
-    // As west-a, whose certificate is not east-a's; and with a file that nobody runs.
+    // Check east-a with west-a's certificate, and with a topology that no control plane runs.
     let text = std::fs::read_to_string(site.path("topology.yaml")).unwrap();
     std::fs::write(site.path("other.yaml"), text.replace("weight: 1", "weight: 2").replace("test", "other")).unwrap();
     let other = ["--topology", "other.yaml", "--cluster", "east-a", "--address", &admin];
@@ -106,7 +106,7 @@ i security   every cluster may write policy → set controlPlane.writer: true on
     assert_eq!(status, 1);
     assert!(said.contains("✗ control plane  no control plane answers at "), "{said}");
     assert!(said.contains("✓ peers          west-a: "), "{said}");
-    // Before an install nobody has to answer; and without a topology there is Kubernetes or nothing.
+    // `--pre` needs no running control plane. Without a topology file, the check needs Kubernetes.
     let (status, said) = check(&site, &["--pre", "--topology", "topology.yaml", "--cluster", "east-a"]).await;
     assert_eq!((status, said.contains("control plane")), (0, false), "{said}");
     assert!(

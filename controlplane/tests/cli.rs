@@ -1,4 +1,4 @@
-//! The `portolan` program: what it says and how it exits when it is used wrongly, and a control plane as a process.
+//! The `portolan` binary: messages and exit statuses for incorrect usage, and a control plane as a process.
 
 #![expect(clippy::unwrap_used, reason = "what a test cannot set up fails it")]
 
@@ -35,7 +35,7 @@ fn folder() -> tempfile::TempDir {
     folder
 }
 
-/// `serve` in a trial, each port a free one.
+/// Arguments for `serve --dev` on free ports.
 fn serve<'a>(more: &[&'a str]) -> Vec<&'a str> {
     let mut arguments = vec!["serve", "--topology", "topology.yaml", "--data-dir", "data", "--dev"];
     for flag in ["--peer-addr", "--xds-addr", "--admin-addr", "--metrics-addr"] {
@@ -115,12 +115,12 @@ fn a_flag_says_which_control_plane_is_asked_whatever_the_variables_do() {
     };
     let (address, kubeconfig) = (("PORTOLAN_ADDRESS", "127.0.0.1:1"), ("PORTOLAN_KUBECONFIG", "nowhere.yaml"));
     let (context, namespace) = (("PORTOLAN_CONTEXT", "a"), ("PORTOLAN_NAMESPACE", "b"));
-    // Nobody is at either place: the message says who was asked.
+    // Neither target exists, so the error message shows which one was used.
     let (by_address, by_cluster) = ("no control plane answers at 127.0.0.1:1", "nowhere.yaml: ");
     asked(&["--address", "127.0.0.1:1"], &[context, namespace, kubeconfig], 1, by_address);
     asked(&["--kubeconfig", "nowhere.yaml"], &[address], 1, by_cluster);
     asked(&["-n", "b"], &[address, kubeconfig], 1, by_cluster);
-    // A host configures its control plane by this variable, too.
+    // `PORTOLAN_KUBECONFIG` also configures a control plane on the same host, so the address takes precedence.
     asked(&[], &[address, kubeconfig], 1, by_address);
     let both = "name two control planes: give one";
     asked(&["--address", "127.0.0.1:1", "--context", "a"], &[], 2, both);
@@ -190,7 +190,7 @@ fn a_control_plane_as_a_process() {
             || ask(&["status", "-o", "yaml"]).starts_with("cluster: east-a")
     );
     assert!(ask(&["version"]).contains("control plane  0.1.2 (east-a/portolan-0)\n"));
-    // A second one over the same data must not start.
+    // A second process must not start on the same data directory.
     fails(at, &serve(&[]), 1, "another process uses this data directory");
 
     let pid = process.0.id().to_string();
@@ -229,7 +229,7 @@ fn an_unwritable_log_and_addresses_file_do_not_stop_the_control_plane() {
     assert_eq!(process.0.wait().unwrap().code(), Some(0));
 }
 
-/// Ends with the test, however that ends.
+/// A child process that is killed on drop, even if the test fails.
 struct Process(Child);
 
 impl Drop for Process {
@@ -246,7 +246,7 @@ fn what_needs_no_control_plane() {
     let checked = portolan(at, &["topology", "check", "topology.yaml"]);
     assert_eq!(checked.status.code(), Some(0));
     assert!(String::from_utf8_lossy(&checked.stdout).contains("e1/east-a"));
-    // Its one voter is a majority in one region, and no region has a failover.
+    // This topology has warnings: one region holds the only voter, and no region has a failover.
     let west = "  - {name: west, zones: [w1], clusters: [{name: west-a, controlPlane: {address: w.test}}]}\n";
     std::fs::write(at.join("topology.yaml"), format!("{TOPOLOGY}{west}")).unwrap();
     assert_eq!(portolan(at, &["topology", "check", "topology.yaml"]).status.code(), Some(0));

@@ -1,4 +1,4 @@
-//! The policy commands as people run them, against a control plane of one voter on loopback.
+//! The policy commands, against a single-voter control plane on loopback.
 
 #![expect(clippy::unwrap_used, reason = "a test's helpers fail the test")]
 
@@ -63,7 +63,7 @@ struct ControlPlane {
     _folder: tempfile::TempDir,
 }
 
-/// What a command came to.
+/// A command's exit status and output.
 #[derive(Debug)]
 struct Ran {
     status: i32,
@@ -148,7 +148,7 @@ impl ControlPlane {
         Ran { status: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
     }
 
-    /// Runs a command that must succeed, and gives its output.
+    /// Asserts that a command succeeded, and returns its output.
     #[track_caller]
     fn done(ran: Ran) -> String {
         assert_eq!(ran.status, 0, "{ran:?}");
@@ -159,7 +159,7 @@ impl ControlPlane {
         Self::done(self.run(words, input).await)
     }
 
-    /// Runs a command that must fail, and gives what it says.
+    /// Runs a command that must fail, and returns its standard error.
     async fn fails(&self, status: i32, words: &[&str], input: &str) -> String {
         let ran = self.run(words, input).await;
         assert_eq!((ran.status, ran.out.as_str()), (status, ""), "{words:?} {ran:?}");
@@ -204,7 +204,7 @@ async fn an_object_is_applied_read_guarded_rolled_back_and_removed() {
         "TrafficPolicy/shop/checkout would be created (dry run)\n"
     );
     assert_eq!(portolan.ok(&["policy", "list"], "").await, "no policy objects\n");
-    // More than most HTTP servers take.
+    // Larger than most HTTP servers' body limit.
     let long = format!("# {}{POLICY}", "x".repeat(3 << 20));
     assert!(portolan.ok(&apply(&["--dry-run"]), &long).await.contains("would be created"));
 
@@ -261,7 +261,7 @@ async fn a_drain_moves_traffic_away_and_undrain_gives_it_back() {
     let cells: Vec<&str> = line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect();
     assert_eq!((cells[2], cells[4], cells[7]), ("zone-us-east-1a", "zone=us-east-1a", "ada"), "{listed}");
 
-    // One for a service stands beside it, and gives nothing back.
+    // A drain of one service is a separate object, and does not replace the drain of the whole zone.
     let one = portolan.ok(&["drain", "zone=us-east-1a", "--reason", "x", "--service", "cart.shop"], "").await;
     assert!(one.starts_with("Drain/zone-us-east-1a-") && one.contains(" created at r"), "{one}");
     let listed = portolan.ok(&["policy", "list"], "").await;

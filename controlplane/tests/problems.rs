@@ -1,4 +1,4 @@
-//! Operators' mistakes as `status`, `check`, the dashboard and the metrics report them, with control planes on loopback.
+//! Configuration errors as `status`, `check`, the dashboard and the metrics report them, with real loopback sockets.
 
 #![expect(clippy::unwrap_used, reason = "what a test cannot set up fails it")]
 
@@ -60,7 +60,7 @@ async fn until_problems(running: &Running, kinds: &[&str]) {
     assert!(reached.await.is_ok(), "expected {kinds:?}, found {}", status["problems"]);
 }
 
-/// Waits for one problem of `kind`, and checks that everything shows it, with `text`. `mark` is its sign in `check`.
+/// Waits for one problem of `kind`, and checks that every view shows it with `text`. `mark` is its symbol in `check`.
 async fn is_reported(running: &Running, mark: char, kind: &str, text: &str) {
     until_problems(running, &[kind]).await;
     let shows = |line: &str| line.contains(&format!(" {kind}: ")) && line.contains(text);

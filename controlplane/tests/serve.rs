@@ -1,4 +1,4 @@
-//! Whole control planes, from manifests to what an xDS client is sent, and how clients are told where they are.
+//! Whole control planes, from manifests to xDS responses, and how clients are configured with their locality.
 
 #![expect(clippy::unwrap_used, reason = "what a test cannot set up fails it")]
 
@@ -64,7 +64,7 @@ async fn another_clusters_endpoints_arrive_on_demand_and_outlive_its_control_pla
     let lines = client.until(|lines| !lines.is_empty()).await;
     assert_eq!(lines, ["0 w1/west-a 10000 127.11.0.1"]);
     west.stop().await;
-    // Our own endpoints come; the other cluster's are still there behind them.
+    // Local endpoints appear, and the other cluster's endpoints remain as the next priority.
     site.write("east-a", &[("e1", "127.10.0.1", true)]);
     let lines = client.until(|lines| lines.len() == 2).await;
     assert_eq!(
@@ -74,7 +74,7 @@ async fn another_clusters_endpoints_arrive_on_demand_and_outlive_its_control_pla
     east.stop().await;
 }
 
-/// How many clients of the control plane of `cluster` refuse something, as `of` says.
+/// The number of NACKing clients in `cluster`, as `of` reports it.
 async fn nacked(of: &Running, cluster: &str) -> Option<u64> {
     let status = get_json(of, "/api/v1/status").await;
     let shown = status["clusters"].as_array().unwrap().iter().find(|shown| shown["name"] == cluster).unwrap();
@@ -84,7 +84,7 @@ async fn nacked(of: &Running, cluster: &str) -> Option<u64> {
 async fn until_nacked(of: &Running, cluster: &str, wanted: u64) {
     let seen = async {
         while nacked(of, cluster).await != Some(wanted) {
-            // It comes by gossip, which has no event that shows here.
+            // The count arrives by gossip, and there is no event to wait for.
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };
@@ -111,11 +111,11 @@ async fn a_client_that_refuses_is_counted_wherever_status_is_asked() {
     assert_eq!(nacked(&west, "west-a").await, Some(0));
     let status = get_json(&east, "/api/v1/status").await;
     assert_eq!((&status["clients"], &status["clientsRefusing"]), (&json!(2), &json!(1)));
-    // It takes what comes next…
+    // An ACK of the next update clears the NACK.
     site.write("east-a", &[("e1", "127.10.0.3", true)]);
     client.until(|lines| lines.iter().any(|line| line.ends_with("127.10.0.3"))).await;
     until_nacked(&west, "east-a", 0).await;
-    // … and whoever has gone refuses nothing any more.
+    // So does disconnecting.
     site.write("east-a", &[("e1", "127.10.0.4", true)]);
     client.refuse().await;
     until_nacked(&west, "east-a", 1).await;
@@ -141,7 +141,7 @@ async fn bad_files_at_run_time_leave_the_last_good_state_and_show() {
             if files == 1 && status["topology"]["error"].is_string() {
                 return status;
             }
-            // The files are looked at all the time; how often is not what is tested here.
+            // The files are polled. This test does not depend on the interval.
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };

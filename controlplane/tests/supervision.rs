@@ -210,7 +210,7 @@ async fn a_full_disk_neither_stops_the_start_nor_stalls_updates() {
     timeout(LIMIT, east.run_until(async {})).await.unwrap().unwrap();
 }
 
-/// The stalled control plane is the clock: when it fails `/livez`, the faults of the others have lasted longer than its stall.
+/// The stalled control plane sets the test's duration: by the time it fails `/livez`, the other faults are older.
 #[tokio::test(flavor = "multi_thread", worker_threads = 8)]
 async fn only_a_stalled_stage_fails_liveness() {
     // Like the watchdog of `portolan serve`: wakes an idle worker, in case the blocked one was polling sockets and timers.

@@ -192,7 +192,7 @@ fn checkout() -> ServicePort {
     ServicePort { service: service("checkout"), port: 8080 }
 }
 
-/// Waits until `member` has the facts and the endpoint list of `of`, with this many ready endpoints.
+/// Waits until `member` has the gossiped state and the endpoint list of `of`, with this many ready endpoints.
 async fn sees(member: &mut Member, of: &str, ready: u8) {
     member.want.send_replace([checkout()].into());
     let list = (cluster(of), checkout());

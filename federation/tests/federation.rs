@@ -102,7 +102,7 @@ async fn a_restarted_publisher_goes_on_with_a_higher_epoch() {
 async fn a_publisher_with_a_wiped_disk_is_not_taken_for_an_old_one() {
     let mut ground = Ground::new(&["a", "b"]).await;
     let mut b = ground.start("b").await;
-    // Some lives, so that a wiped disk begins below.
+    // Restart several times, so that a wiped disk starts at a lower epoch.
     for ready in 1..=3 {
         let a = ground.start("a").await;
         a.local.send_replace(local(&[("checkout", 3, ready)]));
@@ -115,7 +115,7 @@ async fn a_publisher_with_a_wiped_disk_is_not_taken_for_an_old_one() {
     assert!(remote.clusters[&cluster("a")].version.0 > 3, "{:?}", remote.clusters[&cluster("a")].version);
 }
 
-/// No record finds room on it.
+/// A disk on which every record write fails for lack of space.
 struct FullDisk(MemoryDisk);
 
 impl Disk for FullDisk {
@@ -185,7 +185,7 @@ async fn a_cluster_that_reaches_us_and_does_not_answer_is_known_for_that() {
 #[tokio::test]
 async fn a_cluster_that_answers_at_last_is_not_called_in_vain_any_more() {
     let mut ground = Ground::new(&["a", "b"]).await;
-    // Its port is closed from now on.
+    // Starting and dropping b closes its port.
     drop(ground.start("b").await);
     let a = ground.start("a").await;
     until(|| a.federation.unreachable().contains_key(&cluster("b"))).await;
@@ -238,7 +238,7 @@ async fn strangers_are_refused_and_peers_go_on() {
     let mut plain = TokioNet.dial(&a.federation.peer_addr().to_string()).await.unwrap();
     plain.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
     let mut answer = Vec::new();
-    // The port hangs up, by a reset or an end, perhaps after a TLS alert.
+    // The server closes the connection with a reset or EOF, possibly after a TLS alert.
     let _ = plain.read_to_end(&mut answer).await;
     assert!(!answer.windows(4).any(|bytes| bytes == b"HTTP"));
     while a.federation.refusals().counts().is_empty() {
@@ -257,7 +257,7 @@ async fn a_peer_that_is_gone_without_a_word_keeps_no_connection() {
     let b = Credentials::from_files(&certs::files_of(ground.certificates(), &cluster("b"))).unwrap();
     let config = b.client(SpiffeId::of_cluster("test", &cluster("a")).unwrap()).unwrap();
     let mut gone = dial(&TokioNet, config, &a.federation.peer_addr().to_string()).await.unwrap();
-    // The beginning of HTTP/2, with empty settings, and nothing after it: no answer to a ping either.
+    // Send the HTTP/2 preface and empty settings, then nothing more, not even a PING ACK.
     gone.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.unwrap();
     gone.flush().await.unwrap();
     gone.read_exact(&mut [0]).await.unwrap();

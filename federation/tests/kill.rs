@@ -1,4 +1,4 @@
-//! kill -9 at any moment loses nothing acknowledged: a process of our own writes policy to sled, and is killed.
+//! `kill -9` at any moment loses no acknowledged write. A child process writes policy to sled, and is killed.
 #![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
 
 use std::collections::BTreeMap;
@@ -20,10 +20,10 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 
-/// Set in the child alone: the data directory that it writes to.
+/// Set only in the child: the data directory that it writes to.
 const DATA_DIR: &str = "PORTOLAN_TEST_KILL_DATA_DIR";
 
-/// Each round kills the child after another number of acknowledged writes.
+/// The number of acknowledged writes after which each round kills the child.
 const ROUNDS: [usize; 4] = [1, 7, 3, 20];
 
 struct Nobody;
@@ -85,14 +85,14 @@ fn command(number: u32) -> Command {
     }
 }
 
-/// Not a test of its own: what the child runs. Without its variable it has nothing to do.
+/// The child process's entry point, not a real test. It does nothing unless [`DATA_DIR`] is set.
 #[tokio::test]
 async fn child() {
     let Some(dir) = env::var_os(DATA_DIR) else { return };
     let policy = open(Path::new(&dir)).await;
     for number in 0.. {
         if let Outcome::Applied { revision } = policy.write(command(number)).await.unwrap() {
-            // Past the test harness, which would keep it until the end.
+            // Bypass the test harness, which captures output until the test ends.
             writeln!(io::stderr(), "acknowledged {revision}").unwrap();
         }
     }
@@ -118,7 +118,7 @@ async fn kill_9_loses_nothing_acknowledged() {
                 acknowledged.push(revision.parse().unwrap());
                 seen += 1;
                 if seen == writes {
-                    // Lines that are in the pipe already were acknowledged too, and are read on.
+                    // Keep reading after the kill, because lines already in the pipe are acknowledged writes too.
                     child.kill().unwrap();
                 }
             }

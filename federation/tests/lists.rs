@@ -1,4 +1,4 @@
-//! Endpoint lists between federations, and the evidence that they make possible.
+//! Endpoint lists between clusters, and the failure detection that depends on them.
 #![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
 
 mod common;
@@ -77,7 +77,7 @@ async fn an_unsynced_source_takes_nothing_from_the_others() {
     want(&b);
     a.local.send_replace(local(&[("checkout", 4, 4)]));
     let before = b.until("the list", |remote| hosts(remote) == (4, 0)).await;
-    // The source starts over: a new control plane that has read nothing yet.
+    // Restart the control plane with a source that has not synced yet.
     drop(a);
     let a = ground.start("a").await;
     a.local.send_replace(Arc::new(Local { topology_hash: 8, ..Local::default() }));
@@ -207,7 +207,7 @@ async fn a_silent_cluster_that_accepts_connections_and_leaves_calls_open_has_fai
     let a = ground.start("a").await;
     let mut b = ground.start("b").await;
     want(&b);
-    // Nobody takes what the host accepts.
+    // The kernel accepts connections, but no server handles them.
     let open = TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
     a.local.send_replace(checkout_at(&[open.local_addr().unwrap()]));
     b.until("the list", |remote| hosts(remote) == (1, 0)).await;

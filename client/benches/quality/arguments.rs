@@ -1,23 +1,23 @@
-//! What of the simulation is run: everything with the seed that the documentation's figures are of, unless told otherwise.
+//! Command-line arguments. By default, everything runs with the seed of the documented figures.
 
 use crate::strategies::Strategy;
 
-/// Of the figures in docs/performance.md.
+/// The seed of the figures in docs/performance.md.
 const SEED: u64 = 42;
 
 pub(crate) struct Arguments {
     scenarios: Vec<String>,
     strategies: Vec<Strategy>,
     pub(crate) seed: u64,
-    /// How many times slower whatever starts is at first, if not as the scenario says.
+    /// Overrides the scenario's initial slowdown factor for servers that start.
     pub(crate) coldness: Option<f64>,
 }
 
 impl Arguments {
-    /// `names`: of the scenarios there are.
+    /// `names` lists the available scenarios.
     pub(crate) fn parse(given: impl Iterator<Item = String>, names: &[&str]) -> Result<Self, String> {
         let mut wanted = Self { scenarios: Vec::new(), strategies: Vec::new(), seed: SEED, coldness: None };
-        // Cargo says `--bench` to a benchmark without a harness.
+        // Cargo passes `--bench` to a benchmark without a harness.
         for argument in given.filter(|argument| !argument.starts_with("--")) {
             if let Some(seed) = argument.strip_prefix("seed=") {
                 wanted.seed = seed.parse().map_err(|_| format!("the seed is a whole number, not `{seed}`"))?;
@@ -38,7 +38,7 @@ impl Arguments {
         Ok(wanted)
     }
 
-    /// Not all scenarios and strategies are run, so that what spans them is not said.
+    /// Whether only some scenarios or strategies run, in which case the overall summaries are skipped.
     pub(crate) fn is_part(&self) -> bool {
         !self.scenarios.is_empty() || !self.strategies.is_empty()
     }

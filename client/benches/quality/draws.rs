@@ -1,4 +1,4 @@
-//! Seeded chance, each purpose with a stream of its own: what one strategy draws never changes another's requests.
+//! Seeded random numbers, with one stream per purpose, so that a strategy's draws never change the requests.
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};

@@ -1,12 +1,12 @@
-//! How well the default strategy balances, against what people use elsewhere: a deterministic queueing simulation, open
+//! Compares the default strategy with common alternatives in a deterministic queueing simulation, open
 //! loop, 100 clients and 100 servers. See docs/performance.md for what is simulated and how to read the plots.
 //!
 //! `cargo bench -p portolan-client --bench quality [SCENARIO…] [STRATEGY…] [seed=N] [cold=TIMES]`: a table, plots under
 //! `target/quality/`, and one JSON object as the last line; `inference` is the scenario of the strategies for inference.
-//! It fails if the default is behind a baseline in any scenario, and at once if the baselines do not reproduce what is known of
-//! them: that comes first, if the loads and these baselines are among what is run.
-//! Another seed is other requests, tenants and choices; `cold` is how many times slower whatever starts is at first: to see
-//! whether what holds, holds there too.
+//! The run fails if the default is behind a baseline in any scenario. If the load scenarios and the baselines with
+//! published results are selected, it first checks that they reproduce those results, and fails at once otherwise.
+//! To test whether the results are robust, `seed` changes the requests, tenants and choices, and `cold` sets the
+//! initial slowdown factor of servers that start.
 
 #![expect(clippy::print_stdout, reason = "its output is what it is for")]
 

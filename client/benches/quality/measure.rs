@@ -1,4 +1,4 @@
-//! What is measured: a server's latencies by how busy it was, and a run's.
+//! Measurements: a server's latencies by load, and the results of a run.
 
 use hdrhistogram::Histogram;
 use std::collections::{BTreeMap, VecDeque};
@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, VecDeque};
 /// How many latencies a server keeps for each number of requests in flight.
 const KEPT: usize = 9;
 
-/// What a histogram holds at most: a minute in microseconds.
+/// The largest value that a histogram records: one minute in microseconds.
 const MOST: u64 = 60_000_000;
 
-/// A server's recent latencies by the requests in flight when each arrived: what it answers probes from.
+/// A server's recent latencies, by the requests in flight when each request arrived. Used to answer probes.
 #[derive(Debug, Default)]
 pub(crate) struct Latencies {
     by_in_flight: BTreeMap<u32, VecDeque<f64>>,
@@ -44,10 +44,10 @@ impl Latencies {
     }
 }
 
-/// What a run came to.
+/// The results of one run.
 #[derive(Debug)]
 pub(crate) struct Measured {
-    /// In microseconds. What passed its deadline counts with it; other failures do not count here.
+    /// In microseconds. A request that timed out is recorded at its deadline; other failures are not recorded.
     latencies: Histogram<u64>,
     /// Requests in flight at each server, over the mean of all at that moment, in thousandths.
     loads: Histogram<u64>,

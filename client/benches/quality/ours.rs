@@ -1,4 +1,4 @@
-//! The real balancer in the simulation, as the channel drives it: one for each client, with simulated time handed in.
+//! The real balancer, driven as the channel drives it: one per client, with simulated time.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ pub(crate) struct Ours {
     start: Instant,
 }
 
-/// Zones that are localities of one priority; a lost one takes its share back within ten seconds, after three.
-/// `weights`: of the servers.
+/// One priority with a locality per zone. A recovered zone is held down for 3 s, then ramps up over 10 s.
+/// `weights` has the weight of each server.
 pub(crate) fn assignment(weights: &[u32], zones: usize) -> Assignment {
     let servers = weights.len();
     let endpoint = |server: usize| AssignedEndpoint {

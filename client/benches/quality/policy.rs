@@ -1,4 +1,4 @@
-//! What the simulation asks of a client's load balancing.
+//! The interface between the simulation and a client's load balancer.
 
 use super::server::{Probe, Report};
 
@@ -12,15 +12,15 @@ pub(crate) struct Outcome {
 
 /// One client's balancing. Times are seconds since the start; servers are numbered.
 pub(crate) trait Policy {
-    /// The server of a request; `None`: there is none.
+    /// Picks the server for a request, or `None` if none is available.
     fn pick(&mut self, now: f64, request: u32) -> Option<usize>;
 
     fn finished(&mut self, now: f64, request: u32, server: usize, outcome: Outcome);
 
-    /// What the server said with a response; it may come late.
+    /// Receives the load report that a server attached to a response. It may be delayed.
     fn reported(&mut self, _now: f64, _server: usize, _report: Report) {}
 
-    /// The servers to probe beside the request that was just picked for.
+    /// The servers to probe along with the request that was just picked.
     fn probes(&mut self, _now: f64) -> Vec<usize> {
         Vec::new()
     }
@@ -36,7 +36,7 @@ pub(crate) trait Policy {
         self.connected(now, server, true);
     }
 
-    /// Every tenth of a second.
+    /// Called every 100 ms.
     fn tick(&mut self, _now: f64) {}
 }
 

@@ -1,4 +1,4 @@
-//! What the runs came to: the table, the JSON object, the plots, and the comparisons.
+//! The results of all runs: the table, the JSON object, the plots, and the comparisons.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -16,11 +16,11 @@ use crate::strategies::Strategy;
 pub(crate) const HEAD: &str =
     "SCENARIO            STRATEGY                  P50 ms    P99 ms  P99.9 ms   ERRORS  P99/MEAN LOAD";
 
-/// The baselines of which it is known how they bear the [`LOADS`].
+/// The baselines with published results under the [`LOADS`].
 pub(crate) const KNOWN: [Strategy; 2] = [Strategy::WeightedRoundRobin, Strategy::Prequal];
-/// How much worse than a baseline still counts as the same.
+/// The ratio to a baseline up to which a result counts as equal.
 const SAME: f64 = 1.03;
-/// A p99 so many times that of the lightest load is a collapse.
+/// A p99 of this multiple of the p99 at the lightest load counts as a collapse.
 const COLLAPSE: f64 = 3.0;
 
 pub(crate) fn line(scenario: &str, strategy: Strategy, measured: &Measured) -> String {
@@ -39,7 +39,7 @@ pub(crate) struct Results {
 }
 
 impl Results {
-    /// What a run comes to. One that was made already is not made again.
+    /// Runs a scenario with a strategy, or returns the cached result.
     pub(crate) fn measure(&mut self, scenario: &Scenario, strategy: Strategy, seed: u64) -> &Measured {
         let made = self.runs.iter().position(|run| run.0 == scenario.name && run.1 == strategy);
         let at = made.unwrap_or_else(|| {
@@ -63,15 +63,15 @@ impl Results {
         names
     }
 
-    /// The first load at which a strategy's p99 is a multiple of that at the lightest.
+    /// The first load at which a strategy's p99 exceeds [`COLLAPSE`] times its p99 at the lightest load.
     fn collapse(&self, strategy: Strategy) -> Option<(&'static str, f64)> {
         let p99 = |name| self.of(name, strategy).map(|measured| measured.quantile_ms(0.99));
         let lightest = p99(LOADS[0].0)?;
         LOADS.into_iter().find(|(name, _)| p99(name).is_some_and(|p99| p99 > lightest * COLLAPSE))
     }
 
-    /// Weighted round robin evens out CPU, so it collapses as soon as demand exceeds what is promised (1.03 in figure 6 of
-    /// Prequal's paper); Prequal holds to 1.74. Runs them under the loads, which are among `scenarios`.
+    /// Weighted round robin equalizes CPU, so it collapses once demand exceeds the allocation (1.03 in figure 6 of the
+    /// Prequal paper); Prequal holds to 1.74. Checks both by running the load scenarios in `scenarios`.
     pub(crate) fn reproduces_prequals_paper(&mut self, scenarios: &[Scenario], seed: u64) -> Result<String, String> {
         for scenario in scenarios.iter().filter(|scenario| LOADS.iter().any(|(load, _)| *load == scenario.name)) {
             for strategy in KNOWN {
@@ -89,7 +89,7 @@ impl Results {
         if as_known { Ok(what) } else { Err(what) }
     }
 
-    /// Where a baseline beats the default, in words.
+    /// Describes each case in which a baseline outperforms the default.
     fn behind(&self) -> Vec<String> {
         let mut behind = Vec::new();
         for scenario in self.scenarios() {
@@ -110,7 +110,7 @@ impl Results {
         behind
     }
 
-    /// The default is nowhere behind.
+    /// Whether no baseline outperforms the default.
     pub(crate) fn is_ahead(&self) -> bool {
         self.behind().is_empty()
     }
@@ -156,7 +156,7 @@ impl Results {
         json!({"scenarios": scenarios, "pods_for_slo": pods, "behind": self.behind(), "inference": inference})
     }
 
-    /// Writes the charts and returns where.
+    /// Writes the charts and returns their path.
     pub(crate) fn plot(&self) -> std::io::Result<PathBuf> {
         // Benchmarks run in their package's folder; the target folder is the workspace's.
         let folder = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| PathBuf::from("../target"), PathBuf::from);

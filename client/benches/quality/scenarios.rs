@@ -1,24 +1,24 @@
-//! The fleets and what happens to them.
+//! The simulated fleets and their events.
 //!
-//! The load scenarios are those of Prequal's testbed: machines shared with other tenants, each server promised a tenth of
-//! its machine, demand from 0.75 to 1.74 of what is promised in nine equal ratios. The paper does not publish its tenants;
-//! ours: on a quarter of the machines they want everything nine tenths of the time, on the others a twentieth, and change
-//! their mind every three seconds. The other scenarios change one thing each in a fleet with machines of its own.
+//! The load scenarios follow Prequal's testbed: each server is allocated a tenth of a shared machine, and demand rises
+//! from 0.75 to 1.74 of the allocation in nine geometric steps. The paper does not publish its tenants. Here they use
+//! all spare CPU 90% of the time on a quarter of the machines and 5% of the time on the others, and change about every
+//! three seconds. The other scenarios each change one thing in a fleet with dedicated machines.
 
 use crate::sim::{Event, Machine, Scenario};
 
 const CLIENTS: usize = 100;
 pub(crate) const SERVERS: usize = 100;
-/// Cores that a server is promised.
+/// Cores allocated to a server.
 const CORES: f64 = 8.0;
-/// Of the normal that the work of a request is drawn from, in seconds of one core.
+/// The mean of the normal distribution of a request's work, in core-seconds.
 const WORK: f64 = 0.080;
 const DEADLINE: f64 = 5.0;
-/// Weighted round robin believes reports after ten seconds; everyone is measured once that is over.
+/// Measurement starts after the 10 s blackout period of weighted round robin, for all strategies.
 const FROM: f64 = 15.0;
 const UNTIL: f64 = 45.0;
 
-/// Demand over what is promised, as in the paper: each 10/9 of the one before.
+/// Demand over allocation, as in the paper: each is 10/9 of the one before.
 pub(crate) const LOADS: [(&str, f64); 9] = [
     ("load-0.75", 0.75),
     ("load-0.83", 0.83),
@@ -31,7 +31,7 @@ pub(crate) const LOADS: [(&str, f64); 9] = [
     ("load-1.74", 1.74),
 ];
 
-/// Machines that the servers have to themselves.
+/// A scenario with dedicated machines.
 fn quiet(name: &'static str, load: f64) -> Scenario {
     let own = Machine { allocation: CORES, contended: 0.0, room: (1.0, 1.0), period: f64::INFINITY };
     Scenario {
@@ -49,7 +49,7 @@ fn quiet(name: &'static str, load: f64) -> Scenario {
     }
 }
 
-/// Machines with other tenants; `servers` of them for the demand of a hundred at `load`.
+/// A scenario with `servers` shared machines, and the demand of 100 servers at `load`.
 pub(crate) fn shared(name: &'static str, load: f64, servers: usize) -> Scenario {
     let busy = Machine { allocation: CORES, contended: 0.9, room: (1.0, 3.0), period: 3.0 };
     let usual = Machine { allocation: CORES, contended: 0.05, room: (2.0, 4.0), period: 3.0 };
@@ -57,7 +57,7 @@ pub(crate) fn shared(name: &'static str, load: f64, servers: usize) -> Scenario 
     Scenario { machines, ..quiet(name, load) }
 }
 
-/// One zone of few servers, where each client has several requests open: as most services have it.
+/// One zone with few servers, where each client has several requests in flight, as in most services.
 fn small(name: &'static str, load: f64, servers: usize) -> Scenario {
     let quiet = quiet(name, load);
     let part = servers as f64 / SERVERS as f64;
@@ -65,7 +65,7 @@ fn small(name: &'static str, load: f64, servers: usize) -> Scenario {
     Scenario { clients, machines: quiet.machines[..servers].to_vec(), demand: quiet.demand * part, ..quiet }
 }
 
-/// Half of the servers are promised a quarter of the others' cores, and weigh as much less.
+/// Gives half of the servers a quarter of the cores, and so a quarter of the weight.
 fn unequal(mut scenario: Scenario) -> Scenario {
     let before: f64 = scenario.machines.iter().map(|machine| machine.allocation).sum();
     scenario.machines.iter_mut().step_by(2).for_each(|machine| machine.allocation /= 4.0);
@@ -79,10 +79,10 @@ fn with(mut scenario: Scenario, events: impl IntoIterator<Item = (f64, usize, Ev
     scenario
 }
 
-/// All of them, in the order of the report.
+/// All scenarios, in report order.
 pub(crate) fn all() -> Vec<Scenario> {
     let mut all: Vec<Scenario> = LOADS.iter().map(|(name, load)| shared(name, *load, SERVERS)).collect();
-    // Every other server works at half the speed: three quarters of the fleet's work is left for demand of 0.55.
+    // Every other server runs at half speed, which leaves 0.75 of the fleet's capacity for a demand of 0.55.
     let half_slow = (0..SERVERS).step_by(2).map(|at| (0.0, at, Event::Speed(0.5)));
     all.push(with(quiet("half-slow", 0.55), half_slow));
     all.push(with(quiet("antagonist", 0.7), antagonist()));

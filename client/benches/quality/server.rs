@@ -1,7 +1,7 @@
 //! A server: requests share its cores, and its machine's other tenants decide how many it has.
 //!
-//! Processor sharing: each of `n` requests runs at `speed × min(1, cores / n)`. `done` is the work that a request which
-//! was there all the time has received; a request ends when `done` reaches where it was when it came plus its own work.
+//! Processor sharing: each of `n` requests runs at `speed × min(1, cores / n)`. `done` is the work received by a
+//! request that has been present since the start. A request ends when `done` has grown by its work since it arrived.
 //! So the order of completions is known, and an arrival costs one heap operation.
 
 use std::cmp::Reverse;
@@ -9,10 +9,10 @@ use std::collections::{BinaryHeap, HashSet};
 
 use super::measure::Latencies;
 
-/// How fast the averages of what a server reports follow, in seconds.
+/// The time constant of the moving averages that a server reports, in seconds.
 const SMOOTHING: f64 = 1.0;
 
-/// What a server says of itself with a response, as in ORCA.
+/// The load report that a server attaches to a response, as in ORCA.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Report {
     /// CPU used over CPU allocated; above 1 while the machine has room.
@@ -23,15 +23,15 @@ pub(crate) struct Report {
     pub(crate) eps: f64,
 }
 
-/// What a server says to a probe, as in Prequal.
+/// A server's response to a probe, as in Prequal.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Probe {
     pub(crate) in_flight: u32,
-    /// The median latency at about so many in flight, in seconds; `None`: it has not answered yet.
+    /// The median latency near this load, in seconds. `None` if the server has not answered a request yet.
     pub(crate) latency: Option<f64>,
 }
 
-/// A number of seconds that has an order.
+/// Seconds with a total order.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Seconds(f64);
 
@@ -51,13 +51,13 @@ impl Ord for Seconds {
 
 #[derive(Debug)]
 pub(crate) struct Server {
-    /// The CPU that it is promised, in cores.
+    /// The allocated CPU, in cores.
     allocation: f64,
     /// The cores that it can use now.
     cores: f64,
     /// How much work a core does in a second when the server is warm: 1 is normal.
     speed: f64,
-    /// How many times slower its first request is; 1: it is never cold.
+    /// The slowdown factor of the first request. 1 means no warm-up.
     coldness: f64,
     served: u32,
     pub(crate) alive: bool,
@@ -65,13 +65,13 @@ pub(crate) struct Server {
     now: f64,
     done: f64,
     ends: BinaryHeap<Reverse<(Seconds, u32)>>,
-    /// Those of `ends` that are there no more.
+    /// Cancelled requests that are still in `ends`.
     cancelled: HashSet<u32>,
     report: Report,
     pub(crate) latencies: Latencies,
 }
 
-/// A cold server has warmed up, all but a third, after so many requests.
+/// The number of requests after which about a third of a cold server's slowdown remains.
 const WARMING: f64 = 150.0;
 
 impl Server {
@@ -97,7 +97,7 @@ impl Server {
         (self.ends.len() - self.cancelled.len()) as u32
     }
 
-    /// Requests in flight for each core that it is promised.
+    /// Requests in flight per allocated core.
     pub(crate) fn load(&self) -> f64 {
         f64::from(self.in_flight()) / self.allocation
     }
@@ -112,7 +112,7 @@ impl Server {
         self.speed * warmth * (self.cores / f64::from(self.in_flight().max(1))).min(1.0)
     }
 
-    /// Carries its work up to `now`.
+    /// Advances the server's work to `now`.
     pub(crate) fn advance(&mut self, now: f64) {
         let passed = now - self.now;
         if passed > 0.0 {
@@ -134,7 +134,7 @@ impl Server {
         self.speed = speed;
     }
 
-    /// As it comes from a restart: its first request is so many times slower.
+    /// Resets the server as after a restart. Its first request is `coldness` times slower.
     pub(crate) fn chill(&mut self, coldness: f64) {
         (self.coldness, self.served) = (coldness, 0);
         self.report = Report { utilization: 0.0, rps: 0.0, eps: 0.0 };
@@ -185,7 +185,7 @@ impl Server {
         }
     }
 
-    /// Everybody that is there, who get no answer.
+    /// Kills the server, and returns the requests in flight, which get no response.
     pub(crate) fn die(&mut self, now: f64) -> Vec<u32> {
         self.advance(now);
         self.alive = false;

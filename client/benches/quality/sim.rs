@@ -1,4 +1,4 @@
-//! The simulation: requests come at random times whatever becomes of them (open loop), to clients that each pick a
+//! An open-loop simulation: requests arrive at random times, regardless of responses, at clients that each pick a
 //! server. Simulated time; the same seed gives the same requests, machines and tenants to every strategy.
 
 use std::collections::VecDeque;
@@ -8,22 +8,22 @@ use super::measure::Measured;
 use super::policy::{Outcome, Policy};
 use super::server::{Probe, Report, Server};
 
-/// A probe's way there and back, in seconds.
+/// A probe's round-trip time, in seconds.
 const PROBE: f64 = 0.001;
 /// How long a failing server takes to fail, in seconds.
 const FAILURE: f64 = 0.001;
 const TICK: f64 = 0.1;
 
-/// A server's machine, and its other tenants: what they leave to the server, in multiples of its allocation.
+/// A server's machine, and the CPU that its other tenants leave to the server, in multiples of the server's allocation.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Machine {
-    /// Cores that the server is promised: what it weighs.
+    /// Cores allocated to the server. Also its weight.
     pub(crate) allocation: f64,
-    /// How often they want everything, so that the server has its allocation and no more.
+    /// The probability that the tenants use all spare CPU, which limits the server to its allocation.
     pub(crate) contended: f64,
-    /// What they leave otherwise: evenly between these.
+    /// The bounds of the uniformly distributed CPU that is available otherwise.
     pub(crate) room: (f64, f64),
-    /// How long it stays so, in seconds on average.
+    /// The mean time between changes of the tenants' usage, in seconds.
     pub(crate) period: f64,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct Machine {
 pub(crate) enum Event {
     Speed(f64),
     Die,
-    /// Back from the dead, or a new one in its place: so many times slower at first.
+    /// The server restarts or is replaced, with this initial slowdown factor.
     Start(f64),
     Failing(bool),
 }
@@ -42,18 +42,18 @@ pub(crate) struct Scenario {
     pub(crate) name: &'static str,
     pub(crate) clients: usize,
     pub(crate) machines: Vec<Machine>,
-    /// A server is in the zone of its number modulo this.
+    /// The number of zones. A server's zone is its index modulo this.
     pub(crate) zones: usize,
     /// Demand, in cores.
     pub(crate) demand: f64,
     /// The mean work of a request, in seconds of one core. Normal with as large a deviation, and never negative.
     pub(crate) work: f64,
     pub(crate) deadline: f64,
-    /// In seconds. What begins before `from` is not measured.
+    /// In seconds. Requests that start before `from` are not measured.
     pub(crate) from: f64,
     pub(crate) until: f64,
     pub(crate) events: Vec<(f64, usize, Event)>,
-    /// How late reports and probes come.
+    /// The delay of reports and probes.
     pub(crate) stale: f64,
 }
 
@@ -65,11 +65,11 @@ struct Request {
     begun: f64,
     sent: f64,
     in_flight: u32,
-    /// Told apart from an earlier one in the same slot.
+    /// Distinguishes this request from earlier ones in the same slot.
     serial: u64,
 }
 
-/// The first of many servers' next ends: a tournament tree.
+/// A tournament tree that finds the server with the earliest next completion.
 #[derive(Debug)]
 struct Soonest {
     leaves: usize,
@@ -205,7 +205,7 @@ impl<'a> Simulation<'a> {
             Event::Die => {
                 let lost = self.servers[server].die(now);
                 self.clients.iter_mut().for_each(|client| client.connected(now, server, false));
-                // As a transport does when a connection breaks: each goes to another server.
+                // Resend each lost request to another server, as a transport does when a connection breaks.
                 for id in lost {
                     let request = self.requests[id as usize];
                     let outcome = Outcome { success: false, latency: now - request.sent };
@@ -225,7 +225,7 @@ impl<'a> Simulation<'a> {
         self.soonest.set(server, self.servers[server].next_end());
     }
 
-    /// The tenants of a server's machine want something else from now on.
+    /// Draws new CPU usage for the tenants of a server's machine.
     fn tenants(&mut self, now: f64, server: usize) {
         let Machine { allocation, contended, room, period } = self.scenario.machines[server];
         let contended = self.chance.chance(contended);
@@ -297,7 +297,7 @@ impl<'a> Simulation<'a> {
         if request.serial == serial {
             self.servers[request.server].advance(now);
             self.servers[request.server].answered(false);
-            // A failure is an answer, and a fast one: what makes a failing server attractive.
+            // A failure counts as a fast response, which makes a failing server attractive.
             self.servers[request.server].latencies.add(request.in_flight, now - request.sent);
             self.finish(now, id, false);
         }
@@ -349,7 +349,7 @@ impl<'a> Simulation<'a> {
         let Some((_, client, server)) = self.asked.pop_front() else { return };
         if self.servers[server].alive {
             let probe = self.servers[server].probe();
-            // Reports and probes are as late as each other, so that one queue is in order.
+            // Reports and probes have the same delay, so a single queue stays in time order.
             self.said.push_back((now + PROBE / 2.0 + self.scenario.stale, client, server, Said::Probe(probe)));
         }
     }
@@ -377,7 +377,7 @@ impl<'a> Simulation<'a> {
 }
 
 impl Scenario {
-    /// Whatever starts in it is so many times slower at first.
+    /// Sets the initial slowdown factor of every server that starts in this scenario.
     pub(crate) fn start_as_cold_as(&mut self, coldness: f64) {
         for (_, _, event) in &mut self.events {
             if let Event::Start(cold) = event {
@@ -386,7 +386,7 @@ impl Scenario {
         }
     }
 
-    /// The mean of a normal with deviation = mean, cut at 0: φ(1)/Φ(1) more.
+    /// The mean of a normal distribution with deviation = mean, truncated at 0: larger by a fraction φ(1)/Φ(1).
     pub(crate) fn mean_work(&self) -> f64 {
         self.work * (1.0 + 0.241_970_7 / 0.841_344_7)
     }

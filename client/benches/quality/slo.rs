@@ -1,17 +1,17 @@
-//! How many servers hold one p99 at the same load: what people save when they move to another strategy.
+//! How many servers each strategy needs to meet a p99 target at the same load, which shows what switching saves.
 
 use crate::scenarios;
 use crate::strategies::Strategy;
 
-/// The service level: p99 under so many milliseconds, and no more than one request in ten thousand failed. An idle fleet's
-/// p99 is some 280 ms, the slowest requests' own work.
+/// The SLO: p99 under this many milliseconds, and at most one failed request in ten thousand. An idle fleet's
+/// p99 is about 280 ms, the service time of the slowest requests.
 pub(crate) const P99_MS: f64 = 350.0;
-/// What a hundred servers are promised, and a little more.
+/// The demand, relative to the allocation of 100 servers.
 pub(crate) const LOAD: f64 = 1.03;
 const FEWEST: usize = 40;
 const MOST: usize = 640;
 
-/// By strategy; `None`: more than the most that were tried.
+/// The servers that each strategy needs, or `None` if [`MOST`] are not enough.
 pub(crate) fn pods(seed: u64) -> Vec<(Strategy, Option<usize>)> {
     Strategy::ALL.into_iter().map(|strategy| (strategy, fewest(strategy, seed))).collect()
 }
@@ -22,7 +22,7 @@ fn holds(strategy: Strategy, seed: u64, servers: usize) -> bool {
     measured.quantile_ms(0.99) <= P99_MS && measured.errors * 10_000 <= measured.requests
 }
 
-/// By bisection: more servers are never worse, but for chance.
+/// Uses bisection, because more servers are never worse, apart from noise.
 fn fewest(strategy: Strategy, seed: u64) -> Option<usize> {
     if !holds(strategy, seed, MOST) {
         return None;

@@ -1,4 +1,4 @@
-//! What a channel learns of answers: when they begin, that nobody waited for them, what their trailers say.
+//! What a channel observes about responses: their start, their cancellation, and their trailers.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ use crate::hedges::hedged;
 use crate::support::{Backend, assignment, balancer, call, channel, connected, locality, soon};
 use crate::wire::{post, server};
 
-/// An empty message, and these trailers beside a status of OK.
+/// Responds with an empty message, these trailers, and the status OK.
 fn answer(mut respond: SendResponse<Bytes>, mut trailers: HeaderMap) {
     let mut answer = respond.send_response(Response::new(()), false).unwrap();
     answer.send_data(Bytes::from_static(&[0; 5]), false).unwrap();
@@ -39,7 +39,7 @@ fn over(addresses: &[SocketAddr]) -> Assignment {
     assignment(vec![vec![locality("a", 1, addresses)]])
 }
 
-/// Counts the answers that have begun.
+/// Counts the responses that have started.
 #[derive(Debug)]
 struct Begun(Arc<AtomicU64>);
 
@@ -128,7 +128,7 @@ async fn an_endpoint_that_answers_no_call_is_avoided_by_callers_who_give_up() {
         }
     };
     soon("both are asked", both).await;
-    // It still answers PINGs: its connection is as good as ever.
+    // The backend still answers PINGs, so its connection stays healthy.
     backends[0].behaviour.latency.store(600_000, Relaxed);
     let avoided = async {
         let mut in_a_row = 0;
@@ -167,7 +167,7 @@ async fn what_trailers_say_of_load_is_reported_and_garbage_fails_no_call() {
     good.insert_bin("endpoint-load-metrics-bin", MetadataValue::from_bytes(&report));
     let garbage =
         |text: &str| HeaderMap::from_iter([("endpoint-load-metrics-bin".parse().unwrap(), text.parse().unwrap())]);
-    // No base64; base64 of no such message; a utilisation that is not a number.
+    // Invalid base64; an invalid message in valid base64; a utilization of NaN.
     let mut said = vec![good.into_headers(), garbage("%%%"), garbage("/////w"), garbage("CQAAAAAAAPh/")];
     let calls = said.len();
     said.reverse();
@@ -210,7 +210,7 @@ async fn each_attempt_tells_the_server_what_is_left_of_the_deadline() {
 
 #[tokio::test]
 async fn a_call_whose_first_attempt_was_refused_still_gets_a_second_one_beside_a_slow_one() {
-    // Whoever is asked first refuses, the next is silent, and the third answers.
+    // The first attempt is refused, the second gets no response, and the third succeeds.
     let asked = Arc::new(AtomicU64::new(0));
     let one = || {
         let asked = Arc::clone(&asked);

@@ -1,4 +1,4 @@
-//! Who gets which share.
+//! How calls are distributed over localities and endpoints.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ async fn load_is_even() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn localities_split_by_weight() {
     let backends = Backend::start_many(3).await;
-    // As fast as each other, whichever processor is busy: the one that answers slower gets less.
+    // Give all backends the same latency, whichever core is busy, because a slower backend gets fewer calls.
     backends.iter().for_each(|backend| backend.behaviour.latency.store(5, Relaxed));
     let [a, b, c] = [0, 1, 2].map(|i: usize| backends[i].address);
     let (channel, _source) =
@@ -56,7 +56,7 @@ async fn a_slow_endpoint_gets_less() {
     assert!(backends[0].calls() * 2 < backends[1].calls(), "{} {}", backends[0].calls(), backends[1].calls());
 }
 
-/// A network in which nobody ever answers.
+/// A dialer whose connections never open.
 #[derive(Debug)]
 struct Silence;
 
@@ -69,7 +69,7 @@ impl Dial for Silence {
 #[tokio::test]
 async fn no_more_calls_wait_for_an_endpoint_than_the_cluster_lets() {
     let nobody = SocketAddr::from(([127, 0, 0, 1], 1));
-    // As long as the connection may take to open, calls wait for it.
+    // Calls wait for the connection until the connect timeout.
     let connect_timeout = Duration::from_secs(3600);
     let plain = assignment(vec![vec![locality("a", 1, &[nobody])]]);
     let limited = Assignment { max_pending_requests: Some(2), connect_timeout, ..plain };
@@ -77,7 +77,7 @@ async fn no_more_calls_wait_for_an_endpoint_than_the_cluster_lets() {
     let options = Options { dial: Arc::new(Silence), ..Options::new(3) };
     let channel = Channel::over("checkout.shop", resolutions, options);
     let mut calls: FuturesUnordered<_> = (0..3).map(|_| call(&channel)).collect();
-    // Of three at once, one is told; the others wait on.
+    // One of three concurrent calls is rejected; the others keep waiting.
     let refused = calls.next().await.unwrap().unwrap_err();
     assert_eq!(refused.code(), tonic::Code::Unavailable);
     assert_eq!(
@@ -86,7 +86,7 @@ async fn no_more_calls_wait_for_an_endpoint_than_the_cluster_lets() {
     );
     assert_eq!(CallError::of(&refused).unwrap().failure, Failure::Pending);
     assert!(calls.next().now_or_never().is_none());
-    // Whoever gives up makes room.
+    // Cancelling a waiting call frees its slot.
     drop(calls);
     assert!(call(&channel).now_or_never().is_none());
 }

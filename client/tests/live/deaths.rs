@@ -15,14 +15,14 @@ use tonic_health::pb::health_client::HealthClient;
 
 use crate::support::{Backend, any_port, assignment, call, channel, connected, listen, locality, soon};
 
-/// Before, during and after a kill.
+/// The phases before and after a kill. Phase 1 is the kill itself.
 const BEFORE: u8 = 0;
 const AFTER: u8 = 2;
 
 /// Calls, each with whether it was open during the kill.
 type Calls = Vec<(bool, Result<Picked, Status>)>;
 
-/// Calls without pause on several tasks until told to stop; each tells whether it was open during the kill.
+/// Tasks that call continuously until stopped, and record whether each call was in flight during the kill.
 struct Load {
     stop: Arc<AtomicBool>,
     phase: Arc<AtomicU8>,
@@ -90,7 +90,7 @@ async fn a_dead_priority_fails_no_call_but_those_open_at_the_kill_and_returns_as
         assert!(address == a || address == b);
     }
 
-    // They are back: nothing at first, then step by step, then everything.
+    // The backends return. Their share starts at zero and ramps up to all calls.
     let _back = (Backend::start_at(a).await, Backend::start_at(b).await);
     let mut shares: Vec<f64> = Vec::new();
     while shares.last() != Some(&1.0) {
@@ -163,7 +163,7 @@ async fn who_accepts_and_says_nothing_is_never_picked() {
     }
 }
 
-/// A way to a backend that can be frozen: then nothing passes, and nothing is closed, as with a stopped process.
+/// A proxy to a backend. Once frozen, it forwards nothing and closes nothing, like a stopped process.
 async fn freezer(backend: SocketAddr) -> (SocketAddr, watch::Sender<bool>) {
     let listener = listen(any_port()).await;
     let address = listener.local_addr().unwrap();
@@ -175,12 +175,12 @@ async fn freezer(backend: SocketAddr) -> (SocketAddr, watch::Sender<bool>) {
                 #[expect(clippy::disallowed_methods, reason = "the tests' own proxy uses real loopback sockets")]
                 let mut far = tokio::net::TcpStream::connect(backend).await.unwrap();
                 tokio::select! {
-                    // A frozen peer lets not even the first bytes of a new connection through.
+                    // A frozen proxy must not forward even the first bytes of a new connection.
                     biased;
                     _ = frozen.wait_for(|frozen| *frozen) => {}
                     _ = copy_bidirectional(&mut near, &mut far) => return,
                 }
-                // Hold both ends open for good.
+                // Hold both ends open forever.
                 std::future::pending::<()>().await;
             });
         }

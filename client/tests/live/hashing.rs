@@ -1,4 +1,4 @@
-//! Calls of one key go to one endpoint, and a cluster that shares calls in another way keeps its connections.
+//! Calls with the same key go to one endpoint, and a cluster keeps its connections when its balancing policy changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -56,7 +56,7 @@ async fn one_header_is_one_endpoint_until_that_is_gone() {
         gone.kill().await;
         connected(&channel, alive.len() - 1).await;
         let after = places(&channel).await;
-        // Maglev moves a few whose endpoint stayed.
+        // Maglev also moves a few keys whose endpoint remains.
         let moved = after.iter().filter(|(user, at)| before[*user] != **at && before[*user] != gone.address).count();
         assert!(moved <= 6, "{moved} of 60 moved whose endpoint stayed");
     }
@@ -66,7 +66,7 @@ async fn one_header_is_one_endpoint_until_that_is_gone() {
 async fn another_strategy_has_the_same_connections_and_nobody_waits() {
     let backends = Backend::start_many(3).await;
     let addresses: Vec<SocketAddr> = backends.iter().map(|backend| backend.address).collect();
-    // A call that would wait fails.
+    // No pending requests are allowed, so a call that has to wait for a connection fails.
     let shared = |balancing| Assignment {
         balancing: vec![balancing],
         max_pending_requests: Some(0),

@@ -1,4 +1,4 @@
-//! Second attempts beside slow first ones.
+//! Hedging: a second attempt runs alongside a slow first one.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -18,7 +18,7 @@ fn over(backends: &[Backend]) -> Assignment {
     assignment(vec![vec![locality("a", 1, &addresses)]])
 }
 
-/// One call with a second attempt after so many milliseconds.
+/// Makes one call that is hedged after `after` milliseconds.
 pub(crate) async fn hedged(channel: &Channel, after: u64) -> Result<Picked, Status> {
     let mut request = Request::new(HealthCheckRequest::default());
     let hedge = Some(Hedge::After(Duration::from_millis(after)));
@@ -64,7 +64,7 @@ async fn second_attempts_stop_when_their_budget_is_spent() {
     connected(&channel, 2).await;
     let calls = join_all((0..100).map(|_| call(&channel))).await;
     assert!(calls.iter().all(Result::is_ok));
-    // 10 saved at the start and a fifth of the calls.
+    // The budget allows 10 hedges initially, plus a fifth of the calls.
     let asked = backends.iter().map(Backend::calls).sum::<u64>();
     assert!((111..=130).contains(&asked), "{asked}");
     drop(source);
@@ -109,7 +109,7 @@ async fn a_failure_of_one_of_the_two_waits_for_the_other() {
     for backend in &backends {
         backend.behaviour.latency.store(200, Relaxed);
     }
-    // Whichever is asked first, one of the two answers UNAVAILABLE, sooner or later than the other.
+    // One backend responds UNAVAILABLE, before or after the other responds, depending on which is picked first.
     backends[0].behaviour.latency.store(100, Relaxed);
     backends[0].behaviour.code.store(Code::Unavailable as i32, Relaxed);
     let (channel, _source) = channel(over(&backends), 2).await;

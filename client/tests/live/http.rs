@@ -25,7 +25,7 @@ use tower::{Layer, ServiceExt};
 use crate::support::{any_port, assignment, listen, locality, soon};
 use crate::wire;
 
-/// Answers with this status, and with the host that it was asked for and what it was sent.
+/// Starts a server that responds with `status`, and echoes the request's host and body.
 async fn server(status: StatusCode) -> (SocketAddr, AbortHandle) {
     let listener = listen(any_port()).await;
     let address = listener.local_addr().unwrap();
@@ -83,7 +83,7 @@ async fn requests_are_balanced_and_keep_their_host() {
     for response in held {
         assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "checkout.shop");
     }
-    // The first few may have gone where a connection could be made first.
+    // The first few requests may have gone to whichever endpoint connected first.
     assert!(seen.values().all(|n| (15..=25).contains(n)), "{seen:?}");
     let endpoints = balancer(&layer).wanted();
     assert!(endpoints.iter().all(|endpoint| endpoint.in_flight() == 0));
@@ -145,7 +145,7 @@ async fn over_http2_and_to_the_connector_the_service_keeps_its_name() {
     let (asked_for, mut connections) = tokio::sync::mpsc::unbounded_channel();
     let client = layer.clients(move |address| {
         let asked_for = asked_for.clone();
-        // What a connector for TLS sees, and takes the server's name from.
+        // A TLS connector takes the server name from this URI.
         let connect = move |uri: http::Uri| {
             asked_for.send(uri).unwrap();
             Box::pin(async move {
@@ -181,7 +181,7 @@ async fn a_request_that_breaks_by_itself_is_no_endpoints_fault() {
     assert_eq!(usable, 1, "it was not taken out");
 }
 
-/// Sends requests with this body until one of them had a second attempt. Each is answered well by `address`, which got it whole.
+/// Sends requests with `body` until one is retried. `address` must serve each successfully, with the whole body.
 async fn until_repeated(layer: &BalanceLayer, address: SocketAddr, body: &'static [u8]) {
     both_are_usable(layer).await;
     let client = layer.layer(Client::builder(TokioExecutor::new()).build_http());
@@ -202,7 +202,7 @@ async fn until_repeated(layer: &BalanceLayer, address: SocketAddr, body: &'stati
     soon("the other one is asked first", repeated).await;
 }
 
-/// These endpoints, and one more attempt after these failures.
+/// A routing to `addresses` with one retry after the failures in `on`.
 fn retried(addresses: &[SocketAddr], on: HttpFailures, per_try_timeout: Option<Duration>) -> Routing {
     let (base, max) = (Duration::from_millis(1), Duration::from_millis(10));
     let retry = Retry { attempts: 1, on, base, max, per_try_timeout };
@@ -239,7 +239,7 @@ async fn without_a_policy_an_answer_is_an_answer_and_so_is_one_too_many() {
 
 #[tokio::test]
 async fn one_that_does_not_answer_in_the_time_of_one_try_is_not_waited_for() {
-    // The kernel accepts, and nobody answers.
+    // The kernel accepts connections, but no server responds.
     let silent = listen(any_port()).await;
     let (serving, _serving) = server(StatusCode::OK).await;
     let on = HttpFailures { reset: true, ..HttpFailures::default() };
@@ -247,7 +247,7 @@ async fn one_that_does_not_answer_in_the_time_of_one_try_is_not_waited_for() {
     let (layer, _source) = layer(retried(&addresses, on, Some(Duration::from_secs(3))));
     until_repeated(&layer, serving, b"three apples").await;
     let looked_at_again = async {
-        // The first look, the request's own connection, and the second look.
+        // The first connectivity check, the request's own connection, and the second check.
         for _ in 0..3 {
             silent.accept().await.unwrap();
         }
@@ -278,7 +278,7 @@ async fn a_request_that_is_refused_is_repeated_once_for_nothing_and_then_as_the_
     }
 }
 
-/// Finds every endpoint alive, since it asks this one instead.
+/// A dialer that always connects to one fixed address, so that every endpoint appears reachable.
 #[derive(Debug)]
 struct Blind(Tcp, SocketAddr);
 
@@ -303,7 +303,7 @@ async fn what_reached_no_server_goes_to_another_without_any_policy_however_long_
 async fn a_refusal_is_forgiven_also_to_a_request_that_began_at_a_dead_server() {
     let refusing = wire::server(|_, mut respond| async move { respond.send_reset(h2::Reason::REFUSED_STREAM) }).await;
     let dead = listen(any_port()).await.local_addr().unwrap();
-    // Some ask the one first, some the other.
+    // The seeds vary which endpoint is tried first.
     for seed in 0..10 {
         let assignment = assignment(vec![vec![locality("a", 1, &[dead, refusing])]]);
         let (_source, resolutions) = watch::channel(Resolution::from(assignment));

@@ -1,4 +1,4 @@
-//! Clients that tonic generated take an interceptor beside a channel.
+//! Generated tonic clients accept an interceptor together with a channel.
 
 use portolan_client::channel::Picked;
 use tonic::{Code, Request, Status};

@@ -1,4 +1,4 @@
-//! A service that lives on while all its endpoints are replaced, and one some of whose endpoints never work.
+//! A service stays available while all of its endpoints are replaced, or while some of them never work.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -10,7 +10,7 @@ use tonic::Status;
 
 use crate::support::{Backend, any_port, assignment, balancer, call, channel, connected, listen, locality, soon};
 
-/// Calls without pause on several tasks until told to stop; how many were made, and those that failed.
+/// Tasks that call continuously until stopped. Each returns its number of calls and its failures.
 struct Load {
     stop: Arc<AtomicBool>,
     tasks: Vec<tokio::task::JoinHandle<(u64, Vec<Status>)>>,
@@ -52,7 +52,7 @@ async fn a_rolling_restart_of_all_endpoints_fails_no_call() {
     let (channel, _source) = channel(assignment(vec![vec![locality("a", 1, &addresses)]]), 4).await;
     let load = Load::start(&channel, 6);
     for at in 0..backends.len() {
-        // As a process does at SIGTERM: it says goodbye, ends what is open, and is gone.
+        // Like a process on SIGTERM, the backend sends GOAWAY, finishes its calls, and exits.
         backends[at].leave();
         connected(&channel, 3).await;
         let endpoints = balancer(&channel).wanted();
@@ -83,7 +83,7 @@ async fn a_rolling_restart_with_new_addresses_as_pods_have_fails_no_call() {
     for at in 0..backends.len() {
         let endpoints = balancer(&channel).wanted();
         let gone = endpoints.iter().find(|endpoint| endpoint.address() == backends[at].address).unwrap();
-        // The old one is told to end before its clients hear of the new one.
+        // The old backend starts to shut down before clients learn of the new one.
         backends[at].leave();
         let mut old = std::mem::replace(&mut backends[at], Backend::start().await);
         source.send_replace(Resolution::from(over(&backends)));
@@ -114,7 +114,7 @@ async fn resetting() -> (std::net::SocketAddr, tokio::task::JoinHandle<()>) {
 
 #[tokio::test]
 async fn endpoints_that_refuse_or_reset_connections_cost_no_call() {
-    // Held but not listened on, so that no other test's server comes to listen there.
+    // Bound but not listening, so that no other test's server can take the port.
     let held = TcpSocket::new_v4().unwrap();
     held.bind(any_port()).unwrap();
     let refusing = held.local_addr().unwrap();

@@ -31,7 +31,7 @@ async fn one_of_two_fails() -> (Vec<Backend>, Assignment) {
     (backends, assignment(vec![vec![locality("a", 1, &addresses)]]))
 }
 
-/// A channel with three retries, and what is reported of its load.
+/// A channel with three retries, and its load recorder.
 fn reported(assignment: Assignment) -> (Channel, LoadRecorder) {
     let routing = retried(Assignment { report_load: true, ..assignment }, retries(3));
     let (_source, resolutions) = watch::channel(Resolution::Routing(Arc::new(routing)));
@@ -84,7 +84,7 @@ async fn an_endpoint_that_says_unavailable_at_once_attracts_nothing() {
         failed += calls.iter().filter(|call| call.is_err()).count() as u64;
     }
     assert_eq!(failed, backends[0].calls());
-    // By requests in flight alone it would get more than half of all, since it is never busy.
+    // By requests in flight alone, the failing backend would get over half of the calls, because it is never busy.
     assert!((1..=50).contains(&failed), "{failed} of 1000");
 }
 
@@ -111,7 +111,7 @@ async fn retries_stop_when_their_budget_is_spent() {
     for _ in 0..100 {
         assert_eq!(call(&channel).await.unwrap_err().message(), "as told", "the server's own status comes through");
     }
-    // 10 saved at the start and a fifth of the calls.
+    // The budget allows 10 retries initially, plus a fifth of the calls.
     assert!((125..=130).contains(&backend.calls()), "{}", backend.calls());
 }
 

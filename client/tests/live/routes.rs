@@ -1,4 +1,4 @@
-//! Calls go where their route leads: by method, by weight, nowhere; and a cluster that left the routes ends in peace.
+//! Routing by method and by weight, calls without a destination, and graceful removal of a cluster from the routes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ async fn weighted_clusters_share_as_they_weigh() {
         }
     }
     assert_eq!(backends[0].calls() + backends[1].calls(), CALLS);
-    // Four standard deviations of so many fair draws; the router's own test holds it to a quarter of a percent.
+    // The tolerance is four standard deviations for this many draws. The router's unit test checks to 0.25%.
     let canary = backends[1].calls() as f64 / CALLS as f64;
     assert!((canary - 0.1).abs() < 0.02, "{canary}");
 }

@@ -1,4 +1,4 @@
-//! Calls that name a part of the service's data.
+//! Calls that name a shard.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use tonic_health::pb::health_client::HealthClient;
 
 use crate::support::{Backend, assignment, channel, locality, soon};
 
-/// A call that names a shard; the endpoint that answered.
+/// Calls `shard`, and returns the endpoint that responded.
 async fn call(channel: &Channel, shard: &str) -> SocketAddr {
     let mut request = tonic::Request::new(HealthCheckRequest::default());
     request.metadata_mut().insert("portolan-shard", shard.parse().unwrap());

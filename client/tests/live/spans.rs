@@ -1,4 +1,4 @@
-//! What the span of each attempt says.
+//! The fields of each attempt's span.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -53,17 +53,17 @@ impl Subscriber for Attempts {
 }
 
 impl Attempts {
-    /// Those of this thread, until the second is dropped.
+    /// Records this thread's spans until the returned guard is dropped.
     fn subscribe() -> (Self, impl Sized) {
         let attempts = Self::default();
-        // Where there is one subscriber alone, tracing asks the thread that comes first, of whichever test, whether it wants
-        // such spans, and remembers the answer for all.
+        // With only one subscriber, tracing asks the first thread to reach a callsite, possibly another test's, whether
+        // the span is enabled, and caches the result for all threads. A second subscriber prevents that.
         let another = Dispatch::new(attempts.clone());
         let subscribed = tracing::subscriber::set_default(attempts.clone());
         (attempts, (subscribed, another))
     }
 
-    /// The last ones, each by its address, locality, priority and number, and its reason.
+    /// The last `N` attempts: the address, locality, priority and number of each, and its reason.
     fn last<const N: usize>(&self) -> [(String, String); N] {
         let spans = self.0.lock().unwrap();
         let said = |Fields(fields): &Fields| {
@@ -100,7 +100,7 @@ async fn the_layer_for_http_says_the_same() {
     let layer = BalanceLayer::to("checkout.shop", [backend.address]);
     layer.ready().await.unwrap();
     let (attempts, _subscribed) = Attempts::subscribe();
-    // A gRPC server answers a path that it does not know, too.
+    // A gRPC server also responds to unknown paths.
     let client = layer.layer(Client::builder(TokioExecutor::new()).http2_only(true).build_http());
     let request = http::Request::get("/cart").body(Empty::<Bytes>::new()).unwrap();
     client.oneshot(request).await.unwrap();

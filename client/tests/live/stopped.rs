@@ -1,4 +1,4 @@
-//! A backend in a process of its own that is stopped (SIGSTOP): its kernel goes on accepting, and nobody answers.
+//! A backend process that is stopped with SIGSTOP: the kernel still accepts connections, but nothing responds.
 
 use std::io::Read as _;
 use std::net::SocketAddr;
@@ -19,15 +19,15 @@ use tower::{Layer as _, ServiceExt as _};
 use crate::hedges::hedged;
 use crate::support::{Backend, assignment, balancer, call, channel, connected, locality};
 
-/// The test below that is the process.
+/// The name of the test that the child process runs.
 const PROGRAM: &str = "stopped::the_process_that_is_stopped";
 const LISTENING: &str = "listening on ";
 
-/// Killed when this is dropped.
+/// A backend process, which is killed on drop.
 struct Process {
     child: Child,
     address: SocketAddr,
-    /// What else it says: were nobody there to hear it, it would end.
+    /// Keeps the child's standard output open, because writing to a closed pipe would end the child.
     _lines: Lines<BufReader<ChildStdout>>,
 }
 
@@ -64,7 +64,7 @@ async fn the_process_that_is_stopped() {
     tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new())).await.unwrap().unwrap();
 }
 
-/// One request over HTTP: who answered it in time, if anybody.
+/// Sends one HTTP request, and returns the endpoint that responded in time, if any.
 async fn get<S, R>(client: &S) -> Option<SocketAddr>
 where
     S: tower::Service<http::Request<Empty<Bytes>>, Response = http::Response<R>, Error: std::fmt::Debug> + Clone,
@@ -81,12 +81,12 @@ async fn the_layer_for_http_learns_of_a_stopped_process() {
     let assignment = assignment(vec![vec![locality("a", 1, &addresses)]]);
     let (_source, resolutions) = tokio::sync::watch::channel(Resolution::from(assignment));
     let layer = BalanceLayer::over("checkout.shop", resolutions, Options::new(1));
-    // A gRPC server answers a path that it does not know, too.
+    // A gRPC server also responds to unknown paths.
     let client = layer.layer(Client::builder(TokioExecutor::new()).http2_only(true).build_http());
     let asked = async { while get(&client).await != Some(process.address) {} };
     tokio::time::timeout(Duration::from_secs(40), asked).await.expect("both answer");
     process.signal("-STOP").await;
-    // Whoever asks it waits in vain; soon hardly anybody does.
+    // Requests to the stopped backend time out, so the balancer soon avoids it.
     let left_out = async {
         let mut in_a_row = 0;
         while in_a_row < 50 {
@@ -110,7 +110,7 @@ async fn a_stopped_process_is_left_out_and_taken_back_when_it_goes_on() {
     let (channel, _source) = channel(assignment(vec![vec![locality("a", 1, &addresses)]]), 2).await;
     asked(&channel, process.address).await;
     process.signal("-STOP").await;
-    // Few at once, so that its failures are not enough to eject it: what leaves it out is its connection alone.
+    // Use few concurrent calls, so that failures cannot eject the backend and only its connection state excludes it.
     let failed = loop {
         let calls = futures::future::join_all((0..4).map(|_| call(&channel))).await;
         let failed: Vec<_> = calls.into_iter().filter_map(Result::err).collect();
@@ -138,10 +138,10 @@ async fn calls_with_a_second_attempt_do_not_notice_a_stopped_process() {
     let (channel, _source) = channel(assignment(vec![vec![locality("a", 1, &addresses)]]), 2).await;
     asked(&channel, process.address).await;
     process.signal("-STOP").await;
-    // Until its connection is given up, which takes two seconds: ten second attempts at most, as many as are saved.
+    // The connection is abandoned after two seconds. That allows at most ten hedges, which is the initial budget.
     let mut second = 0;
     while balancer(&channel).wanted().iter().all(|endpoint| endpoint.transport().is_connected()) {
-        // Its last answer may still have been under way.
+        // The stopped backend's last response may still have been in flight.
         let picked = hedged(&channel, 200).await.unwrap();
         second += u32::from(picked.attempts == 2);
     }

@@ -1,4 +1,4 @@
-//! A server that lets few streams be open on a connection.
+//! A server with a low limit on concurrent streams per connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use crate::support::{any_port, assignment, balancer, call, channel, connected, listen, locality, soon};
 
-/// Answers no call before so many have been begun.
+/// A service that holds all calls until `enough` have started.
 struct Together {
     begun: watch::Sender<usize>,
     enough: watch::Receiver<usize>,
@@ -53,12 +53,12 @@ struct Narrow {
     enough: watch::Sender<usize>,
     begun: watch::Receiver<usize>,
     graceful: Option<oneshot::Sender<()>>,
-    /// A thread of its own: the tests' may stop its clock.
+    /// The server has its own runtime, because a test may pause its clock.
     runtime: Option<Runtime>,
 }
 
 impl Narrow {
-    /// So many streams on a connection; no call is answered before `enough` have been begun.
+    /// Allows `streams` streams per connection, and holds all calls until `enough` have started.
     async fn start(streams: u32, enough: usize) -> Self {
         let (begun, enough) = (watch::Sender::new(0), watch::Sender::new(enough));
         let service = Together { begun: begun.clone(), enough: enough.subscribe() };
@@ -104,7 +104,7 @@ fn connections(channel: &Channel) -> usize {
     balancer(channel).wanted()[0].transport().connections()
 }
 
-/// Waits until there are so many connections.
+/// Waits until the channel has at least `n` connections.
 async fn reach(channel: &Channel, n: usize) {
     let reached = async {
         while connections(channel) < n {
@@ -115,7 +115,7 @@ async fn reach(channel: &Channel, n: usize) {
     assert!(done, "{} of {n} connections", connections(channel));
 }
 
-/// So many calls, begun at once.
+/// Starts `n` concurrent calls.
 fn calls(channel: &Channel, n: usize) -> tokio::task::JoinHandle<Vec<Result<SocketAddr, Status>>> {
     let channel = channel.clone();
     tokio::spawn(async move { join_all((0..n).map(|_| async { Ok(call(&channel).await?.address) })).await })
@@ -133,7 +133,7 @@ async fn more_calls_than_one_connection_carries_run_at_once() {
     let calls = tokio::time::timeout(Duration::from_secs(10), calls(&channel, 20)).await;
     let calls = calls.expect("all of them run, or none is answered").unwrap();
     assert!(calls.iter().all(Result::is_ok), "{calls:?}");
-    // Five carry them; two more are opened ahead while five, or six, are nearly full.
+    // Five connections carry the calls. Up to two more are opened in advance while the others are nearly full.
     assert!((5..=7).contains(&connections(&channel)), "{}", connections(&channel));
     assert!(is_quiet(&channel));
 }
@@ -142,7 +142,7 @@ async fn more_calls_than_one_connection_carries_run_at_once() {
 async fn connections_are_opened_ahead_of_the_limit() {
     let server = Narrow::start(4, 4).await;
     let (channel, _source) = server.channel().await;
-    // Three of four streams stay open: nobody waits yet.
+    // Three of the four streams are in use, so no call waits yet.
     let first = calls(&channel, 3);
     server.begun(3).await;
     let ahead = async {
@@ -192,11 +192,11 @@ async fn what_is_not_needed_for_a_while_is_closed() {
     let (channel, _source) = server.channel().await;
     let open = calls(&channel, 20);
     server.begun(20).await;
-    // With seven, twenty calls are less than three quarters.
+    // With seven connections, twenty calls use less than three quarters of the streams.
     reach(&channel, 7).await;
     server.enough.send_replace(1);
     assert!(open.await.unwrap().iter().all(Result::is_ok));
-    // Nothing is under way: the clock runs on to whatever somebody sleeps for.
+    // No call is in flight, so the paused clock can advance to the next timer.
     tokio::time::pause();
     let begun = tokio::time::Instant::now();
     while connections(&channel) > 1 {

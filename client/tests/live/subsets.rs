@@ -1,4 +1,4 @@
-//! A client of a part of a large locality.
+//! A client that uses a subset of a large locality.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Backends that can be told how to behave, and channels over assignments made by hand.
+//! Backends with configurable behavior, and channels over hand-written assignments.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -60,7 +60,7 @@ impl Health for Service {
     }
 }
 
-/// A gRPC server with a runtime of its own, so that it can die like a process: all its sockets at once.
+/// A gRPC server with its own runtime, so that killing it closes all its sockets at once, as when a process dies.
 pub(crate) struct Backend {
     pub(crate) address: SocketAddr,
     pub(crate) behaviour: Arc<Behaviour>,
@@ -73,8 +73,8 @@ pub(crate) async fn listen(address: SocketAddr) -> TcpListener {
     TcpListener::bind(address).await.unwrap()
 }
 
-/// Any port of a loopback address that no other has: what is left is nobody else's, or a channel of one test would come to
-/// connect to the server of another.
+/// Port 0 of a unique loopback address. Otherwise another test's server could reuse a freed port, and receive this
+/// test's connections.
 pub(crate) fn any_port() -> SocketAddr {
     static LAST: AtomicU16 = AtomicU16::new(1);
     let [high, low] = LAST.fetch_add(1, Relaxed).to_be_bytes();
@@ -115,18 +115,18 @@ impl Backend {
         futures::future::join_all((0..n).map(|_| Self::start())).await
     }
 
-    /// Says goodbye, and ends when open calls have.
+    /// Starts a graceful shutdown, which ends when the calls in flight have finished.
     pub(crate) fn leave(&mut self) {
         drop(self.graceful.take());
     }
 
-    /// Dies: when this returns, its sockets are closed.
+    /// Kills the backend. Its sockets are closed when this returns.
     pub(crate) async fn kill(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             let graceful = self.graceful.take();
             tokio::task::spawn_blocking(move || runtime.shutdown_timeout(Duration::from_secs(5))).await.unwrap();
             drop(graceful);
-            // The kernel may still be on its way to tell the peers; it has, once it refuses a newcomer.
+            // The kernel may not have notified the peers yet. It has once it refuses a new connection.
             #[expect(clippy::disallowed_methods, reason = "the tests' own backends use real loopback sockets")]
             while tokio::net::TcpStream::connect(self.address).await.is_ok() {}
         }
@@ -169,7 +169,7 @@ pub(crate) fn balancer(channel: &Channel) -> Arc<Balancer<Slot>> {
     channel.balancers().into_values().next().expect("the channel has heard of its cluster")
 }
 
-/// A channel over an assignment, all of whose endpoints that live are connected, and the way to change it.
+/// A channel over `routing` with `ready` endpoints connected, and the sender that updates its routing.
 pub(crate) async fn channel(routing: impl Into<Routing>, ready: usize) -> (Channel, watch::Sender<Resolution>) {
     let (source, resolutions) = watch::channel(Resolution::Routing(Arc::new(routing.into())));
     let channel = Channel::over("checkout.shop", resolutions, Options::new(11));
@@ -177,13 +177,13 @@ pub(crate) async fn channel(routing: impl Into<Routing>, ready: usize) -> (Chann
     (channel, source)
 }
 
-/// Waits for what must come: a test that waits in vain fails.
+/// Awaits `future`, and fails the test if that times out.
 pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     let waited = tokio::time::timeout(Duration::from_secs(40), future).await;
     waited.unwrap_or_else(|_| panic!("it never came to this: {what}"))
 }
 
-/// Waits until so many endpoints are connected.
+/// Waits until `n` endpoints are connected.
 pub(crate) async fn connected(channel: &Channel, n: usize) {
     let reached = async {
         while channel.balancers().is_empty() {
@@ -199,7 +199,7 @@ pub(crate) async fn connected(channel: &Channel, n: usize) {
     tokio::time::timeout(Duration::from_secs(10), reached).await.expect("the endpoints that live get connected");
 }
 
-/// One call; the endpoint that answered.
+/// Makes one call, and returns the endpoint that responded.
 pub(crate) async fn call(channel: &Channel) -> Result<Picked, Status> {
     let response = HealthClient::new(channel.clone()).check(HealthCheckRequest::default()).await?;
     Ok(response.extensions().get::<Picked>().expect("a response tells who served it").clone())

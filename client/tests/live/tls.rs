@@ -56,7 +56,7 @@ fn channel(address: SocketAddr, tls: Option<Tls>) -> (Channel, watch::Sender<Res
     (Channel::over("checkout.shop:443", resolutions, Options { tls, ..Options::new(1) }), source)
 }
 
-/// What a call to the server comes to: a message in the end, however often connections are tried.
+/// The error message of a channel that cannot connect to the server, however often it retries.
 async fn refusal(address: SocketAddr, tls: Option<Tls>) -> String {
     let (channel, _source) = channel(address, tls);
     let refused = tokio::time::timeout(Duration::from_secs(10), channel.ready()).await.expect("a reason is known");
@@ -116,7 +116,7 @@ async fn renewed_certificates_are_taken_by_a_running_channel_and_broken_ones_are
     let (channel, source) = channel(first, Some(tls));
     assert_eq!(call(&channel).await.unwrap().address, first);
 
-    // All that is signed is signed anew: a server that knows the new authority alone, and a client equipped by it.
+    // Rotate the CA: the new server trusts only the new CA, which also issues the client's new certificate.
     equip(&new);
     let second = server(&new, "checkout.shop", Some(&new)).await;
     source.send_replace(assignment(vec![vec![locality("a", 1, &[second])]]).into());

@@ -14,7 +14,7 @@ use tower::{Service, ServiceExt};
 
 use crate::support::{Backend, any_port, assignment, balancer, call, channel, listen, locality, soon};
 
-/// An HTTP/2 server that handles streams as `handle` says.
+/// An HTTP/2 server that passes each stream to `handle`.
 pub(crate) async fn server<F, R>(handle: F) -> SocketAddr
 where
     F: Fn(http::Request<h2::RecvStream>, h2::server::SendResponse<Bytes>) -> R + Clone + Send + Sync + 'static,
@@ -26,7 +26,7 @@ where
         while let Ok((socket, _)) = listener.accept().await {
             let handle = handle.clone();
             tokio::spawn(async move {
-                // The layer for HTTP looks whether somebody is there, and hangs up.
+                // The HTTP layer's connectivity check closes the connection without a handshake.
                 let Ok(mut connection) = h2::server::handshake(socket).await else { return };
                 while let Some(Ok((request, respond))) = connection.accept().await {
                     tokio::spawn(handle(request, respond));
@@ -77,7 +77,7 @@ async fn any_other_reset_is_the_callers() {
     assert_eq!(Picked::of(&status).unwrap().address, resets);
 }
 
-/// Answers with as many bytes as came, one chunk for each that came.
+/// Responds with one chunk of the same length for each chunk of the request.
 async fn echo(request: http::Request<h2::RecvStream>, mut respond: h2::server::SendResponse<Bytes>) {
     let mut answer = respond.send_response(http::Response::new(()), false).unwrap();
     let mut body = request.into_body();
@@ -156,7 +156,7 @@ async fn a_body_is_sent_again_whole_after_a_refusal() {
     assert!(second > 0);
 }
 
-/// The answer to a request that never ends, whole at once or never, how the server sees the request end, and the channel.
+/// Sends an endless request. Returns the response body (ended if `whole`), the reset the server sees, and the channel.
 async fn answer_to_silence(whole: bool) -> (ResponseBody, UnboundedReceiver<Option<h2::Reason>>, Channel) {
     let (tell, told) = unbounded_channel();
     let address = server(move |request, mut respond| {

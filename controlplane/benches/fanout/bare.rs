@@ -1,9 +1,9 @@
-//! A bare tonic server that sends everybody the same bytes: what tonic, the kernel and this machine take for the same
-//! work, without a control plane.
+//! A bare tonic server that sends every client the same bytes. It measures what tonic, the kernel and the machine need
+//! for the same work without a control plane.
 //!
 //! It runs in a process of its own, as the control plane does. It answers the first request of each type, ignores
-//! acknowledgements, and sends all streams the new endpoints whenever a line on its standard input says which change it
-//! is. tonic's settings are its defaults.
+//! ACKs, and sends new endpoints to all streams whenever it reads a change number from standard input.
+//! It uses tonic's default settings.
 
 use std::convert::Infallible;
 use std::io::BufRead;
@@ -33,12 +33,12 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::client::{CDS, EDS, LDS, RDS, marker};
 use crate::streams::ENDPOINTS;
 
-/// As long as the control plane's.
+/// The same listen backlog as the control plane's.
 const BACKLOG: u32 = 8_192;
 /// About as many bytes as the control plane's Listener, routes and cluster have.
 const FILLER: usize = 300;
 
-/// Serves until it is killed; its address is the one line that it prints.
+/// Prints the server's address, and serves until it is killed.
 pub(crate) fn serve() {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     runtime.block_on(async {
@@ -72,7 +72,7 @@ fn response(type_url: &[u8], resource: Vec<u8>) -> Bytes {
     response.encode_to_vec().into()
 }
 
-/// Each endpoint with what the control plane says of it: address, port, health, weight.
+/// An encoded assignment with the endpoint fields that the control plane sets: address, port, health and weight.
 fn assignment(change: usize) -> Vec<u8> {
     let endpoint = |address: String| LbEndpoint {
         health_status: 1,
@@ -151,7 +151,7 @@ struct Stream {
 }
 
 impl Stream {
-    /// `None`: the client is gone.
+    /// The next response, or `None` if the client has disconnected.
     async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         loop {
             tokio::select! {

@@ -1,4 +1,4 @@
-//! Light ADS clients, which ask for one service as gRPC does: Listener, routes, cluster, endpoints, each acknowledged.
+//! Lightweight ADS clients that subscribe to one service as gRPC does: LDS, RDS, CDS and EDS, each ACKed.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -32,14 +32,14 @@ pub(crate) const CDS: &[u8] = b"type.googleapis.com/envoy.config.cluster.v3.Clus
 pub(crate) const EDS: &[u8] = b"type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment";
 const LISTENER: &[u8] = b"checkout.shop";
 const CANONICAL: &[u8] = b"checkout.shop:8080";
-/// What each client asks for once it has the one before.
+/// The resources that a client requests, each after it has received the previous one.
 const ORDER: [(&[u8], &[u8]); 4] = [(LDS, LISTENER), (RDS, CANONICAL), (CDS, CANONICAL), (EDS, CANONICAL)];
 
-/// What takes longer has failed.
+/// The timeout of each wait.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 thread_local! {
-    /// What all connections are read into: a buffer for each would never be in the processor's cache.
+    /// The read buffer of all connections. Per-connection buffers would not stay in the CPU cache.
     static READ: RefCell<Vec<u8>> = RefCell::new(vec![0; 64 << 10]);
 }
 
@@ -47,7 +47,7 @@ thread_local! {
 #[derive(Default)]
 pub(crate) struct Seen {
     synced: Cell<usize>,
-    /// When each change was made, by its number. 0 is the state in the beginning.
+    /// When each change was made, by its number. Change 0 is the initial state.
     pub(crate) made: RefCell<Vec<Instant>>,
     /// How many clients hold each change, or a later one.
     reached: RefCell<Vec<usize>>,
@@ -62,7 +62,7 @@ impl Seen {
         self.wait("synced", || self.synced.get(), streams).await;
     }
 
-    /// Notes that a change is about to be made. Gives its number.
+    /// Records that a change is about to be made, and returns its number.
     pub(crate) fn make(&self) -> usize {
         let mut made = self.made.borrow_mut();
         made.push(Instant::now());
@@ -75,7 +75,7 @@ impl Seen {
         self.wait("up to date", || self.reached.borrow()[change], streams).await;
     }
 
-    /// Fails in the end: a client that gave up has said why on standard error.
+    /// Waits until `now` reaches `streams`, or panics on timeout. A client that failed has logged to standard error.
     async fn wait(&self, what: &str, now: impl Fn() -> usize, streams: usize) {
         let all = async {
             while now() < streams {
@@ -193,7 +193,7 @@ fn node() -> Vec<u8> {
 #[derive(Default)]
 struct Client {
     framer: Framer,
-    /// How many of [`ORDER`] it has.
+    /// How many resources of [`ORDER`] the client has received.
     has: usize,
     /// The change that it holds.
     holds: usize,
@@ -225,7 +225,7 @@ impl Client {
     }
 }
 
-/// The endpoint whose address says which change it is of.
+/// The marker endpoint, whose address encodes the change number.
 pub(crate) mod marker {
     const NETWORK: &str = "127.99.";
 
@@ -233,7 +233,7 @@ pub(crate) mod marker {
         format!("{NETWORK}{}.{}", change / 250, change % 250)
     }
 
-    /// The change of an encoded assignment: 0 has a marker, too.
+    /// Reads the change number from an encoded assignment. Change 0 also has a marker.
     pub(super) fn read(resource: &[u8]) -> usize {
         let at = resource.windows(NETWORK.len()).rposition(|window| window == NETWORK.as_bytes()).unwrap();
         let rest = &resource[at + NETWORK.len()..];

@@ -1,12 +1,12 @@
-//! The few bytes of gRPC and of discovery messages that a light client reads and writes.
+//! The minimal gRPC framing and discovery message encoding that the lightweight clients need.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
 
-/// A gRPC message's head: not compressed, and its length.
+/// The size of a gRPC message's header: the compression flag and the length.
 const HEAD: usize = 5;
 
-/// Puts messages together from the pieces in which they come.
+/// Reassembles gRPC messages from chunks.
 #[derive(Default)]
 pub(crate) struct Framer {
     buffer: BytesMut,
@@ -60,7 +60,7 @@ impl Response {
     }
 }
 
-/// A DiscoveryRequest in its frame. `node`: the encoded Node, on a stream's first.
+/// A framed DiscoveryRequest. `node` is the encoded Node, which only a stream's first request has.
 pub(crate) fn request(node: Option<&[u8]>, type_url: &[u8], name: &[u8], version: &[u8], nonce: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(512);
     frame.put_slice(&[0; HEAD]);

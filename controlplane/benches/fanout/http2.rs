@@ -1,8 +1,8 @@
-//! As much of an HTTP/2 client (RFC 9113) as the load generator needs. Pure.
+//! A minimal HTTP/2 client (RFC 9113) for the load generator, without I/O.
 //!
-//! Through h2, 5,000 connections take as long to receive a change as a server takes to send it: the figures would be the
-//! generator's. This one reads no headers, and trusts that its few small requests fit the server's windows; a server that
-//! thinks otherwise ends the run.
+//! With h2, 5,000 connections take as long to receive a change as the server takes to send it, so the figures would
+//! measure the generator. This client reads no headers, and assumes that its few small requests fit the server's
+//! flow-control windows. A flow-control error ends the run.
 
 use bytes::BufMut;
 
@@ -20,13 +20,13 @@ const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 const INITIAL_WINDOW_SIZE: u16 = 4;
 
-/// What the server may send before it is read, in bytes; more is granted when half is used.
+/// Flow-control windows, in bytes. A window is replenished when half of it is used.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
 /// A connection whose streams are numbered from 0.
 pub(crate) struct Connection {
-    /// The beginning of a frame.
+    /// The bytes of an incomplete frame.
     partial: Vec<u8>,
     /// What is used of the connection's window, and of each stream's.
     used: (u32, Vec<u32>),
@@ -71,7 +71,7 @@ fn headers(path: &str) -> Vec<u8> {
         ["content-type", "application/grpc"],
         ["te", "trailers"],
     ] {
-        // A literal that the server is to keep in its table, as gRPC's clients have it do (RFC 7541, section 6.2.1).
+        // A literal with incremental indexing, as gRPC clients send (RFC 7541, section 6.2.1).
         headers.push(0x40);
         for text in header {
             headers.put_i8(text.len().try_into().unwrap());
@@ -82,7 +82,7 @@ fn headers(path: &str) -> Vec<u8> {
 }
 
 impl Connection {
-    /// Begins one with these calls, each a path and the first message.
+    /// Opens a connection with these calls, each a path and its first message.
     pub(crate) fn open(calls: &[(&str, &[u8])], out: &mut Outgoing) -> Self {
         out.0.put_slice(PREFACE);
         out.frame(SETTINGS, 0, 0, &[&INITIAL_WINDOW_SIZE.to_be_bytes()[..], &STREAM_WINDOW.to_be_bytes()].concat());
@@ -94,7 +94,7 @@ impl Connection {
         Self { partial: Vec::new(), used: (0, vec![0; calls.len()]) }
     }
 
-    /// Takes what was read, and hands each stream's data to `take`.
+    /// Processes received bytes, and passes each stream's data to `take`.
     pub(crate) fn receive(
         &mut self,
         read: &[u8],

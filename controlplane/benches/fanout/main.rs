@@ -1,7 +1,7 @@
 //! How many streams one control plane serves, and how fast: thousands of light ADS clients on loopback against a real
 //! `portolan serve` process, the server on one core and the clients on another.
 //!
-//! `cargo bench -p portolan-controlplane --bench fanout -- --help` says what it measures. It prints a table, and as its
+//! `cargo bench -p portolan-controlplane --bench fanout -- --help` lists the cases. A run prints a table, and as its
 //! last line one JSON object. It fails if a target was missed.
 
 #![expect(
@@ -119,7 +119,7 @@ fn main() -> ExitCode {
     if missed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Says on standard error how far it is.
+/// Reports progress on standard error.
 fn progress(text: &str) {
     eprintln!("fanout: {text}");
 }

@@ -1,4 +1,4 @@
-//! A real `portolan serve` process on its own core, and what the operating system says of it.
+//! A real `portolan serve` process on its own core, and its resource usage.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 const CLUSTER: &str = "use1-a";
 const CORE: &str = "0";
 
-/// A folder with everything that a control plane is told.
+/// A folder with a control plane's input files.
 pub(crate) struct Site {
     folder: TempDir,
 }
@@ -70,7 +70,7 @@ spec:
     }
 }
 
-/// The bare server, waited for until it is ready.
+/// Starts the bare server and waits until it is ready.
 pub(crate) fn start_bare() -> Server {
     let mut command = on_core(&std::env::current_exe().unwrap());
     let (child, line) = ready(command.arg("--serve-bare").stdin(Stdio::piped()));
@@ -78,14 +78,14 @@ pub(crate) fn start_bare() -> Server {
     Server { xds: address, plaintext: address, metrics: None, child }
 }
 
-/// A command on the server's core, which ends with us, however we end.
+/// A command that runs on the server's core, and is killed when this process exits for any reason.
 fn on_core(program: &Path) -> Command {
     let mut command = Command::new("taskset");
     command.args(["-c", CORE, "setpriv", "--pdeathsig", "KILL"]).arg(program);
     command
 }
 
-/// Starts a server and waits until it is ready. Gives the line that says so.
+/// Starts a server and waits until it is ready. Returns the process and its `ready` line.
 fn ready(command: &mut Command) -> (Child, String) {
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn().unwrap();
     let mut line = String::new();
@@ -99,7 +99,7 @@ fn free_port() -> u16 {
     std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
-/// The time that our own threads, the clients', have spent on a core.
+/// The CPU time of this process, which runs the clients.
 pub(crate) fn clients_cpu() -> Duration {
     cpu_of(Path::new("/proc/self/task"))
 }
@@ -112,11 +112,11 @@ fn cpu_of(tasks: &Path) -> Duration {
     Duration::from_nanos(std::fs::read_dir(tasks).unwrap().filter_map(of).sum())
 }
 
-/// A running server; it ends with this.
+/// A running server, which is killed on drop.
 pub(crate) struct Server {
     pub(crate) xds: SocketAddr,
     pub(crate) plaintext: SocketAddr,
-    /// `None`: the bare one has none.
+    /// `None` for the bare server.
     metrics: Option<SocketAddr>,
     child: Child,
 }
@@ -126,19 +126,19 @@ impl Server {
         Path::new("/proc").join(self.child.id().to_string()).join(file)
     }
 
-    /// The time that its threads have spent on a core.
+    /// The server's CPU time.
     pub(crate) fn cpu(&self) -> Duration {
         cpu_of(&self.proc("task"))
     }
 
-    /// Its memory that is not shared with other processes and files, in bytes.
+    /// The server's anonymous resident memory, in bytes.
     pub(crate) fn memory(&self) -> u64 {
         let status = std::fs::read_to_string(self.proc("status")).unwrap();
         let line = status.lines().find(|line| line.starts_with("RssAnon:")).unwrap();
         line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1024
     }
 
-    /// Tells the bare server of a change.
+    /// Sends a change number to the bare server.
     pub(crate) fn tell(&mut self, change: usize) {
         writeln!(self.child.stdin.as_mut().unwrap(), "{change}").unwrap();
     }

@@ -1,4 +1,4 @@
-//! A control plane with 10,000 endpoints in 1,000 services: how soon it is ready, and what it keeps of them.
+//! Startup time and memory of a control plane with 10,000 endpoints in 1,000 services.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use crate::server::Site;
 
 const SERVICES: usize = 1_000;
 const PER_SERVICE: usize = 10;
-/// Memory is read once the server has been idle for so long.
+/// How long the server idles before its memory is read.
 const SETTLE: Duration = Duration::from_secs(5);
 
 pub(crate) struct Started {
     pub(crate) start_ms: u64,
-    /// Anonymous memory beyond that of the same control plane without a service. No client asks, so that no resource
+    /// Anonymous memory beyond that of the same control plane without a service. No client subscribes, so no resource
     /// is encoded.
     pub(crate) endpoint_bytes: u64,
 }

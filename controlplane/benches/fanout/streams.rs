@@ -1,4 +1,4 @@
-//! Connect storm, one change to everybody, many changes in a row, and what an idle stream keeps.
+//! Measures a connection storm, one change sent to all streams, a series of changes, and the memory of an idle stream.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -14,13 +14,13 @@ use crate::progress;
 use crate::server::{Server, Site, clients_cpu, start_bare};
 
 pub(crate) const ENDPOINTS: usize = 100;
-/// Single changes; the figures are their medians.
+/// The number of single changes. The reported figures are medians over them.
 pub(crate) const CHANGES: usize = 21;
 const ROLLING: usize = 500;
 const ROLLING_INTERVAL: Duration = Duration::from_millis(20);
-/// The server is left alone for so long before its memory is read.
+/// How long the server idles before its memory is read.
 const SETTLE: Duration = Duration::from_secs(3);
-/// Longer than a server's batch of changes, so that each single change finds it idle.
+/// Longer than the server's batching interval, so that the server is idle before each single change.
 const PAUSE: Duration = Duration::from_millis(150);
 
 pub(crate) struct Case {
@@ -30,7 +30,7 @@ pub(crate) struct Case {
     pub(crate) speaks: Speaks,
 }
 
-/// Who is measured, and how it is spoken to.
+/// The server under test, and its transport.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Speaks {
     /// A control plane, in plain text.
@@ -72,7 +72,7 @@ impl Measured {
     }
 }
 
-/// The service with its endpoints, the last of which says which change this is.
+/// The service's manifest. Its last endpoint encodes the change number.
 fn manifest(change: usize) -> String {
     let mut text = "\
 apiVersion: v1
@@ -95,7 +95,7 @@ endpoints:
     text
 }
 
-/// To a control plane as a kubelet's volume does it: whole or not at all.
+/// Replaces the control plane's manifest atomically, as the kubelet updates a volume.
 fn publish(folder: &Path, change: usize) {
     let file = folder.join("checkout.yaml");
     std::fs::write(file.with_extension("new"), manifest(change)).unwrap();
@@ -105,7 +105,7 @@ fn publish(folder: &Path, change: usize) {
 pub(crate) fn run(case: &Case) -> Measured {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let measured = LocalSet::new().block_on(&runtime, measure(case));
-    // The clients end with their connections, whatever they are doing.
+    // Dropping the clients' tasks closes their connections, whatever their state.
     runtime.shutdown_background();
     measured
 }
@@ -148,7 +148,7 @@ async fn measure(case: &Case) -> Measured {
         let change = seen.make();
         publish(&mut server, change);
         seen.reached(change, case.streams).await;
-        // The last acknowledgements are still on their way.
+        // The last ACKs are still in flight.
         sleep(PAUSE).await;
         let delays = seen.take();
         singles.push((delays[0], delays[delays.len() / 2], delays[delays.len() - 1], server.cpu() - cpu));
@@ -185,7 +185,7 @@ async fn measure(case: &Case) -> Measured {
     }
 }
 
-/// For how many milliseconds the clients were on their core since then: where that is all the time, they are the limit.
+/// The clients' CPU milliseconds beyond `since`. If this equals the elapsed time, the clients are the bottleneck.
 fn busy(since: Duration) -> u128 {
     (clients_cpu() - since).as_millis()
 }

@@ -1,4 +1,4 @@
-//! What must be reached, and the table that says what was.
+//! The performance targets, and the table of results.
 
 use serde_json::{Map, Value};
 
@@ -16,7 +16,7 @@ const OF_CASES: [(&str, [Option<f64>; 3]); 6] = [
 const OF_ALL: [(&str, f64); 4] =
     [("reports_cpu_percent", 25.0), ("encodes_per_change", 1.0), ("endpoint_bytes", 300.0), ("start_10k_ms", 5_000.0)];
 const CASES: [&str; 3] = ["shared", "single", "mtls"];
-/// The cases of the bare server, which nothing is wanted of.
+/// The bare server's cases, which have no targets.
 const BARE: [&str; 2] = ["bare_shared", "bare_single"];
 
 fn target(results: &Map<String, Value>, case: Option<&str>, figure: &str) -> Option<f64> {
@@ -31,7 +31,7 @@ fn target(results: &Map<String, Value>, case: Option<&str>, figure: &str) -> Opt
     }
 }
 
-/// Prints the table: a line for each figure, with what it must reach. Gives what was missed.
+/// Prints each figure with its target, and returns the missed targets.
 pub(crate) fn print(results: &Map<String, Value>) -> Vec<String> {
     println!("{:<34}{:>12}{:>10}  reached", "", "measured", "target");
     let mut missed = Vec::new();

@@ -1,4 +1,4 @@
-//! Control planes as processes, and what they use. Cluster `cN` is alone in region `rN`, which has three zones.
+//! Control plane processes and their resource usage. Cluster `cN` is alone in region `rN`, which has three zones.
 
 use std::collections::HashMap;
 use std::fmt::Write;
@@ -27,7 +27,7 @@ pub(crate) fn zone(cluster: usize, zone: usize) -> String {
     format!("r{cluster}-{}", ["a", "b", "c"][zone % ZONES])
 }
 
-/// Sorted by number, as they are gossiped.
+/// A service's name. Names sort by number, which is also their gossip order.
 pub(crate) fn service(number: usize) -> String {
     format!("service-{number:05}")
 }
@@ -49,7 +49,7 @@ pub(crate) struct Fleet {
 }
 
 impl Fleet {
-    /// Nothing runs yet. Cluster `n` has `services[n]` services, the first one votes, and it fails over to the second.
+    /// Starts no process. Cluster `n` has `services[n]` services. The first is a voter and fails over to the second.
     pub(crate) async fn new(program: &Path, services: &[usize]) -> Self {
         let (mut peers, wan, mut proxies) = (Vec::new(), Arc::<AtomicU64>::default(), JoinSet::new());
         let mut text =
@@ -175,7 +175,7 @@ pub(crate) struct Plane {
     /// When it last logged that another cluster has failed.
     pub(crate) failed: watch::Receiver<Option<Instant>>,
     pub(crate) child: Child,
-    /// Nanoseconds on a core by thread, including threads that have ended.
+    /// CPU nanoseconds by thread, including threads that have ended.
     threads: HashMap<PathBuf, u64>,
     wan: Arc<AtomicU64>,
 }
@@ -229,7 +229,7 @@ impl Plane {
         }
     }
 
-    /// The most resident memory that it has had.
+    /// The peak resident memory.
     pub(crate) fn memory_mb(&self) -> f64 {
         self.field("status", "VmHWM:") * 1024.0 / 1e6
     }

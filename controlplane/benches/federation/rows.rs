@@ -91,7 +91,7 @@ async fn join(fleet: Fleet, size: usize) -> Figures {
     vec![("cpu_ms", used.cpu_ms), ("wan_kb", used.wan_kb)]
 }
 
-/// One pod is replaced and another one comes or goes, so that both the list and a gossiped fact change.
+/// Replaces one pod and adds or removes another, so that both the endpoint list and the gossiped state change.
 async fn change(fleet: Fleet) -> Figures {
     let mut planes = fleet.start_all().await;
     let clients = watch(&planes[0], 1, 1, 0.0).await;
@@ -122,7 +122,7 @@ async fn rejoin(fleet: Fleet, size: usize) -> Figures {
     vec![("longest_wait_ms", ms(longest_wait(&fleet, &clients, restart).await))]
 }
 
-/// Replaces a pod of the second cluster again and again `during` something. Returns the longest time until clients had one.
+/// Keeps replacing a pod of the second cluster until `during` ends. Returns the longest propagation delay to clients.
 async fn longest_wait(fleet: &Fleet, clients: &Clients, during: impl Future<Output = ()>) -> Duration {
     let mut longest = Duration::ZERO;
     let changes = async {

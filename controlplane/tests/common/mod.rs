@@ -32,7 +32,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-/// No test waits longer, however loaded the machine is.
+/// The timeout of any single wait, however loaded the machine is.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
 const EDS: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment";
@@ -96,7 +96,7 @@ endpoints:
         for (zone, address, ready) in endpoints {
             text.push_str(&format!("- {{addresses: [{address}], zone: {zone}, conditions: {{ready: {ready}}}}}\n"));
         }
-        // As a kubelet's volume does: whole or not at all.
+        // Replace the file atomically, as the kubelet updates a volume.
         let file = self.path(cluster).join("a.yaml");
         std::fs::write(file.with_extension("new"), text).unwrap();
         std::fs::rename(file.with_extension("new"), file).unwrap();
@@ -134,7 +134,7 @@ pub(crate) async fn start(config: Config, disk: Arc<dyn Disk>) -> Result<Running
     portolan_controlplane::start(config, Arc::new(TokioNet), disk, StdRng::seed_from_u64(7)).await
 }
 
-/// A client that asks for the endpoints of one cluster, and acknowledges what it gets.
+/// A client that subscribes to the endpoints of one cluster, and ACKs the responses.
 pub(crate) struct AdsClient {
     requests: mpsc::Sender<DiscoveryRequest>,
     responses: Streaming<DiscoveryResponse>,
@@ -174,7 +174,7 @@ impl AdsClient {
         assignment.endpoints.iter().map(line).collect()
     }
 
-    /// Refuses the next assignment.
+    /// NACKs the next assignment.
     pub(crate) async fn refuse(&mut self) {
         let response = tokio::time::timeout(LIMIT, self.responses.message()).await.unwrap().unwrap().unwrap();
         let assignment = ClusterLoadAssignment::decode(response.resources[0].value.as_slice()).unwrap();
@@ -188,7 +188,7 @@ impl AdsClient {
         self.requests.send(nack).await.unwrap();
     }
 
-    /// Waits for an assignment that is as wanted.
+    /// Waits for an assignment that satisfies `wanted`.
     pub(crate) async fn until(&mut self, wanted: impl Fn(&[String]) -> bool) -> Vec<String> {
         loop {
             let lines = self.next().await;
@@ -233,7 +233,7 @@ pub(crate) async fn get_json(running: &Running, path: &str) -> Value {
     serde_json::from_str(&body).unwrap()
 }
 
-/// A file that another may not be able to read back.
+/// Overwrites a file with invalid YAML.
 pub(crate) fn spoil(path: &Path) {
     std::fs::write(path, "kind: [").unwrap();
 }

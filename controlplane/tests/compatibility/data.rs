@@ -1,4 +1,4 @@
-//! Data directories that a release wrote open with nothing lost.
+//! Data directories written by each release open without data loss.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::common::{AdsClient, get_json, spoil};
 use crate::fixture::{Fixture, RELEASES, call, until};
 
-/// Every object with its stored status. The rest of the status depends on who reports it.
+/// Every object with only its stored status. The other status fields depend on the reporting control plane.
 fn stored(mut policies: Value) -> Value {
     for object in policies["items"].as_array_mut().unwrap() {
         let reported = ["conditions", "clusters", "remainingRequestsPerSecond"];
@@ -110,7 +110,7 @@ async fn plans_are_read_and_written_back() {
         let (written, mut expected) = (fixture.json("voter/records/plans"), recorded);
         expected["plans"][0]["paced"]["restarted"] = json!(true);
         expected["plans"][0]["paced"]["moved"] = written["plans"][0]["paced"]["moved"].clone();
-        // It also starts a drain's ramp again, from where it was.
+        // A restart also restarts a drain's ramp from its current value.
         if let Some(ramp) = expected.pointer_mut("/plans/0/paced/histories/0/draining/ramp") {
             ramp["since"] = written["plans"][0]["paced"]["moved"].clone();
             ramp["over"] = json!(Duration::ZERO);

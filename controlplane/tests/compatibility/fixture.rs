@@ -142,7 +142,7 @@ impl Fixture {
     }
 }
 
-/// Connects to nothing: the recorded ports are not the test's. Probes of the recorded backends succeed.
+/// Dials nothing, because the test does not own the recorded ports. Probes of the recorded backends succeed.
 struct Isolated {
     backend_port: u16,
 }

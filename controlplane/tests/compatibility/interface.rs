@@ -59,7 +59,7 @@ fn the_status_of_a_released_server_is_readable() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_keep_their_names_types_and_labels() {
-    // A label without a value stands for any value.
+    // A label without a value matches any value.
     let any_value = Regex::new(r"=(,|\\\})").unwrap();
     for release in RELEASES {
         let fixture = Fixture::unpack(release);

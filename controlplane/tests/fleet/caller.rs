@@ -18,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::client::{Assignment, Client, Told};
 use crate::world::CLUSTERS;
 
-/// What becomes of a caller's calls.
+/// The rate and outcomes of a caller's calls.
 #[derive(Debug, Clone, Default)]
 pub struct Calls {
     pub per_second: f64,
@@ -48,12 +48,12 @@ impl Caller {
         self.told.lock().len()
     }
 
-    /// The share of `region` when it had `seen` assignments, and in each one since.
+    /// The share of `region` in assignment number `seen`, counted from 1, and in each later one.
     pub fn shares_since(&self, seen: usize, region: &str) -> Vec<f64> {
         self.told.lock()[seen - 1..].iter().map(|assignment| share(assignment, region)).collect()
     }
 
-    /// From now on, this fraction of its calls to `region` fails.
+    /// Makes this fraction of the caller's calls to `region` fail.
     pub fn fail(&self, region: &'static str, fraction: f64) {
         self.calls.lock().failing.insert(region, fraction);
     }

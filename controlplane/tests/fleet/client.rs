@@ -1,4 +1,4 @@
-//! A raw xDS client over mTLS that writes down every assignment that it is told.
+//! A raw xDS client over mTLS that records every assignment that it receives.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -37,10 +37,10 @@ pub struct Assignment {
     pub healthy: BTreeMap<String, BTreeSet<SocketAddr>>,
 }
 
-/// Everything that the client was told, oldest first.
+/// Every assignment that the client received, oldest first.
 pub type Told = Arc<Mutex<Vec<Assignment>>>;
 
-/// Who asks whom for what.
+/// A client's identity, control plane and subscription.
 #[derive(Clone)]
 pub struct Client {
     /// Its `node.id`.
@@ -52,13 +52,13 @@ pub struct Client {
     pub zone: &'static str,
     pub service: &'static str,
     pub told: Told,
-    /// Whether it refuses what it is told.
+    /// Whether the client NACKs responses.
     pub refuses: Arc<AtomicBool>,
 }
 
 impl Client {
-    /// Asks the control plane of its cluster. Ends only when the stream breaks, which is an error: a client's own control
-    /// plane is not to lose it.
+    /// Subscribes at the cluster's control plane. Returns only when the stream breaks, which is an error: a control
+    /// plane must not disconnect its own clients.
     pub async fn run(self) -> turmoil::Result {
         let mut client = AggregatedDiscoveryServiceClient::new(self.connect().await?);
         let (requests, outgoing) = mpsc::channel(16);

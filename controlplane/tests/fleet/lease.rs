@@ -1,4 +1,4 @@
-//! A Lease as an API server keeps it, for nodes in simulated time. The real one is tested against a real API server.
+//! A simulated Kubernetes Lease for replicas in simulated time. The real one is tested against a real API server.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use portolan_topology::names::NodeName;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// As the real one: how long it lasts, when its holder stops counting on it, and how often it is looked at.
+/// The real Lease's duration, renew deadline and polling interval.
 const DURATION: Duration = Duration::from_secs(10);
 const RENEW_LIMIT: Duration = Duration::from_secs(7);
 const LOOK: Duration = Duration::from_secs(2);
@@ -19,14 +19,14 @@ const LOOK: Duration = Duration::from_secs(2);
 /// The Lease.
 #[derive(Default)]
 pub struct SimLease {
-    /// Who holds it, and since which moment of the simulation unrenewed.
+    /// The holder, and the simulated time of its last renewal.
     held: Mutex<Option<(String, Duration)>>,
-    /// The nodes that do not reach it.
+    /// The replicas that cannot reach the Lease.
     pub cut: Mutex<BTreeSet<&'static str>>,
 }
 
 impl SimLease {
-    /// Claims it on the host that calls, for as long as somebody listens.
+    /// Spawns a task on the calling host that acquires and renews the Lease until the result is dropped.
     pub fn claim(self: Arc<Self>, node: NodeName, life: u64) -> PublisherFrom {
         let (slot, receiver) = watch::channel(Standing::default());
         let identity = identity(&node, life);
@@ -51,7 +51,7 @@ impl SimLease {
         PublisherFrom::Given { standing: receiver, identity }
     }
 
-    /// Who holds it now that `us` has asked; `None`: it cannot be reached.
+    /// Tries to acquire or renew the Lease as `us`. Returns the holder, or `None` if the Lease is unreachable.
     fn ask(&self, node: &NodeName, us: &str) -> Option<String> {
         if self.cut.lock().contains(node.as_str()) {
             return None;

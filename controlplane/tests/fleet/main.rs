@@ -1,10 +1,9 @@
-//! Three whole control planes in one process, in simulated time, through the seams: sockets are turmoil's, disks are in
-//! memory, time is tokio's, paused. Nothing here sleeps or opens a real socket.
+//! Three whole control planes in one process, in simulated time, with injected I/O: turmoil's sockets, in-memory disks,
+//! and tokio's paused clock. Nothing here sleeps or opens a real socket.
 //!
-//! Seeds fix what turmoil and our own generators draw. Not simulated: openraft draws its election timeouts from its own
-//! randomness, TLS its keys from the system's, hash maps and tokio's `select!` theirs, and `spawn_blocking` (flushes,
-//! records) uses real threads, for which simulated time waits. So a seed does not fix the order of everything, and what
-//! the tests say must hold in every order.
+//! Seeds control turmoil and Portolan's own generators. They do not control openraft's election timeouts, TLS keys,
+//! hash map order, tokio's `select!`, or `spawn_blocking` (flushes, records), which uses real threads that simulated
+//! time waits for. A seed therefore does not fix the order of all events, and assertions must hold in every order.
 #![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
 #![allow(unreachable_pub, reason = "modules of a test")]
 
@@ -22,10 +21,10 @@ use std::time::Duration;
 use portolan_topology::view::Liveness;
 use world::Fleet;
 
-/// Longer than the federation takes to call a silent cluster stale.
+/// Longer than the federation takes to mark a silent cluster as stale.
 const LONGER_THAN_STALE_AFTER: Duration = Duration::from_secs(75);
 
-/// Sends the failover of `checkout` elsewhere than the topology does.
+/// Overrides the topology's failover targets for `checkout`.
 const POLICY: &str = "
 apiVersion: portolan.dev/v1alpha1
 kind: TrafficPolicy
@@ -44,7 +43,7 @@ fn ladder(fleet: &Fleet) -> (Vec<BTreeSet<String>>, BTreeMap<String, u32>) {
     (regions, second.into_iter().map(|(region, weight)| (region, (weight * 100 + all / 2) / all)).collect())
 }
 
-/// The client had all of the endpoints when it had been told this often, and at any time since.
+/// Asserts that assignment number `seen`, counted from 1, and every later one list all endpoints as healthy.
 fn nothing_went_since(seen: usize, fleet: &Fleet) {
     let told = fleet.told_since(seen - 1);
     assert!(told.iter().all(|told| told.healthy == fleet.endpoints), "{told:#?}");

@@ -12,10 +12,10 @@ use turmoil::net::{TcpListener, TcpStream};
 
 /// TCP through turmoil, on whichever host the caller runs.
 ///
-/// A host called `service-NAME` is what a Kubernetes Service is: each dial goes to the next of its [`BACKENDS`].
+/// A host named `service-NAME` acts as a Kubernetes Service: each dial goes to the next of its [`BACKENDS`].
 pub struct SimNet;
 
-/// The hosts behind a Service, after `plane-NAME`.
+/// The suffixes that follow `plane-NAME` in the names of the hosts behind a Service.
 const BACKENDS: [&str; 3] = ["", "-1", "-2"];
 static TURN: AtomicUsize = AtomicUsize::new(0);
 
@@ -31,8 +31,8 @@ impl Net for SimNet {
         let begun = Instant::now();
         match TcpStream::connect(address).await {
             Ok(stream) => Ok(Box::new(stream)),
-            // A refusal needs a round trip. turmoil also refuses, and at once, what a partition swallows: a real network
-            // would say nothing.
+            // A real refusal takes a round trip. turmoil refuses a dial across a partition immediately, whereas a real
+            // network would not respond.
             Err(_) if begun.elapsed().is_zero() => pending().await,
             Err(error) => Err(error),
         }

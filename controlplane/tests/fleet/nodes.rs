@@ -1,4 +1,4 @@
-//! Several nodes of one cluster: one publishes, another takes over, and clients notice nothing.
+//! Several replicas of one cluster: one publishes, another takes over, and clients are unaffected.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,16 +11,16 @@ use portolan_topology::view::Liveness;
 use crate::POLICY;
 use crate::world::{Fleet, host_of};
 
-/// The nodes of cluster `a`; the first holds its seat in the policy group.
+/// The replicas of cluster `a`. The first is its Raft member.
 pub const NODES: [&str; 3] = ["a", "a-1", "a-2"];
 
-/// The epoch that cluster `b` knows of `a`, once it knows everything of that epoch.
+/// The epoch of `a` as cluster `b` sees it, once `a` is fresh there and its state is complete.
 fn epoch(fleet: &Fleet) -> Option<u64> {
     let known = fleet.remote("b", "a")?;
     (known.complete && known.liveness == Liveness::Fresh).then_some(known.version.0)
 }
 
-/// The node that publishes.
+/// The replica that is the publisher.
 pub fn publisher(fleet: &Fleet) -> &'static str {
     let publishers = fleet.publishers();
     assert_eq!(publishers.len(), 1, "{publishers:?}");
@@ -72,7 +72,7 @@ fn a_publisher_that_loses_its_lease_and_its_siblings_steps_down_when_it_hears_of
     fleet.lease.cut.lock().insert(old);
     fleet.partition(&host_of(old), &hosts);
     fleet.until("another publishes", |fleet| fleet.publishers().iter().any(|node| *node != old));
-    // Only the other clusters still connect the two; what they remember is enough.
+    // The old and new publishers are connected only through the other clusters, whose gossiped state is sufficient.
     fleet.until("the old one has stepped down", |fleet| !fleet.publishers().contains(&old));
     fleet.until("b believes the new one", |fleet| epoch(fleet).is_some_and(|now| now > before));
     let now = epoch(&fleet).unwrap();
@@ -134,7 +134,7 @@ fn a_node_cut_off_from_its_siblings_serves_on_and_catches_up() {
     let hosts: Vec<_> = others(away).into_iter().map(host_of).collect();
     let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
     fleet.partition(&host_of(away), &hosts);
-    // At the seat itself: the other clusters' way to it may lead through the node that cannot reach it.
+    // Write at the Raft member, because other clusters might reach it through the partitioned replica.
     let revision = fleet.write("a", POLICY);
     fleet.pass(Duration::from_secs(30));
     assert_eq!(fleet.told_at(away), told, "nothing changed for its client");
@@ -186,7 +186,7 @@ fn a_cluster_grows_from_one_node_and_its_clients_notice_nothing() {
         epoch(fleet).is_some() && served(fleet, "a")
     });
     let (before, seen) = (epoch(&fleet), fleet.told_count());
-    // As a StatefulSet grows: the new ones start first, and know of all. The old one still knows of itself alone.
+    // As in a StatefulSet scale-up, the new replicas start first and list all replicas. The old one lists only itself.
     others("a").into_iter().for_each(|node| fleet.bounce(node));
     fleet.until("the clients of the new ones have everything", |fleet| {
         others("a").into_iter().all(|node| served(fleet, node))
@@ -252,7 +252,7 @@ fn a_node_whose_topology_file_comes_late_learns_all_of_a_new_cluster() {
     fleet.until("both know b, and the publisher c", |fleet| {
         knows(fleet, "a", "b") && knows(fleet, "a-1", "b") && knows(fleet, "a", "c")
     });
-    // All that there is to say of c has been said.
+    // Wait until all of c's state has been gossiped.
     fleet.pass(Duration::from_secs(5));
     assert!(fleet.remote("a-1", "c").is_none());
     fleet.reload("a-1", fleet.topology.clone());

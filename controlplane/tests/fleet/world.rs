@@ -50,7 +50,7 @@ spec:
     ap: [{region: us, weight: 50}, {region: eu, weight: 50}]
 ";
 
-/// The same federation when cluster `a` has several nodes, behind one address.
+/// The topology edit that puts several replicas of cluster `a` behind one address.
 const SERVICE: (&str, &str) = ("address: plane-a,", "address: service-a,");
 
 /// Cluster, region, zone, and how many endpoints `checkout.shop` has there.
@@ -61,16 +61,16 @@ const TICK: Duration = Duration::from_millis(10);
 
 type Write = (Command, oneshot::Sender<Result<Outcome, WriteError>>);
 
-/// A control plane's host, through its lives.
+/// A control plane's host, which persists across restarts.
 struct Plane {
     cluster: ClusterName,
     node: NodeName,
-    /// What its next life is told of the cluster's nodes.
+    /// The cluster's replicas, as configured at the next start.
     nodes: Mutex<Vec<(NodeName, String)>>,
-    /// `None`: it is the only node.
+    /// `None` if this is the only replica.
     lease: Option<Arc<SimLease>>,
     topology: watch::Sender<Arc<Topology>>,
-    /// What the source of its next life lists.
+    /// The services that the source lists at the next start.
     services: Mutex<Arc<LocalServices>>,
     credentials: Arc<Credentials>,
     disk: MemoryDisk,
@@ -80,7 +80,7 @@ struct Plane {
     view: Mutex<Option<View>>,
 }
 
-/// What a running control plane shows.
+/// The observable state of a running control plane.
 #[derive(Clone)]
 struct View {
     catalog: Arc<LiveCatalog>,
@@ -91,7 +91,7 @@ struct View {
 }
 
 impl Plane {
-    /// One life: what `portolan serve` does once flags are read.
+    /// Runs the control plane once, as `portolan serve` does after it has parsed its flags.
     async fn live(self: Arc<Self>) -> turmoil::Result {
         let at = |port| SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port);
         let status = SourceStatus { synced: true, ..SourceStatus::default() };
@@ -137,18 +137,18 @@ impl Plane {
     }
 }
 
-/// The fleet, and the time that passes for it.
+/// The fleet and its simulated clock.
 pub struct Fleet {
     sim: Sim<'static>,
     planes: BTreeMap<&'static str, (Arc<Plane>, mpsc::UnboundedSender<Write>)>,
     told: BTreeMap<&'static str, Told>,
-    /// Whether the clients refuse what they are told.
+    /// Whether the clients NACK responses.
     pub refuses: Arc<AtomicBool>,
-    /// Which node of `a` publishes.
+    /// The Lease that selects the publisher of `a`.
     pub lease: Arc<SimLease>,
     /// The endpoints of each region, as its own source lists them.
     pub endpoints: BTreeMap<String, BTreeSet<SocketAddr>>,
-    /// What everybody runs at first.
+    /// The initial topology of all control planes.
     pub topology: Arc<Topology>,
     /// The client certificate.
     credentials: Arc<Credentials>,
@@ -226,7 +226,7 @@ impl Fleet {
         for node in nodes {
             let client = fleet.client(node, "checkout.shop:8080");
             fleet.told.insert(*node, client.told.clone());
-            // The client of a control plane that dies is not asked how it liked that.
+            // With several replicas, tests may kill a client's control plane, so a broken stream is not an error.
             fleet.sim.client(client.id.clone(), async move {
                 let ended = client.run().await;
                 if several { Ok(()) } else { ended }
@@ -293,12 +293,12 @@ impl Fleet {
         serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
     }
 
-    /// A fleet whose clusters all know each other, with a policy group, whose client has everything.
+    /// A fleet whose clusters have synced and formed a Raft group, and whose client has all endpoints.
     pub fn settled(seed: u64) -> Self {
         Self::settled_with(seed, &["a"])
     }
 
-    /// The same with these nodes of cluster `a`.
+    /// Like [`Fleet::settled`], with these replicas of cluster `a`.
     pub fn settled_with(seed: u64, nodes: &[&'static str]) -> Self {
         let mut fleet = Self::new(seed, nodes);
         fleet.until("the fleet is whole", |fleet| {
@@ -308,7 +308,7 @@ impl Fleet {
         fleet
     }
 
-    /// Whether each cluster hears every other and holds all of its facts, and all are in one policy group with a leader.
+    /// Whether each cluster has the full gossiped state of all others, and all are in one Raft group with a leader.
     pub fn is_whole(&self) -> bool {
         let standings: Vec<_> = self.planes.keys().filter_map(|name| self.standing(name)).collect();
         let groups: BTreeSet<_> = standings.iter().map(|standing| standing.group.clone()).collect();
@@ -320,7 +320,7 @@ impl Fleet {
         });
         let in_group = standings.len() == self.planes.len() && groups.len() == 1 && !groups.contains(&None);
         let leaders = self.planes.iter().filter(|(name, _)| {
-            // Nodes of one cluster share its standing.
+            // Replicas share their cluster's Raft status, so count only the first replica of each cluster.
             CLUSTERS.iter().any(|(cluster, ..)| cluster == *name)
                 && self.standing(name).is_some_and(|standing| standing.role == Some(Role::Leader))
         });
@@ -334,17 +334,17 @@ impl Fleet {
         view.remote.borrow().clusters.get(&ClusterName::new(other).unwrap()).cloned()
     }
 
-    /// How many clients of its whole cluster refuse something, as the control plane of `of` has it.
+    /// The number of NACKing clients in the whole cluster, as the control plane of `of` sees it.
     pub fn nacked(&self, of: &str) -> Option<u32> {
         Some(self.planes[of].0.view.lock().clone()?.federation.nacked())
     }
 
-    /// How much the control plane of `of` trusts what it knows of `other`.
+    /// The liveness of `other`, as the control plane of `of` sees it.
     pub fn liveness(&self, of: &str, other: &str) -> Option<Liveness> {
         Some(self.remote(of, other)?.liveness)
     }
 
-    /// Where the control plane of `of` stands in the policy group.
+    /// The Raft status of the control plane of `of`.
     pub fn standing(&self, of: &str) -> Option<Standing> {
         let view = self.planes[of].0.view.lock().clone()?;
         Some(view.standing.borrow().clone())
@@ -356,27 +356,27 @@ impl Fleet {
         Some(view.policy.borrow().revision)
     }
 
-    /// The newest that `a`'s client was told.
+    /// The latest assignment that `a`'s client received.
     pub fn last_told(&self) -> Option<Assignment> {
         self.told["a"].lock().last().cloned()
     }
 
-    /// Every assignment that `a`'s client was told after the first `seen`.
+    /// Every assignment that `a`'s client received after the first `seen`.
     pub fn told_since(&self, seen: usize) -> Vec<Assignment> {
         self.told["a"].lock()[seen..].to_vec()
     }
 
-    /// How many assignments `a`'s client was told.
+    /// How many assignments `a`'s client received.
     pub fn told_count(&self) -> usize {
         self.told_at("a").len()
     }
 
-    /// Every assignment that the client of the control plane `at` was told.
+    /// Every assignment that the client of the control plane `at` received.
     pub fn told_at(&self, at: &str) -> Vec<Assignment> {
         self.told[at].lock().clone()
     }
 
-    /// The nodes that say of themselves that they publish for cluster `a`.
+    /// The replicas that consider themselves the publisher of cluster `a`.
     pub fn publishers(&self) -> Vec<&'static str> {
         let own = |plane: &Plane| {
             let view = plane.view.lock().clone();
@@ -392,13 +392,13 @@ impl Fleet {
         Some(view.policy.borrow().clone())
     }
 
-    /// The endpoint lists that the control plane `of` holds.
+    /// The number of non-empty endpoint lists that the control plane `of` holds.
     pub fn lists(&self, of: &str) -> Option<usize> {
         let view = self.planes[of].0.view.lock().clone()?;
         Some(view.remote.borrow().lists.values().filter(|list| !list.endpoints.is_empty()).count())
     }
 
-    /// Writes a policy object at the control plane of `at`; the revision once it is applied there.
+    /// Writes a policy object at the control plane of `at`, and returns the revision once it is applied there.
     pub fn write(&mut self, at: &str, yaml: &str) -> u64 {
         match self.try_write(at, yaml).unwrap() {
             Outcome::Applied { revision } => revision,
@@ -428,7 +428,7 @@ impl Fleet {
         outcome.unwrap()
     }
 
-    /// Lets time pass until something holds; a simulated minute is the limit.
+    /// Advances time until `holds` returns true, for at most a simulated minute.
     pub fn until(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
         let limit = self.sim.elapsed() + Duration::from_secs(60);
         while !holds(self) {
@@ -459,7 +459,7 @@ impl Fleet {
         }
     }
 
-    /// Loses all that the hosts `one` and `others` send each other.
+    /// Drops all packets between the host `one` and the hosts `others`.
     pub fn partition(&self, one: &str, others: &[&str]) {
         others.iter().for_each(|other| self.sim.partition(one, *other));
     }
@@ -487,23 +487,23 @@ impl Fleet {
         self.bounce(of);
     }
 
-    /// The control plane of `of` knows of these nodes of its cluster from its next start on.
+    /// Sets the replica list of the control plane of `of`, effective at its next start.
     pub fn list(&self, of: &str, nodes: &[&str]) {
         *self.planes[of].0.nodes.lock() = listed(nodes);
     }
 
-    /// The control plane of `of` runs this topology from now on.
+    /// Replaces the topology of the control plane of `of`.
     pub fn reload(&self, of: &str, topology: Arc<Topology>) {
         self.planes[of].0.topology.send_replace(topology);
     }
 
-    /// The source of cluster `of` lists these endpoints alone, from its control plane's next start on.
+    /// Replaces the endpoints in the source of cluster `of`, effective at its control plane's next start.
     pub fn replace_endpoints(&self, of: &str, addresses: &BTreeSet<SocketAddr>) {
         let (.., zone, _) = CLUSTERS.iter().find(|(name, ..)| *name == of).unwrap();
         *self.planes[of].0.services.lock() = checkout(zone, addresses);
     }
 
-    /// The ready endpoints of `other` that the control plane `of` holds, for whoever may ask.
+    /// The ready endpoints of `other` that the control plane `of` has cached.
     pub fn held(&self, of: &str, other: &str) -> BTreeSet<SocketAddr> {
         let Some(view) = self.planes[of].0.view.lock().clone() else { return BTreeSet::new() };
         let remote = view.remote.borrow();
@@ -526,12 +526,12 @@ impl Fleet {
     }
 }
 
-/// The host of a control plane: a cluster's only one, or one of its nodes.
+/// The host name of a cluster's only control plane, or of one of its replicas.
 pub fn host_of(plane: &str) -> String {
     format!("plane-{plane}")
 }
 
-/// What `--nodes` says of these.
+/// The value of `--nodes` for these replicas.
 fn listed(nodes: &[&str]) -> Vec<(NodeName, String)> {
     nodes.iter().map(|node| (node_of(node), format!("{}:7443", host_of(node)))).collect()
 }
@@ -564,7 +564,7 @@ fn checkout(zone: &str, addresses: &BTreeSet<SocketAddr>) -> Arc<LocalServices> 
     Arc::new(LocalServices { synced: true, services: [(id, Arc::new(service))].into() })
 }
 
-/// Backends that take connections, which is all that probes ask.
+/// Backends that only accept connections, which is all that probes need.
 async fn accept(backends: u16) -> turmoil::Result {
     let mut listening = tokio::task::JoinSet::new();
     for n in 0..backends {

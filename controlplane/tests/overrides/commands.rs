@@ -13,7 +13,7 @@ use tokio::process::Command;
 
 use crate::common::{LIMIT, Site, get_json};
 
-/// A control plane, and the shell in which `portolan` asks it.
+/// A control plane, and a shell that runs `portolan` commands against it.
 struct Operator(Running);
 
 impl Operator {

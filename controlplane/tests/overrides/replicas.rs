@@ -78,7 +78,7 @@ fn a_replica_that_missed_the_undrain_never_serves_or_spreads_the_drain() {
         it.ok(missed, "POST", DRAINS, A_1);
         it.crash(missed);
         it.ok(other, "DELETE", END_A_1, "");
-        // The end has to survive a restart, too.
+        // The override's removal must also survive a restart.
         it.restart(other);
         it.restart(missed);
         assert_eq!(it.first_share(missed), UNDRAINED);
@@ -94,7 +94,7 @@ fn a_drain_expires_on_time_on_a_replica_that_restarted() {
     let begun = it.seconds();
     it.ok("a0", "POST", &format!("{DRAINS}?duration=50s"), A_1);
     it.pass(20);
-    // Its wall clock does not show the simulated time that has passed, so it must take the other replica's count.
+    // The wall clock does not follow simulated time, so a1 must take the remaining time from the other replica.
     it.restart("a1");
     it.crash("a0");
     it.pass(begun + 48 - it.seconds());

@@ -93,13 +93,13 @@ pub fn checkout_at(addresses: &[SocketAddr]) -> Arc<Local> {
     Arc::new(Local { services: Arc::new(services), topology_hash: 7, ..Local::default() })
 }
 
-/// How many endpoints of `checkout` are ready in a cluster, by its facts.
+/// How many endpoints of `checkout` are ready in a cluster, according to its gossiped state.
 pub fn ready_of(remote: &Remote, name: &str) -> Option<u8> {
     let zones = &remote.clusters[&cluster(name)].services.get(&service("checkout"))?.zones;
     u8::try_from(zones.values().map(|fact| fact.endpoints.ready).sum::<u32>()).ok()
 }
 
-/// One cluster's federation and the ends of its pipes.
+/// One cluster's federation, with its input and output channels.
 pub struct Member {
     pub federation: Federation,
     pub local: watch::Sender<Arc<Local>>,
@@ -117,7 +117,7 @@ impl Member {
         Self { federation, local, want, remote }
     }
 
-    /// Waits until what the others tell satisfies `condition`.
+    /// Waits until the view of remote clusters satisfies `condition`.
     pub async fn until(&mut self, what: &str, condition: impl FnMut(&Arc<Remote>) -> bool) -> Arc<Remote> {
         let reached = tokio::time::timeout(Duration::from_secs(30), self.remote.wait_for(condition)).await;
         if let Ok(Ok(remote)) = reached.map(|remote| remote.map(|remote| remote.clone())) {
@@ -127,7 +127,7 @@ impl Member {
     }
 }
 
-/// A whole federation's ground: ports, topology, certificates and disks.
+/// The environment of a whole federation: ports, topology, certificates and disks.
 pub struct Ground {
     certificates: tempfile::TempDir,
     pub topology: watch::Sender<Arc<Topology>>,
@@ -194,7 +194,7 @@ impl Ground {
             };
             match start(config, Arc::new(TokioNet), disk.clone(), StdRng::seed_from_u64(self.seed)).await {
                 Ok(federation) => break federation,
-                // The port of a federation that was dropped just now is not closed yet.
+                // The port of a federation that was just dropped may not be closed yet.
                 Err(StartError::Listen { .. }) => tokio::task::yield_now().await,
                 Err(error) => panic!("{error}"),
             }

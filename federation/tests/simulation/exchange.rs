@@ -37,7 +37,7 @@ fn entries(all: &[(&str, &'static str)]) -> Entries {
     all.iter().map(|(key, payload)| ((*key).to_owned(), Bytes::from(*payload))).collect()
 }
 
-/// Waits for `condition`, for at most so many milliseconds of simulated time.
+/// Waits for `condition`, for at most `millis` milliseconds of simulated time.
 async fn within(millis: u64, what: &str, condition: impl Fn() -> bool) {
     let begun = Instant::now();
     while !condition() {

@@ -1,4 +1,4 @@
-//! Three federations in one simulated network, in simulated time: a partition, and what comes after.
+//! Three clusters in a simulated network, in simulated time: partitions and recovery.
 #![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
 
 #[path = "../common/mod.rs"]
@@ -66,7 +66,7 @@ impl Listener for SimulatedListener {
     }
 }
 
-/// The ends of a member's pipes, for whoever watches the simulation.
+/// A member's input and output channels, for the test script.
 #[derive(Clone)]
 struct Ends {
     local: watch::Sender<Arc<Local>>,
@@ -104,7 +104,7 @@ async fn member(
     }
 }
 
-/// Waits until what `name` knows satisfies `condition`, in simulated time.
+/// Waits until `name`'s view of remote clusters satisfies `condition`, in simulated time.
 async fn until(members: &Members, name: &str, what: &str, condition: impl Fn(&Remote) -> bool) {
     let begun = tokio::time::Instant::now();
     loop {
@@ -173,7 +173,7 @@ fn a_partition_drops_nothing_and_what_changed_meanwhile_comes_after() {
         turmoil::partition("a", "b");
         turmoil::partition("a", "c");
         until(&members, "b", "a suspected", |remote| liveness(remote, "a") != Liveness::Fresh).await;
-        // Who is cut off from everyone blames itself, as far as it can know, and drops nobody.
+        // A cluster that is cut off from all others assumes that the fault is its own, and drops no remote state.
         until(&members, "a", "b quiet as well", |remote| liveness(remote, "b") != Liveness::Fresh).await;
         let (a, b) = (members.borrow()["a"].clone(), members.borrow()["b"].clone());
         assert_eq!(ready_of(&a.remote.borrow(), "b"), Some(1));
@@ -197,7 +197,7 @@ fn gossip_goes_round_a_broken_link() {
     simulate(|members| async move {
         until(&members, "b", "a's facts", |remote| ready_of(remote, "a") == Some(1)).await;
         turmoil::partition("a", "b");
-        // Long enough for every stream between them to be given up.
+        // Long enough for every stream between a and b to time out.
         tokio::time::sleep(Duration::from_secs(10)).await;
         let (a, b) = (members.borrow()["a"].clone(), members.borrow()["b"].clone());
         assert_eq!(liveness(&b.remote.borrow(), "a"), Liveness::Fresh, "c tells of it");

@@ -132,7 +132,7 @@ fn a_flapping_zone_is_not_taken_for_a_small_one() {
 }
 
 /// Like Kubernetes' autoscaler: every 15 s, for 70% mean utilization with a tolerance of 10%, spreading pods over the
-/// region's zones. It at most doubles, and scales down to the highest wish of the last 5 minutes.
+/// region's zones. It at most doubles, and scales down to the highest recommendation of the last 5 minutes.
 #[test]
 fn spilling_and_an_autoscaler_settle_together() {
     for orca in [false, true] {

@@ -1,4 +1,4 @@
-//! Trouble that no shift can cure. Each case runs for 10 minutes, with path health on and off.
+//! Faults that no traffic shift can fix. Each case runs for 10 minutes, with path health on and off.
 
 use portolan_topology::feedback::Mode;
 
@@ -9,7 +9,7 @@ use crate::{each_seed, each_seed_and, expect};
 
 const SECONDS: f64 = 600.0;
 
-/// Checks the success ratio against a run with everything off, and that at least `stay` of the calls go where they go there.
+/// Compares with a `Mode::Off` run: success drops by at most 1 point, and at least `stay` of the shares are the same.
 fn check(stay: f64, world: impl Fn(u64) -> World, change: impl Fn(&mut Run)) {
     check_with(&[], stay, world, change);
 }
@@ -179,7 +179,7 @@ fn a_retry_storm() {
     );
 }
 
-/// Whichever zone serves the first zone's calls fails as many of everybody's calls.
+/// Each zone fails all callers' calls in proportion to its share of the first zone's traffic.
 #[test]
 fn poison_requests_from_one_zone() {
     check(

@@ -15,7 +15,7 @@ pub fn failing(errors: f64) -> Fault {
     Fault { errors, ..Fault::default() }
 }
 
-/// Runs in good health for half a minute, to a moment that is anywhere between two reports.
+/// Runs without faults for 30 s, and then to a random moment between two reports.
 fn warm(world: World) -> Run {
     let mut run = Run::new(world);
     let extra = run.world.random.below(4) as f64 * DT;
@@ -28,7 +28,7 @@ fn failed_over(seed: u64) -> World {
     World::new(&[&[0, 0], &[3, 3], &[3, 3]], &[70, 30], seed).with_callers(0, 1, 25.0)
 }
 
-/// 99% of the 6,000 calls that start `limit` seconds from now succeed.
+/// Checks that 99% of the 6,000 calls that start `limit` seconds from now succeed.
 fn succeeds_within(run: &mut Run, limit: f64) -> Result<(), String> {
     let from = run.time() + limit;
     run.run(limit + 240.0);
@@ -282,7 +282,7 @@ fn slowness_removes_at_most_half_of_the_endpoints() {
     each_seed(|seed| {
         let mut run = warm(World::new(&[&[8, 2]], &[], seed).with_callers(0, 1, 100.0));
         run.world.zones[0].fault = SLOW;
-        // Five of the zone's eight pods may go.
+        // At most five of the zone's eight pods, half of the service's ten, may be avoided.
         let kept = run.run(120.0).fraction(60.0..150.0, |calls| calls.by_zone[0]);
         expect!(run, (0.35..0.5).contains(&kept), == true);
         Ok(())

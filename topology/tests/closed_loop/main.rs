@@ -40,7 +40,7 @@ fn each_seed_and(unlucky: &[u64], check: impl Fn(u64) -> Result<(), String>) {
     }
 }
 
-/// Returns an error with the run's story unless `value` satisfies the comparison.
+/// Returns an error with the run's history unless `value` satisfies the comparison.
 #[macro_export]
 macro_rules! expect {
     ($run:expr, $value:expr, $compare:tt $bound:expr) => {{

@@ -1,4 +1,4 @@
-//! Faults of a zone that come with other noise. The zone must be left in time, and not returned to while it is faulty.
+//! Zone faults combined with noise. Traffic must leave the zone in time, and not return while the zone is faulty.
 
 use portolan_topology::estimate::ClientKind;
 use portolan_topology::feedback::Mode;
@@ -23,7 +23,7 @@ fn most_since(run: &Run, from: f64, zones: usize) -> f64 {
     run.during(from..run.time()).iter().map(|it| it.shares[..zones].iter().sum()).fold(0.0, f64::max)
 }
 
-/// The first zone is left within `limit` seconds, and gets no more than tests in the next two minutes.
+/// Checks that the first zone's share is at most 20% after `limit` seconds, and for the next two minutes.
 fn is_left(name: &str, run: &mut Run, limit: f64) -> Result<(), String> {
     let from = run.time();
     run.run(limit + 120.0);
@@ -78,7 +78,7 @@ fn the_zone_is_frozen_when_the_service_is_first_called() {
     });
 }
 
-/// It may be holding down a zone that has recovered.
+/// The client may be holding down a zone that has recovered.
 #[test]
 fn a_rust_client_that_stays_away_from_a_zone_is_no_evidence() {
     each_seed(|seed| {

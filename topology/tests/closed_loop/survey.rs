@@ -1,4 +1,4 @@
-//! Random topologies, rates, deadlines and fault sequences: how fast faults are left, and how often health is doubted.
+//! Random topologies, rates, deadlines and fault sequences: detection time and the rate of false alarms.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ fn percentile(sorted: &[f64], fraction: f64) -> f64 {
 fn detection_time() {
     let mut times: BTreeMap<(&str, &str), Vec<f64>> = BTreeMap::new();
     let mut late = Vec::new();
-    // In the last one, chance makes the seconds before a fault look slow too.
+    // With seed 1856, the seconds before a fault also look slow by chance.
     for seed in seeds().chain([1856]) {
         let (world, rate) = random_world(seed);
         let slow = Fault { delay: (20.0 * world.latency).max(0.2), ..Fault::default() };

@@ -22,7 +22,7 @@ pub struct Fault {
     pub errors: f64,
     /// Seconds added to each call.
     pub delay: f64,
-    /// Packets vanish.
+    /// Whether packets are dropped.
     pub dropped: bool,
 }
 
@@ -112,9 +112,9 @@ pub struct Calls {
     pub by_zone: Vec<u64>,
     pub started: u64,
     pub succeeded: u64,
-    /// The successes that were to be expected, which two runs can be compared by without their noise.
+    /// The expected number of successes, for comparing two runs without sampling noise.
     pub expected: f64,
-    /// Those that no fault delayed.
+    /// The calls that no fault delayed.
     pub fast: u64,
 }
 
@@ -246,7 +246,7 @@ impl World {
         self
     }
 
-    /// Opens `count` streams from a caller to a zone. They end well at the given second.
+    /// Opens `count` streams from a caller to a zone. They end successfully at second `until`.
     pub fn open_streams(&mut self, caller: usize, zone: usize, count: u64, until: f64) {
         let flow = &mut self.callers[caller].flows[zone];
         flow.sample.issued += count;

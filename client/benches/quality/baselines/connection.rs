@@ -1,5 +1,5 @@
-//! One server per connection, as kube-proxy gives a client that keeps its connection: drawn when it connects, and again
-//! only when the connection breaks.
+//! One server per connection, as with kube-proxy and a persistent connection. The server is drawn at random on connect,
+//! and again only when the connection breaks.
 
 use crate::draws::Draws;
 use crate::policy::{Connected, Outcome, Policy};

@@ -2,9 +2,9 @@
 //! probes and the paper's parameters.
 //!
 //! Each request sends probes to servers drawn at random; the answers (requests in flight, latency) stay in a small pool.
-//! An answer is *hot* if its requests in flight are above a quantile of those seen lately. The coldest in latency among
-//! the cold is picked; if all are hot, the one with the fewest requests in flight. What the paper does not publish, its
-//! guard against servers that fail fast, is not here.
+//! An answer is *hot* if its requests in flight exceed a quantile of recent answers. The cold answer with the lowest
+//! latency is picked; if all are hot, the one with the fewest requests in flight. The guard against servers that fail
+//! fast is omitted, because the paper does not publish it.
 
 use std::collections::VecDeque;
 
@@ -21,7 +21,7 @@ const OLDEST: f64 = 1.0;
 const DELTA: f64 = 1.0;
 /// 2^-0.25: above this quantile an answer is hot.
 const HOT: f64 = 0.840_9;
-/// Requests in flight of so many answers are remembered, to know their quantiles.
+/// The number of recent answers whose requests in flight are kept to estimate the quantile.
 const REMEMBERED: usize = 128;
 /// With fewer answers than this the choice is random.
 const FEWEST: usize = 2;
@@ -50,7 +50,7 @@ impl Prequal {
         Self { connected, draws, pool: Vec::new(), seen: VecDeque::new(), owed: 0.0, remove_oldest: false }
     }
 
-    /// At how many requests in flight a server is hot.
+    /// The number of requests in flight at which a server is hot.
     fn threshold(&self) -> u32 {
         let mut sorted: Vec<u32> = self.seen.iter().copied().collect();
         if sorted.is_empty() {
@@ -68,7 +68,7 @@ impl Prequal {
         self.pool.iter().position(|answer| std::ptr::eq(answer, best))
     }
 
-    /// One answer goes with each request, by turns the oldest and the worst, so that the pool does not fill with bad ones.
+    /// Removes one answer per request, alternating oldest and worst, so that the pool does not fill with bad answers.
     fn remove(&mut self, threshold: u32) {
         self.remove_oldest = !self.remove_oldest;
         let pool = || self.pool.iter().enumerate();
@@ -84,7 +84,7 @@ impl Prequal {
         }
     }
 
-    /// How often an answer may be used, so that the pool neither dries up nor grows old.
+    /// How often an answer may be used, so that the pool neither empties nor becomes stale.
     fn reuses(&self) -> f64 {
         let kept = 1.0 - POOL as f64 / self.connected.all().len().max(POOL + 1) as f64;
         let gained = kept * PROBES_PER_REQUEST - REMOVED_PER_REQUEST as f64;
@@ -105,7 +105,7 @@ impl Policy for Prequal {
         let threshold = self.threshold();
         let at = self.best(threshold)?;
         let server = self.pool[at].server;
-        // It has one more from now on, as far as this client knows.
+        // Count this request in the client's view of the server's load.
         self.pool[at].in_flight += 1;
         self.pool[at].uses += 1.0;
         let reuses = self.reuses();
@@ -141,7 +141,7 @@ impl Policy for Prequal {
             self.seen.pop_front();
         }
         self.seen.push_back(probe.in_flight);
-        // Of a server that has answered nobody yet nothing is known: it counts as middling.
+        // A server that has not answered any request has no latency, so it gets the pool's median.
         let middling = || {
             let mut latencies: Vec<f64> = self.pool.iter().map(|answer| answer.latency).collect();
             let middle = latencies.len() / 2;

@@ -16,7 +16,7 @@ impl TowerP2c {
     }
 }
 
-/// The one of two with the lower cost.
+/// Draws two servers at random and returns the one with the lower cost.
 fn choose(up: &[usize], draws: &mut Draws, mut cost: impl FnMut(usize) -> f64) -> Option<usize> {
     match up {
         [] => None,
@@ -45,7 +45,7 @@ impl Policy for TowerP2c {
 }
 
 /// `tower::load::PeakEwma` under the same choice: `cost = estimate × (pending + 1)`. A latency above the estimate
-/// replaces it; one below moves it by `1 − e^(−t/τ)`, and so does the passing of time towards nothing.
+/// replaces it, and a lower one moves it by `1 − e^(−t/τ)`. The estimate decays towards zero at the same rate.
 pub(crate) struct PeakEwma {
     connected: Connected,
     draws: Draws,

@@ -1,8 +1,8 @@
 //! Weighted round robin over what servers report, as gRPC computes it (proposal A58).
 //!
 //! `weight = rps / (utilization + eps / rps × penalty)`. A server's weight is used after the blackout period, until it
-//! expires; who has none gets the mean of the others. Weights are taken up once per update period. Servers are passed
-//! in turn, and each is taken as often as its weight against the largest (the "static stride" schedule).
+//! expires; a server without one gets the mean. Weights are refreshed once per update period. Servers are visited in
+//! turn, and each is picked in proportion to its weight over the largest (the "static stride" schedule).
 
 use crate::draws::Draws;
 use crate::policy::{Connected, Outcome, Policy};
@@ -18,7 +18,7 @@ const SCALE: f64 = 65535.0;
 #[derive(Clone, Copy)]
 struct Weight {
     value: f64,
-    /// When the first report came; `None`: none yet.
+    /// When the first report arrived, if any has.
     since: Option<f64>,
     last: f64,
 }
@@ -27,7 +27,7 @@ pub(crate) struct WeightedRoundRobin {
     connected: Connected,
     draws: Draws,
     weights: Vec<Weight>,
-    /// Of the connected, in their order.
+    /// The scaled weights of the connected servers, in the same order.
     schedule: Vec<u64>,
     sequence: u64,
     updated: f64,
@@ -36,7 +36,7 @@ pub(crate) struct WeightedRoundRobin {
 impl WeightedRoundRobin {
     pub(crate) fn new(servers: usize, mut draws: Draws) -> Self {
         let none = Weight { value: 0.0, since: None, last: 0.0 };
-        // Clients start out of step with each other, in their turn and in their updates.
+        // Clients start at random positions in the schedule and in the update period.
         let (sequence, updated) = (draws.below(servers) as u64, -draws.fraction() * UPDATE);
         let connected = Connected::new(servers);
         Self { connected, draws, weights: vec![none; servers], schedule: Vec::new(), sequence, updated }
@@ -72,7 +72,7 @@ impl Policy for WeightedRoundRobin {
             self.sequence += 1;
             let (at, generation) = ((self.sequence % up) as usize, self.sequence / up);
             let weight = self.schedule[at];
-            // Each is offset, so that heavy ones do not all come in the same generation.
+            // Offset each server, so that the picks of heavy servers do not all fall in the same generation.
             let offset = SCALE as u64 / 2 * at as u64;
             if (weight * generation + offset) % SCALE as u64 >= SCALE as u64 - weight {
                 return Some(self.connected.all()[at]);

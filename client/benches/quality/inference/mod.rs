@@ -1,6 +1,6 @@
 //! The strategies for inference against plain P2C: a generated trace of conversations on simulated model servers.
 //!
-//! Time to first token is what people wait for; the prompts' tokens found in a server's cache are what saves its work.
+//! Time to first token measures what users wait for; prompt tokens found in a server's cache measure the work saved.
 //! Gateways run the real balancer, each with the sessions that are connected to it.
 
 mod server;
@@ -31,12 +31,12 @@ const SEED: u64 = 42;
 /// In seconds; what comes before `FROM` fills caches and is not measured.
 const FROM: f64 = 60.0;
 const UNTIL: f64 = 360.0;
-/// What a gateway expects an answer to be: it cannot know.
+/// The answer length, in tokens, that a gateway assumes, because it cannot know the real one.
 const EXPECTED: u32 = 200;
-/// New sessions a second: the second is about what servers can bear without their caches.
+/// New sessions per second. The higher rate is about the servers' capacity without their caches.
 const LOADS: [(&str, f64); 2] = [("inference-steady", 4.0), ("inference-busy", 7.0)];
 
-/// The better of two by requests in flight, and nothing else.
+/// Plain P2C: picks the candidate with fewer requests in flight.
 #[derive(Debug)]
 struct TwoChoices;
 
@@ -60,7 +60,7 @@ fn strategy(name: &str) -> Chosen {
     }
 }
 
-/// What a run came to.
+/// The results of one run.
 struct Measured {
     /// In milliseconds.
     first_token: Histogram<u64>,
@@ -68,7 +68,7 @@ struct Measured {
     cached: u64,
 }
 
-/// The runs of one load.
+/// The runs of each load, by strategy.
 pub(crate) struct Results(Vec<(&'static str, Vec<(&'static str, Measured)>)>);
 
 /// Runs every strategy on the same traces.
@@ -109,19 +109,19 @@ impl Measured {
         self.first_token.value_at_quantile(quantile)
     }
 
-    /// The part of the prompts' tokens that was in a cache.
+    /// The fraction of prompt tokens that were cached.
     fn hits(&self) -> f64 {
         self.cached as f64 / self.tokens.max(1) as f64
     }
 }
 
-/// What happens next; the order of the variants decides among what happens at the same moment.
+/// A scheduled event. The order of the variants breaks ties between simultaneous events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
     Begins,
     /// A session's next turn.
     Turn(usize),
-    /// A server's next step, unless something changed there since.
+    /// A server's next step. It is ignored if the server's version has changed since it was scheduled.
     Server(usize, u64),
     Tick,
 }
@@ -144,7 +144,7 @@ struct Run {
     measured: Measured,
 }
 
-/// Nanoseconds have an order.
+/// Converts seconds to integer nanoseconds, which implement `Ord`.
 fn nanos(seconds: f64) -> u64 {
     (seconds * 1e9) as u64
 }
@@ -211,7 +211,7 @@ impl Run {
         self.measured
     }
 
-    /// A session's next prompt goes out.
+    /// Sends a session's next prompt.
     fn ask(&mut self, now: f64, session: usize) {
         let prompt = self.trace.prompt(session);
         let cost = Cost { first: prompt.tokens(), rest: EXPECTED };

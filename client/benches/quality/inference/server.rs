@@ -1,5 +1,5 @@
-//! A model server: prompts are read one after another, answers are written side by side, and what was read stays in a cache
-//! while there is room. An answer is read again with the prompt that follows it.
+//! A model server. It reads prompts sequentially, generates answers concurrently, and caches prompts while there is
+//! room. An answer is read again as part of the next prompt.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
@@ -7,7 +7,7 @@ use super::trace::Prompt;
 
 /// Tokens of a prompt read in a second, one prompt at a time.
 const READ: f64 = 8000.0;
-/// Seconds for a token of every answer that is being written, and more for each of these.
+/// Seconds per generation step, which adds one token to every answer: a base cost, and a cost per answer.
 const STEP: f64 = 0.012;
 const STEP_EACH: f64 = 0.000_5;
 /// Answers written at once; further prompts wait.
@@ -15,7 +15,7 @@ const BATCH: usize = 48;
 /// Tokens that the cache holds.
 const CACHE: u64 = 150_000;
 
-/// What a step brought.
+/// The result of a step.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Done {
     FirstToken(u64),
@@ -33,17 +33,17 @@ struct Waiting {
 #[derive(Debug)]
 struct Writing {
     request: u64,
-    /// It ends when a token of every answer has been written so many times.
+    /// The value of `Server::written` at which this answer is complete.
     until: f64,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Server {
     waiting: VecDeque<Waiting>,
-    /// When the first of `waiting` has been read; `None`: there is none, or no room to write its answer.
+    /// When the first prompt of `waiting` will have been read. `None` if there is no prompt, or the batch is full.
     read: Option<f64>,
     writing: Vec<Writing>,
-    /// Tokens written of an answer that was always there.
+    /// Virtual time: the tokens generated for an answer that has been in progress since the start.
     written: f64,
     now: f64,
     version: u64,
@@ -51,7 +51,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Changes with everything that changes [`Server::next_step`].
+    /// A counter that changes whenever [`Server::next_step`] may change.
     pub(crate) fn version(&self) -> u64 {
         self.version
     }
@@ -87,13 +87,13 @@ impl Server {
         first.map(|(at, writing)| (self.now + (writing.until - self.written).max(0.0) / self.rate(), at))
     }
 
-    /// When something is done, if nothing comes before.
+    /// When the next first token or complete answer is due, unless another prompt arrives first.
     pub(crate) fn next_step(&self) -> Option<f64> {
         let answer = self.next_answer().map(|(at, _)| at);
         [self.read, answer].into_iter().flatten().min_by(f64::total_cmp)
     }
 
-    /// What is done now. Asked at the time that [`Server::next_step`] told.
+    /// Completes the step that is due. Call it at the time that [`Server::next_step`] returned.
     pub(crate) fn step(&mut self, now: f64) -> Option<Done> {
         let answer = self.next_answer().filter(|(at, _)| self.read.is_none_or(|read| *at < read));
         self.advance(now);
@@ -110,7 +110,7 @@ impl Server {
     }
 }
 
-/// What prompts were read, the least recently used forgotten first.
+/// An LRU cache of prompt prefixes.
 #[derive(Debug, Default)]
 struct Cache {
     /// By hash: tokens beyond the next shorter prefix, and when it was used.
@@ -121,11 +121,11 @@ struct Cache {
 }
 
 impl Cache {
-    /// How many tokens of a prompt it holds, from the beginning; from now on it holds all.
+    /// Returns the length of the prompt's cached prefix in tokens, and caches the whole prompt.
     fn read(&mut self, prompt: &Prompt) -> u32 {
         let known = prompt.prefixes.iter().take_while(|(hash, _)| self.held.contains_key(hash)).count();
         let cached = known.checked_sub(1).map_or(0, |last| prompt.prefixes[last].1);
-        // The longest first, so that beginnings, which others share, are forgotten last.
+        // Insert the longest prefix first, so that short prefixes, which other prompts share, are evicted last.
         let before = |at: usize| at.checked_sub(1).map_or(0, |at| prompt.prefixes[at].1);
         for (at, (hash, length)) in prompt.prefixes.iter().enumerate().rev() {
             self.hold(*hash, length - before(at));

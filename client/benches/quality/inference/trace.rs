@@ -1,8 +1,8 @@
-//! Conversations: sessions of a few popular applications, each turn's prompt being all that was said before and more.
+//! Generated conversations of a few popular applications. Each prompt is the conversation so far plus a new question.
 
 use crate::draws::Draws;
 
-/// Applications, by a popularity of 1/rank; all sessions of one begin with its system prompt.
+/// The number of applications. Popularity is 1/rank, and an application's sessions all begin with its system prompt.
 const APPLICATIONS: usize = 20;
 /// The most tokens that a conversation grows to.
 const LONGEST: u32 = 16_000;
@@ -13,7 +13,7 @@ const PAUSE: f64 = 8.0;
 /// A prompt.
 #[derive(Debug, Clone)]
 pub(crate) struct Prompt {
-    /// Its ever longer beginnings: hash, and length in tokens. The last is the whole.
+    /// The hash and token length of each prefix, shortest first. The last one is the whole prompt.
     pub(crate) prefixes: Vec<(u64, u32)>,
     /// The tokens of its answer.
     pub(crate) answer: u32,
@@ -25,18 +25,18 @@ impl Prompt {
     }
 }
 
-/// What was said so far, as prefixes.
+/// The conversation so far, as prefixes.
 type Session = Vec<(u64, u32)>;
 
 pub(crate) struct Trace {
-    /// Arrivals apart from contents, and contents in the order of arrivals: every strategy gets the same sessions.
+    /// Draws only arrivals. Contents are seeded by session number, so every strategy gets the same sessions.
     arrivals: Draws,
     seed: u64,
     wait: f64,
     sessions: Vec<(Draws, Session)>,
 }
 
-/// Long-tailed: the median, and how many times that the 84th percentile is.
+/// Draws a log-normal length. `spread` is the ratio of the 84th percentile to the median.
 fn lengths(draws: &mut Draws, median: f64, spread: f64, most: u32) -> u32 {
     (median * spread.powf(draws.normal(0.0, 1.0))).clamp(1.0, f64::from(most)) as u32
 }
@@ -67,7 +67,7 @@ impl Trace {
         number
     }
 
-    /// The session's next prompt: what was said, and a question.
+    /// The session's next prompt: the conversation so far, and a new question.
     pub(crate) fn prompt(&mut self, session: usize) -> Prompt {
         let (draws, said) = &mut self.sessions[session];
         let question = lengths(draws, 80.0, 3.0, 4000);
@@ -77,7 +77,7 @@ impl Trace {
         Prompt { prefixes, answer: lengths(draws, 150.0, 2.5, 2000) }
     }
 
-    /// The prompt was answered. When the session goes on, in seconds from now.
+    /// Records the answer to `prompt`. Returns the seconds until the session's next turn, if it has one.
     pub(crate) fn answered(&mut self, session: usize, prompt: &Prompt) -> Option<f64> {
         let (draws, said) = &mut self.sessions[session];
         said.clone_from(&prompt.prefixes);
