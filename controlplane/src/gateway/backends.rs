@@ -1,5 +1,5 @@
-//! The backends that a rule refers to: which service each is, and what is wrong with it. One that is wrong keeps its part
-//! of the requests, and refuses them.
+//! Resolves and validates a rule's backend references. An invalid backend keeps its share of the requests, which are
+//! rejected.
 
 use portolan_topology::names::ServiceId;
 
@@ -10,19 +10,19 @@ use super::plan::{Backend, Known, Share, Upstream};
 use crate::catalog::served::{NameScope, PortRef};
 use crate::gateway_model::extension::Extended;
 
-/// The group and kind of what the federation has under a name.
+/// The group and kind of a ServiceImport, which names a service across the federation.
 pub(super) const IMPORT: (&str, &str) = ("multicluster.x-k8s.io", "ServiceImport");
 
 /// Whether a route needs a ReferenceGrant for backends in other namespaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
-    /// A gateway shows them to others than the cluster's own.
+    /// A grant is required, because a gateway exposes the backends outside the cluster.
     ByGrant,
-    /// A service's clients could call them by their names, too.
+    /// No grant is required, because a service's clients could also call the backends directly.
     Open,
 }
 
-/// The shares of a rule's backends, and the first fault among them. `known` says what there is of a backend.
+/// The shares of a rule's backends, and the first error among them. `known` looks up a backend's state.
 pub(super) fn shares(
     route: (RouteKind, &ObjectName),
     refs: &[BackendRef],

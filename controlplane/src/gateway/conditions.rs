@@ -1,4 +1,4 @@
-//! What is said of gateways and routes: conditions by the names and reasons of the Gateway API.
+//! The status of Gateways and routes, using the Gateway API's condition types and reasons.
 
 use std::collections::BTreeMap;
 
@@ -9,36 +9,36 @@ use super::objects::{ObjectName, ParentRef, RouteKind};
 /// A condition of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
-    /// What it is about: `Accepted`, `ResolvedRefs`, `Programmed`, `Conflicted`.
+    /// The condition type: `Accepted`, `ResolvedRefs`, `Programmed` or `Conflicted`.
     pub r#type: String,
-    /// Whether it holds.
+    /// Whether the condition is true.
     pub status: bool,
-    /// Why, in one word of the API.
+    /// The machine-readable reason, as defined by the Gateway API.
     pub reason: String,
-    /// Why, in words; empty where nothing is amiss.
+    /// A human-readable explanation. Empty if there is no problem.
     pub message: String,
 }
 
 impl Condition {
-    /// It holds.
+    /// A true condition with an empty message.
     #[must_use]
     pub fn holds(r#type: &str, reason: &str) -> Self {
         Self { r#type: r#type.to_owned(), status: true, reason: reason.to_owned(), message: String::new() }
     }
 
-    /// Whether something is amiss. `Conflicted` is the one that should not hold.
+    /// Whether the condition reports a problem. `Conflicted` does so when true, all others when false.
     #[must_use]
     pub fn is_trouble(&self) -> bool {
         self.status == (self.r#type == "Conflicted")
     }
 }
 
-/// Why something does not hold: a reason of the API, and words.
+/// A validation error: a Gateway API reason and a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
     /// The reason.
     pub reason: &'static str,
-    /// The words.
+    /// The human-readable message.
     pub message: String,
 }
 
@@ -47,13 +47,13 @@ impl Fault {
         Self { reason, message: message.into() }
     }
 
-    /// A field that has no effect here.
+    /// The error for an unsupported field or value.
     pub(super) fn unsupported(what: &str) -> Self {
         Self::new("UnsupportedValue", format!("{what} is not supported yet"))
     }
 }
 
-/// `type` as a condition: it holds, for a reason of the same name, or not for this one.
+/// The condition `type`: false with the reason of `fault`, or else true with `type` as its reason.
 pub(super) fn condition(r#type: &str, fault: Option<&Fault>) -> Condition {
     match fault {
         None => Condition::holds(r#type, r#type),
@@ -66,20 +66,20 @@ pub(super) fn condition(r#type: &str, fault: Option<&Fault>) -> Condition {
     }
 }
 
-/// What is said of a Gateway.
+/// The status of a Gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct GatewayStatus {
-    /// The edit of the Gateway that it is about, if its source counts them.
+    /// The Gateway generation that this status describes, if the source tracks generations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Of the whole.
+    /// The conditions of the Gateway as a whole.
     pub conditions: Vec<Condition>,
-    /// Of each listener, in its order.
+    /// The status of each listener, in spec order.
     pub listeners: Vec<ListenerStatus>,
 }
 
-/// What is said of a listener.
+/// The status of a listener.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ListenerStatus {
@@ -89,44 +89,44 @@ pub struct ListenerStatus {
     pub supported_kinds: Vec<String>,
     /// How many routes are attached.
     pub attached_routes: u32,
-    /// What holds of it.
+    /// The listener's conditions.
     pub conditions: Vec<Condition>,
 }
 
-/// What is said of a route, for one of its parents.
+/// The status of a route for one of its parents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParentStatus {
     /// The parent, as the route names it.
     pub parent: ParentRef,
-    /// The edit of the route that it is about, if its source counts them.
+    /// The route generation that this status describes, if the source tracks generations.
     pub observed_generation: Option<i64>,
-    /// What holds.
+    /// The route's conditions for this parent.
     pub conditions: Vec<Condition>,
 }
 
-/// Everything that is said.
+/// The statuses of all Gateways and routes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Statuses {
-    /// Whether anything was planned: until then absence means nothing.
+    /// Whether a complete listing has been planned. Until then, a missing entry does not mean a missing object.
     pub synced: bool,
-    /// Of each Gateway of our class.
+    /// The status of each Gateway of a Portolan class.
     pub gateways: BTreeMap<ObjectName, GatewayStatus>,
-    /// Of each route with a parent that is such a Gateway.
+    /// The statuses of each route whose parent is such a Gateway, a Service or a ServiceImport.
     pub routes: BTreeMap<(RouteKind, ObjectName), Vec<ParentStatus>>,
 }
 
-/// Something that is amiss with an object.
+/// A condition that reports a problem with an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
-    /// The object, and the part of it.
+    /// The object, including the listener name where applicable.
     pub object: String,
-    /// What does not hold.
+    /// The failing condition.
     #[serde(flatten)]
     pub condition: Condition,
 }
 
 impl Statuses {
-    /// All that is amiss, by object.
+    /// All failing conditions, ordered by object.
     #[must_use]
     pub fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = Vec::new();

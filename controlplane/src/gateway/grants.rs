@@ -1,4 +1,4 @@
-//! ReferenceGrants: who may refer to an object in another namespace.
+//! ReferenceGrants, which permit references to objects in other namespaces.
 
 use super::objects::{GatewayObjects, ObjectName};
 
@@ -7,8 +7,8 @@ use super::objects::{GatewayObjects, ObjectName};
 pub(super) struct Grants<'a>(pub(super) &'a GatewayObjects);
 
 impl Grants<'_> {
-    /// Whether an object (its group, kind and namespace) may refer to another (its group, kind and name). Within a
-    /// namespace it may.
+    /// Whether `from` (group, kind, namespace) may refer to `to` (group, kind, name). References within a namespace are
+    /// always allowed.
     pub(super) fn allow(&self, from: (&str, &str, &str), to: (&str, &str, &ObjectName)) -> bool {
         let (group, kind, namespace) = from;
         let (to_group, to_kind, name) = to;

@@ -1,4 +1,4 @@
-//! The listeners of a Gateway, judged one by one and against each other.
+//! Validates a Gateway's listeners, individually and for conflicts with each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,19 +10,19 @@ use super::hostname::Hostname;
 use super::objects::{Certificate, Class, GROUP, GatewaySpec, Listener, ObjectName, RouteKind};
 use crate::gateway_model::extension::Extended;
 
-/// A certificate, as it stands.
+/// The result of validating a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CertificateState {
-    /// It can be used.
+    /// The certificate is valid.
     Usable(Arc<Certificate>),
-    /// It cannot, for this reason; the last that could still counts.
+    /// The certificate is invalid for the given reason. The last valid one, if any, remains in use.
     Broken(String, Option<Arc<Certificate>>),
 }
 
 /// Certificates by Secret.
 pub type Certificates = BTreeMap<ObjectName, CertificateState>;
 
-/// A listener, judged.
+/// A listener with its validation results.
 #[derive(Debug)]
 pub(super) struct Judged<'a> {
     pub(super) listener: &'a Listener,
@@ -32,9 +32,9 @@ pub(super) struct Judged<'a> {
     /// The namespaces whose routes may attach; `None`: all.
     pub(super) namespaces: Option<BTreeSet<String>>,
     pub(super) certificates: BTreeMap<ObjectName, Arc<Certificate>>,
-    /// Secrets that it may use, and of which no good certificate is known.
+    /// Secrets that the listener may use, but for which no valid certificate is known.
     broken: BTreeSet<ObjectName>,
-    /// Of how many routes.
+    /// The number of attached routes.
     pub(super) attached: u32,
     accepted: Option<Fault>,
     resolved: Option<Fault>,
@@ -42,17 +42,18 @@ pub(super) struct Judged<'a> {
 }
 
 impl Judged<'_> {
-    /// Whether its port and its host name are its own, also while its certificate is missing.
+    /// Whether the listener holds its port and hostname. This does not require a certificate.
     pub(super) fn has_place(&self) -> bool {
         self.accepted.is_none() && self.conflict.is_none()
     }
 
-    /// Whether Envoys are told of it: they may hold a good certificate from before this control plane started.
+    /// Whether the listener is sent to Envoys. They may still hold a valid certificate from before this process
+    /// started.
     pub(super) fn is_served(&self) -> bool {
         self.is_programmed() || (self.has_place() && !self.broken.is_empty())
     }
 
-    /// The Secrets that Envoys are to ask for. They wait for all of them, so broken ones are named only for want of others.
+    /// The Secrets that Envoys request. Envoy waits for all of them, so invalid ones are listed only if none is valid.
     pub(super) fn secrets(&self) -> Vec<ObjectName> {
         if self.certificates.is_empty() {
             self.broken.iter().cloned().collect()
@@ -61,12 +62,12 @@ impl Judged<'_> {
         }
     }
 
-    /// Whether it has all that it needs.
+    /// Whether the listener holds its port and hostname and, for TLS, has a certificate.
     pub(super) fn is_programmed(&self) -> bool {
         self.has_place() && (!self.tls || !self.certificates.is_empty())
     }
 
-    /// Whether it stands as it was written.
+    /// Whether the listener is programmed and all of its references resolve.
     pub(super) fn is_valid(&self) -> bool {
         self.is_programmed() && self.resolved.is_none()
     }
@@ -93,7 +94,7 @@ impl Judged<'_> {
     }
 }
 
-/// What a Gateway as a whole asks for: the address that it is bound to, if it names one.
+/// Validates the Gateway-level fields. Returns the address to bind, if the Gateway specifies one.
 pub(super) fn whole(spec: &GatewaySpec, class: Class) -> Result<Option<IpAddr>, Fault> {
     if class.parameters {
         let message = format!("`parametersRef` of the GatewayClass {} is not supported", spec.gateway_class_name);
@@ -123,7 +124,7 @@ pub(super) fn whole(spec: &GatewaySpec, class: Class) -> Result<Option<IpAddr>, 
     }
 }
 
-/// The listeners of the Gateway `name`.
+/// Validates the listeners of the Gateway `name`.
 pub(super) fn judge<'a>(
     name: &ObjectName,
     spec: &'a GatewaySpec,
@@ -133,7 +134,7 @@ pub(super) fn judge<'a>(
     let mut judged: Vec<Judged<'a>> = Vec::new();
     for listener in &spec.listeners {
         let mut this = alone(name, listener, certificates, objects);
-        // One that is refused leaves its port and its host name to others.
+        // A rejected listener does not reserve its port or hostname.
         let earlier = judged.iter().filter(|other| other.has_place() && other.listener.port == listener.port);
         for other in earlier {
             let of = &other.listener.name;

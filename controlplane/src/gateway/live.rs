@@ -1,5 +1,5 @@
-//! Keeps the plans of gateways and the routes of services current: follows their objects and the catalog's word on each
-//! backend, and hands what comes of it to those who serve it.
+//! Keeps gateway plans and service routes current: watches the Gateway API objects and each backend's catalog state,
+//! and publishes the results to the resource caches.
 
 #[cfg(test)]
 mod fault_tests;
@@ -34,26 +34,26 @@ use crate::tasks::{self, Tasks};
 
 /// The longest wait for the first complete listing before services are served as if none had routes.
 const SETTLE: Duration = Duration::from_secs(30);
-/// The longest wait for a backend that a route newly refers to. A Service that is created with its route takes longer to arrive.
+/// The longest wait for a newly referenced backend. A Service created together with its route arrives later.
 const ARRIVAL: Duration = Duration::from_secs(1);
 
-/// What gateways are made from.
+/// The inputs and outputs of the gateway planner.
 pub struct Inputs {
-    /// Our cluster.
+    /// The local cluster.
     pub cluster: ClusterName,
-    /// The topology in force.
+    /// The current topology.
     pub topology: watch::Receiver<Arc<Topology>>,
-    /// The objects.
+    /// The Gateway API objects.
     pub objects: watch::Receiver<Arc<GatewayObjects>>,
-    /// Knows backends.
+    /// Provides the state of backends.
     pub catalog: Arc<dyn Catalog>,
-    /// Where what comes of them goes.
+    /// The gateway resource cache, which receives each gateway's resources.
     pub book: Arc<GatewayBook>,
-    /// Where routes of services go.
+    /// The service resource cache, which receives the routes of services.
     pub services: ResourceCache,
 }
 
-/// The running stage; dropping it ends it.
+/// The running gateway planner. Dropping it stops the task.
 #[derive(Debug)]
 pub struct Gateways {
     statuses: watch::Receiver<Arc<Statuses>>,
@@ -61,7 +61,7 @@ pub struct Gateways {
 }
 
 impl Gateways {
-    /// Starts it. From now on nothing is said of where a service's calls go, until it is known which have routes.
+    /// Starts the planner. Services' RouteConfigurations are withheld until it is known which services have routes.
     #[must_use]
     pub fn start(inputs: Inputs) -> Self {
         Self::start_extended(inputs, watch::channel(Arc::default()).1)
@@ -74,7 +74,7 @@ impl Gateways {
         Self { statuses, _task: tasks::spawn("gateway planner", run(inputs, extension, slot)) }
     }
 
-    /// What is said of gateways and routes.
+    /// The statuses of Gateways and routes.
     #[must_use]
     pub fn statuses(&self) -> watch::Receiver<Arc<Statuses>> {
         self.statuses.clone()
@@ -93,7 +93,7 @@ async fn run(
         let topology = inputs.topology.borrow_and_update().clone();
         let objects = inputs.objects.borrow_and_update().clone();
         stage.extension = extension.borrow_and_update().clone();
-        // What is there is not known before the first complete listing: nothing that an Envoy holds may go.
+        // Wait for the first complete listing, because a partial one could delete resources that Envoys hold.
         if let Some(place) = topology.locality(&inputs.cluster, None).filter(|_| objects.synced) {
             let mut planned = stage.plan(&objects, inputs.catalog.as_ref(), &place);
             if !withheld && stage.wait_for_new_backends().await {
@@ -114,7 +114,7 @@ async fn run(
             () = changed(&mut inputs.objects) => {}
             () = changed(&mut extension) => {}
             () = stage.news.notified() => {}
-            // Of what cannot be listed for so long nothing is known, and services must be served.
+            // The listing is overdue. Serve services without routes instead of blocking their clients.
             () = settle.as_mut(), if withheld => {
                 withheld = false;
                 inputs.services.replace_routes(&inputs.cluster, BTreeMap::new());
@@ -126,34 +126,34 @@ async fn run(
 #[derive(Default)]
 struct Stage {
     extension: Arc<Extension>,
-    /// What was last looked at of each Secret, and what it came to.
+    /// The validation result for the last seen content of each Secret.
     certificates: Certificates,
     seen: BTreeMap<ObjectName, Arc<Certificate>>,
     backends: BTreeMap<Backend, Followed>,
-    /// The slots of those that the last plan added.
+    /// The catalog watches of the backends that the last plan added.
     new_backends: Vec<watch::Receiver<Served>>,
     place: Option<Locality>,
     served: BTreeMap<ObjectName, Made>,
-    /// What is known of some backend, or its policy, has changed.
+    /// Notified when a backend's state or policy changes.
     news: Arc<Notify>,
 }
 
-/// A gateway's resources, and all that they were made from.
+/// A gateway's resources and the inputs they were built from.
 struct Made {
     plan: GatewayPlan,
-    /// In force for its backends; none for one of which nothing can be said yet.
+    /// The effective policy of each backend, or `None` if the backend's state is not known yet.
     policies: BTreeMap<Backend, Option<Arc<EffectivePolicy>>>,
     resources: Arc<GatewayResources>,
 }
 
-/// The resources of a plan, by [`Made::policies`].
+/// Encodes the resources of `plan`. See [`Made::policies`] for `policies`.
 fn encode(plan: &GatewayPlan, policies: &BTreeMap<Backend, Option<Arc<EffectivePolicy>>>) -> Arc<GatewayResources> {
     let pending = policies.iter().filter(|(_, policy)| policy.is_none()).map(|(backend, _)| backend.clone());
     let policy_of = |backend: &Backend| policies.get(backend).cloned().flatten().unwrap_or_default();
     Arc::new(GatewayResources::new(plan, &pending.collect(), &policy_of))
 }
 
-/// The policy in force for what is served.
+/// The service's effective policy, or the default if the service is absent or not known yet.
 fn policy(served: &Served) -> Arc<EffectivePolicy> {
     match served {
         Served::Present(service) => service.policy.clone(),
@@ -161,7 +161,7 @@ fn policy(served: &Served) -> Arc<EffectivePolicy> {
     }
 }
 
-/// A backend that is followed in the catalog.
+/// A catalog watch on a backend.
 struct Followed {
     slot: watch::Receiver<Served>,
     _follower: AbortOnDropHandle<()>,
@@ -172,7 +172,7 @@ impl Followed {
         let Backend { service, port, scope } = backend.clone();
         let slot = catalog.watch(Query { service, port, scope, client: place.clone() });
         let (mut follower, news) = (slot.clone(), news.clone());
-        // Looked at here and not in the task: what comes before that begins is news to whoever plans by this.
+        // Read the baseline before spawning, so that a change before the task first runs still triggers planning.
         let look = |served: &Served| (known(served), policy(served));
         let mut before = look(&follower.borrow_and_update());
         let follower = Tasks::current().spawn_finite("gateway backend watch", async move {
@@ -231,7 +231,7 @@ impl Stage {
         !timeout(ARRIVAL, join_all(arrivals)).await.is_ok_and(|arrived| arrived.is_empty())
     }
 
-    /// Looks at the certificates that changed. One that cannot be used leaves the last that could.
+    /// Validates the certificates that changed. If one is invalid, the last valid one stays in use.
     fn look_at_certificates(&mut self, objects: &GatewayObjects) {
         self.certificates.retain(|name, _| objects.certificates.contains_key(name));
         self.seen.retain(|name, _| objects.certificates.contains_key(name));
@@ -253,8 +253,8 @@ impl Stage {
         }
     }
 
-    /// A key goes with its Secret or its grant, and a backend with a BackendTLSPolicy, also from a gateway that is served
-    /// as it was.
+    /// Withdraws keys whose Secret or grant is gone, and backends that a BackendTLSPolicy covers. This also applies to
+    /// gateways that are served from their last valid plan.
     fn withdraw(&mut self, objects: &GatewayObjects) {
         for (name, made) in &mut self.served {
             let allowed = |secret: &ObjectName| {
@@ -271,8 +271,8 @@ impl Stage {
         }
     }
 
-    /// What is served from now on. A gateway that cannot be served as it is now written is served as it was, and what is made
-    /// from the same as before is not made again.
+    /// The resources to serve for each gateway. A rejected gateway keeps its last valid resources, and a gateway with
+    /// unchanged inputs is not encoded again.
     fn serve(&mut self, planned: Planned) -> ServedGateways {
         let Planned { gateways, refused, pending, .. } = planned;
         self.served.retain(|name, _| refused.contains(name) || gateways.contains_key(name));
@@ -289,7 +289,7 @@ impl Stage {
             let resources = encode(&plan, &policies);
             self.served.insert(name, Made { plan, policies, resources });
         }
-        // How a refused one was is not known after a restart, but its Envoys may still have that.
+        // After a restart, a rejected gateway's last valid resources are unknown, but its Envoys may still hold them.
         let mut all: ServedGateways = refused.into_iter().map(|name| (name, None)).collect();
         all.extend(self.served.iter().map(|(name, made)| (name.clone(), Some(made.resources.clone()))));
         all
@@ -310,7 +310,7 @@ mod tests {
         let backend =
             Backend { service: "checkout.shop".parse().unwrap(), port: PortRef::First, scope: NameScope::Federation };
         let followed = Followed::new(&told, &backend, &place("a"), &news);
-        // Nothing has run since it was made: the follower has not looked yet when the first comes.
+        // The watch task has not run yet when the first change arrives.
         for (says, found) in
             [(Served::Absent, Known::Absent), (served(&["10.0.0.1:80"]), Known::Present), (served(&[]), Known::Idle)]
         {

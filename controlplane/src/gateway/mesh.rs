@@ -1,7 +1,7 @@
-//! Routes whose parent is a Service or a ServiceImport: they steer the clients of that service, with no proxy between.
-//! Pure; the same objects give the same routes and the same conditions everywhere.
+//! Routes whose parent is a Service or ServiceImport. They apply directly in that service's clients, without a proxy.
+//! Planning is pure: the same objects give the same routes and conditions on every control plane.
 //!
-//! What only a proxy can do is refused, since most clients have none.
+//! Features that need a proxy are rejected, because most clients have none.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,21 +17,21 @@ use super::rules::{AnyRule, Rank, Rule, RuleAction};
 use crate::catalog::served::{NameScope, PortRef};
 use crate::gateway_model::extension::Extended;
 
-/// The routes of each service that has any, with what is said of them added to `statuses`. `known` says what there is of
-/// a service.
+/// Plans the routes of each service that has any, and adds their statuses to `statuses`. `known` looks up a service's
+/// state.
 pub(super) fn routes(
     objects: Extended<'_>,
     known: &dyn Fn(&Backend) -> Known,
     statuses: &mut Statuses,
 ) -> BTreeMap<ServiceId, Arc<ServiceRoutes>> {
     let mut services = BTreeMap::new();
-    // Of the two kinds on one port this one counts: it says more of gRPC.
+    // GRPCRoutes go first: on the same port they take precedence, because they are specific to gRPC.
     attach_all(&objects.grpc_routes, objects, known, &mut services, statuses);
     attach_all(&objects.http_routes, objects, known, &mut services, statuses);
     services.into_iter().map(|(service, making)| (service, Arc::new(making.done()))).collect()
 }
 
-/// The routes of a service in the making.
+/// Accumulates the routes of one service.
 #[derive(Default)]
 struct Making {
     attached: Vec<(RouteKind, Attachment)>,
@@ -40,7 +40,7 @@ struct Making {
 
 struct Entry {
     rank: Rank,
-    /// Among equals: its route's, then its rule's and its own place.
+    /// Breaks ties in rank: the indexes of the route, the rule and the match.
     place: (usize, usize, usize),
     route: ServiceRoute,
 }
@@ -92,7 +92,7 @@ fn attach_all<R: AnyRule>(
     }
 }
 
-/// A Service that lacks its group is meant, too: it is told so.
+/// Also matches a Service parent that omits its group, so that the error can be reported in the route's status.
 fn is_service(parent: &ParentRef) -> bool {
     let group = parent.object.group.as_deref().unwrap_or(GROUP);
     match parent.object.kind.as_deref() {
@@ -134,7 +134,7 @@ fn read(route: &ObjectName, parent: &ParentRef, known: &dyn Fn(&Backend) -> Know
     Ok(Parent { service, attachment: Attachment { port: parent.port, imported } })
 }
 
-/// The rules with where their calls go, unless something in them needs a proxy.
+/// Pairs each rule with its forwarding action. Fails if the route needs a proxy.
 fn steered<'a, R>(spec: &RouteSpec<R>, judged: &'a JudgedRoute) -> Result<Vec<(&'a Rule, &'a Forward)>, Fault> {
     if !spec.hostnames.is_empty() {
         return Err(unsupported(

@@ -1,5 +1,5 @@
-//! From objects to plans: which routes attach to which listeners, and in which order their matches are tried. Pure; the
-//! same objects give the same plans and the same conditions everywhere.
+//! Turns objects into plans: attaches routes to listeners and orders their matches. Planning is pure: the same objects
+//! give the same plans and conditions on every control plane.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,24 +20,24 @@ use super::route::{JudgedRoute, judge_route};
 use super::rules::{AnyRule, Rank, Rule, RuleAction, redirect_at};
 use crate::gateway_model::extension::{Extended, Extension};
 
-/// What objects come to.
+/// The result of planning.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Planned {
-    /// Each Gateway of our class that can be served, be it in part.
+    /// The plan of each Gateway of a Portolan class that can be served, at least in part.
     pub gateways: BTreeMap<ObjectName, GatewayPlan>,
-    /// Those that cannot be served as they are now written.
+    /// The Gateways whose current spec cannot be served.
     pub refused: BTreeSet<ObjectName>,
-    /// What is said of them and of their routes.
+    /// The statuses of Gateways and routes.
     pub statuses: Statuses,
-    /// What routes say to the clients of services.
+    /// The routes served to the clients of each service.
     pub services: BTreeMap<ServiceId, Arc<ServiceRoutes>>,
-    /// The services that routes refer to, there or not.
+    /// The services that routes refer to, whether or not they exist.
     pub backends: BTreeSet<Backend>,
-    /// Those of which nothing can be said yet.
+    /// The backends whose state is not known yet.
     pub pending: BTreeSet<Backend>,
 }
 
-/// Plans everything. `known` says what there is of a backend.
+/// Plans all Gateways and routes. `known` looks up a backend's state.
 #[must_use]
 pub fn plan(objects: &GatewayObjects, certificates: &Certificates, known: impl Fn(&Backend) -> Known) -> Planned {
     plan_extended(Extended { base: objects, extension: &Extension::default() }, certificates, known)
@@ -79,13 +79,13 @@ pub(super) fn plan_extended(
     planned
 }
 
-/// A Gateway in the making.
+/// A Gateway being planned.
 struct Gateway<'a> {
     name: &'a ObjectName,
     generation: Option<i64>,
     address: Result<Option<std::net::IpAddr>, Fault>,
     listeners: Vec<Judged<'a>>,
-    /// By listener's place.
+    /// Indexed like `listeners`.
     entries: Vec<Vec<Entry>>,
 }
 
@@ -94,7 +94,7 @@ struct Gateway<'a> {
 struct Entry {
     host: Hostname,
     rank: Rank,
-    /// Among equals: its route's, then its rule's and its own place.
+    /// Breaks ties in rank: the indexes of the route, the rule and the match.
     place: (usize, usize, usize),
     route: RoutePlan,
 }
@@ -173,18 +173,18 @@ impl<'a> Gateway<'a> {
                 });
             }
         }
-        // A listener that lacks only its Secret, or the right to it, is written well: it goes, also if it is the last.
+        // A listener that lacks only its Secret or grant is not a spec error, so it is removed even if it is the last.
         let sound = self.listeners.iter().any(Judged::has_place);
         sound.then(|| GatewayPlan { name: self.name.clone(), address, ports, certificates })
     }
 }
 
-/// What a listener serves. Hosts that a `narrower` listener of the port has are that one's.
+/// The hosts and routes of a listener, except hosts that a `narrower` listener on the same port covers.
 fn site(listener: &Hostname, entries: &[Entry], narrower: &[&Hostname]) -> Site {
     let hosts: BTreeSet<&Hostname> = entries.iter().map(|entry| &entry.host).chain([listener]).collect();
     let hosts = hosts.into_iter().filter(|host| !narrower.iter().any(|other| other.covers(host)));
     let routes = |host: &Hostname| {
-        // A request that no route for its very host matches goes to those for wider ones.
+        // A request that matches no route for its own host falls through to the routes for wider hostnames.
         let mut entries: Vec<&Entry> = entries.iter().filter(|entry| entry.host.covers(host)).collect();
         entries.sort_by(|a, b| {
             let narrowness = a.host.narrowness().cmp(&b.host.narrowness());

@@ -1,5 +1,5 @@
-//! Regular expressions that Envoy takes: one that it refuses would cost it all routes of a listener. Its syntax is RE2's, and
-//! our parser's is wider, so only what both are known to have is allowed.
+//! Validates regular expressions for Envoy, which NACKs all routes of a listener if one is invalid. Envoy uses RE2, and
+//! `regex_syntax` accepts more, so only syntax that both are known to support is allowed.
 
 use regex_syntax::ast::parse::Parser;
 use regex_syntax::ast::{
@@ -11,18 +11,18 @@ use super::conditions::Fault;
 
 /// RE2's limit for a count in braces.
 const MOST_REPEATS: u32 = 1000;
-/// How long an expression may be with its repeats written out: RE2 has only so much memory for one.
+/// The maximum length of an expression with its repetitions expanded. RE2 limits the memory per expression.
 const MOST_WRITTEN_OUT: usize = 50_000;
-/// What may stand in `\p{…}`: RE2 knows each by this spelling alone.
+/// The names allowed in `\p{…}`. RE2 accepts only these spellings of them.
 const UNICODE_CLASSES: &str = "Any C Cc Cf Co L Ll Lm Lo Lt Lu M Mc Me Mn N Nd Nl No P Pc Pd Pe Pf Pi Po Ps S Sc Sk Sm So \
     Z Zl Zp Zs Arabic Cyrillic Greek Han Hangul Hebrew Hiragana Katakana Latin Thai";
 
-/// `text`, if it is one.
+/// Returns `text` if it is a valid expression.
 pub(super) fn regex(text: &str) -> Result<String, Fault> {
     parse(text).map(|_| text.to_owned())
 }
 
-/// `text` as a group within a longer expression. Anchors at its ends would never match there, and are left out.
+/// Wraps `text` in a group for use in a longer expression. Removes its outer anchors, which could never match there.
 pub(super) fn embedded(text: &str) -> Result<String, Fault> {
     let parsed = parse(text)?;
     let spans = [anchors(&parsed, true), anchors(&parsed, false)].concat();
@@ -31,7 +31,7 @@ pub(super) fn embedded(text: &str) -> Result<String, Fault> {
     Ok(format!("(?:{rest})"))
 }
 
-/// Where the anchors stand at its `start`, or else at its end.
+/// The spans of the expression's leading anchors if `start` is true, otherwise of its trailing anchors.
 fn anchors(expression: &Ast, start: bool) -> Vec<Span> {
     let mut within = parts(expression).iter().filter(|part| !matches!(part, Ast::Flags(_)));
     match expression {
@@ -139,7 +139,7 @@ fn allows_in_brackets(item: &ClassSetItem) -> bool {
         }
         ClassSetItem::Unicode(class) => allows_unicode(class),
         ClassSetItem::Union(all) => match all.items.as_slice() {
-            // `[--!]` is a range to RE2 alone.
+            // Only RE2 parses `[--!]` as a range.
             [ClassSetItem::Literal(_), ClassSetItem::Literal(dash), _, ..] if dash.c == '-' && is_bare(dash) => false,
             items => items.iter().all(allows_in_brackets),
         },
@@ -147,7 +147,7 @@ fn allows_in_brackets(item: &ClassSetItem) -> bool {
     }
 }
 
-/// Its own count in braces; at least 1.
+/// The expression's own repetition count in braces, at least 1.
 fn count(expression: &Ast) -> u32 {
     let Ast::Repetition(repetition) = expression else { return 1 };
     let RepetitionKind::Range(range) = &repetition.op.kind else { return 1 };
@@ -155,7 +155,7 @@ fn count(expression: &Ast) -> u32 {
     most.max(1)
 }
 
-/// The greatest count in an expression; those within each other multiply.
+/// The largest repetition count in an expression. Nested counts multiply.
 fn repeats(expression: &Ast) -> u32 {
     parts(expression).iter().map(repeats).max().unwrap_or(1).saturating_mul(count(expression))
 }

@@ -1,4 +1,4 @@
-//! A route, judged without regard to what it attaches to.
+//! Validates a route independently of its parents.
 
 use super::backends::{Access, shares};
 use super::conditions::Fault;
@@ -8,17 +8,17 @@ use super::plan::{Backend, Known};
 use super::rules::{AnyRule, Rule, RuleAction};
 use crate::gateway_model::extension::Extended;
 
-/// A route, whatever it attaches to.
+/// A route's validation results, which apply to all of its parents.
 pub(super) struct JudgedRoute {
-    /// The hosts that it is for.
+    /// The route's hostnames.
     pub(super) hostnames: Result<Vec<Hostname>, Fault>,
-    /// What it does.
+    /// The route's rules.
     pub(super) rules: Result<Vec<Rule>, Fault>,
-    /// The first fault among what it refers to.
+    /// The first error among the route's backend references.
     pub(super) resolved: Option<Fault>,
 }
 
-/// Judges the route `name`. `known` says what there is of a backend.
+/// Validates the route `name`. `known` looks up a backend's state.
 pub(super) fn judge_route<R: AnyRule>(
     name: &ObjectName,
     spec: &RouteSpec<R>,

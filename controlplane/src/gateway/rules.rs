@@ -1,5 +1,5 @@
-//! A rule of a route, judged: what it matches in the order in which the Gateway API ranks matches, what it changes, and
-//! where its requests go. A rule with something that is not supported is refused, never served in part.
+//! Validates a route rule: its matches with their Gateway API precedence, its filters and its action. A rule that uses
+//! an unsupported feature is rejected as a whole.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -16,7 +16,7 @@ use super::objects::{
 use super::plan::{Action, Forward, Limit, Matching, PathChange, PathMatch, RedirectPlan, TextMatch};
 use super::re2::{embedded, regex};
 
-/// Where a match stands among others for the same host: the least is tried first.
+/// The precedence of a match among those for the same host. The lowest is tried first.
 ///
 /// HTTP: exact paths, regular expressions, then prefixes, each the longest first; then those with a method, with more
 /// headers, with more parameters. gRPC calls are looked up among gRPC's routes first: service and method, service alone,
@@ -31,7 +31,7 @@ pub(super) struct Rank {
     query: Reverse<usize>,
 }
 
-/// A rule, whatever its route's kind.
+/// A validated rule of either route kind.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Rule {
     pub(super) matches: Vec<(Rank, Matching)>,
@@ -42,21 +42,21 @@ pub(super) struct Rule {
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum RuleAction {
-    /// Its port depends on the listener.
+    /// The redirect's port is resolved later, for each listener.
     Redirect(Redirect, Option<PathChange>),
-    /// Its shares are not looked up yet.
+    /// The shares are empty until the backends are resolved.
     Forward(Forward),
 }
 
-/// A kind of rule.
+/// An HTTPRoute or GRPCRoute rule.
 pub(super) trait AnyRule {
-    /// The kind of its routes.
+    /// The kind of route that contains this rule.
     const KIND: RouteKind;
 
-    /// It, judged.
+    /// Validates the rule.
     fn judge(&self) -> Result<Rule, Fault>;
 
-    /// What it refers to.
+    /// The rule's backend references.
     fn backend_refs(&self) -> &[BackendRef];
 }
 
@@ -193,7 +193,7 @@ fn http_path(given: &ValueMatch) -> Result<PathMatch, Fault> {
     }
 }
 
-/// What Envoy and the API take for one.
+/// Whether both Envoy and the Gateway API accept `text` as a path.
 fn is_path(text: &str) -> bool {
     let forbidden = ["//", "/./", "/../", "%2f", "%2F", "#", "?"];
     text.starts_with('/')
@@ -207,7 +207,7 @@ fn headers(given: &[NamedMatch]) -> Result<Vec<TextMatch>, Fault> {
     distinct(given, header_name)
 }
 
-/// Of several with one name the first counts.
+/// Validates the matches. If several have the same name, only the first is kept.
 fn distinct(given: &[NamedMatch], name_of: impl Fn(&str) -> Result<String, Fault>) -> Result<Vec<TextMatch>, Fault> {
     let mut seen = HashSet::new();
     let mut texts = Vec::new();
@@ -230,7 +230,7 @@ fn header_name(name: &str) -> Result<String, Fault> {
     read.map(|name| name.as_str().to_owned()).map_err(|_| wrong(format!("`{name}` is not a valid header name")))
 }
 
-/// 0 means none.
+/// Parses a timeout. Zero disables it.
 fn limit(given: Option<&str>) -> Result<Limit, Fault> {
     let Some(text) = given else { return Ok(Limit::Unsaid) };
     match text.parse() {
@@ -301,7 +301,7 @@ fn filtered(
 
 fn modifier(given: &HeaderModifier) -> Result<HeaderModifier, Fault> {
     let name = |name: &str| match header_name(name)? {
-        // Envoy takes these for parts of the request itself.
+        // Envoy treats `host` as part of the request itself, not as an ordinary header.
         host if host == "host" => Err(wrong("use a URLRewrite filter to change `host`")),
         name => Ok(name),
     };
@@ -361,7 +361,7 @@ fn wrong(message: impl Into<String>) -> Fault {
     Fault::new("UnsupportedValue", message)
 }
 
-/// The redirect of a listener at `port`, over TLS or not.
+/// Resolves a redirect for a listener on `port`, with or without TLS.
 pub(super) fn redirect_at(redirect: &Redirect, path: &Option<PathChange>, port: u16, tls: bool) -> Action {
     let default_of = |scheme: &str| if scheme == "https" { 443 } else { 80 };
     let scheme = redirect.scheme.as_deref().unwrap_or(if tls { "https" } else { "http" });

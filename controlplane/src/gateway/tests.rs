@@ -26,7 +26,7 @@ spec:
   - {name: web, port: 8080, protocol: HTTP}
 ";
 
-/// The objects of a file, all there.
+/// Parses a manifest into objects that are marked as synced.
 pub(crate) fn objects(text: &str) -> GatewayObjects {
     let (manifest, warnings) = manifest::parse("m.yaml", text).unwrap_or_else(|refused| panic!("{refused}"));
     assert!(warnings.is_empty(), "{warnings:?}");
@@ -45,13 +45,13 @@ pub(crate) fn usable(objects: &GatewayObjects) -> Certificates {
     objects.certificates.iter().map(|(name, certificate)| (name.clone(), usable(certificate))).collect()
 }
 
-/// What a file comes to. Services whose names begin with `gone` are not there, with `late` not known yet.
+/// Plans a manifest. Services named `gone*` are absent, `late*` are not known yet, and `idle*` have no usable endpoint.
 pub(crate) fn planned(text: &str) -> Planned {
     let objects = objects(text);
     plan_extended(Extended { base: &objects, extension: &extension(text) }, &usable(&objects), known)
 }
 
-/// The routes of a service that a file comes to.
+/// Plans a manifest and returns the routes of `service`.
 pub(crate) fn service_routes(text: &str, service: &str) -> Option<Arc<ServiceRoutes>> {
     planned(text).services.get(&service.parse().unwrap()).cloned()
 }
@@ -65,7 +65,7 @@ pub(crate) fn known(backend: &Backend) -> Known {
     }
 }
 
-/// What is served, one line a route.
+/// Formats the gateway plans, one line per route.
 pub(crate) fn shown(planned: &Planned) -> String {
     let mut text = String::new();
     for (name, gateway) in &planned.gateways {
@@ -139,7 +139,7 @@ fn show_upstream(upstream: &Upstream) -> String {
         .replace(":Federation", "@all")
 }
 
-/// The troubles, one line each.
+/// Formats the failing conditions, one per line.
 pub(crate) fn troubles(planned: &Planned) -> Vec<String> {
     let line = |trouble: super::conditions::Trouble| {
         let condition = trouble.condition;

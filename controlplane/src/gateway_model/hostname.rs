@@ -1,4 +1,4 @@
-//! Host names of listeners and routes: `a.example.com`, `*.example.com` for everything below it, or any host.
+//! Hostnames of listeners and routes: `a.example.com`, `*.example.com` for all subdomains, or any host.
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -6,16 +6,16 @@ use std::fmt;
 /// The hosts that a listener or a route is for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Hostname {
-    /// All.
+    /// Any host.
     Any,
-    /// Everything below this name: of `*.example.com` it is `example.com`.
+    /// All subdomains of this name. For `*.example.com`, the name is `example.com`.
     Below(String),
-    /// This one.
+    /// Exactly this host.
     Exactly(String),
 }
 
 impl Hostname {
-    /// Reads one; without a text it is any. Names are compared in lower case.
+    /// Parses a hostname and converts it to lower case. Missing or empty text means any host.
     pub fn read(text: Option<&str>) -> Result<Self, String> {
         let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(Self::Any) };
         let lower = text.to_ascii_lowercase();
@@ -36,7 +36,7 @@ impl Hostname {
         Ok(if wildcard { Self::Below(name.to_owned()) } else { Self::Exactly(name.to_owned()) })
     }
 
-    /// Whether every host of `other` is one of its hosts.
+    /// Whether `self` matches every host that `other` matches.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         match (self, other) {
@@ -48,13 +48,13 @@ impl Hostname {
         }
     }
 
-    /// The hosts that are both's.
+    /// The hosts that both match, if any.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Option<Self> {
         if self.covers(other) { Some(other.clone()) } else { other.covers(self).then(|| self.clone()) }
     }
 
-    /// Orders by how narrow they are, the narrowest first: a request belongs to the first that has its host.
+    /// A sort key that puts the narrowest hostname first. A request belongs to the first one that matches its host.
     #[must_use]
     pub fn narrowness(&self) -> impl Ord + use<> {
         match self {
@@ -69,7 +69,7 @@ fn is_below(host: &str, name: &str) -> bool {
     host.strip_suffix(name).is_some_and(|rest| rest.ends_with('.') && rest.len() > 1)
 }
 
-/// As Envoy writes a domain.
+/// Formats the hostname as an Envoy virtual host domain.
 impl fmt::Display for Hostname {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,5 +1,5 @@
-//! The Gateway API's objects, as far as they count here, however they were read. Nothing is judged: a field that is not
-//! supported stands as itself, so that whoever judges can say so.
+//! The parts of the Gateway API objects that Portolan uses, from any source. Nothing is validated here. Unsupported
+//! fields are recorded so that the planner can report them.
 
 mod route;
 
@@ -18,19 +18,19 @@ pub use self::route::{
 
 /// The API group of gateways and routes.
 pub const GROUP: &str = "gateway.networking.k8s.io";
-/// The class of the gateways that are ours, where no GatewayClass says otherwise.
+/// The class name of Portolan's Gateways when GatewayClasses are not read.
 pub const CLASS: &str = "portolan";
-/// Who we are to GatewayClasses and in the statuses of routes.
+/// Portolan's controller name in GatewayClasses and route statuses.
 pub const CONTROLLER: &str = "portolan.dev/gateway";
 
-/// A GatewayClass of ours.
+/// A GatewayClass that Portolan controls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Class {
     /// Whether it has parameters, which are not supported.
     pub parameters: bool,
 }
 
-/// The classes of the gateways that are ours, by name. Where GatewayClasses are not read: [`CLASS`].
+/// The classes that Portolan controls, by name. Defaults to [`CLASS`] when GatewayClasses are not read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Classes(pub BTreeMap<String, Class>);
 
@@ -50,7 +50,7 @@ pub struct ObjectName {
 }
 
 impl ObjectName {
-    /// Of both parts.
+    /// Creates a name from its two parts.
     #[must_use]
     pub fn new(namespace: &str, name: &str) -> Self {
         Self { namespace: namespace.into(), name: name.into() }
@@ -80,16 +80,16 @@ impl std::str::FromStr for ObjectName {
     }
 }
 
-/// An object.
+/// A Kubernetes object.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct Object<S> {
-    /// What identifies it.
+    /// The object's metadata.
     pub metadata: Metadata,
-    /// What it asks for.
+    /// The object's spec.
     pub spec: S,
 }
 
-/// What identifies an object.
+/// The metadata of an object.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Metadata {
@@ -98,10 +98,10 @@ pub struct Metadata {
     /// Its namespace.
     #[serde(default = "default_namespace")]
     pub namespace: String,
-    /// Which edit of it this is.
+    /// The object's generation.
     #[serde(default)]
     pub generation: Option<i64>,
-    /// When it was made, as RFC 3339 says it.
+    /// The creation time, in RFC 3339 format.
     #[serde(default)]
     pub creation_timestamp: Option<String>,
 }
@@ -111,13 +111,13 @@ fn default_namespace() -> String {
 }
 
 impl Metadata {
-    /// Its name with its namespace.
+    /// The namespaced name.
     #[must_use]
     pub fn object_name(&self) -> ObjectName {
         ObjectName::new(&self.namespace, &self.name)
     }
 
-    /// Orders objects by age, the oldest first; of equal age by namespace and name. What has no age is the youngest.
+    /// A sort key: oldest first, then by namespace and name. Objects without a creation time sort last.
     #[must_use]
     pub fn seniority(&self) -> impl Ord + use<> {
         let made = self.creation_timestamp.clone();
@@ -129,11 +129,11 @@ impl Metadata {
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct GatewaySpec {
-    /// Whose it is.
+    /// The name of the Gateway's class.
     pub gateway_class_name: String,
-    /// Where it listens, one by one.
+    /// The Gateway's listeners.
     pub listeners: Vec<Listener>,
-    /// At which addresses; all of the machine's without one.
+    /// The addresses to bind. Defaults to all IPv4 addresses of the machine.
     #[serde(default)]
     pub addresses: Vec<GatewayAddress>,
     /// Not supported.
@@ -145,10 +145,10 @@ pub struct GatewaySpec {
     /// Not supported.
     #[serde(default)]
     pub allowed_listeners: Option<IgnoredAny>,
-    /// Not supported: whoever runs the Envoys gives them their labels and parameters.
+    /// Not supported: the user deploys the Envoys and sets their labels and parameters.
     #[serde(default)]
     pub infrastructure: Option<IgnoredAny>,
-    /// Without effect: routes attach by `parentRefs` alone.
+    /// Ignored: routes attach only through `parentRefs`.
     #[serde(default)]
     pub default_scope: Option<IgnoredAny>,
 }
@@ -156,7 +156,7 @@ pub struct GatewaySpec {
 /// An address that a Gateway asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct GatewayAddress {
-    /// `IPAddress` unless said otherwise.
+    /// The address type. Defaults to `IPAddress`.
     #[serde(default)]
     pub r#type: Option<String>,
     /// The address.
@@ -170,14 +170,14 @@ pub struct GatewayAddress {
 pub struct Listener {
     /// Its name.
     pub name: String,
-    /// The hosts that it serves; all without one.
+    /// The hosts that the listener serves. Defaults to all.
     #[serde(default)]
     pub hostname: Option<String>,
     /// Its port.
     pub port: u16,
-    /// `HTTP` or `HTTPS`; others are refused.
+    /// `HTTP` or `HTTPS`. Other protocols are rejected.
     pub protocol: String,
-    /// How TLS ends.
+    /// The TLS termination settings.
     #[serde(default)]
     pub tls: Option<ListenerTls>,
     /// Which routes may attach.
@@ -185,11 +185,11 @@ pub struct Listener {
     pub allowed_routes: AllowedRoutes,
 }
 
-/// How a listener ends TLS.
+/// The TLS termination settings of a listener.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ListenerTls {
-    /// `Terminate` unless said otherwise.
+    /// The TLS mode. Defaults to `Terminate`.
     #[serde(default)]
     pub mode: Option<String>,
     /// Secrets with its certificates.
@@ -206,10 +206,10 @@ pub struct ListenerTls {
 /// Which routes may attach to a listener.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 pub struct AllowedRoutes {
-    /// From which namespaces.
+    /// The allowed namespaces.
     #[serde(default)]
     pub namespaces: Option<RouteNamespaces>,
-    /// Of which kinds; those that fit the protocol without any.
+    /// The allowed kinds. If empty, all kinds that fit the protocol.
     #[serde(default)]
     pub kinds: Vec<RouteKindRef>,
 }
@@ -217,7 +217,7 @@ pub struct AllowedRoutes {
 /// The namespaces from which routes may attach.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct RouteNamespaces {
-    /// `Same` unless said otherwise, `All` or `Selector`.
+    /// `Same` (the default), `All` or `Selector`.
     #[serde(default)]
     pub from: Option<String>,
     /// Whether it has a selector. Sources read its content separately.
@@ -228,7 +228,7 @@ pub struct RouteNamespaces {
 /// A kind of route.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct RouteKindRef {
-    /// Its group; the Gateway API's without one.
+    /// The API group. Defaults to the Gateway API group.
     #[serde(default)]
     pub group: Option<String>,
     /// Its kind.
@@ -238,13 +238,13 @@ pub struct RouteKindRef {
 /// A reference to an object.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 pub struct Reference {
-    /// Its group; what that is without one depends on the field.
+    /// The API group. The default depends on the referring field.
     #[serde(default)]
     pub group: Option<String>,
-    /// Its kind; the same.
+    /// The kind. The default depends on the referring field.
     #[serde(default)]
     pub kind: Option<String>,
-    /// Its namespace; the referrer's without one.
+    /// The namespace. Defaults to that of the referring object.
     #[serde(default)]
     pub namespace: Option<String>,
     /// Its name.
@@ -254,13 +254,13 @@ pub struct Reference {
 /// `spec` of a ReferenceGrant.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct GrantSpec {
-    /// Who may refer.
+    /// The objects that may make references.
     pub from: Vec<GrantFrom>,
-    /// To what.
+    /// The objects that may be referenced.
     pub to: Vec<GrantTo>,
 }
 
-/// Who may refer to objects in a grant's namespace.
+/// The objects that may refer to objects in a grant's namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct GrantFrom {
     /// The referrer's group.
@@ -272,32 +272,32 @@ pub struct GrantFrom {
     pub namespace: String,
 }
 
-/// What may be referred to.
+/// The objects that a grant allows references to.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct GrantTo {
-    /// Its group; empty: the core's.
+    /// The API group. Empty means the core group.
     #[serde(default)]
     pub group: String,
     /// Its kind.
     pub kind: String,
-    /// Its name; all without one.
+    /// The object's name. If unset, all objects of the kind.
     #[serde(default)]
     pub name: Option<String>,
 }
 
-/// A Secret, as it is read.
+/// A Secret as read from a source.
 #[derive(Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SecretObject {
-    /// What identifies it.
+    /// The Secret's metadata.
     pub metadata: Metadata,
     /// Its type.
     #[serde(default)]
     pub r#type: Option<String>,
-    /// What it holds, by key.
+    /// The Secret's data, by key.
     #[serde(default)]
     pub data: BTreeMap<String, ByteString>,
-    /// The same as text.
+    /// Data given as plain text, by key.
     #[serde(default)]
     pub string_data: BTreeMap<String, String>,
 }
@@ -305,7 +305,7 @@ pub struct SecretObject {
 /// The type of Secrets that hold a certificate.
 pub const TLS_SECRET: &str = "kubernetes.io/tls";
 
-/// A certificate with its key, PEM. Whether they can be used is for whoever judges.
+/// A certificate and its key, in PEM format. They are validated later, before planning.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Certificate {
     /// The certificate and its intermediates.
@@ -314,7 +314,7 @@ pub struct Certificate {
     pub key: Vec<u8>,
 }
 
-/// Says nothing of the key.
+/// Omits the private key.
 impl fmt::Debug for Certificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Certificate").finish_non_exhaustive()
@@ -322,7 +322,7 @@ impl fmt::Debug for Certificate {
 }
 
 impl SecretObject {
-    /// What it holds, if it is one of certificates.
+    /// The Secret's name and certificate, if it is a TLS Secret.
     #[must_use]
     pub fn certificate(mut self) -> Option<(ObjectName, Certificate)> {
         let mut take = |key: &str| {
@@ -345,12 +345,12 @@ pub struct CleartextHttp2 {
     pub port: u16,
 }
 
-/// All objects of a cluster that gateways are made from.
+/// All of a cluster's objects that gateways are planned from.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct GatewayObjects {
-    /// Whether this is all that there is: false until the first complete listing.
+    /// Whether the first complete listing has finished.
     pub synced: bool,
-    /// Which classes are ours.
+    /// The classes that Portolan controls.
     pub classes: Classes,
     /// Gateways of all classes.
     pub gateways: BTreeMap<ObjectName, Arc<Object<GatewaySpec>>>,
@@ -367,13 +367,13 @@ pub struct GatewayObjects {
 }
 
 impl GatewayObjects {
-    /// Known to be none.
+    /// A synced, empty set of objects.
     #[must_use]
     pub fn none() -> Self {
         Self { synced: true, ..Self::default() }
     }
 
-    /// Whether there is no object of the Gateway API.
+    /// Whether there are no Gateways and no routes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.gateways.is_empty() && self.http_routes.is_empty() && self.grpc_routes.is_empty()

@@ -1,5 +1,5 @@
-//! What gateways come to: for each, the ports with their certificates, hosts and routes, in the order in which a request is
-//! matched. No word of xDS: that is for [`crate::resources::gateway`].
+//! Gateway plans: each gateway's ports with their certificates, hosts and routes, in match order. Plans are independent
+//! of xDS; [`crate::resources::gateway`] encodes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,33 +19,33 @@ pub struct Backend {
     pub service: ServiceId,
     /// Its port.
     pub port: PortRef,
-    /// A Service is the own cluster's, a ServiceImport the federation's.
+    /// The local cluster for a Service, or the whole federation for a ServiceImport.
     pub scope: NameScope,
 }
 
-/// What is known of a backend.
+/// The state of a backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Known {
-    /// It is there.
+    /// The backend exists and has usable endpoints.
     Present,
-    /// It is there, and none of its endpoints may take traffic.
+    /// The backend exists, but none of its endpoints may take traffic.
     Idle,
-    /// It is known not to be there.
+    /// The backend is known not to exist.
     Absent,
-    /// Nothing can be said yet.
+    /// The backend's state is not known yet.
     NotYet,
 }
 
 /// A Gateway, ready to be served.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GatewayPlan {
-    /// Which.
+    /// The Gateway's name.
     pub name: ObjectName,
-    /// Where its Envoys listen; the machine's every address without one.
+    /// The address that its Envoys listen on. Defaults to all IPv4 addresses of the machine.
     pub address: Option<IpAddr>,
     /// Its ports, by number.
     pub ports: BTreeMap<u16, PortPlan>,
-    /// The certificates that they present, by Secret.
+    /// The certificates that its Envoys present, by Secret.
     pub certificates: BTreeMap<ObjectName, Arc<Certificate>>,
 }
 
@@ -54,12 +54,12 @@ pub struct GatewayPlan {
 pub enum PortPlan {
     /// Plain text.
     Http(Site),
-    /// TLS: by the name that the client asks for, the narrowest first.
+    /// TLS, with sites selected by SNI, the narrowest hostname first.
     Https(Vec<TlsSite>),
 }
 
 impl PortPlan {
-    /// Everything that is served there.
+    /// All sites on the port.
     pub fn sites(&self) -> impl Iterator<Item = &Site> {
         let (http, https) = match self {
             Self::Http(site) => (Some(site), &[][..]),
@@ -69,23 +69,23 @@ impl PortPlan {
     }
 }
 
-/// What is served under a certificate.
+/// The hosts and routes of one HTTPS listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsSite {
     /// The listener's name.
     pub listener: String,
-    /// The names that clients ask for.
+    /// The SNI names that select this site.
     pub hostname: Hostname,
-    /// The Secrets with its certificates. Of one that the gateway's plan lacks nothing can be said.
+    /// The Secrets with its certificates. A Secret that is missing from the gateway's plan is treated as unknown.
     pub certificates: Vec<ObjectName>,
-    /// What is served.
+    /// The hosts and routes.
     pub site: Site,
 }
 
 /// Hosts with their routes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Site {
-    /// Each host once.
+    /// The routes of each host, in match order.
     pub hosts: BTreeMap<Hostname, Vec<RoutePlan>>,
 }
 
@@ -104,7 +104,7 @@ impl Site {
 }
 
 impl GatewayPlan {
-    /// Takes out the Secrets that are not `allowed`, and the listeners that have no other. Whether there were any.
+    /// Removes the Secrets that are not `allowed`, and listeners left without one. Returns whether any were removed.
     pub(crate) fn withdraw_secrets(&mut self, allowed: impl Fn(&ObjectName) -> bool) -> bool {
         let mut any = false;
         self.certificates.retain(|secret, _| allowed(secret));
@@ -120,7 +120,7 @@ impl GatewayPlan {
         any
     }
 
-    /// Rejects the requests to the backends that are not `allowed`. Whether there were any.
+    /// Rejects the requests to the backends that are not `allowed`. Returns whether there were any.
     pub(crate) fn withdraw_backends(&mut self, allowed: impl Fn(&Backend) -> bool) -> bool {
         let sites = self.ports.values_mut().flat_map(|port| match port {
             PortPlan::Http(site) => vec![site],
@@ -144,21 +144,21 @@ impl GatewayPlan {
     }
 }
 
-/// What the routes of one service say to its clients, in the order in which calls are matched.
+/// The routes served to one service's clients, in match order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServiceRoutes {
-    /// Where routes are attached: a port, or all of them without one.
+    /// The parts of the service that have routes attached.
     pub attached: BTreeSet<Attachment>,
-    /// What they say.
+    /// The routes.
     pub routes: Vec<ServiceRoute>,
 }
 
 /// The part of a service that a route is attached to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Attachment {
-    /// The port; every port without one.
+    /// The port, or `None` for all ports.
     pub port: Option<u16>,
-    /// Whether to a ServiceImport, so that the names of the own cluster alone (`cluster.local`) are left out.
+    /// Whether the parent is a ServiceImport, in which case the route does not apply to `cluster.local` names.
     pub imported: bool,
 }
 
@@ -167,7 +167,7 @@ impl Attachment {
         self.port.is_none_or(|own| own == port) && (!self.imported || scope == NameScope::Federation)
     }
 
-    /// Whether some call may concern both.
+    /// Whether both attachments can apply to the same call.
     #[must_use]
     pub fn overlaps(self, other: Self) -> bool {
         self.port.is_none() || other.port.is_none() || self.port == other.port
@@ -177,17 +177,17 @@ impl Attachment {
 /// A route of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceRoute {
-    /// Whose calls it is for.
+    /// The port and scope that the route applies to.
     pub attachment: Attachment,
-    /// What it does. A [`Forward`] without shares leads to the service itself.
+    /// The match and action. A [`Forward`] without shares leads to the service itself.
     pub plan: RoutePlan,
-    /// Whether nothing can be said yet of some backend.
+    /// Whether the state of any of its backends is not known yet.
     pub pending: bool,
 }
 
 impl ServiceRoutes {
-    /// The routes for calls to one of the service's ports by a name of this scope. `None`: there is none, and calls go
-    /// to the service as they would without this object.
+    /// The routes for calls to `port` by a name of this scope. `None` means that no route is attached, and calls go
+    /// directly to the service.
     #[must_use]
     pub fn of(&self, port: u16, scope: NameScope) -> Option<Vec<&ServiceRoute>> {
         let covered = self.attached.iter().any(|attachment| attachment.covers(port, scope));
@@ -195,104 +195,104 @@ impl ServiceRoutes {
     }
 }
 
-/// Requests of one kind, and what becomes of them.
+/// A request match and the action to take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RoutePlan {
-    /// Which requests.
+    /// The requests that the route applies to.
     pub matching: Matching,
-    /// Changes of their headers.
+    /// Changes to the request headers.
     pub request_headers: HeaderModifier,
-    /// Changes of the answers' headers.
+    /// Changes to the response headers.
     pub response_headers: HeaderModifier,
-    /// What becomes of them.
+    /// The action for matching requests.
     pub action: Action,
 }
 
-/// Which requests: every part must hold.
+/// Conditions on a request, all of which must be met.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Matching {
-    /// gRPC calls alone.
+    /// Whether only gRPC calls match.
     pub grpc: bool,
-    /// Their path.
+    /// The path match.
     pub path: PathMatch,
-    /// Their method; any without one.
+    /// The HTTP method, or `None` for any.
     pub method: Option<String>,
-    /// Their headers.
+    /// The header matches.
     pub headers: Vec<TextMatch>,
-    /// Their query's parameters.
+    /// The query parameter matches.
     pub query: Vec<TextMatch>,
 }
 
-/// Which paths.
+/// A match on a request's path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PathMatch {
-    /// This one.
+    /// Exactly this path.
     Exact(String),
-    /// This one and those below it; it ends with no slash, and all paths are below the empty one.
+    /// This path and all paths below it. It has no trailing slash, and the empty prefix matches all paths.
     Prefix(String),
-    /// Those that match it from end to end.
+    /// A regular expression that must match the whole path.
     Regex(String),
 }
 
-/// A named text.
+/// A match on a header or query parameter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TextMatch {
-    /// Its name.
+    /// The header or parameter name.
     pub name: String,
-    /// What it must be.
+    /// The value to match.
     pub value: String,
-    /// Whether `value` is a regular expression, for the whole text.
+    /// Whether `value` is a regular expression, which must match the whole value.
     pub regex: bool,
 }
 
-/// What becomes of a request.
+/// The action for a matching request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// The client is sent elsewhere.
+    /// Redirects the client.
     Redirect(RedirectPlan),
-    /// It goes on.
+    /// Forwards the request.
     Forward(Forward),
 }
 
-/// Where requests go on to.
+/// How requests are forwarded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Forward {
-    /// Their parts. None, or weights that are all 0: every request is refused.
+    /// The weighted backends. If all weights are 0, or a gateway's route has no shares, every request is rejected.
     pub shares: Vec<Share>,
-    /// The host that the backend sees; the request's without one.
+    /// The host sent to the backend. Defaults to the request's host.
     pub host: Option<String>,
-    /// The path that it sees; the request's without one.
+    /// The path sent to the backend. Defaults to the request's path.
     pub path: Option<PathChange>,
-    /// How long they may take.
+    /// The timeout for the whole request.
     pub timeout: Limit,
     /// How long one attempt at a backend may take.
     pub attempt_timeout: Limit,
 }
 
-/// A time that a rule may set.
+/// A timeout that a rule may set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Limit {
-    /// It says nothing: what holds for the service does.
+    /// Not set: the service's policy applies.
     #[default]
     Unsaid,
-    /// It says that there is none.
+    /// The timeout is disabled.
     Never,
-    /// It says how long.
+    /// The timeout is this duration.
     After(Duration),
 }
 
-/// A part of a rule's requests.
+/// A weighted share of a rule's requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Share {
-    /// Where they go; `None`: they are refused.
+    /// The destination. `None` means that the requests are rejected.
     pub upstream: Option<Upstream>,
-    /// How large it is, against the others'.
+    /// The weight, relative to the other shares.
     pub weight: u32,
-    /// Whether nobody there may take them: some clients must be led away.
+    /// Whether the backend has no usable endpoint. Some clients must then be routed to an empty cluster.
     pub idle: bool,
 }
 
-/// A backend and how to speak to it.
+/// A backend and its protocol.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Upstream {
     /// The backend.
@@ -301,28 +301,28 @@ pub struct Upstream {
     pub http2: bool,
 }
 
-/// Where a client is sent.
+/// A redirect with its port and status resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RedirectPlan {
-    /// The scheme; the request's without one.
+    /// The scheme. Defaults to the request's scheme.
     pub scheme: Option<String>,
-    /// The host; the request's without one.
+    /// The host. Defaults to the request's host.
     pub host: Option<String>,
     /// The port.
     pub port: u16,
-    /// Whether it is the scheme's own, which an address leaves out.
+    /// Whether `port` is the scheme's default, which a URL omits.
     pub port_is_implied: bool,
-    /// The path; the request's without one.
+    /// The path. Defaults to the request's path.
     pub path: Option<PathChange>,
     /// The status.
     pub status: u16,
 }
 
-/// Another path.
+/// A change to a request's path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PathChange {
-    /// This one.
+    /// Replaces the whole path.
     Full(String),
-    /// This one in the place of the matched prefix.
+    /// Replaces the matched prefix.
     Prefix(String),
 }

@@ -1,5 +1,5 @@
-//! `Cluster.load_balancing_policy`: a policy's strategy in the words of each client, and what comes nearest where it has none.
-//! Never what a client is known to refuse.
+//! `Cluster.load_balancing_policy`: translates a policy's strategy for each client class, or picks the closest
+//! supported one. Never produces a configuration that the client is known to NACK.
 
 use envoy_types::pb::envoy::config::cluster::v3::LoadBalancingPolicy;
 use envoy_types::pb::envoy::config::cluster::v3::cluster::LbPolicy;
@@ -28,11 +28,11 @@ use super::cluster::u32_value;
 use super::route::duration;
 use super::shard;
 
-/// Envoy looks the factor's key up in its runtime, where nothing is set.
+/// Envoy looks up the aggression under this runtime key. It is never set, so the default value applies.
 const AGGRESSION_KEY: &str = "portolan.warmup.aggression";
 const TYPED_STRUCT: &str = "type.googleapis.com/xds.type.v3.TypedStruct";
 
-/// `xds.type.v3.TypedStruct`: a policy by its name.
+/// `xds.type.v3.TypedStruct`, which identifies a custom policy by name.
 #[derive(Clone, PartialEq, Message)]
 struct TypedStruct {
     #[prost(string, tag = "1")]
@@ -41,15 +41,15 @@ struct TypedStruct {
     value: Option<Struct>,
 }
 
-/// `lb_policy` and `load_balancing_policy`. Locality weights count in each form of it: without them the plan would not.
-/// Of a service with shards Envoy gets one that heeds them; gRPC has none.
+/// `lb_policy` and `load_balancing_policy`. Every variant honors locality weights, because they carry the plan. For a
+/// sharded service, Envoy gets a subset load balancer; gRPC has no equivalent.
 pub(super) fn present(
     class: ClientClass,
     asked: &EffectivePolicy,
     sharded: bool,
 ) -> (LbPolicy, Option<LoadBalancingPolicy>) {
     let (strategy, warmup, choices) = (asked.strategy, asked.warmup.as_ref(), asked.choice_count.unwrap_or(2));
-    // A library passes over a name that is not registered with it (gRPC's proposal A52), and takes the default.
+    // A client library skips a name that is not registered with it (gRFC A52) and uses the default.
     let or_default =
         |name: Option<&str>| name.map(by_name).into_iter().chain([least_request(choices, None, None)]).collect();
     match class {
@@ -58,10 +58,9 @@ pub(super) fn present(
             let policies = if sharded { list(vec![shard::subsets(policies)]) } else { policies };
             (LbPolicy::LoadBalancingPolicyConfig, Some(policies))
         }
-        // The legacy enumeration is what all take, and in gRPC it keeps locality weights.
+        // All clients accept the legacy enum, and gRPC still honors locality weights with it.
         ClientClass::Unknown => (LbPolicy::RoundRobin, None),
-        // gRPC has no slow start and does not read it.
-        // It has one way to go by keys.
+        // gRPC has no slow start and ignores that setting. Ring hash is its only key-based policy.
         _ if class.is_stock_grpc() && strategy.keyed_by().is_some() => hashed(vec![ring_hash(None)]),
         ClientClass::GrpcCore | ClientClass::GrpcJs | ClientClass::GrpcGo | ClientClass::GrpcJava => {
             within_localities(match strategy {
@@ -78,7 +77,7 @@ pub(super) fn present(
             Strategy::LeastRequest if asked.choice_count.is_some() => {
                 vec![by_name(&format!("portolan.Choices{choices}")), least_request(choices, warmup, None)]
             }
-            // In turn is what it never does: its default shares as evenly.
+            // The Rust client has no round robin. Its default policy spreads calls as evenly.
             Strategy::LeastRequest | Strategy::RoundRobin => vec![least_request(choices, warmup, None)],
             Strategy::WeightedRoundRobin => vec![weighted_round_robin()],
             Strategy::Custom => or_default(asked.custom_name.as_deref()),
@@ -87,7 +86,7 @@ pub(super) fn present(
     }
 }
 
-/// It refuses wrr_locality over anything but client-side weighted round robin; one that has neither takes the next.
+/// Envoy NACKs wrr_locality over anything but client-side weighted round robin. Without those, it uses the next policy.
 fn envoy(strategy: Strategy, choices: u32, warmup: Option<&Warmup>) -> Vec<Policy> {
     let weighted = LocalityLbConfig {
         locality_config_specifier: Some(LocalityConfigSpecifier::LocalityWeightedLbConfig(LocalityWeightedLbConfig {})),
@@ -99,19 +98,19 @@ fn envoy(strategy: Strategy, choices: u32, warmup: Option<&Warmup>) -> Vec<Polic
         Strategy::WeightedRoundRobin => {
             vec![wrr_locality(vec![weighted_round_robin()]), least_request(choices, None, Some(weighted))]
         }
-        // It has none of the others.
+        // Envoy supports none of the remaining strategies.
         _ => vec![least_request(choices, warmup, Some(weighted))],
     }
 }
 
-/// At the top level the policies would lose the locality weights. Round robin is what each client has.
+/// Wraps `policies` in wrr_locality, without which they ignore locality weights. Round robin is the common fallback.
 fn within_localities(mut policies: Vec<Policy>) -> (LbPolicy, Option<LoadBalancingPolicy>) {
     policies.push(round_robin(None, None));
     (LbPolicy::RoundRobin, Some(list(vec![wrr_locality(policies), round_robin(None, None)])))
 }
 
-/// One ring or table over all localities, in which each endpoint has its part of its locality's weight: within localities equal
-/// keys would go to one endpoint of each.
+/// Uses one ring or table across all localities, with each endpoint taking its part of its locality's weight. Hashing
+/// within localities would send the same key to one endpoint in each.
 fn hashed(mut policies: Vec<Policy>) -> (LbPolicy, Option<LoadBalancingPolicy>) {
     policies.push(round_robin(None, None));
     (LbPolicy::RoundRobin, Some(list(policies)))
@@ -141,7 +140,7 @@ fn round_robin(warmup: Option<&Warmup>, locality_lb_config: Option<LocalityLbCon
     policy("envoy.load_balancing_policies.round_robin", pack_any(config))
 }
 
-/// Envoy needs to be told that locality weights count.
+/// Envoy honors locality weights only if `locality_weighted_lb_config` is set.
 fn ring_hash(locality_weighted_lb_config: Option<LocalityWeightedLbConfig>) -> Policy {
     let config = RingHash {
         hash_function: HashFunction::XxHash.into(),
@@ -158,12 +157,12 @@ fn maglev(locality_weighted_lb_config: Option<LocalityWeightedLbConfig>) -> Poli
     policy("envoy.load_balancing_policies.maglev", pack_any(config))
 }
 
-/// No endpoint has more than a quarter above the mean; gRPC does not read it.
+/// Bounds each endpoint's load at 125% of the mean. gRPC ignores this setting.
 fn bounded() -> ConsistentHashingLbConfig {
     ConsistentHashingLbConfig { hash_balance_factor: u32_value(125), ..ConsistentHashingLbConfig::default() }
 }
 
-/// By what servers say in their answers.
+/// Weights endpoints by the load that servers report in their responses.
 fn weighted_round_robin() -> Policy {
     policy(
         "envoy.load_balancing_policies.client_side_weighted_round_robin",
@@ -171,7 +170,7 @@ fn weighted_round_robin() -> Policy {
     )
 }
 
-/// One that stands in no package of Envoy's, without settings.
+/// A custom policy without settings, for a name that is not an Envoy extension.
 fn by_name(name: &str) -> Policy {
     let named = TypedStruct { type_url: format!("type.googleapis.com/{name}"), value: Some(Struct::default()) };
     policy(name, Any { type_url: TYPED_STRUCT.to_owned(), value: named.encode_to_vec() })

@@ -1,4 +1,4 @@
-//! One resource of one kind for one class of client, from what the catalog serves.
+//! Builds one resource for one client class from the catalog's state.
 
 use std::sync::Arc;
 
@@ -13,19 +13,19 @@ use super::{Encoded, Kind, Lookup, cluster, endpoints, listener, route, server, 
 use crate::catalog::served::{Served, ServedService};
 use crate::gateway_model::plan::ServiceRoutes;
 
-/// What is known of a service's routes.
+/// The state of a service's routes.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Routes {
-    /// Nothing yet.
+    /// The routes are not known yet.
     NotYet,
-    /// It has none: calls go to the service itself.
+    /// The service has no routes, so calls go to the service itself.
     None,
-    /// It has these.
+    /// The service has these routes.
     These(Arc<ServiceRoutes>),
 }
 
-/// The resource `asked` of `kind`. `name` is `asked`, read; `None` if it could not be: such a name is known not to exist.
-/// `routes` are its service's.
+/// Builds the resource `asked` of `kind`. `name` is the parsed form of `asked`, or `None` if it is malformed, in which
+/// case no such service exists. `routes` are the service's routes.
 #[must_use]
 pub fn build(
     kind: Kind,
@@ -61,7 +61,7 @@ pub(super) fn build_target(
     }
 }
 
-/// What is not of a service: a gRPC server's own Listener, the cluster of calls that are refused, or nothing.
+/// Handles a name that is not a service's: a gRPC server's Listener, the `no-backend` cluster, or an absent resource.
 fn unnamed(kind: Kind, asked: &Arc<str>, class: ClientClass) -> Lookup {
     let bytes = match kind {
         Kind::Lds => server::listener(asked, class).map(|listener| listener.encode_to_vec()),
@@ -73,14 +73,14 @@ fn unnamed(kind: Kind, asked: &Arc<str>, class: ClientClass) -> Lookup {
     bytes.map_or_else(|| absent(kind, asked, class), present)
 }
 
-/// The Cluster `asked`, whose endpoints are those of nothing.
+/// The Cluster `asked`, pointing at the empty `no-backend` assignment.
 fn deserted(asked: &Arc<str>, class: ClientClass) -> Encoded {
     let assignment = nowhere(authority_of(asked), Kind::Eds);
     cluster::present(asked, assignment, false, false, &EffectivePolicy::default(), class)
 }
 
-/// Where the calls of a service go. A route to something of which nothing can be said yet is not said either: one
-/// cluster without an answer holds up everything that a gRPC client is told.
+/// Builds a service's RouteConfiguration. It is withheld while any backend's state is unknown, because one unanswered
+/// cluster blocks all updates in a gRPC client.
 fn routed(asked: &Arc<str>, target: &Target, service: &ServedService, routes: &Routes, class: ClientClass) -> Lookup {
     let name = &target.name;
     let routes = match routes {
@@ -102,13 +102,13 @@ fn routed(asked: &Arc<str>, target: &Target, service: &ServedService, routes: &R
     Lookup::Present(Encoded::new(Kind::Rds, asked.clone(), &configuration.encode_to_vec()))
 }
 
-/// Known not to exist, with what stands for it. A Cluster is left out where that does no harm: no route leads to it. So is
-/// a Secret.
+/// The lookup result for a resource that is known not to exist, with its placeholder. A Secret has no placeholder.
+/// Neither does a Cluster, which no route refers to, unless the client mishandles deletions.
 #[must_use]
 pub fn absent(kind: Kind, asked: &Arc<str>, class: ClientClass) -> Lookup {
     let bytes = match kind {
         Kind::Cds if class.loses_what_returns() => return Lookup::Absent(Some(deserted(asked, class))),
-        // Secrets are gateways' alone.
+        // Only gateways have Secrets.
         Kind::Cds | Kind::Sds => return Lookup::Absent(None),
         Kind::Eds => endpoints::absent(asked).encode_to_vec(),
         Kind::Lds => listener::absent(asked, class).encode_to_vec(),
@@ -117,13 +117,13 @@ pub fn absent(kind: Kind, asked: &Arc<str>, class: ClientClass) -> Lookup {
     Lookup::Absent(Some(Encoded::new(kind, asked.clone(), &bytes)))
 }
 
-/// Whether two states of a service come to the same resource of `kind`, as far as can be seen without building it.
+/// Whether two states of a service are known to give the same resource of `kind`, without building it.
 #[must_use]
 pub fn is_unmoved(kind: Kind, before: &Served, now: &Served) -> bool {
     match (before, now) {
         (Served::NotYet, Served::NotYet) | (Served::Absent, Served::Absent) => true,
         (Served::Present(before), Served::Present(now)) => {
-            // Field by field, so that a new one must be thought of here.
+            // Destructure every field, so that adding one forces a review of this function.
             let before = &**before;
             let ServedService { port, plan, endpoints, policy } = before;
             let same_service = *port == now.port && *policy == now.policy;
@@ -138,7 +138,7 @@ pub fn is_unmoved(kind: Kind, before: &Served, now: &Served) -> bool {
     }
 }
 
-/// Whatever is not its routes. `None`: a service has no such resource.
+/// Builds any resource of a service except its RouteConfiguration. Returns `None` for RDS and SDS.
 fn present(
     kind: Kind,
     asked: &Arc<str>,

@@ -1,9 +1,8 @@
-//! Builds and encodes each resource once per key, keeps it current while somebody watches it, and tells exactly those
-//! who do when its content changes.
+//! Builds and encodes each resource once per key, keeps it current while it is watched, and notifies only its watchers
+//! when its content changes.
 //!
-//! A *topic* is one question to the catalog and every resource that is made from its answer and from the routes of its
-//! service. A change of either costs one build for each of those resources that it may concern, and one call for each
-//! watcher of those that differ.
+//! A *topic* is one catalog query and all resources built from its result and from the service's routes. A change to
+//! either costs one build per resource that it may affect, and one call per watcher of the resources that changed.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
@@ -29,14 +28,14 @@ use crate::gateway_model::plan::ServiceRoutes;
 use crate::tasks::Tasks;
 use crate::timings::Timings;
 
-/// Watchers that are told before those of them that were woken run: few, so that nothing waits until thousands have run,
-/// neither the next change nor whoever hears last, and what they make is sent while it is still in the processor's cache;
-/// enough for a connection's streams to write together.
+/// How many watchers are notified before yielding to the tasks they woke. Small enough that neither the next change nor
+/// the last watcher waits for thousands of tasks, and that responses are sent while still in the CPU cache. Large
+/// enough for a connection's streams to batch their writes.
 const PORTION: usize = 64;
 
-/// Somebody who wants to hear of changes. It is called from the task that made the change: it must not wait.
+/// Receives resource changes. It is called from the task that made the change, so it must not block.
 pub trait Watcher: Send + Sync + 'static {
-    /// The resource `name` of `kind` is `lookup` from now on.
+    /// Reports that the resource `name` of `kind` changed to `lookup`.
     fn changed(&self, kind: Kind, name: &Arc<str>, lookup: Lookup);
 
     /// Like [`Watcher::changed`]. For endpoints, `origin` is when the cause of the change reached the catalog.
@@ -46,7 +45,7 @@ pub trait Watcher: Send + Sync + 'static {
     }
 }
 
-/// Encoded resources by (kind, name, client's place, client's class). Clones are the same cache.
+/// Encoded resources by kind, name, client locality and client class. Clones share the cache.
 #[derive(Clone)]
 pub struct ResourceCache {
     shared: Arc<Shared>,
@@ -69,7 +68,7 @@ struct Shared {
 /// The routes of services, as far as they are known.
 enum RoutesKnown {
     NotYet,
-    /// Of this cluster's clients; of any others nothing is known, and they get the services as they are.
+    /// The routes for this cluster's clients. Clients of other clusters get the services without routes.
     Of(Option<ClusterName>, BTreeMap<ServiceId, Arc<ServiceRoutes>>),
 }
 
@@ -95,12 +94,12 @@ struct Topic {
 
 #[derive(Default)]
 struct State {
-    /// `None` until somebody has asked the catalog.
+    /// `None` until the first watcher queries the catalog.
     source: Option<Source>,
     resources: HashMap<Key, Resource>,
-    /// When the cause of the latest answer reached the catalog, unless that answer is the first.
+    /// When the cause of the latest result reached the catalog. `None` for the first result.
     origin: Option<Instant>,
-    /// Nobody watched it any more, and it is in the cache no longer.
+    /// Whether the topic lost its last watcher and was removed from the cache.
     closed: bool,
 }
 
@@ -120,36 +119,36 @@ struct Key {
 struct Resource {
     parsed: Target,
     current: Lookup,
-    /// How often it became different.
+    /// Incremented each time `current` changes.
     revision: u64,
-    /// In the order of their coming: streams of one connection often stand together.
+    /// In subscription order, which tends to keep the streams of one connection adjacent.
     watchers: BTreeMap<u64, Listening>,
-    /// Who is told next. Those who heard last come last again, whatever changes meanwhile.
+    /// The next watcher to notify. The round-robin order is kept even if the resource changes mid-round.
     next: u64,
-    /// Whether somebody may be yet to hear of what is current.
+    /// Whether some watchers may not have received the current revision.
     telling: bool,
 }
 
 struct Listening {
     watcher: Arc<dyn Watcher>,
-    /// The revision that it knows.
+    /// The last revision that the watcher received.
     heard: u64,
 }
 
-/// A resource that somebody wants.
+/// A request for a resource.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted<'a> {
     /// Its kind.
     pub kind: Kind,
-    /// Its name, as asked.
+    /// The name as the client requested it.
     pub name: &'a Arc<str>,
-    /// Where the client is.
+    /// The client's locality.
     pub client: &'a Locality,
-    /// What the client is.
+    /// The client's class.
     pub class: ClientClass,
 }
 
-/// Keeps a watcher informed until it is dropped.
+/// A subscription. Its watcher is notified until it is dropped.
 pub struct Watch {
     /// Whether the resource was built for this watch.
     pub(crate) first: bool,
@@ -159,7 +158,7 @@ pub struct Watch {
 }
 
 impl ResourceCache {
-    /// A cache of what `catalog` comes to.
+    /// Creates a cache of resources built from `catalog`.
     #[must_use]
     pub fn new(catalog: Arc<dyn Catalog>) -> Self {
         let shared = Shared {
@@ -209,17 +208,17 @@ impl ResourceCache {
         Target::resolve(asked, &domain, namespace)
     }
 
-    /// From now on it is not known which services have routes: nothing is said of where calls go, and nothing taken back.
+    /// Marks routes as unknown. RouteConfigurations are then withheld, and clients keep the ones they have.
     pub fn withhold_routes(&self) {
         self.shared.reroute(RoutesKnown::NotYet);
     }
 
-    /// The routes of all services that have any, for the clients of `cluster`. Until the first call there are none.
+    /// Replaces the routes of all services, for the clients of `cluster`. There are none before the first call.
     pub fn replace_routes(&self, cluster: &ClusterName, routes: BTreeMap<ServiceId, Arc<ServiceRoutes>>) {
         self.shared.reroute(RoutesKnown::Of(Some(cluster.clone()), routes));
     }
 
-    /// The routes of a service, as our own cluster's clients are told them.
+    /// The routes of a service, as served to the local cluster's clients.
     #[must_use]
     pub fn routes(&self, service: &ServiceId) -> Option<Arc<ServiceRoutes>> {
         match &*self.shared.routes.lock() {
@@ -228,8 +227,8 @@ impl ResourceCache {
         }
     }
 
-    /// What `wanted` is now. `watcher` hears of every change from then on, until the [`Watch`] is dropped. `None`
-    /// instead of one: no service has such a name, so that nothing will change.
+    /// Returns the current state of `wanted`, and notifies `watcher` of changes until the [`Watch`] is dropped. There
+    /// is no `Watch` if the name is not a valid service name, because the result can never change.
     pub fn watch(&self, wanted: Wanted<'_>, watcher: &Arc<dyn Watcher>) -> (Lookup, Option<Watch>) {
         self.watch_in(wanted, None, watcher)
     }
@@ -276,14 +275,14 @@ impl ResourceCache {
         self.shared.encodes.load(Ordering::Relaxed)
     }
 
-    /// How many resources somebody watches.
+    /// The number of watched resources.
     #[must_use]
     pub fn len(&self) -> usize {
         let topics: Vec<_> = self.shared.topics.lock().values().cloned().collect();
         topics.iter().map(|topic| topic.state.lock().resources.len()).sum()
     }
 
-    /// Whether nobody watches anything.
+    /// Whether no resource is watched.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -305,10 +304,10 @@ impl Shared {
         topics.entry(query.clone()).or_insert(Arc::new(topic)).clone()
     }
 
-    /// Takes over routes, and has the topics look at theirs that they may concern.
+    /// Replaces the routes and wakes the topics whose routes changed.
     fn reroute(&self, now: RoutesKnown) {
         let before = std::mem::replace(&mut *self.routes.lock(), now);
-        // A topic that comes after this looks at the new ones from the begin.
+        // A topic created after this snapshot reads the new routes from the start.
         let topics: Vec<_> = self.topics.lock().values().cloned().collect();
         for topic in topics {
             if before.of(&topic.query) != self.routes.lock().of(&topic.query) {
@@ -352,7 +351,7 @@ impl Topic {
         Source { latest, routes, _follower: follower }
     }
 
-    /// Takes over a new answer and the routes as they now are.
+    /// Applies a new catalog result and the current routes, and rebuilds the affected resources.
     fn take(&self, served: Served) {
         let Some(cache) = self.cache.upgrade() else { return };
         let mut state = self.state.lock();
@@ -371,7 +370,7 @@ impl Topic {
                 continue;
             }
             let current = cache.build(key, &resource.parsed, &source.latest, &source.routes);
-            // Most changes leave most resources as they were: then everybody goes on sharing the old bytes.
+            // Most changes leave most resources unchanged. Their watchers then keep sharing the old bytes.
             if current != resource.current {
                 resource.current = current;
                 resource.revision += 1;
@@ -380,9 +379,10 @@ impl Topic {
         }
     }
 
-    /// Tells some of those who are yet to hear of what is current. Whether there are more.
+    /// Notifies a batch of the watchers that are out of date. Returns whether more may remain.
     fn tell(&self) -> bool {
-        // Who watches a cluster and its endpoints should hear of both before it answers.
+        // If several kinds changed, do not yield: a stream should get both a cluster and its endpoints before it
+        // responds.
         let mut all_at_once = false;
         loop {
             let (news, more, origin) = {
@@ -391,7 +391,7 @@ impl Topic {
                 let told = telling.map(|(key, resource)| (key.clone(), resource.current.clone(), resource.portion()));
                 (told.collect::<Vec<_>>(), state.resources.values().any(|resource| resource.telling), state.origin)
             };
-            // Not under the topic's lock. The next change is taken by the same task, so the order holds.
+            // Notify outside the topic's lock. The same task handles the next change, so order is preserved.
             for (key, current, portion) in &news {
                 for watcher in portion {
                     watcher.changed_since(
@@ -411,7 +411,7 @@ impl Topic {
 }
 
 impl Resource {
-    /// The next who are yet to hear of what is current.
+    /// Takes the next batch of watchers that have not received the current revision.
     fn portion(&mut self) -> Vec<Arc<dyn Watcher>> {
         let mut portion = Vec::new();
         let next = self.next;
@@ -431,7 +431,7 @@ impl Resource {
 async fn follow(topic: Weak<Topic>, mut slot: watch::Receiver<Served>, rerouted: Arc<Notify>) {
     let mut telling = false;
     loop {
-        // Those who were told run first. What changes meanwhile goes to the others at once.
+        // Let the notified watchers run first. A change that arrives meanwhile goes straight to the remaining ones.
         let changed = tokio::select! {
             biased;
             () = changed(&mut slot) => true,
@@ -446,7 +446,7 @@ async fn follow(topic: Weak<Topic>, mut slot: watch::Receiver<Served>, rerouted:
     }
 }
 
-/// Waits until whatever is ready now has run. tokio's own `yield_now` waits for less when much is ready.
+/// Yields until all currently runnable tasks have run. Under load, tokio's `yield_now` resumes earlier than that.
 async fn behind_the_others() {
     let mut waited = false;
     poll_fn(|cx| {
@@ -459,7 +459,7 @@ async fn behind_the_others() {
     .await;
 }
 
-/// Waits for the next value. A catalog that let go of the slot will say nothing more; what it said stands.
+/// Waits for the next value. If the catalog dropped the sender, this never completes and the last value stays.
 async fn changed(slot: &mut watch::Receiver<Served>) {
     if slot.changed().await.is_err() {
         std::future::pending().await
@@ -481,7 +481,7 @@ impl Drop for Watch {
         let Some(cache) = self.topic.cache.upgrade().filter(|_| is_empty) else { return };
         let mut topics = cache.topics.lock();
         let mut state = self.topic.state.lock();
-        // Somebody may have come in between.
+        // Another watcher may have subscribed while the lock was released.
         if state.resources.is_empty() && !state.closed {
             state.closed = true;
             state.source = None;

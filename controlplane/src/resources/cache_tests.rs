@@ -1,4 +1,4 @@
-//! The cache with a catalog that says what a test wants.
+//! Tests the cache against a fake catalog.
 
 use super::cache::{ResourceCache, Wanted, Watch, Watcher};
 use super::class::ClientClass;
@@ -10,7 +10,7 @@ use std::sync::Once;
 
 const SHOP: &str = "checkout.shop:8080";
 
-/// Remembers what it heard.
+/// Records the notifications that it receives.
 #[derive(Default)]
 struct Listener(Mutex<Vec<(Kind, Lookup)>>);
 
@@ -73,7 +73,7 @@ async fn a_resource_is_encoded_once_for_everybody_who_needs_it() {
     }
 }
 
-/// Serves something newer as soon as it hears of a change.
+/// Publishes a newer value on its first notification.
 struct Restless(Arc<Told>, Once);
 
 impl Watcher for Restless {
@@ -173,7 +173,7 @@ spec: {parentRefs: [{group: '', kind: Service, name: checkout}], rules: [{backen
     case.cache.replace_routes(&"use1-a".parse().unwrap(), planned.clone());
     settle().await;
     let [(Kind::Rds, Lookup::Present(routed))] = &news(&concerned.1)[..] else { panic!() };
-    // The same again is no news.
+    // Identical routes cause no notification.
     case.cache.replace_routes(&"use1-a".parse().unwrap(), planned);
     settle().await;
     assert_eq!(news(&concerned.1), []);

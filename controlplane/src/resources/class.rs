@@ -1,5 +1,5 @@
-//! Which client it is, as far as that decides what it can take. Its version is shown and decides nothing: no two versions of
-//! a client are known that need different answers.
+//! Classifies clients by the features they support. A client's version is only displayed: no two versions of a client
+//! are known to need different resources.
 
 use std::time::Duration;
 
@@ -22,15 +22,15 @@ pub enum ClientClass {
     GrpcJava,
     /// Portolan's own library.
     Portolan,
-    /// Anybody else: gets what all of the others accept.
+    /// An unrecognized client. It gets only the features that all known clients accept.
     Unknown,
 }
 
-/// What every gRPC client says of itself and Envoy never does.
+/// A client feature that every gRPC client advertises and Envoy never does.
 const NO_OVERPROVISIONING: &str = "envoy.lb.does_not_support_overprovisioning";
 
 impl ClientClass {
-    /// Reads it from what the client says of itself.
+    /// Classifies a client by the user agent and features in its `Node`.
     #[must_use]
     pub fn of(node: &Node) -> Self {
         let grpc = node.client_features.iter().any(|feature| feature == NO_OVERPROVISIONING);
@@ -45,48 +45,47 @@ impl ClientClass {
         }
     }
 
-    /// Whether it is one of the gRPC libraries of other languages: they know of no retry budget, no time for one try and
-    /// no slow start.
+    /// Whether the client is a stock gRPC library. These support no retry budget, per-try timeout or slow start.
     #[must_use]
     pub fn is_stock_grpc(self) -> bool {
         matches!(self, Self::GrpcCore | Self::GrpcJs | Self::GrpcGo | Self::GrpcJava)
     }
 
-    /// Whether it sends any HTTP request, not gRPC calls alone.
+    /// Whether the client can send arbitrary HTTP requests, not only gRPC calls.
     #[must_use]
     pub fn sends_any_http(self) -> bool {
         matches!(self, Self::Envoy | Self::Portolan)
     }
 
-    /// Whether an assignment without a usable endpoint may leave it with the endpoints that it had: it must be led elsewhere,
-    /// which every client follows.
+    /// Whether the client may keep its old endpoints after an assignment with no usable endpoint. It must then be
+    /// routed to another cluster, which works for every client.
     #[must_use]
     pub fn keeps_last_endpoints(self) -> bool {
         matches!(self, Self::GrpcJava | Self::Unknown)
     }
 
-    /// Whether it may go without a resource that was deleted and comes back as it was: it must never be told of a deletion,
-    /// and no client needs to be.
+    /// Whether the client may ignore a deleted resource that is re-created unchanged. Deletions are never sent to it,
+    /// and no client needs them.
     #[must_use]
     pub fn loses_what_returns(self) -> bool {
         matches!(self, Self::GrpcJs | Self::Unknown)
     }
 
-    /// By how much it may end a call before a timeout that it was served. C-core takes a call's start from a clock that is one to
-    /// two seconds behind its other one (grpc/grpc#34547): served a second, it fails nearly every call before it is sent.
+    /// How early the client may expire a served timeout. C-core takes a call's start time from a clock that lags its
+    /// other clock by one to two seconds, so with a 1 s timeout nearly every call fails before it is sent.
     #[must_use]
     pub fn times_out_early_by(self) -> Duration {
         if self == Self::GrpcCore { Duration::from_secs(2) } else { Duration::ZERO }
     }
 
-    /// Whether it may be an Envoy: it needs to be told what a gRPC client does by itself.
+    /// Whether the client may be Envoy, which needs explicit settings for gRPC's built-in behavior.
     #[must_use]
     pub fn may_be_envoy(self) -> bool {
         matches!(self, Self::Envoy | Self::Unknown)
     }
 }
 
-/// The version that the client says it has; empty if it says none.
+/// The version that the client reports, or an empty string.
 #[must_use]
 pub fn version_of(node: &Node) -> String {
     match &node.user_agent_version_type {

@@ -1,4 +1,4 @@
-//! Cluster: how a client balances over a service's endpoints and what bounds it.
+//! Builds Clusters: how a client balances over a service's endpoints, and its limits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,16 +33,16 @@ use super::listener::over_ads;
 use super::route::duration;
 use super::{Encoded, balancing, outliers};
 
-/// What servers say of their load (ORCA) that clients are to report: nothing, unless this names it. A server that says
-/// nothing costs nothing, and what is kept of one that names a thousand metrics is bounded.
+/// The ORCA metrics that clients include in load reports; they report none unless listed. This costs nothing if a
+/// server sends no metrics, and storage is bounded even if it sends a thousand.
 const REPORTED_METRICS: [&str; 4] =
     ["cpu_utilization", "mem_utilization", "application_utilization", "named_metrics.*"];
-/// The key of our own metadata.
+/// The key of Portolan's filter metadata.
 const METADATA_FILTER: &str = "portolan.dev";
 const HTTP_OPTIONS: &str = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
 
-/// The encoded Cluster `name`, whose endpoints are the ClusterLoadAssignment `assignment`, and speak HTTP/1.1 or HTTP/2; some
-/// of them may have shards.
+/// Encodes the Cluster `name`, whose endpoints are the ClusterLoadAssignment `assignment`. `http1` selects HTTP/1.1
+/// instead of HTTP/2, and `sharded` is whether any endpoint has a shard.
 pub(super) fn present(
     name: &Arc<str>,
     assignment: String,
@@ -65,25 +65,25 @@ pub(super) fn present(
         outlier_detection: outliers::present(policy, class),
         circuit_breakers: Some(CircuitBreakers {
             thresholds: vec![Thresholds {
-                // Said outright, because gRPC enforces 1024 where nothing is said.
+                // Always set, because gRPC defaults to 1024.
                 max_requests: u32_value(connection.max_requests),
-                // In HTTP/1.1 each request has a connection, of which Envoy would open 1024.
+                // HTTP/1.1 needs a connection per request, and Envoy's default limit is 1024.
                 max_connections: u32_value(connection.max_requests).filter(|_| class.may_be_envoy()),
                 max_pending_requests: u32_value(connection.max_pending_requests),
                 retry_budget: retries.map(|retry| RetryBudget {
                     budget_percent: Some(Percent { value: retry.budget_percent.into() }),
                     ..RetryBudget::default()
                 }),
-                // Envoy's default of 3 would leave most requests to the dead where everything near is dead.
+                // Envoy's default of 3 would deny most retries when all nearby endpoints are down.
                 max_retries: (class == ClientClass::Envoy && retries.is_none())
                     .then_some(UInt32Value { value: connection.max_requests }),
                 ..Thresholds::default()
             }],
             ..CircuitBreakers::default()
         }),
-        // gRPC speaks nothing else; Envoy fails gRPC calls without it.
+        // gRPC clients always use HTTP/2, but Envoy fails gRPC calls without these options.
         typed_extension_protocol_options: [(HTTP_OPTIONS.to_owned(), http_options(http1))].into(),
-        // gRPC refuses any other source; Envoy has its own in its bootstrap.
+        // gRPC NACKs any other source. Envoy takes its LRS server from its bootstrap.
         lrs_server: Some(ConfigSource {
             resource_api_version: ApiVersion::V3.into(),
             config_source_specifier: Some(ConfigSourceSpecifier::Self_(SelfConfigSource::default())),
@@ -93,18 +93,18 @@ pub(super) fn present(
         ..Cluster::default()
     };
     let mut bytes = cluster.encode_to_vec();
-    // The fields of a message may follow each other in any order, so this continues the Cluster.
+    // Protobuf fields may come in any order, so the appended bytes extend the Cluster.
     bytes.extend(ClusterMetadata::new(policy).encode_to_vec());
     Encoded::cluster(name.clone(), assignment.into(), &bytes)
 }
 
-/// The planner alone spills: no panic mode. Locality weights stand here only beside the legacy enumeration; Envoy
-/// refuses them beside `load_balancing_policy`, which has its own.
+/// Disables panic mode, because only the planner spills traffic. Locality weighting is set here only with the legacy
+/// enum: Envoy NACKs it together with `load_balancing_policy`, which has its own setting.
 fn common_lb_config(class: ClientClass) -> CommonLbConfig {
     let weighted = LocalityConfigSpecifier::LocalityWeightedLbConfig(LocalityWeightedLbConfig {});
     CommonLbConfig {
         healthy_panic_threshold: Some(Percent { value: 0.0 }),
-        // Its workers would hear of an ejection, or of an endpoint that turned unhealthy, up to a second later.
+        // By default, Envoy's workers learn of an ejected or unhealthy endpoint up to a second late.
         update_merge_window: Some(duration(std::time::Duration::ZERO)),
         locality_config_specifier: (class == ClientClass::Unknown).then_some(weighted),
         ..CommonLbConfig::default()

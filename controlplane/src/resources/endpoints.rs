@@ -1,4 +1,4 @@
-//! ClusterLoadAssignment: a plan as xDS says it.
+//! Converts a plan into a ClusterLoadAssignment.
 
 use std::collections::HashSet;
 
@@ -17,14 +17,14 @@ use super::server::socket_address;
 use super::shard;
 use crate::catalog::served::ServedService;
 
-/// In percent. The planner alone spills: while one endpoint in a thousand of a locality is healthy, Envoy neither
-/// discounts its weight nor moves load to the next priority. gRPC has no such factor and does not read it.
+/// In percent. Only the planner spills traffic: while one in a thousand of a locality's endpoints is healthy, Envoy
+/// neither discounts its weight nor moves load to the next priority. gRPC ignores this factor.
 const OVERPROVISIONING: u32 = 100_000;
 
 /// The ClusterLoadAssignment `name`.
 ///
-/// Priorities are contiguous from 0 and none is empty, a locality and an address stand in it once: clients refuse
-/// anything else, whole.
+/// Priorities are contiguous from 0 and non-empty, and each locality and address appears once. Otherwise clients NACK
+/// the whole assignment.
 pub(super) fn present(name: &str, service: &ServedService) -> ClusterLoadAssignment {
     let mut seen = HashSet::new();
     let mut endpoints = Vec::new();
@@ -33,7 +33,7 @@ pub(super) fn present(name: &str, service: &ServedService) -> ClusterLoadAssignm
         let before = endpoints.len();
         for planned in planned {
             let listed = service.endpoints.get(&planned.locality).map(|listed| listed.as_slice()).unwrap_or_default();
-            // An address in two places would be refused; the nearer one keeps it.
+            // Clients NACK duplicate addresses, so only the first locality in plan order keeps one.
             let lb_endpoints: Vec<_> = listed
                 .iter()
                 .filter(|endpoint| seen.insert(endpoint.address))
@@ -50,7 +50,7 @@ pub(super) fn present(name: &str, service: &ServedService) -> ClusterLoadAssignm
     assignment(name, endpoints)
 }
 
-/// The ClusterLoadAssignment of what does not exist, or has no endpoint anywhere.
+/// An empty ClusterLoadAssignment, for a service that does not exist or has no endpoints.
 pub(super) fn absent(name: &str) -> ClusterLoadAssignment {
     assignment(name, Vec::new())
 }

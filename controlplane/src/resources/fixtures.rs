@@ -1,4 +1,4 @@
-//! Services and places for the tests of whatever serves them.
+//! Test fixtures: services, localities and a fake catalog.
 
 use std::collections::{BTreeMap, HashMap};
 use std::num::NonZeroU32;
@@ -82,7 +82,7 @@ pub(crate) fn served(addresses: &[&str]) -> Served {
     Served::Present(Arc::new(service(vec![vec![planned(&place("a"), 1)]], [(place("a"), endpoints)])))
 }
 
-/// A catalog that says what it is told to.
+/// A fake catalog whose results are set by the test.
 #[derive(Default)]
 pub(crate) struct Told {
     slots: Mutex<HashMap<Query, watch::Sender<Served>>>,
@@ -98,7 +98,7 @@ impl Catalog for Told {
 }
 
 impl Told {
-    /// Says `served` of `service`, to whomever asked and will ask.
+    /// Publishes `served` for `service` to current and future watchers.
     pub(crate) fn say(&self, service: &str, served: &Served) {
         self.says.lock().insert(service.to_owned(), served.clone());
         for (query, slot) in &*self.slots.lock() {
@@ -108,12 +108,12 @@ impl Told {
         }
     }
 
-    /// Every question that was asked.
+    /// All queries received so far.
     pub(crate) fn asked(&self) -> Vec<Query> {
         self.slots.lock().keys().cloned().collect()
     }
 
-    /// How many are listening.
+    /// The number of open watches.
     pub(crate) fn listeners(&self) -> usize {
         self.slots.lock().values().map(watch::Sender::receiver_count).sum()
     }

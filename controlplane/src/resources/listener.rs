@@ -1,4 +1,4 @@
-//! Listener: what a name comes to first.
+//! Builds a service's Listener, the first resource that a client requests.
 
 use envoy_types::pb::envoy::config::core::v3::config_source::ConfigSourceSpecifier;
 use envoy_types::pb::envoy::config::core::v3::{AggregatedConfigSource, ApiVersion, ConfigSource};
@@ -19,8 +19,8 @@ pub(super) fn present(name: &str, route_config: String) -> Listener {
     listener(name, RouteSpecifier::Rds(Rds { config_source: Some(over_ads()), route_config_name: route_config }))
 }
 
-/// The Listener `name` of a service known not to exist: its calls fail at once, where leaving the name out would cost a
-/// gRPC client 15 seconds.
+/// The Listener `name` of a service that is known not to exist. Calls fail immediately, whereas omitting the Listener
+/// would make a gRPC client wait 15 seconds.
 pub(super) fn absent(name: &str, class: ClientClass) -> Listener {
     listener(name, RouteSpecifier::RouteConfig(route::absent(name, class)))
 }
@@ -38,7 +38,7 @@ pub(super) fn manager(name: &str, routes: RouteSpecifier) -> HttpConnectionManag
     HttpConnectionManager {
         stat_prefix: name.to_owned(),
         route_specifier: Some(routes),
-        // Without it gRPC refuses the Listener, and Envoy's calls hang.
+        // Without the router filter, gRPC NACKs the Listener and Envoy's calls hang.
         http_filters: vec![HttpFilter {
             name: "envoy.filters.http.router".to_owned(),
             config_type: Some(ConfigType::TypedConfig(pack_any(Router::default()))),
@@ -48,7 +48,7 @@ pub(super) fn manager(name: &str, routes: RouteSpecifier) -> HttpConnectionManag
     }
 }
 
-/// The stream that the resource itself came on. Envoy refuses `self` here; every gRPC client takes `ads`.
+/// The config source for the current ADS stream. Envoy NACKs `self` here, and every gRPC client accepts `ads`.
 pub(super) fn over_ads() -> ConfigSource {
     ConfigSource {
         resource_api_version: ApiVersion::V3.into(),

@@ -1,4 +1,4 @@
-//! Which calls a route is for: for whoever sends any HTTP request, and for a gRPC client.
+//! Builds route matches, for general HTTP clients and for gRPC clients.
 
 use envoy_types::pb::envoy::config::route::v3::header_matcher::HeaderMatchSpecifier;
 use envoy_types::pb::envoy::config::route::v3::query_parameter_matcher::QueryParameterMatchSpecifier;
@@ -9,7 +9,7 @@ use envoy_types::pb::envoy::r#type::matcher::v3::{RegexMatcher, StringMatcher};
 
 use crate::gateway_model::plan::{Matching, PathMatch, TextMatch};
 
-/// For an Envoy, and of HTTP requests for our own client.
+/// The match for Envoy, and for the Rust client's HTTP routes.
 pub(super) fn proxy_match(matching: &Matching) -> RouteMatch {
     let Matching { grpc, path, method, headers, query } = matching;
     let path = match path {
@@ -34,7 +34,7 @@ pub(super) fn proxy_match(matching: &Matching) -> RouteMatch {
     }
 }
 
-/// For a gRPC client, whose calls are all POST to `/SERVICE/METHOD`. `None`: no call of one is meant.
+/// The match for a gRPC client, whose calls are all POSTs to `/SERVICE/METHOD`. `None` if no such call can match.
 pub(super) fn grpc_match(matching: &Matching) -> Option<RouteMatch> {
     let Matching { grpc: _, path, method, headers, query } = matching;
     if method.as_ref().is_some_and(|method| method != "POST") || !query.is_empty() {
@@ -43,7 +43,7 @@ pub(super) fn grpc_match(matching: &Matching) -> Option<RouteMatch> {
     let path = match path {
         PathMatch::Exact(path) => (parts_of(path) == 2).then(|| PathSpecifier::Path(path.clone()))?,
         PathMatch::Prefix(prefix) => match parts_of(prefix) {
-            // They know no prefix that ends where a part does, but these come to the same.
+            // gRPC clients lack `path_separated_prefix`, but these are equivalent for gRPC paths.
             0 => PathSpecifier::Prefix(String::new()),
             1 => PathSpecifier::Prefix(format!("{prefix}/")),
             2 => PathSpecifier::Path(prefix.clone()),
@@ -58,7 +58,7 @@ pub(super) fn grpc_match(matching: &Matching) -> Option<RouteMatch> {
     })
 }
 
-/// How many parts a path has; more than any call's if one of them is empty.
+/// The number of segments in a path, or `usize::MAX` if one is empty, so that no call matches.
 fn parts_of(path: &str) -> usize {
     match path.strip_prefix('/') {
         None => 0,
@@ -67,7 +67,7 @@ fn parts_of(path: &str) -> usize {
     }
 }
 
-/// The older words: releases of gRPC that are still about know no others.
+/// Uses the deprecated header matchers, because some gRPC releases still in use support no others.
 #[expect(deprecated, reason = "see above")]
 fn spoken_by_all(text: &TextMatch) -> HeaderMatchSpecifier {
     match text.regex {

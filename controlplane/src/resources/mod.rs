@@ -38,8 +38,8 @@ pub(crate) mod target;
 #[cfg(test)]
 mod tests;
 
-/// The kinds of resource, in the order in which a change goes out: a route must not name a cluster before the
-/// cluster and its endpoints are there.
+/// The resource types, in the order in which updates are sent: a route must not refer to a cluster before the client
+/// has the cluster and its endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Kind {
@@ -59,7 +59,7 @@ impl Kind {
     /// All, in sending order.
     pub const ALL: [Kind; 5] = [Kind::Cds, Kind::Eds, Kind::Sds, Kind::Lds, Kind::Rds];
 
-    /// Those that a service comes to.
+    /// The kinds that are built for a service.
     pub const OF_SERVICES: [Kind; 4] = [Kind::Cds, Kind::Eds, Kind::Lds, Kind::Rds];
 
     /// The type URL of its resources.
@@ -94,7 +94,7 @@ impl Kind {
 }
 
 impl Kind {
-    /// How people call it.
+    /// The acronym of the discovery service, such as `CDS`.
     #[must_use]
     pub fn acronym(self) -> &'static str {
         match self {
@@ -148,8 +148,8 @@ struct Inner {
     bytes: Bytes,
 }
 
-/// The number of `type_url` in an `Any`, of `value` in it, and of the `Any` in what carries it: a `DiscoveryResponse` of
-/// the state of the world, and a `Resource` of a delta response.
+/// Protobuf field numbers: `type_url` and `value` in an `Any`, and the `Any` itself in both a state-of-the-world
+/// `DiscoveryResponse` and a delta `Resource`.
 const TYPE_URL: u32 = 1;
 const VALUE: u32 = 2;
 const ANY: u32 = 2;
@@ -199,7 +199,7 @@ impl Encoded {
         &self.0.name
     }
 
-    /// The ClusterLoadAssignment that has a Cluster's endpoints: the one of its own name, unless it says another.
+    /// The name of a Cluster's ClusterLoadAssignment. Defaults to the resource's own name.
     #[must_use]
     pub fn assignment(&self) -> &Arc<str> {
         &self.0.assignment
@@ -217,8 +217,8 @@ impl Encoded {
         &self.0.bytes
     }
 
-    /// The encoded message in its `Any`, as the field 2 of whatever carries it: ready to be written into a response of
-    /// the state of the world, or into a `Resource` of a delta response.
+    /// The message wrapped in an `Any` and encoded as field 2, ready to be written into a state-of-the-world response
+    /// or a delta `Resource`.
     #[must_use]
     pub fn field(&self) -> &Bytes {
         &self.0.field
@@ -235,13 +235,13 @@ impl PartialEq for Encoded {
     }
 }
 
-/// What can be said of a resource now.
+/// The result of looking up a resource.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Lookup {
-    /// Neither that it exists nor that it does not: left unanswered, and nothing that a client holds goes.
+    /// Whether the resource exists is not known yet. The request stays unanswered, and clients keep what they have.
     Unknown,
-    /// Known not to exist. Whoever cannot be told so is sent what stands for that, if anything does.
+    /// The resource is known not to exist. Clients that cannot be sent a deletion get the placeholder, if there is one.
     Absent(Option<Encoded>),
-    /// Here it is.
+    /// The resource exists.
     Present(Encoded),
 }

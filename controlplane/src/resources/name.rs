@@ -1,21 +1,20 @@
-//! The names of resources: what clients ask for, and what the resources call each other. The `target` module resolves
-//! the other DNS spellings of a Service to these.
+//! Resource names, as clients request them and as resources refer to each other. The `target` module resolves the other
+//! DNS spellings of a Service to these.
 //!
 //! | text | means |
 //! |---|---|
 //! | `checkout.shop` | the federated service, its first port |
 //! | `checkout.shop:8080`, `checkout.shop:grpc` | the same, a port by number or name |
 //! | `checkout.shop.svc.clusterset.local[:port]` | the same, as the Multi-Cluster Services API writes it |
-//! | `checkout.shop.svc.cluster.local[:port]` | the endpoints of the client's own cluster alone |
-//! | `http1/checkout.shop:8080` | of clusters alone: the same, by HTTP/1.1 |
-//! | `no-backend` | of clusters and endpoints alone: nothing; calls that a route refuses go there |
-//! | `xdstp://AUTHORITY/TYPE/NAME` | one of the above, asked of an authority of the client's bootstrap |
+//! | `checkout.shop.svc.cluster.local[:port]` | only the endpoints in the client's own cluster |
+//! | `http1/checkout.shop:8080` | CDS only: the service over HTTP/1.1 |
+//! | `no-backend` | CDS and EDS only: an empty cluster, for calls that a route rejects |
+//! | `xdstp://AUTHORITY/TYPE/NAME` | one of the above, under an authority in the client's bootstrap |
 //!
-//! A Listener has the asked name, whatever it is. Routes, clusters and endpoint assignments have the *canonical* form of
-//! it, which is one of the forms above with the port's number: `checkout.shop:8080` or
-//! `checkout.shop.svc.cluster.local:8080`. So the two do not move when a port is renamed or another becomes the first, the
-//! same cluster serves every way of asking for it, and a client may ask for endpoints alone by the name it knows. What is
-//! asked of an authority leads to names of the same authority: a client may know it at other servers than its usual ones.
+//! A Listener keeps the requested name. Routes, clusters and assignments use the *canonical* form, which has a numeric
+//! port: `checkout.shop:8080` or `checkout.shop.svc.cluster.local:8080`. These names stay stable when ports are renamed
+//! or reordered, all spellings share one cluster, and a client can request just the endpoints by a name it knows. A
+//! resource under an authority refers only to names under that authority, which the client may map to other servers.
 
 use std::fmt;
 use std::str::FromStr;
@@ -31,10 +30,10 @@ pub(super) const CLUSTERSET_SUFFIX: &str = ".svc.clusterset.local";
 const XDSTP: &str = "xdstp://";
 const HTTP1: &str = "http1/";
 
-/// A cluster without endpoints: what is sent there is refused.
+/// A cluster without endpoints. Calls routed to it fail.
 pub(super) const NOWHERE: &str = "no-backend";
 
-/// [`NOWHERE`] as `authority` calls its cluster or its assignment.
+/// The name of the [`NOWHERE`] cluster or assignment under `authority`.
 #[must_use]
 pub(super) fn nowhere(authority: Option<&str>, kind: Kind) -> String {
     match authority {
@@ -43,41 +42,41 @@ pub(super) fn nowhere(authority: Option<&str>, kind: Kind) -> String {
     }
 }
 
-/// The authority of a name, be it the name of anything or not.
+/// The authority of an `xdstp://` name, even if the rest of the name is invalid.
 #[must_use]
 pub(super) fn authority_of(asked: &str) -> Option<&str> {
     asked.strip_prefix(XDSTP)?.split('/').next()
 }
 
-/// Whether `asked` is [`NOWHERE`], of some authority or none.
+/// Whether `asked` is [`NOWHERE`], with or without an authority.
 #[must_use]
 pub(super) fn is_nowhere(asked: &str, kind: Kind) -> bool {
     let Some(rest) = asked.strip_prefix(XDSTP) else { return asked == NOWHERE };
     rest.split_once('/').is_some_and(|(_, typed)| typed == format!("{}/{NOWHERE}", kind.message()))
 }
 
-/// The clusters whose endpoints are `assignment`: by HTTP/2, and by HTTP/1.1.
+/// The names of the HTTP/2 and HTTP/1.1 clusters that use `assignment`.
 #[must_use]
 pub(crate) fn clusters_of(assignment: &str) -> [Arc<str>; 2] {
     [assignment.into(), format!("{HTTP1}{assignment}").into()]
 }
 
-/// A name, read.
+/// A parsed resource name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ResourceName {
     /// The service.
     pub service: ServiceId,
     /// Which of its ports.
     pub port: PortRef,
-    /// How far it reaches.
+    /// Whether the name covers the local cluster or the whole federation.
     pub scope: NameScope,
     /// The authority of an `xdstp://` name.
     pub authority: Option<Arc<str>>,
-    /// Whether a cluster is meant whose endpoints speak HTTP/1.1; HTTP/2 otherwise.
+    /// Whether the name refers to an HTTP/1.1 cluster instead of an HTTP/2 one.
     pub http1: bool,
 }
 
-/// Why a text names nothing that could be served.
+/// An error from parsing a resource name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ResourceNameError {
     /// The part before the port.
@@ -104,10 +103,10 @@ impl ResourceName {
         ResourceName { port: PortRef::Number(port), ..self.clone() }
     }
 
-    /// As a resource of `kind` is called.
+    /// The full name of the resource of `kind`.
     #[must_use]
     pub fn of_kind(&self, kind: Kind) -> String {
-        // Endpoints and routes are the same however a cluster speaks.
+        // Endpoints and routes do not depend on the cluster's protocol.
         let protocol = if self.http1 && kind == Kind::Cds { HTTP1 } else { "" };
         match &self.authority {
             Some(authority) => format!("{XDSTP}{authority}/{}/{protocol}{self}", kind.message()),
@@ -115,7 +114,7 @@ impl ResourceName {
         }
     }
 
-    /// Whether `asked`, which reads as this name, may name a resource of `kind`: an `xdstp://` name says of which it is.
+    /// Whether `asked`, the text of this name, is valid for `kind`. An `xdstp://` name includes its resource type.
     #[must_use]
     pub fn may_be_asked_as(&self, asked: &str, kind: Kind) -> bool {
         if self.http1 && kind != Kind::Cds {
@@ -125,7 +124,7 @@ impl ResourceName {
         typed.is_none_or(|message| message == kind.message())
     }
 
-    /// What to ask the catalog for a client at `client`.
+    /// The catalog query for a client in the locality `client`.
     #[must_use]
     pub fn query(&self, client: Locality) -> Query {
         Query { service: self.service.clone(), port: self.port.clone(), scope: self.scope, client }
@@ -168,7 +167,7 @@ impl FromStr for ResourceName {
 fn parse_port(text: &str) -> Result<PortRef, ResourceNameError> {
     let malformed = || ResourceNameError::Port { text: text.to_owned() };
     if text.bytes().all(|b| b.is_ascii_digit()) {
-        // A leading zero would make two names of one port.
+        // Reject leading zeros, which would give one port several names.
         return match text.parse() {
             Ok(number) if number > 0 && !text.starts_with('0') => Ok(PortRef::Number(number)),
             _ => Err(malformed()),

@@ -1,7 +1,7 @@
 //! `Cluster.outlier_detection`: a policy's settings in each client's terms, or that client's default.
 //!
-//! By default, clients eject a single bad endpoint and leave failing localities to path health, which can tell a sick
-//! zone from a service that fails everywhere.
+//! By default, clients eject a single bad endpoint and leave failing localities to path health, which can distinguish
+//! an unhealthy zone from a service that fails everywhere.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub(super) fn present(policy: &EffectivePolicy, class: ClientClass) -> Option<Ou
     let keyed = policy.strategy.keyed_by().is_some();
     match class {
         ClientClass::Envoy if mode == Mode::Enforce => Some(envoy_default()),
-        // Nothing else moves it away from endpoints that are marked healthy but fail.
+        // Without this, Envoy keeps using endpoints that are marked healthy but fail.
         _ if class.may_be_envoy() => Some(explicit(Detection::default(), class)),
         // An ejection by chance would remap keys.
         _ if class.is_stock_grpc() && mode != Mode::Off && !keyed => Some(grpc_default()),

@@ -1,4 +1,4 @@
-//! What a TrafficPolicy says reaches each client in the words that it reads.
+//! Tests how TrafficPolicy settings are encoded for each client class.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use super::tests::{CLASSES, accepted, decode, encoded};
 use super::*;
 use crate::catalog::served::{Served, ServedService};
 
-/// `checkout.shop` under a policy that says everything that routes and clusters carry.
+/// `checkout.shop` with one ready endpoint, under `policy`.
 fn limited(policy: EffectivePolicy) -> Served {
     let endpoints = vec![ready("10.0.0.1:80")];
     let plain = service(vec![vec![planned(&place("a"), 1)]], [(place("a"), endpoints)]);
@@ -67,7 +67,7 @@ fn without_a_policy_nothing_is_tried_again_and_nothing_times_out() {
     for retry in [None, Some(nothing), Some(no_status)] {
         for class in CLASSES {
             let route = route(EffectivePolicy { retry: retry.clone(), ..EffectivePolicy::default() }, class);
-            // Envoy has to be told: zero is no limit.
+            // Envoy needs an explicit zero to disable its default timeout.
             let none = class.may_be_envoy().then_some(Duration::ZERO);
             assert_eq!((route.timeout, route.retry), (none, None), "{class:?} {retry:?}");
         }
@@ -164,7 +164,7 @@ fn outlier_detection_is_said_as_each_client_can_read_it() {
         let said = cluster_under(policy, class).outlier_detection.unwrap();
         assert_eq!(said.max_ejection_percent.unwrap().value, 30, "{class:?}");
         assert_eq!(said.interval.unwrap().seconds, 1, "{class:?}");
-        // gRPC has none for errors in a row: so many calls of which most failed.
+        // gRPC cannot count consecutive errors, so the count becomes the request volume for failure percentage.
         let errors = if class.is_stock_grpc() {
             assert_eq!(said.enforcing_failure_percentage.unwrap().value, 100, "{class:?}");
             assert!(said.consecutive_5xx.is_none(), "{class:?}");
@@ -173,7 +173,7 @@ fn outlier_detection_is_said_as_each_client_can_read_it() {
             said.consecutive_5xx
         };
         assert_eq!(errors.unwrap().value, 3, "{class:?}");
-        // What only compares endpoints is promised to nobody.
+        // Explicit settings disable success-rate ejection for every client.
         assert_eq!(said.enforcing_success_rate.unwrap().value, 0, "{class:?}");
     }
 }
@@ -257,7 +257,7 @@ fn our_own_client_reads_the_whole_policy_back() {
     assert_eq!(cluster.outlier_detection, expected);
 }
 
-/// The names of a list's policies, what stands within localities in parentheses.
+/// The names of the policies in a list, with those nested in wrr_locality in parentheses.
 fn names(policies: &[Policy]) -> String {
     let name = |policy: &Policy| {
         let config = policy.typed_extension_config.as_ref().unwrap();
@@ -283,7 +283,7 @@ fn the_header_that_holds_a_call_s_key_is_what_every_client_is_told_to_hash() {
         assert_eq!(route(policy.clone(), class).hash, [HashPolicy { on, terminal: false }], "{class:?}");
         assert_eq!(route(EffectivePolicy::default(), class).hash, [], "{class:?}");
     }
-    // Envoy's own words for what gRPC does by itself, and for what it never does.
+    // Envoy needs explicit settings for locality weights, which gRPC implies, and bounded load, which gRPC lacks.
     let cluster = cluster_under(policy, ClientClass::Envoy);
     let list = cluster.load_balancing_policy.unwrap().policies;
     let config = list[0].typed_extension_config.as_ref().unwrap().typed_config.as_ref().unwrap();

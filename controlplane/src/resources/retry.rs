@@ -1,5 +1,5 @@
-//! What is tried again, as each class of clients is told of it: what a policy asks for, and for Envoy also what a gRPC
-//! client does by itself, elsewhere and whatever the policy: a request of which no byte reached a server. Pure.
+//! Builds retry policies for each client class. Besides the configured retries, Envoy always retries on another
+//! endpoint if no byte of a request reached a server, as gRPC clients do by themselves. These functions are pure.
 
 use std::time::Duration;
 
@@ -17,20 +17,20 @@ use super::class::ClientClass;
 
 use super::route::duration;
 
-/// What never reached a server, in Envoy's words.
+/// Envoy's retry conditions for requests that never reached a server.
 const NEVER_SENT: [&str; 3] = ["connect-failure", "refused-stream", "reset-before-request"];
-/// How often Envoy tries that again where no policy says how often: twice through the five tiers, which may be dead in any part
-/// before anybody has said so.
+/// The number of such retries if no policy sets one: two passes through the five tiers, any of which may be down before
+/// the failure is reported.
 const NEVER_SENT_RETRIES: u32 = 10;
-/// How many tries may go to one priority before the next is taken. Envoy would send a second one there without looking, and
-/// fail the call for good if the priority's last endpoint was ejected since the first.
+/// Attempts per priority before moving to the next. Envoy would send a second attempt to the same priority unchecked,
+/// and fail the call permanently if that priority's last endpoint had been ejected since the first.
 const TRIES_PER_PRIORITY: i32 = 1;
-/// How often another endpoint is drawn when it is one that was tried.
+/// How many times Envoy picks again when it selects an endpoint that was already tried.
 const DRAWS: i64 = 5;
 const NEVER_SENT_BASE: Duration = Duration::from_millis(5);
 const NEVER_SENT_MAX: Duration = Duration::from_millis(50);
 
-/// The policy of a route. `None`: nothing is tried again, which has no words of its own: gRPC refuses 0 retries.
+/// The retry policy of a route. `None` means no retries, which cannot be stated explicitly: gRPC NACKs 0 retries.
 pub(super) fn policy(retry: Option<&Retry>, class: ClientClass) -> Option<RetryPolicy> {
     let asked = retry.filter(|retry| retry.attempts > 0 && !retry.on.is_empty()).map(|retry| asked(retry, class));
     if class != ClientClass::Envoy {
@@ -68,7 +68,7 @@ fn asked(retry: &Retry, class: ClientClass) -> RetryPolicy {
         RetryOn::Unavailable => "unavailable",
     };
     let per_try_timeout = retry.per_try_timeout.filter(|_| !class.is_stock_grpc());
-    // Envoy counts a try that took too long as a reset, whatever its status.
+    // Envoy treats a per-try timeout as a reset, regardless of status.
     let too_slow = per_try_timeout.map(|_| "reset");
     RetryPolicy {
         retry_on: retry.on.iter().map(on).chain(too_slow).collect::<Vec<_>>().join(","),

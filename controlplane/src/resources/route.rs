@@ -1,4 +1,4 @@
-//! RouteConfiguration of a service without routes: every request of the name to its one cluster.
+//! Builds the RouteConfiguration of a service without routes, which sends every request to the service's cluster.
 
 use envoy_types::pb::envoy::config::route::v3::route::Action;
 use envoy_types::pb::envoy::config::route::v3::route_action::hash_policy::{Header, PolicySpecifier};
@@ -23,37 +23,37 @@ pub(super) fn present(name: &str, cluster: String, policy: &EffectivePolicy, cla
 
 /// The RouteConfiguration `name` with these routes.
 ///
-/// Its one virtual host takes every domain: only Listeners of this service lead here, and a channel may carry an
-/// authority that is none of the service's names.
+/// Its single virtual host matches every domain: only this service's Listeners refer to it, and a channel's authority
+/// may differ from all of the service's names.
 pub(super) fn configuration(name: &str, routes: Vec<Route>) -> RouteConfiguration {
     RouteConfiguration { name: name.to_owned(), virtual_hosts: vec![all_domains(name, routes)], ..Default::default() }
 }
 
-/// Calls go `to` there, for no longer than `timeout` in all.
+/// An action that forwards calls to `to`, with `timeout` as the overall limit.
 pub(super) fn forwarding(
     to: ClusterSpecifier,
     timeout: Option<std::time::Duration>,
     retry_policy: Option<RetryPolicy>,
     class: ClientClass,
 ) -> RouteAction {
-    // Zero stands for none.
+    // Zero means no timeout.
     let timeout =
         timeout.map(|limit| duration(if limit.is_zero() { limit } else { limit + class.times_out_early_by() }));
     RouteAction {
         cluster_specifier: Some(to),
-        // gRPC reads nothing but `max_stream_duration`; the caller's deadline holds beside it. In Envoy that would be
-        // the limit of a whole stream.
+        // gRPC reads only `max_stream_duration`, and also applies the caller's deadline. In Envoy, that field would
+        // limit the whole stream.
         max_stream_duration: timeout
             .filter(|_| class != ClientClass::Envoy)
             .map(|limit| MaxStreamDuration { max_stream_duration: Some(limit), ..MaxStreamDuration::default() }),
-        // Envoy ends requests after 15 s unless it is told not to.
+        // Envoy's default timeout is 15 s. Zero disables it.
         timeout: class.may_be_envoy().then(|| timeout.unwrap_or_default()),
         retry_policy,
         ..RouteAction::default()
     }
 }
 
-/// What a call's key is, for the clusters that go by keys.
+/// Selects the header that hash-based load balancers use as a call's key.
 pub(super) fn hash_policy(policy: &EffectivePolicy) -> Vec<HashPolicy> {
     let header = |name: &String| HashPolicy {
         policy_specifier: Some(PolicySpecifier::Header(Header { header_name: name.clone(), regex_rewrite: None })),
@@ -62,7 +62,7 @@ pub(super) fn hash_policy(policy: &EffectivePolicy) -> Vec<HashPolicy> {
     policy.hash_header.iter().map(header).collect()
 }
 
-/// The route that every request takes.
+/// A route that matches every request.
 pub(super) fn every_request(action: Action) -> Route {
     Route {
         r#match: Some(RouteMatch {
@@ -82,9 +82,9 @@ pub(super) fn duration(duration: std::time::Duration) -> Duration {
     }
 }
 
-/// The RouteConfiguration of what does not exist. Calls fail UNAVAILABLE at once: in grpc-js for want of a route, in
-/// the others for want of a virtual host (grpc-java would say INTERNAL for want of a route). Who is not known is
-/// taken for a grpc-js, whose calls would wait for good: a wrong status is the lesser evil.
+/// The RouteConfiguration of an absent service, which fails calls immediately with UNAVAILABLE. grpc-js needs a virtual
+/// host without routes. Other clients get no virtual host, as grpc-java reports INTERNAL for a missing route. Unknown
+/// clients are treated as grpc-js, whose calls would otherwise hang, which is worse than a wrong status.
 pub(super) fn absent(name: &str, class: ClientClass) -> RouteConfiguration {
     let virtual_hosts = match class {
         ClientClass::GrpcJs | ClientClass::Unknown => vec![all_domains(name, Vec::new())],
@@ -93,7 +93,7 @@ pub(super) fn absent(name: &str, class: ClientClass) -> RouteConfiguration {
     RouteConfiguration { name: name.to_owned(), virtual_hosts, ..Default::default() }
 }
 
-/// The virtual host that takes every authority.
+/// A virtual host that matches every authority.
 pub(super) fn all_domains(name: &str, routes: Vec<Route>) -> VirtualHost {
     VirtualHost { name: name.to_owned(), domains: vec!["*".to_owned()], routes, ..VirtualHost::default() }
 }

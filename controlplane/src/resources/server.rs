@@ -1,5 +1,5 @@
-//! The Listener of a gRPC server in xDS mode: what lets it serve. Its calls go to its own handlers, so that nothing of a
-//! service is in it.
+//! Builds the Listener that an xDS-enabled gRPC server needs before it serves. Calls go to the server's own handlers,
+//! so the Listener does not depend on any service.
 
 use std::net::SocketAddr;
 
@@ -16,12 +16,12 @@ use envoy_types::util::pack_any;
 use super::class::ClientClass;
 use super::{listener, route};
 
-/// What such a server asks for, before its own address: gRPC's usual `server_listener_resource_name_template`.
+/// The prefix before the server's address in gRPC's usual `server_listener_resource_name_template`.
 const PREFIX: &str = "grpc/server?xds.resource.listening_address=";
 pub(super) const MANAGER: &str = "envoy.filters.network.http_connection_manager";
 
-/// The Listener `name` if that is a server's, and the one who asks is a library that has such servers. Nobody else ever
-/// gets it: grpc-js dies of its route.
+/// The server Listener `name`, if the name is a server's and the client's library supports xDS servers. Other clients
+/// never get it, because its route crashes grpc-js.
 pub(super) fn listener(name: &str, class: ClientClass) -> Option<Listener> {
     let has_servers = matches!(class, ClientClass::GrpcCore | ClientClass::GrpcGo | ClientClass::GrpcJava);
     let address: SocketAddr = name.strip_prefix(PREFIX).filter(|_| has_servers)?.parse().ok()?;
@@ -39,7 +39,7 @@ pub(super) fn listener(name: &str, class: ClientClass) -> Option<Listener> {
     };
     Some(Listener {
         name: name.to_owned(),
-        // The very address that it asked with, or it does not serve and does not say why.
+        // Must equal the requested address, or the server silently does not serve.
         address: Some(socket_address(address)),
         default_filter_chain: Some(FilterChain { filters: vec![manager], ..FilterChain::default() }),
         ..Listener::default()
@@ -50,7 +50,7 @@ fn own_handlers() -> Action {
     Action::NonForwardingAction(NonForwardingAction {})
 }
 
-/// An address as xDS says it.
+/// Converts a socket address to its xDS form.
 pub(super) fn socket_address(address: SocketAddr) -> Address {
     Address {
         address: Some(AddressKind::SocketAddress(SocketAddress {

@@ -1,4 +1,4 @@
-//! RouteConfiguration of a service with routes: which of its clients' calls go where.
+//! Builds the RouteConfiguration of a service that has Gateway API routes.
 
 use std::time::Duration;
 
@@ -17,17 +17,17 @@ use super::name::{ResourceName, nowhere};
 use super::{Kind, retry, route};
 use crate::gateway_model::plan::{Action, Forward, Limit, ServiceRoute, Share};
 
-/// The service whose routes they are, as it is asked for.
+/// The service that the routes belong to, as the client requested it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Own<'a> {
-    /// Where calls to the service itself go.
+    /// The cluster for calls to the service itself.
     pub(super) cluster: &'a str,
-    /// The authority that its clusters are asked of.
+    /// The `xdstp://` authority for cluster names.
     pub(super) authority: Option<&'a str>,
 }
 
-/// The RouteConfiguration `name` of the service `own`, with routes in the order in which they are tried. What none of them
-/// matches fails: in gRPC clients for want of a route.
+/// The RouteConfiguration `name` of the service `own`, with routes in match order. Calls that match no route fail; gRPC
+/// clients need no catch-all route for that.
 pub(super) fn configuration(
     name: &str,
     own: Own<'_>,
@@ -36,10 +36,10 @@ pub(super) fn configuration(
     class: ClientClass,
 ) -> RouteConfiguration {
     let listed = routes.iter().filter_map(|route| {
-        // Redirects are not for services.
+        // Service routes do not support redirects.
         let Action::Forward(forward) = &route.plan.action else { return None };
         let matching = &route.plan.matching;
-        // What is for gRPC calls alone, gRPC's own words can say.
+        // The gRPC form can express any match that applies only to gRPC calls.
         let as_http = class == ClientClass::Envoy || (class.sends_any_http() && !matching.grpc);
         Some(Route {
             r#match: Some(if as_http { proxy_match(matching) } else { grpc_match(matching)? }),
@@ -49,7 +49,7 @@ pub(super) fn configuration(
     });
     let mut listed: Vec<Route> = listed.collect();
     if class == ClientClass::Envoy {
-        // By itself it would say 404, which a gRPC client reads as UNIMPLEMENTED.
+        // Envoy would otherwise return 404, which a gRPC client maps to UNIMPLEMENTED.
         let refusal = DirectResponseAction { status: 503, ..DirectResponseAction::default() };
         listed.push(route::every_request(RouteKind::DirectResponse(refusal)));
     } else if listed.is_empty() {
@@ -67,7 +67,7 @@ fn action(forward: &Forward, own: Own<'_>, policy: &EffectivePolicy, class: Clie
     }
 }
 
-/// How long calls may take and how they are tried again: as the rule says, and as the policy where it says nothing.
+/// The timeout and retry policy of a rule. The service's policy supplies whatever the rule leaves unset.
 pub(super) fn limits(
     forward: &Forward,
     policy: &EffectivePolicy,
@@ -85,7 +85,7 @@ pub(super) fn limits(
         .map(|retry| Retry { per_try_timeout: or(forward.attempt_timeout, retry.per_try_timeout), ..retry });
     let retry = retry::policy(asked.as_ref(), class);
     let attempt = match forward.attempt_timeout {
-        // Of a single try this is the whole.
+        // Without a per-try timeout in the retry policy, the attempt timeout limits the whole call.
         Limit::After(limit) if retry.as_ref().is_none_or(|retry| retry.per_try_timeout.is_none()) => Some(limit),
         _ => None,
     };
@@ -99,9 +99,9 @@ fn specifier(shares: &[Share], own: Own<'_>, class: ClientClass) -> ClusterSpeci
     let mut clusters: Vec<(String, u32)> = Vec::new();
     for share in shares.iter().filter(|share| share.weight > 0) {
         let name = cluster(share, own, class);
-        // A gRPC client may take one that stands twice for two.
+        // Merge duplicates, because a gRPC client may treat a repeated cluster as two.
         match clusters.iter_mut().find(|(other, _)| *other == name) {
-            // A rule's weights fit together.
+            // Validation ensures that the sum of a rule's weights fits in a `u32`.
             Some((_, weight)) => *weight = weight.saturating_add(share.weight),
             None => clusters.push((name, share.weight)),
         }
@@ -120,7 +120,7 @@ fn weighted((name, weight): (String, u32)) -> ClusterWeight {
     ClusterWeight { name, weight: Some(UInt32Value { value: weight }), ..ClusterWeight::default() }
 }
 
-/// A cluster that is not there would hold up all that a gRPC client is told; one without endpoints fails its calls.
+/// A share's cluster. Invalid backends get an empty one, as a missing cluster blocks all updates in a gRPC client.
 fn cluster(share: &Share, own: Own<'_>, class: ClientClass) -> String {
     let leave = share.idle && class.keeps_last_endpoints();
     let Some(upstream) = share.upstream.as_ref().filter(|_| !leave) else { return nowhere(own.authority, Kind::Cds) };

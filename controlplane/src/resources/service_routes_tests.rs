@@ -1,4 +1,4 @@
-//! What the clients of a service with routes are told, class by class.
+//! Tests the resources that each client class gets for a service with routes.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -66,7 +66,7 @@ fn action(route: &Route) -> &RouteAction {
     }
 }
 
-/// Its clusters with their weights; of a single one without.
+/// The route's clusters with their weights. A single cluster has weight 0.
 fn clusters(route: &Route) -> Vec<(String, u32)> {
     match &action(route).cluster_specifier {
         Some(ClusterSpecifier::Cluster(name)) => vec![(name.clone(), 0)],
@@ -99,7 +99,7 @@ fn a_split_is_told_to_every_class_and_a_missing_backend_is_a_cluster_without_end
         let expected = [("a.shop.svc.cluster.local:8080", 70), ("b.shop:8080", 20), ("no-backend", 10)]
             .map(|(name, weight)| (name.to_owned(), weight));
         assert_eq!(clusters(&routes[0]), expected, "{class:?}");
-        // Whatever a route names can be had: one unanswered cluster would freeze a gRPC client.
+        // Every cluster that a route names must be served: one unanswered cluster would block a gRPC client.
         for (name, _) in expected {
             let asked: Arc<str> = name.into();
             let name = asked.parse::<ResourceName>().ok();
@@ -202,7 +202,7 @@ fn without_backends_calls_go_to_the_service_by_the_name_that_was_asked() {
 #[test]
 fn who_may_keep_dead_endpoints_is_led_away_from_a_backend_that_nobody_serves() {
     let text = http("[{backendRefs: [{name: a, port: 1, weight: 3}, {name: idle, port: 1}]}]");
-    // Who is not known may be a grpc-java.
+    // An unknown client may be grpc-java.
     let may_be_java = |class| matches!(class, ClientClass::GrpcJava | ClientClass::Unknown);
     for class in CLASSES {
         let idle = if may_be_java(class) { "no-backend" } else { "idle.shop.svc.cluster.local:1" };
@@ -282,7 +282,7 @@ fn a_route_to_what_is_not_known_yet_is_not_said_yet() {
     assert_eq!(lookup(SHOP, &text, EffectivePolicy::default(), ClientClass::GrpcGo), Lookup::Unknown);
 }
 
-/// A call, as a client looks at it.
+/// A call's path and headers, for route matching.
 struct Call(&'static str, &'static [(&'static str, &'static str)]);
 
 impl RequestHead for Call {
@@ -295,7 +295,7 @@ impl RequestHead for Call {
     }
 }
 
-/// Where our own client's call goes by what a class is told.
+/// The cluster that the Rust client routes `call` to, given the resources built for `class`.
 fn goes(text: &str, class: ClientClass, call: &Call) -> Result<String, routing::NoRoute> {
     let Lookup::Present(encoded) = lookup(SHOP, text, EffectivePolicy::default(), class) else { panic!("{class:?}") };
     let client::Decoded::RouteConfiguration(read) = accepted(&encoded) else { panic!("{class:?}") };

@@ -1,5 +1,5 @@
-//! Shards as Envoy knows them: an endpoint's metadata names its shard, a request's header names the one that it wants, and
-//! a load balancer around the usual one keeps the two together.
+//! Shard routing for Envoy: endpoint metadata names each endpoint's shard, a request header selects a shard, and a
+//! subset load balancer around the usual one matches the two.
 
 use envoy_types::pb::envoy::config::cluster::v3::LoadBalancingPolicy;
 use envoy_types::pb::envoy::config::cluster::v3::load_balancing_policy::Policy;
@@ -18,7 +18,7 @@ use envoy_types::util::pack_any;
 
 /// The header by which a request names its shard.
 const HEADER: &str = "portolan-shard";
-/// Where Envoy's load balancers look, in the metadata of endpoints and of requests.
+/// The namespace that Envoy's load balancers read in endpoint and request metadata.
 const NAMESPACE: &str = "envoy.lb";
 const KEY: &str = "shard";
 
@@ -29,12 +29,12 @@ pub(super) fn metadata(shard: &str) -> Metadata {
     Metadata { filter_metadata: [(NAMESPACE.to_owned(), fields)].into(), ..Metadata::default() }
 }
 
-/// `policies`, each among the endpoints of a request's shard. A request that names none, or one that nobody has, goes to any.
+/// Applies `policies` within the request's shard. A request with a missing or unknown shard may go to any endpoint.
 pub(super) fn subsets(policies: LoadBalancingPolicy) -> Policy {
     let config = Subset {
         fallback_policy: LbSubsetFallbackPolicy::AnyEndpoint.into(),
         subset_selectors: vec![LbSubsetSelector { keys: vec![KEY.to_owned()], ..LbSubsetSelector::default() }],
-        // A locality counts by what it has of the shard.
+        // Scale each locality's weight by the fraction of its endpoints that are in the shard.
         locality_weight_aware: true,
         scale_locality_weight: true,
         subset_lb_policy: Some(policies),
@@ -45,7 +45,7 @@ pub(super) fn subsets(policies: LoadBalancingPolicy) -> Policy {
     Policy { typed_extension_config: Some(config) }
 }
 
-/// The filter that makes a request's header its metadata.
+/// The filter that copies the shard header into the request's metadata.
 pub(super) fn filter() -> HttpFilter {
     let shard =
         KeyValuePair { metadata_namespace: NAMESPACE.to_owned(), key: KEY.to_owned(), ..KeyValuePair::default() };

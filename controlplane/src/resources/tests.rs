@@ -1,4 +1,4 @@
-//! What every client needs of a resource, whatever the service.
+//! Tests the requirements that clients place on resources, for any service.
 
 use std::collections::{BTreeSet, HashSet};
 use std::num::NonZeroU32;
@@ -70,7 +70,7 @@ fn manager(listener: &Listener) -> HttpConnectionManager {
     HttpConnectionManager::decode(any.value.as_slice()).unwrap()
 }
 
-/// What our own client makes of it; it checks what gRPC's do.
+/// Decodes a resource with the Rust client, which validates it as gRPC clients do.
 pub(super) fn accepted(encoded: &Encoded) -> client::Decoded {
     let kind = client::Kind::of(encoded.kind().type_url()).unwrap();
     let any = Any { type_url: encoded.kind().type_url().to_owned(), value: encoded.bytes().to_vec() };
@@ -118,7 +118,7 @@ fn a_listener_has_the_router_without_which_grpc_refuses_it() {
 #[test]
 fn what_does_not_exist_fails_at_once_in_each_client() {
     for class in CLASSES {
-        // Who is not known may be a grpc-js, whose calls would wait for good.
+        // An unknown client may be grpc-js, whose calls would hang.
         let may_be_js = matches!(class, ClientClass::GrpcJs | ClientClass::Unknown);
         for asked in ["nothing.shop", "not a name", "grpc/server?xds.resource.listening_address=nowhere"] {
             let listener: Listener = decode(&encoded(Kind::Lds, asked, &Served::Absent, class));
@@ -134,7 +134,7 @@ fn what_does_not_exist_fails_at_once_in_each_client() {
             let name = asked.parse::<ResourceName>().ok();
             let cluster = build(Kind::Cds, &Arc::from(asked), name.as_ref(), &Served::Absent, &Routes::None, class);
             if may_be_js {
-                // Deleted and back again it would stay broken.
+                // The client would not recover if the Cluster were deleted and re-created.
                 let Lookup::Absent(Some(cluster)) = cluster else { panic!("{cluster:?}") };
                 let cluster: Cluster = decode(&cluster);
                 assert_eq!(cluster.eds_cluster_config.unwrap().service_name, "no-backend");
@@ -180,7 +180,7 @@ fn what_is_asked_of_an_authority_leads_to_its_own_names_as_grpc_demands() {
     let endpoints = cluster.eds_cluster_config.unwrap().service_name;
     assert_eq!(endpoints, name(Kind::Eds, "checkout.shop:8080"));
     accepted(&encoded(Kind::Eds, &endpoints, &served, ClientClass::GrpcGo));
-    // A name of another type is no name of this one.
+    // An `xdstp://` name is valid only for its own resource type.
     let wrong = Arc::from(asked.as_str());
     let read = asked.parse().ok();
     assert_eq!(
@@ -356,7 +356,7 @@ fn services() -> impl Strategy<Value = ServedService> {
         health,
         shard,
     });
-    // Endpoints of up to six localities; an address may stand in several, as the contract forbids and the world does.
+    // Endpoints of up to six localities. An address may appear in several, which is invalid but happens in practice.
     let localities = prop::collection::vec(prop::collection::vec(endpoint, 0..5), 6);
     let priorities = prop::collection::vec(0..4_usize, 6);
     (localities, priorities, any::<bool>()).prop_map(|(listed, priority_of, unhealthy)| {
@@ -399,7 +399,7 @@ proptest! {
 proptest! {
     #[test]
     fn a_cluster_is_never_said_without_its_endpoints(service in services(), known in 0..3_u8) {
-        // Without them Envoy asks for no listener, and a gRPC client for nothing more, for 15 seconds.
+        // Without endpoints, Envoy requests no Listener and a gRPC client requests nothing further for 15 seconds.
         let served = match known {
             0 => Served::NotYet,
             1 => Served::Absent,
@@ -421,7 +421,7 @@ proptest! {
 
     #[test]
     fn who_may_keep_dead_endpoints_is_led_away_from_a_service_that_nobody_serves(mut service in services()) {
-        // By an assignment alone grpc-java would go on to the endpoints that it had. Who is not known may be one.
+        // grpc-java keeps its old endpoints if only the assignment changes. An unknown client may be grpc-java.
         let listed = service.endpoints.values_mut().flat_map(Arc::make_mut);
         // The catalog lists an address once.
         listed.zip(80..).for_each(|(endpoint, port)| endpoint.address.set_port(port));

@@ -1,4 +1,4 @@
-//! What is served of a gateway that has a fault, with and without a memory of better times.
+//! Tests what is served for an invalid gateway, with and without an earlier valid plan.
 
 use parking_lot::Mutex;
 
@@ -23,7 +23,7 @@ fn https() -> String {
     GATEWAY.replace("protocol: HTTP}", "protocol: HTTPS, tls: {certificateRefs: [{name: c, namespace: vault}]}}")
 }
 
-/// How many listeners an Envoy was told of, each time.
+/// Records the number of listeners in each update.
 #[derive(Default)]
 struct Heard(Mutex<Vec<usize>>);
 
@@ -41,7 +41,7 @@ struct Plane {
 }
 
 impl Plane {
-    /// What an Envoy is served that comes after `text` was read.
+    /// Plans `text` and returns the resources that a newly connected Envoy gets.
     fn serves(&mut self, text: &str) -> Option<Arc<GatewayResources>> {
         let planned = self.stage.plan(&objects(text), &Told::default(), &place("a"));
         self.book.replace(self.stage.serve(planned));

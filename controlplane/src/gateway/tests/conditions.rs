@@ -1,8 +1,8 @@
-//! What is wrong is said by the API's reasons, and the rest goes on.
+//! Tests that errors are reported with Gateway API reasons and do not affect valid objects.
 
 use super::*;
 
-/// An HTTPRoute `r` of the namespace `shop` with this much of its `spec`.
+/// A Gateway, the HTTPRoute `shop/r` with `spec`, and a valid second route.
 fn route(spec: &str) -> String {
     format!(
         "{GATEWAY}---

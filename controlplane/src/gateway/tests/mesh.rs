@@ -1,11 +1,11 @@
-//! Routes whose parent is a service: what they come to, and what is said of them.
+//! Tests the plans and statuses of routes whose parent is a service.
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::catalog::served::NameScope;
 
-/// Routes of `checkout.shop`: each its kind, name and what follows `parentRefs` in its spec.
+/// Routes for `checkout.shop`, each given as its kind, its name and the part of its spec after `parentRefs`.
 fn routes(given: &[(&str, &str, &str)]) -> String {
     let parent = "[{group: '', kind: Service, name: checkout}]";
     given.iter().map(|(kind, name, spec)| route(kind, name, parent, spec)).collect()
@@ -22,7 +22,7 @@ spec: {{parentRefs: {parents}, {spec}}}
     )
 }
 
-/// What calls of `checkout.shop:8080` meet.
+/// The routes that apply to calls to `checkout.shop:8080`, in match order.
 fn met(text: &str) -> Vec<String> {
     let routes = service_routes(text, "checkout.shop").expect("routes");
     let met = routes.of(8080, NameScope::Federation).expect("some are attached");
@@ -200,8 +200,8 @@ fn takes(path: &PathMatch, call: &str) -> bool {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
-    /// Whatever routes there are and however they are spread over objects, a call meets the match that the API ranks
-    /// first among all that take it: by kind of path, then length, then number of headers, then the older object.
+    /// However rules are spread over objects, a call takes the matching rule with the highest Gateway API precedence:
+    /// by path type, then path length, then number of headers, then the older object.
     #[test]
     fn a_call_meets_the_first_of_those_that_take_it(
         given in prop::collection::vec(prop::collection::vec((paths(), 0..3_usize), 1..4), 1..4),
@@ -225,7 +225,7 @@ proptest! {
         }
         let planned = service_routes(&text, "checkout.shop").unwrap();
         let listed = planned.of(8080, NameScope::Cluster).unwrap();
-        // The call has every header, so that its path alone decides what takes it.
+        // The call has every header, so only its path decides which routes match.
         let met = listed.iter().find(|route| takes(&route.plan.matching.path, call)).map(|route| show_route(&route.plan));
         let path = |class: usize, object: usize, at: usize| {
             let ((_, value), _) = given[object][at];

@@ -1,4 +1,4 @@
-//! The order in which matches are tried, and which host's routes a request meets.
+//! Tests match precedence, and which routes apply to each host.
 
 use proptest::prelude::*;
 
@@ -112,7 +112,7 @@ fn hosts() -> impl Strategy<Value = String> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
-    /// Whoever asks for a host meets exactly the routes whose host names cover it, the narrowest first.
+    /// Each host gets exactly the routes whose hostnames cover it, the narrowest first.
     #[test]
     fn every_host_meets_the_routes_that_cover_it(given in prop::collection::vec(prop::collection::btree_set(hosts(), 1..4), 1..4)) {
         let specs: Vec<_> = given.iter().enumerate().map(|(at, hosts)| {

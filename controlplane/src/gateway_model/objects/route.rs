@@ -5,19 +5,19 @@ use serde::de::IgnoredAny;
 
 use super::Reference;
 
-/// A reference of a route to what it wants to attach to.
+/// A route's reference to a parent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(from = "WrittenParentRef")]
 pub struct ParentRef {
-    /// Which object; a Gateway unless said otherwise.
+    /// The parent object. Its kind defaults to Gateway.
     pub object: Reference,
-    /// Which listener by name; all without one.
+    /// Selects a listener by name. Defaults to all listeners.
     pub section_name: Option<String>,
-    /// Which listeners by port; all without one.
+    /// Selects listeners by port. Defaults to all ports.
     pub port: Option<u16>,
 }
 
-/// A [`ParentRef`] as it is written. With `flatten`, nobody could tell which fields are unknown.
+/// The serialized form of a [`ParentRef`]. `flatten` would prevent the detection of unknown fields.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct WrittenParentRef {
@@ -56,20 +56,20 @@ impl RouteKind {
     }
 }
 
-/// `spec` of a route, whose rules are of its kind.
+/// `spec` of a route with rules of type `R`.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", bound(deserialize = "R: Deserialize<'de>"))]
 pub struct RouteSpec<R> {
-    /// What it wants to attach to.
+    /// The parents to attach to.
     #[serde(default)]
     pub parent_refs: Vec<ParentRef>,
-    /// The hosts that it is for; the listener's without any.
+    /// The route's hostnames. If empty, the listener's hostname applies.
     #[serde(default)]
     pub hostnames: Vec<String>,
-    /// What it does.
+    /// The route's rules.
     #[serde(default = "Vec::new")]
     pub rules: Vec<R>,
-    /// Without effect: routes attach by `parentRefs` alone.
+    /// Ignored: routes attach only through `parentRefs`.
     #[serde(default)]
     pub use_default_gateways: Option<IgnoredAny>,
 }
@@ -78,15 +78,15 @@ pub struct RouteSpec<R> {
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HttpRule {
-    /// What people call it.
+    /// The rule's name.
     pub name: Option<String>,
-    /// Requests that one of these matches; all without any.
+    /// The rule applies to requests that satisfy any of these matches, or to all requests if there are none.
     pub matches: Vec<HttpMatch>,
-    /// What is changed.
+    /// The filters to apply.
     pub filters: Vec<Filter>,
-    /// Where they go.
+    /// The backends to forward to.
     pub backend_refs: Vec<BackendRef>,
-    /// How long they may take.
+    /// The request timeouts.
     pub timeouts: Option<Timeouts>,
     /// Not supported.
     pub retry: Option<IgnoredAny>,
@@ -98,13 +98,13 @@ pub struct HttpRule {
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GrpcRule {
-    /// What people call it.
+    /// The rule's name.
     pub name: Option<String>,
-    /// Calls that one of these matches; all without any.
+    /// The rule applies to calls that satisfy any of these matches, or to all calls if there are none.
     pub matches: Vec<GrpcMatch>,
-    /// What is changed.
+    /// The filters to apply.
     pub filters: Vec<Filter>,
-    /// Where they go.
+    /// The backends to forward to.
     pub backend_refs: Vec<BackendRef>,
     /// Not supported.
     pub session_persistence: Option<IgnoredAny>,
@@ -114,41 +114,41 @@ pub struct GrpcRule {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Timeouts {
-    /// The whole of it.
+    /// The timeout for the whole request.
     pub request: Option<String>,
-    /// One attempt at a backend.
+    /// The timeout for one attempt at a backend.
     pub backend_request: Option<String>,
 }
 
-/// What an HTTP request must be like; every part must hold.
+/// Conditions on an HTTP request, all of which must be met.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HttpMatch {
-    /// Its path.
+    /// The path match.
     pub path: Option<ValueMatch>,
-    /// Its headers.
+    /// The header matches.
     pub headers: Vec<NamedMatch>,
-    /// Its query's parameters.
+    /// The query parameter matches.
     pub query_params: Vec<NamedMatch>,
-    /// Its method.
+    /// The HTTP method.
     pub method: Option<String>,
 }
 
-/// What a gRPC call must be like; every part must hold.
+/// Conditions on a gRPC call, all of which must be met.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default)]
 pub struct GrpcMatch {
-    /// Its method.
+    /// The service and method match.
     pub method: Option<MethodMatch>,
-    /// Its metadata.
+    /// The metadata matches.
     pub headers: Vec<NamedMatch>,
 }
 
-/// What a gRPC call's method must be.
+/// A match on a gRPC call's service and method.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default)]
 pub struct MethodMatch {
-    /// `Exact` unless said otherwise, or `RegularExpression`.
+    /// `Exact` (the default) or `RegularExpression`.
     pub r#type: Option<String>,
     /// The service.
     pub service: Option<String>,
@@ -156,33 +156,33 @@ pub struct MethodMatch {
     pub method: Option<String>,
 }
 
-/// What a text must be.
+/// A match on a string, such as a path.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default)]
 pub struct ValueMatch {
-    /// How it is compared.
+    /// The match type.
     pub r#type: Option<String>,
-    /// With what.
+    /// The value to match.
     pub value: Option<String>,
 }
 
-/// What a named text must be.
+/// A match on a header or query parameter.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct NamedMatch {
-    /// How it is compared; `Exact` unless said otherwise.
+    /// The match type. Defaults to `Exact`.
     #[serde(default)]
     pub r#type: Option<String>,
     /// The header or parameter.
     pub name: String,
-    /// With what it is compared.
+    /// The value to match.
     pub value: String,
 }
 
-/// Something that is done to requests.
+/// A route filter.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Filter {
-    /// Which of the fields below it is; any other kind is refused.
+    /// The filter type, which selects one of the fields below. Other types are rejected.
     pub r#type: String,
     /// Changes of the request's headers.
     #[serde(default)]
@@ -190,7 +190,7 @@ pub struct Filter {
     /// Changes of the response's headers.
     #[serde(default)]
     pub response_header_modifier: Option<HeaderModifier>,
-    /// Sends the client elsewhere.
+    /// Redirects the client.
     #[serde(default)]
     pub request_redirect: Option<Redirect>,
     /// Changes host or path.
@@ -214,11 +214,11 @@ pub struct Filter {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default)]
 pub struct HeaderModifier {
-    /// In the place of what is there.
+    /// Headers that replace existing values.
     pub set: Vec<Header>,
-    /// Beside what is there.
+    /// Headers that are appended to existing values.
     pub add: Vec<Header>,
-    /// Taken away.
+    /// The names of headers to remove.
     pub remove: Vec<String>,
 }
 
@@ -231,23 +231,23 @@ pub struct Header {
     pub value: String,
 }
 
-/// Where a client is sent.
+/// The settings of a RequestRedirect filter.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Redirect {
-    /// `http` or `https`; the request's without one.
+    /// `http` or `https`. Defaults to the request's scheme.
     pub scheme: Option<String>,
-    /// The host; the request's without one.
+    /// The host. Defaults to the request's host.
     pub hostname: Option<String>,
-    /// The path; the request's without one.
+    /// The path. Defaults to the request's path.
     pub path: Option<PathModifier>,
     /// The port.
     pub port: Option<u16>,
-    /// The status; 302 without one.
+    /// The status code. Defaults to 302.
     pub status_code: Option<u16>,
 }
 
-/// What becomes of a request's host and path.
+/// The settings of a URLRewrite filter.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default)]
 pub struct Rewrite {
@@ -257,35 +257,35 @@ pub struct Rewrite {
     pub path: Option<PathModifier>,
 }
 
-/// What becomes of a path.
+/// A change to a request's path.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PathModifier {
-    /// Which of the two.
+    /// `ReplaceFullPath` or `ReplacePrefixMatch`.
     pub r#type: String,
-    /// The whole path.
+    /// Replaces the whole path.
     #[serde(default)]
     pub replace_full_path: Option<String>,
-    /// The part that a PathPrefix matched.
+    /// Replaces the part that a PathPrefix matched.
     #[serde(default)]
     pub replace_prefix_match: Option<String>,
 }
 
-/// Where requests go, and which part of them.
+/// A weighted reference to a backend.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(from = "WrittenBackendRef")]
 pub struct BackendRef {
-    /// Which object; a Service unless said otherwise.
+    /// The backend object. Its kind defaults to Service.
     pub object: Reference,
     /// Its port.
     pub port: Option<u16>,
-    /// Its part, against the other weights of the rule; 1 without one.
+    /// The weight, relative to the rule's other backends. Defaults to 1.
     pub weight: Option<u32>,
     /// Not supported.
     pub filters: Vec<IgnoredAny>,
 }
 
-/// A [`BackendRef`] as it is written. With `flatten`, nobody could tell which fields are unknown.
+/// The serialized form of a [`BackendRef`]. `flatten` would prevent the detection of unknown fields.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct WrittenBackendRef {

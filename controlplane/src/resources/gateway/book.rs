@@ -1,4 +1,4 @@
-//! What the Envoys of each gateway are served now, and who is to hear when that changes.
+//! The gateway resource cache: each gateway's current resources, and the watchers to notify when they change.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -8,16 +8,16 @@ use parking_lot::Mutex;
 use super::GatewayResources;
 use crate::gateway_model::objects::ObjectName;
 
-/// Somebody who is served a gateway's resources. It is called from the task that made the change: it must not wait.
+/// Receives a gateway's resources. It is called from the task that made the change, so it must not block.
 pub trait GatewayWatcher: Send + Sync + 'static {
-    /// This is what it is served from now on.
+    /// Reports the gateway's new resources.
     fn gateway_changed(&self, resources: Arc<GatewayResources>);
 }
 
-/// What each gateway is served; `None`: nothing can be said of it, so that its Envoys keep what they have.
+/// The resources of each gateway. `None` means that they are unknown, so its Envoys keep what they have.
 pub type ServedGateways = BTreeMap<ObjectName, Option<Arc<GatewayResources>>>;
 
-/// One that is not there is known to have no resources.
+/// A gateway that is not in `all` is known to have no resources.
 fn resources_of(all: &ServedGateways, gateway: &ObjectName) -> Option<Arc<GatewayResources>> {
     all.get(gateway).cloned().unwrap_or_else(|| Some(Arc::default()))
 }
@@ -30,14 +30,14 @@ pub struct GatewayBook {
 
 #[derive(Default)]
 struct State {
-    /// `None`: it is not known yet what gateways there are.
+    /// `None` until the set of gateways is known.
     current: Option<ServedGateways>,
     watchers: HashMap<ObjectName, HashMap<u64, Arc<dyn GatewayWatcher>>>,
     last: u64,
     encodes: u64,
 }
 
-/// Keeps a watcher informed until it is dropped.
+/// A subscription. Its watcher is notified until it is dropped.
 pub struct GatewayWatch {
     book: Arc<GatewayBook>,
     gateway: ObjectName,
@@ -45,8 +45,8 @@ pub struct GatewayWatch {
 }
 
 impl GatewayBook {
-    /// What the Envoys of `gateway` are served now: nothing, if there is no such gateway; `None`: that is not known yet.
-    /// `watcher` hears of every change from then on, until the [`GatewayWatch`] is dropped.
+    /// Returns the resources of `gateway`: empty if it does not exist, or `None` if they are not known yet. Notifies
+    /// `watcher` of changes until the [`GatewayWatch`] is dropped.
     pub fn watch(
         self: &Arc<Self>,
         gateway: &ObjectName,
@@ -66,7 +66,7 @@ impl GatewayBook {
         self.state.lock().encodes
     }
 
-    /// Takes over what all gateways are served from now on, and tells those whose gateway differs.
+    /// Replaces the resources of all gateways, and notifies the watchers of those that changed.
     pub fn replace(&self, now: ServedGateways) {
         let mut news = Vec::new();
         {
@@ -75,7 +75,7 @@ impl GatewayBook {
             let State { current: Some(now), watchers, encodes, .. } = &mut *state else { return };
             for (gateway, resources) in &*now {
                 let Some(resources) = resources else { continue };
-                // What was not made again is the same allocation.
+                // Resources that were not rebuilt keep their allocation.
                 let old = before.as_ref().and_then(|before| before.get(gateway)?.as_ref());
                 if old.is_none_or(|old| !Arc::ptr_eq(old, resources)) {
                     *encodes += resources.encodes();
@@ -89,7 +89,7 @@ impl GatewayBook {
                 }
             }
         }
-        // Not under the lock. The next change comes from the same task, so the order holds.
+        // Notify outside the lock. The same task makes the next change, so order is preserved.
         for (watcher, resources) in news {
             watcher.gateway_changed(resources);
         }

@@ -45,10 +45,10 @@ fn chain(routes: &str, transport_socket: Option<TransportSocket>) -> FilterChain
     let rds = Rds { config_source: Some(over_ads()), route_config_name: routes.to_owned() };
     let yes = Some(BoolValue { value: true });
     let mut manager = manager(routes, RouteSpecifier::Rds(rds));
-    // Before the router, which ends them.
+    // The router must be the last filter.
     manager.http_filters.insert(0, shard::filter());
     let manager = HttpConnectionManager {
-        // The client is who connects, not who a header says.
+        // Take the client address from the connection, not from a header.
         use_remote_address: yes,
         // A path is matched as the backend will read it.
         normalize_path: yes,
@@ -88,7 +88,7 @@ fn tls_chain(listener: &str, site: &TlsSite) -> FilterChain {
     }
 }
 
-/// Reads the name that a client asks for, before TLS.
+/// Reads the SNI name before the TLS handshake.
 fn tls_inspector() -> ListenerFilter {
     ListenerFilter {
         name: "envoy.filters.listener.tls_inspector".to_owned(),

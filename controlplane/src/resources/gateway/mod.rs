@@ -1,5 +1,5 @@
-//! What a gateway's Envoys are served: the plan of [`crate::gateway`] as listeners, routes and secrets, encoded once for all
-//! of them. Its clusters and their endpoints are the services' own resources, of which only the names stand here.
+//! Encodes a plan from [`crate::gateway`] as Listeners, RouteConfigurations and Secrets, once for all of a gateway's
+//! Envoys. Clusters and endpoints are the services' own resources, and are only referenced by name.
 
 pub mod book;
 mod listener;
@@ -19,7 +19,7 @@ use super::{Encoded, Kind, Lookup};
 use crate::gateway_model::objects::ObjectName;
 use crate::gateway_model::plan::{Backend, GatewayPlan, PortPlan, Site, Upstream};
 
-/// The policy in force for a backend.
+/// Looks up the effective policy of a backend.
 pub type PolicyOf<'a> = &'a dyn Fn(&Backend) -> Arc<EffectivePolicy>;
 
 /// Everything that the Envoys of one gateway are served.
@@ -32,9 +32,8 @@ pub struct GatewayResources {
 }
 
 impl GatewayResources {
-    /// Of a plan. Routes to a backend of which nothing can be said yet (`pending`) are not said either: an Envoy keeps those
-    /// that it has. The policy of a rule's first backend says how long its requests may take, and what is tried again, where
-    /// the rule does not.
+    /// Encodes `plan`. A RouteConfiguration that refers to a `pending` backend is withheld, so Envoys keep the one they
+    /// have. Where a rule sets no timeout or retries, the policy of its first backend applies.
     #[must_use]
     pub fn new(plan: &GatewayPlan, pending: &BTreeSet<Backend>, policy_of: PolicyOf<'_>) -> Self {
         let mut resources = Self::default();
@@ -82,7 +81,7 @@ impl GatewayResources {
         self.own.values().map(|lookup| u64::from(matches!(lookup, Lookup::Present(_)))).sum()
     }
 
-    /// What a wildcard of `kind` stands for.
+    /// The names that a wildcard subscription to `kind` covers.
     #[must_use]
     pub fn members(&self, kind: Kind) -> BTreeSet<Arc<str>> {
         if kind == Kind::Cds {
@@ -91,14 +90,14 @@ impl GatewayResources {
         self.own.keys().filter(|(of, _)| *of == kind).map(|(_, name)| name.clone()).collect()
     }
 
-    /// What a resource is now.
+    /// Looks up a resource.
     #[must_use]
     pub fn lookup(&self, kind: Kind, name: &Arc<str>) -> Lookup {
         self.own.get(&(kind, name.clone())).cloned().unwrap_or(Lookup::Absent(None))
     }
 }
 
-/// Whether a gateway has the resources of `kind` that are called so: no service's name has a slash.
+/// Whether the name belongs to a gateway's resource. A service's LDS and RDS names have no slash, except in `xdstp:`.
 #[must_use]
 pub fn is_own(kind: Kind, name: &str) -> bool {
     kind == Kind::Sds || (matches!(kind, Kind::Lds | Kind::Rds) && name.contains('/') && !name.contains(':'))

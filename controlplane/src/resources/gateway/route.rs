@@ -31,11 +31,11 @@ use crate::gateway_model::plan::{
     Action, Forward, Limit, Matching, PathChange, PathMatch, RedirectPlan, RoutePlan, Share, Site, TextMatch,
 };
 
-/// After so long a silence Envoy ends a request, unless its route says otherwise. Listeners leave it so: it is what ends
-/// a request whose headers never come.
+/// Envoy's default stream idle timeout, which a route can override. Listeners keep the default, because it ends
+/// requests whose headers never arrive.
 const IDLE: Duration = Duration::from_secs(300);
 
-/// The RouteConfiguration `name`. `policy_of` a backend holds where a rule says nothing.
+/// The RouteConfiguration `name`. `policy_of` supplies the settings that a rule leaves unset.
 pub(super) fn configuration(name: &str, site: &Site, policy_of: PolicyOf<'_>) -> RouteConfiguration {
     let hosts = site.hosts.iter().map(|(host, plans)| {
         let domain = host.to_string();
@@ -54,7 +54,7 @@ pub(super) fn configuration(name: &str, site: &Site, policy_of: PolicyOf<'_>) ->
     }
 }
 
-/// What a plan comes to at the virtual host `host`.
+/// The Envoy routes for `plan` in the virtual host `host`.
 fn routes(host: &Hostname, plan: &RoutePlan, policy_of: PolicyOf<'_>) -> Vec<Route> {
     let RoutePlan { matching, request_headers, response_headers, action } = plan;
     let actions = match action {
@@ -77,7 +77,7 @@ fn headers(set: &[Header], add: &[Header]) -> Vec<HeaderValueOption> {
     let option = |header: &Header, action: HeaderAppendAction| HeaderValueOption {
         header: Some(HeaderValue {
             key: header.name.clone(),
-            // Envoy reads `%` as the begin of a variable.
+            // Envoy treats `%` as the start of a variable.
             value: header.value.replace('%', "%%"),
             ..HeaderValue::default()
         }),
@@ -93,11 +93,11 @@ fn forwarding(forward: &Forward, matching: &Matching, policy_of: PolicyOf<'_>) -
     let Forward { shares, host, path, .. } = forward;
     let shares: Vec<&Share> = shares.iter().filter(|share| share.weight > 0).collect();
     if shares.iter().all(|share| share.upstream.is_none()) {
-        // To a gRPC client 503 is UNAVAILABLE, and 500 nothing that it knows.
+        // gRPC clients map 503 to UNAVAILABLE, but 500 to UNKNOWN.
         let status = if matching.grpc { 503 } else { 500 };
         return RouteActionKind::DirectResponse(DirectResponseAction { status, ..DirectResponseAction::default() });
     }
-    // What a rule says holds for all of its backends; so does the policy of the first.
+    // A rule's settings apply to all of its backends, as does the policy of its first valid, weighted backend.
     let policy = shares.iter().find_map(|share| share.upstream.as_ref()).map(|upstream| policy_of(&upstream.backend));
     let policy = policy.unwrap_or_default();
     let (timeout, retry_policy) = limits(forward, &policy, ClientClass::Envoy);
@@ -107,10 +107,10 @@ fn forwarding(forward: &Forward, matching: &Matching, policy_of: PolicyOf<'_>) -
         Limit::Unsaid => policy.retry.as_ref().and_then(|retry| retry.per_try_timeout),
     };
     let idle = if timeout.is_none() && (matching.grpc || forward.timeout == Limit::Never) {
-        // A watch may be quiet for as long as it likes.
+        // A streaming call, such as a watch, may be idle indefinitely.
         Some(Duration::ZERO)
     } else {
-        // Later than the timeout, but not never: that begins only when the whole request has come.
+        // Longer than the timeout, but finite: the timeout starts only once the whole request has arrived.
         timeout.or(attempt).filter(|limit| *limit >= IDLE).map(|limit| limit.saturating_add(IDLE))
     };
     let cluster = |share: &Share| share.upstream.as_ref().map_or_else(|| NOWHERE.to_owned(), cluster_name);
@@ -145,10 +145,10 @@ fn forwarding(forward: &Forward, matching: &Matching, policy_of: PolicyOf<'_>) -
         host_rewrite_specifier: host.clone().map(HostRewriteSpecifier::HostRewriteLiteral),
         prefix_rewrite,
         regex_rewrite,
-        // Envoy ends requests after 15 s unless it is told not to.
+        // Envoy's default timeout is 15 s. Zero disables it.
         timeout: Some(timeout.map(duration).unwrap_or_default()),
         idle_timeout: idle.map(duration),
-        // How long a client may leave the end of an answer unread would follow the idle timeout.
+        // Bounds how long a client may leave the end of a response unread. It would default to the idle timeout.
         flush_timeout: idle.and(Some(IDLE)).map(duration),
         retry_policy,
         hash_policy: hash_policy(&policy),
@@ -156,11 +156,11 @@ fn forwarding(forward: &Forward, matching: &Matching, policy_of: PolicyOf<'_>) -
     })
 }
 
-/// A redirect at the virtual host `at`, by the requests that it is for.
+/// The matches and actions that implement a redirect in the virtual host `at`.
 ///
-/// Told no host, Envoy takes the request's, and with it the port that stands there: whoever came to port 8080 would be
-/// sent there again. So the host is said where it is known. Where it is not, a port that the scheme implies is said only
-/// to those whose host has one.
+/// Without a redirect host, Envoy reuses the request's host including its port, so a request to port 8080 would be
+/// redirected to 8080 again. The host is therefore set whenever it is known. Otherwise, the scheme's default port is
+/// set explicitly, but only for requests whose host includes a port.
 fn redirections(at: &Hostname, redirect: &RedirectPlan, matching: &Matching) -> Vec<(RouteMatch, RouteActionKind)> {
     let own = match at {
         Hostname::Exactly(name) => Some(name),
@@ -208,7 +208,7 @@ fn redirection(
     }
 }
 
-/// How a path is changed, in Envoy's words.
+/// The kinds of path rewrite that Envoy supports.
 enum NewPath {
     Full(String),
     Prefix(String),
@@ -218,9 +218,9 @@ enum NewPath {
 fn rewrite(change: &PathChange, matched: &PathMatch) -> NewPath {
     match (change, matched) {
         (PathChange::Full(path), _) => NewPath::Full(path.clone()),
-        // Every path begins with the slash that was matched.
+        // The empty prefix is matched as `/`, so the replacement must restore that slash.
         (PathChange::Prefix(new), PathMatch::Prefix(old)) if old.is_empty() => NewPath::Prefix(format!("{new}/")),
-        // What follows brings its own slash, if anything follows.
+        // Replace the prefix and any following slashes with exactly one slash.
         (PathChange::Prefix(new), PathMatch::Prefix(old)) if new.is_empty() => {
             NewPath::Regex(substitute(&format!("^{}/*", regex_syntax::escape(old)), "/"))
         }

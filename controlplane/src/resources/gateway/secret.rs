@@ -1,4 +1,4 @@
-//! The Secret of a certificate. It changes without its Listener, so that open connections stay.
+//! Builds a certificate's Secret. It changes independently of its Listener, so rotation keeps connections open.
 
 use envoy_types::pb::envoy::config::core::v3::DataSource;
 use envoy_types::pb::envoy::config::core::v3::data_source::Specifier;

@@ -1,4 +1,4 @@
-//! A plan, as Envoy reads it.
+//! Tests the Envoy resources that are built from gateway plans.
 
 use envoy_types::pb::envoy::config::core::v3::data_source::Specifier;
 use envoy_types::pb::envoy::config::listener::v3::Listener;
@@ -74,7 +74,7 @@ fn an_https_port_has_its_chains_by_name_and_its_certificates_apart() {
     let secret: Secret = read(&resources, Kind::Sds, "shop/c");
     let Some(Type::TlsCertificate(certificate)) = secret.r#type else { panic!("no certificate") };
     assert_eq!(certificate.private_key.unwrap().specifier, Some(Specifier::InlineBytes(b"key".to_vec())));
-    // Another certificate is another Secret, and the Listener stays as it is.
+    // Rotating the certificate changes the Secret but not the Listener.
     let rotated = super::tests::resources(&text.replace("tls.crt: chain", "tls.crt: other"));
     let of = |resources: &GatewayResources, kind, name: &str| format!("{:?}", resources.lookup(kind, &name.into()));
     assert_eq!(of(&resources, Kind::Lds, "shop/edge/8443"), of(&rotated, Kind::Lds, "shop/edge/8443"));
@@ -153,7 +153,7 @@ fn paths_are_rewritten_as_the_api_says() {
     assert_eq!(rewritten("/foo", full), (String::new(), Some(("^/.*$".to_owned(), "/all".to_owned()))));
 }
 
-/// Whether a route is for requests with this `Host`. An Envoy's regular expressions match the whole of it.
+/// Whether a route matches requests with this `Host`. Envoy's regular expressions must match the whole value.
 fn is_for(route: &Route, host: &str) -> bool {
     route.r#match.as_ref().unwrap().headers.iter().all(|header| {
         let Some(HeaderMatchSpecifier::StringMatch(text)) = &header.header_match_specifier else {
@@ -164,8 +164,8 @@ fn is_for(route: &Route, host: &str) -> bool {
     })
 }
 
-/// Where an Envoy sends a request that came to a listener with this `Host`. What a redirect does not say it takes from
-/// the request, and the port with the host.
+/// The URL that Envoy redirects a request with this `Host` to. Envoy fills unset parts from the request, and takes the
+/// port together with the host.
 fn location(scheme: &str, port: u16, host: &str, redirect: &str) -> String {
     let (protocol, routes) = match scheme {
         "https" => ("HTTPS, tls: {certificateRefs: [{name: c}]}", format!("shop/edge/{port}/web")),
@@ -207,7 +207,7 @@ spec:
 #[test]
 fn a_redirect_leads_to_the_port_that_the_api_says() {
     for (scheme, port, host, redirect, expected) in [
-        // The scheme's own port, whatever the client came to.
+        // With a scheme: its default port, regardless of the request's port.
         ("http", 80, "a.test", "{scheme: https}", "https://a.test"),
         ("http", 80, "b.any.test", "{scheme: https}", "https://b.any.test"),
         ("http", 80, "b.any.test:8888", "{scheme: https}", "https://b.any.test:443"),
@@ -217,14 +217,14 @@ fn a_redirect_leads_to_the_port_that_the_api_says() {
         ("http", 8080, "a.test:8080", "{scheme: http}", "http://a.test"),
         ("https", 8443, "a.test:8443", "{scheme: https}", "https://a.test"),
         ("https", 8443, "b.any.test:8443", "{scheme: http}", "http://b.any.test:80"),
-        // Without a scheme the listener's.
+        // Without a scheme: the listener's port.
         ("http", 80, "a.test", "{}", "http://a.test"),
         ("http", 80, "a.test:8888", "{hostname: c.test}", "http://c.test"),
         ("http", 8080, "a.test", "{}", "http://a.test:8080"),
         ("http", 8080, "b.any.test:80", "{}", "http://b.any.test:8080"),
         ("http", 8080, "a.test:8080", "{hostname: c.test}", "http://c.test:8080"),
         ("https", 443, "b.any.test", "{hostname: c.test}", "https://c.test"),
-        // The one that is given.
+        // With an explicit port: that port.
         ("http", 8080, "a.test:8080", "{port: 80}", "http://a.test"),
         ("http", 8080, "b.any.test:8080", "{port: 80}", "http://b.any.test:80"),
         ("http", 8080, "b.any.test", "{port: 80}", "http://b.any.test"),
@@ -268,7 +268,7 @@ spec: {{parentRefs: [{{name: edge}}], rules: [{{backendRefs: [{{name: c, port: 1
     let clusters: Vec<_> = resources.members(Kind::Cds).into_iter().map(|name| name.to_string()).collect();
     let local = |name: &str| format!("{name}.shop.svc.cluster.local:1");
     assert_eq!(clusters, [local("b"), local("c"), format!("http1/{}", local("a")), local("late")]);
-    // One backend is not known yet, and its cluster must not go from an Envoy that has it.
+    // One backend is not known yet, so the routes are withheld and Envoy keeps using its cluster.
     assert_eq!(resources.lookup(Kind::Rds, &"shop/edge/8080".into()), Lookup::Unknown);
 }
 
