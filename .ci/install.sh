@@ -68,7 +68,7 @@ run_installed() {
 check_crates() {
   cargo package --locked --workspace --allow-dirty "${shared[@]}"
   local crate file
-  for crate in "$scratch"/target/package/portolan-{topology,client,federation,controlplane,chaos}-*.crate; do
+  for crate in "$scratch"/target/package/portolan-{topology,client,federation,core,kube,xds,server,cli,controlplane,chaos}-*.crate; do
     for file in LICENSE README.md; do
       tar -tzf "$crate" "$(basename "$crate" .crate)/$file" >/dev/null || fail "$crate has no $file"
     done

@@ -3,36 +3,18 @@
 //! [`start`] runs a control plane on the network, disk and random source that it is given. [`cli::main`] is the `portolan`
 //! program.
 
-pub mod admin;
-pub mod catalog;
-pub mod cli;
-pub mod config;
-mod drill;
-mod events;
-mod exports;
-mod feedback;
-pub mod gateway;
-mod gateway_model;
-pub mod kube;
-mod liveness;
-mod local_state;
-pub mod lrs;
-pub mod overrides;
-mod policy;
-mod ports;
-pub mod publishing;
-pub mod readiness;
+pub use portolan_cli::cli;
 #[doc(hidden)]
-pub mod report;
-pub mod resources;
-mod run;
-mod slots;
-pub mod source;
-mod tasks;
-mod timings;
-pub mod topology_file;
-pub mod xds;
-mod xds_common;
+pub use portolan_cli::report;
+pub use portolan_core::{catalog, overrides, readiness};
+pub use portolan_kube::{kube, publishing, source};
+pub use portolan_server::{
+    Addresses, PortError, Running, StartError, admin, config, run, start, start_with, topology_file,
+};
+pub use portolan_xds::{lrs, resources, xds};
 
-pub use ports::{Addresses, PortError};
-pub use run::{Running, StartError, run, start, start_with};
+/// Gateway API support: objects, their validation and planning, and the stage that serves the plans.
+pub mod gateway {
+    pub use portolan_core::gateway::{conditions, hostname, listeners, objects, plan, planner};
+    pub use portolan_xds::gateway::live;
+}

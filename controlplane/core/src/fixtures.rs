@@ -15,18 +15,18 @@ use tokio::sync::watch;
 use crate::catalog::served::{Catalog, Query, Served, ServedService};
 
 /// A zone of `us-east` in the cluster `use1-a`.
-pub(crate) fn place(zone: &str) -> Locality {
+pub fn place(zone: &str) -> Locality {
     place_in("use1-a", zone)
 }
 
 /// A zone of `us-east` in a cluster.
-pub(crate) fn place_in(cluster: &str, zone: &str) -> Locality {
+pub fn place_in(cluster: &str, zone: &str) -> Locality {
     let zone = if zone.is_empty() { None } else { Some(zone.parse().unwrap()) };
     Locality { region: "us-east".parse().unwrap(), zone, cluster: cluster.parse().unwrap() }
 }
 
 /// One region, `us-east`, with zones `a` and `b` and clusters `use1-a` and `use1-b`, each in both.
-pub(crate) fn topology() -> Topology {
+pub fn topology() -> Topology {
     let region = "us-east".parse().unwrap();
     let zones: Vec<_> = ["a", "b"].map(|zone| zone.parse().unwrap()).into();
     let cluster = |name: &str| Cluster {
@@ -43,11 +43,11 @@ pub(crate) fn topology() -> Topology {
 }
 
 /// A ready endpoint.
-pub(crate) fn ready(address: &str) -> Endpoint {
+pub fn ready(address: &str) -> Endpoint {
     Endpoint { address: address.parse().unwrap(), weight: NonZeroU32::MIN, health: Health::Ready, shard: None }
 }
 
-pub(crate) fn planned(locality: &Locality, weight: u32) -> PlannedLocality {
+pub fn planned(locality: &Locality, weight: u32) -> PlannedLocality {
     PlannedLocality {
         locality: locality.clone(),
         route: Route::Direct,
@@ -63,7 +63,7 @@ pub(crate) fn planned(locality: &Locality, weight: u32) -> PlannedLocality {
 }
 
 /// The service `checkout.shop` on port 8080 with these priorities and endpoints.
-pub(crate) fn service(
+pub fn service(
     priorities: Vec<Vec<PlannedLocality>>,
     endpoints: impl IntoIterator<Item = (Locality, Vec<Endpoint>)>,
 ) -> ServedService {
@@ -77,14 +77,14 @@ pub(crate) fn service(
 }
 
 /// `checkout.shop` with all of its endpoints, ready, in the client's zone.
-pub(crate) fn served(addresses: &[&str]) -> Served {
+pub fn served(addresses: &[&str]) -> Served {
     let endpoints = addresses.iter().map(|address| ready(address)).collect();
     Served::Present(Arc::new(service(vec![vec![planned(&place("a"), 1)]], [(place("a"), endpoints)])))
 }
 
 /// A fake catalog whose results are set by the test.
 #[derive(Default)]
-pub(crate) struct Told {
+pub struct Told {
     slots: Mutex<HashMap<Query, watch::Sender<Served>>>,
     says: Mutex<HashMap<String, Served>>,
 }
@@ -99,7 +99,7 @@ impl Catalog for Told {
 
 impl Told {
     /// Publishes `served` for `service` to current and future watchers.
-    pub(crate) fn say(&self, service: &str, served: &Served) {
+    pub fn say(&self, service: &str, served: &Served) {
         self.says.lock().insert(service.to_owned(), served.clone());
         for (query, slot) in &*self.slots.lock() {
             if query.service.to_string() == service {
@@ -109,12 +109,12 @@ impl Told {
     }
 
     /// All queries received so far.
-    pub(crate) fn asked(&self) -> Vec<Query> {
+    pub fn asked(&self) -> Vec<Query> {
         self.slots.lock().keys().cloned().collect()
     }
 
     /// The number of open watches.
-    pub(crate) fn listeners(&self) -> usize {
+    pub fn listeners(&self) -> usize {
         self.slots.lock().values().map(watch::Sender::receiver_count).sum()
     }
 }

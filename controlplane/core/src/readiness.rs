@@ -19,17 +19,20 @@ pub struct Readiness {
 /// One task; done when it is dropped.
 #[derive(Debug)]
 #[must_use = "a task is done when it is dropped"]
-pub(crate) struct Task {
+#[doc(hidden)]
+pub struct Task {
     name: &'static str,
     left: Arc<watch::Sender<BTreeSet<&'static str>>>,
 }
 
 impl Readiness {
-    pub(crate) fn new() -> Self {
+    #[doc(hidden)]
+    pub fn new() -> Self {
         Self { left: Arc::new(watch::channel(BTreeSet::new()).0) }
     }
 
-    pub(crate) fn task(&self, name: &'static str) -> Task {
+    #[doc(hidden)]
+    pub fn task(&self, name: &'static str) -> Task {
         self.left.send_modify(|left| {
             left.insert(name);
         });
@@ -38,7 +41,8 @@ impl Readiness {
 
     /// Keeps one of several replicas unready until it has caught up with the publisher. Without a publisher, old endpoints
     /// are better than no replica, so the wait is limited.
-    pub(crate) fn wait_for_publisher(&self, federation: &Federation) {
+    #[doc(hidden)]
+    pub fn wait_for_publisher(&self, federation: &Federation) {
         if federation.nodes().len() < 2 {
             return;
         }

@@ -6,7 +6,7 @@
 //! is started by itself, outside a control plane, runs unsupervised.
 
 use std::collections::BTreeMap;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,6 +15,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use portolan_federation::supervisor::{Supervisor, TaskFailure};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -24,7 +25,7 @@ tokio::task_local! {
 
 /// The supervised tasks of one control plane.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Tasks {
+pub struct Tasks {
     supervisor: Supervisor,
     polls: Arc<Polls>,
 }
@@ -37,33 +38,37 @@ struct Polls {
 }
 
 /// Runs `task` until the handle is dropped. It must not return, unless the control plane is shutting down.
-pub(crate) fn spawn(name: &'static str, task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {
+pub fn spawn(name: &'static str, task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {
     spawn_file_reader(name, Tasks::current().timed(name, task))
 }
 
 /// Like [`spawn`], for a task that reads files on its own thread. It never counts as stalled: a restart does not help a
 /// slow disk.
-pub(crate) fn spawn_file_reader(
-    name: &'static str,
-    task: impl Future<Output = ()> + Send + 'static,
-) -> AbortOnDropHandle<()> {
+pub fn spawn_file_reader(name: &'static str, task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {
     let tasks = Tasks::current();
     tasks.supervisor.spawn(name, tasks.scope(task))
 }
 
+/// Waits for the next value from the previous pipeline stage. Never returns if that stage has ended.
+pub async fn changed<T>(slot: &mut watch::Receiver<T>) {
+    if slot.changed().await.is_err() {
+        pending().await
+    }
+}
+
 impl Tasks {
     /// The tasks that the caller belongs to.
-    pub(crate) fn current() -> Self {
+    pub fn current() -> Self {
         CURRENT.try_with(Self::clone).unwrap_or_default()
     }
 
     /// Supervises whatever `future` spawns through this module.
-    pub(crate) fn scope<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
+    pub fn scope<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
         CURRENT.scope(self.clone(), future)
     }
 
     /// Like [`spawn`], for a task that returns when its input closes. Only a panic is a failure.
-    pub(crate) fn spawn_finite(
+    pub fn spawn_finite(
         &self,
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
@@ -77,12 +82,12 @@ impl Tasks {
     }
 
     /// Resolves with the first failure.
-    pub(crate) fn failed(&self) -> impl Future<Output = TaskFailure> + Send + use<> {
+    pub fn failed(&self) -> impl Future<Output = TaskFailure> + Send + use<> {
         self.supervisor.failed()
     }
 
     /// The tasks that occupy a thread now, and for how long they have not yielded.
-    pub(crate) fn running(&self) -> Vec<(&'static str, Duration)> {
+    pub fn running(&self) -> Vec<(&'static str, Duration)> {
         self.polls.open.lock().values().map(|(name, since)| (*name, since.elapsed())).collect()
     }
 
@@ -100,8 +105,6 @@ impl Tasks {
 
 #[cfg(test)]
 mod tests {
-    use std::future::pending;
-
     use tokio::time::timeout;
 
     use super::*;

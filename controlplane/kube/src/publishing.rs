@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use portolan_core::tasks::Tasks;
 use portolan_federation::Federation;
 use portolan_federation::nodes::Election;
 use portolan_topology::names::NodeName;
@@ -11,7 +12,6 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::kube::lease::{Claim, Lease, Standing, Timing};
-use crate::tasks::Tasks;
 
 /// How the publisher is elected.
 pub enum PublisherFrom {
@@ -29,7 +29,8 @@ pub enum PublisherFrom {
 }
 
 /// A running publisher election.
-pub(crate) struct Publishing {
+#[doc(hidden)]
+pub struct Publishing {
     election: Arc<watch::Sender<Election>>,
     lease: Option<Lease>,
     _following: Option<AbortOnDropHandle<()>>,
@@ -37,7 +38,7 @@ pub(crate) struct Publishing {
 
 impl Publishing {
     /// Starts the election, and returns a receiver for its result. `only` means that no other replica is known.
-    pub(crate) fn start(from: PublisherFrom, only: bool) -> (Self, watch::Receiver<Election>) {
+    pub fn start(from: PublisherFrom, only: bool) -> (Self, watch::Receiver<Election>) {
         let (standing, identity, lease) = match from {
             PublisherFrom::Always => {
                 let election = Arc::new(watch::Sender::new(Election::Us { until: None }));
@@ -59,7 +60,7 @@ impl Publishing {
     }
 
     /// Stops publishing, and only then releases the Lease to another replica.
-    pub(crate) async fn stop(self, federation: &Federation) {
+    pub async fn stop(self, federation: &Federation) {
         drop(self._following);
         self.election.send_replace(Election::Another(None));
         federation.stepped_down().await;

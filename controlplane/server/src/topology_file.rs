@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use portolan_core::tasks;
 use portolan_topology::diagnostic::{Diagnostics, Warning, nearest, one_of};
 use portolan_topology::document;
 use portolan_topology::names::ClusterName;
@@ -13,8 +14,6 @@ use portolan_topology::topology::{Extension, Topology};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
-
-use crate::tasks;
 
 /// The polling interval. The file is small, and polling detects every way of replacing it.
 const LOOK: Duration = Duration::from_secs(1);

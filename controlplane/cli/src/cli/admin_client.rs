@@ -14,6 +14,7 @@ use hyper::client::conn::http1;
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
+use portolan_core::policy::drain::local::shell_flag;
 use portolan_federation::net::{BoxStream, Net as _, TokioNet};
 use portolan_federation::tls::https;
 use portolan_topology::address::HostPort;
@@ -22,7 +23,6 @@ use serde_json::Value;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::forward::{Forwarded, InCluster};
-use crate::policy::drain::local::shell_flag;
 
 /// The timeout of a read.
 const READ_LIMIT: Duration = Duration::from_secs(30);

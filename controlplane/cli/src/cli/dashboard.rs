@@ -23,15 +23,15 @@ use hyper::header::{AUTHORIZATION, HOST, ORIGIN};
 use hyper::{Method, Uri};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use portolan_core::policy::Refusal;
+use portolan_core::policy::refusal::Class;
 use portolan_federation::net::{Net as _, TokioNet};
+use portolan_server::config::ports::Http;
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 use super::admin_client::At;
 use super::{Failure, output};
-use crate::policy::Refusal;
-use crate::policy::refusal::Class;
-use crate::ports::Http;
 
 /// The timeout of one request, including a new port-forward.
 const TIMEOUT: Duration = Duration::from_secs(25);

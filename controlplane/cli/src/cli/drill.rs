@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use clap::Args;
+use portolan_core::catalog::what_if::model::{Case, Outcome};
+use portolan_core::policy::drain::drill::Start;
+use portolan_server::drill::model::Status;
 use portolan_topology::diagnostic::nearest;
 use portolan_topology::duration::DurationText;
 use portolan_topology::names::{ClusterName, ServiceId};
@@ -19,9 +22,6 @@ use super::format::{self, Format, Output};
 use super::recovery::confirm;
 use super::what_if::render::{self, names};
 use super::{Failure, output, what_if};
-use crate::catalog::what_if::model::{Case, Outcome};
-use crate::drill::model::Status;
-use crate::policy::drain::drill::Start;
 
 const PATH: &str = "/api/v1/drill";
 

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
+use portolan_server::admin::words::age;
+use portolan_server::events::model::{Event, Events, Move, kind};
 use portolan_topology::duration::DurationText;
 use serde_json::Value;
 
 use super::admin_client::{At, Parameters};
 use super::format::{self, Format, Output};
 use super::{Failure, output};
-use crate::admin::words::age;
-use crate::events::model::{Event, Events, Move, kind};
 
 const PATH: &str = "/api/v1/events";
 /// How long the control plane may hold a request for new events.

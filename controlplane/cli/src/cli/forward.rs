@@ -12,9 +12,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt as _};
 use portolan_federation::net::BoxStream;
-
-use crate::kube::api::{Causes, is_ready};
-use crate::kube::client::{Access, ClientError, connect};
+use portolan_kube::kube::api::{Causes, is_ready};
+use portolan_kube::kube::client::{Access, ClientError, connect};
 
 /// The label that every control plane's pod has.
 pub(super) const SELECTOR: &str = "app.kubernetes.io/name=portolan";
@@ -190,8 +189,9 @@ fn admin_port(pod: &Pod) -> u16 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn pod(name: &str, status: serde_json::Value) -> Pod {
         serde_json::from_value(json!({"metadata": {"name": name}, "status": status})).unwrap()

@@ -6,6 +6,9 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
+use portolan_kube::kube::crd;
+use portolan_server::admin::model::Status;
+use portolan_server::topology_file;
 use portolan_topology::diagnostic::nearest;
 use portolan_topology::ladder;
 use portolan_topology::names::Locality;
@@ -15,9 +18,6 @@ use super::admin_client::{At, Parameters};
 use super::bootstrap::SERVICE;
 use super::topology_init::Init;
 use super::{Failure, output};
-use crate::admin::model::Status;
-use crate::kube::crd;
-use crate::topology_file;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TopologyCommand {

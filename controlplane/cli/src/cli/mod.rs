@@ -28,8 +28,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
-
-use crate::kube::api::Causes;
+use portolan_kube::kube::api::Causes;
 
 /// A federated control plane for client-side load balancing
 #[derive(Debug, Parser)]
@@ -209,7 +208,7 @@ mod tests {
         // The generator repeats the program's name in a custom usage, and keeps its line breaks.
         let page = page.replace("`portolan portolan ", "`portolan ").replace("\n       portolan ", "` or `portolan ");
         let page = format!("{}\n", page.trim_end());
-        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
         if std::env::var_os("UPDATE_DOCS").is_some() {
             std::fs::write(file, &page).unwrap();
         }

@@ -1,6 +1,7 @@
 //! `portolan suspend` and `portolan resume`, and the output that they share with local drains.
 
 use clap::Args;
+use portolan_core::overrides::{LocalOverride, Mechanism};
 use portolan_topology::duration::DurationText;
 use portolan_topology::names::ServiceId;
 use serde::Deserialize as _;
@@ -9,7 +10,6 @@ use serde_json::{Value, json};
 use super::admin_client::{At, Parameters};
 use super::format::{self, Format, Output};
 use super::{Failure, output};
-use crate::overrides::{LocalOverride, Mechanism};
 
 #[derive(Debug, Args)]
 pub(super) struct Suspend {

@@ -4,17 +4,17 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
+use portolan_server::admin::model::{
+    Clients, ClusterExplained, Endpoints, Explained, Extended, Loads, PlanBasis, ServiceTotals, Services, Status,
+};
 use portolan_topology::names::ClusterName;
 use portolan_topology::policy::Scope;
+use portolan_xds::resources::target::Target;
 use serde::de::DeserializeOwned;
 
 use super::admin_client::{At, Parameters};
 use super::format::{self, Format, Output};
 use super::{Failure, output, recovery, render};
-use crate::admin::model::{
-    Clients, ClusterExplained, Endpoints, Explained, Extended, Loads, PlanBasis, ServiceTotals, Services, Status,
-};
-use crate::resources::target::Target;
 
 #[derive(Debug, Args)]
 pub(super) struct Read {

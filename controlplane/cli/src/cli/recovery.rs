@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
 use clap::Args;
+use portolan_core::policy::backup::Recovered;
+use portolan_core::policy::difference::Difference;
 use portolan_federation::policy::Recovery;
 
 use super::admin_client::{At, Parameters};
 use super::format::{self, Format, Output};
 use super::policy::read_input;
 use super::{Failure, output};
-use crate::policy::backup::Recovered;
-use crate::policy::difference::Difference;
 
 #[derive(Debug, Args)]
 pub(super) struct Backup {

@@ -5,21 +5,20 @@ mod loads;
 
 use std::collections::BTreeSet;
 
+pub(super) use loads::loads;
 use portolan_federation::model::NodeShown;
+use portolan_server::admin::model::{
+    Clients, ClusterExplained, ClusterShown, Endpoints, Explained, Extended, Extension, PlanBasis, ReadyOfTotal,
+    ServiceTotals, Services, Status,
+};
+use portolan_server::admin::words::plan::{because, because_of_path, caveats, tier};
+use portolan_server::admin::words::status::problems;
+use portolan_server::admin::words::{age, state};
+use portolan_server::feedback::paths::percent;
 use portolan_topology::plan::{Carries, PlannedLocality};
 use portolan_topology::service::Health;
 
 use super::format::table;
-use crate::admin::model::{
-    Clients, ClusterExplained, ClusterShown, Endpoints, Explained, Extended, Extension, PlanBasis, ReadyOfTotal,
-    ServiceTotals, Services, Status,
-};
-use crate::admin::words::plan::{because, because_of_path, caveats, tier};
-use crate::admin::words::status::problems;
-use crate::admin::words::{age, state};
-use crate::feedback::paths::percent;
-
-pub(super) use loads::loads;
 
 /// The placeholder for an empty cell.
 const NONE: &str = "–";
@@ -27,7 +26,7 @@ const NONE: &str = "–";
 const CLUSTER_COLUMNS: [&str; 9] =
     ["CLUSTER", "REGION", "STATE", "HEARD", "READY", "UTIL", "POLICY", "TOPOLOGY", "VERSION"];
 
-pub(super) fn status(Extended { base: status, extension }: &Extended<Status>, wide: bool) -> String {
+pub(super) fn status(Extended { base: status, extension, .. }: &Extended<Status>, wide: bool) -> String {
     let mut header = CLUSTER_COLUMNS.to_vec();
     if wide {
         header.extend(["SERVICES", "COMPLETE", "NACKED", "FEATURES"]);
@@ -169,7 +168,7 @@ pub(super) fn clients(clients: &Clients, wide: bool) -> String {
 }
 
 pub(super) fn services(
-    Extended { base: services, extension }: &Extended<Services, ServiceTotals>,
+    Extended { base: services, extension, .. }: &Extended<Services, ServiceTotals>,
     wide: bool,
 ) -> String {
     let header = ["SERVICE", "PORTS", "READY", "CLUSTERS", "DEMAND", "UTIL", "WATCHED"];
@@ -238,7 +237,10 @@ pub(super) fn endpoints(endpoints: &Endpoints, _wide: bool) -> String {
     text
 }
 
-pub(super) fn explain(Extended { base: explained, extension }: &Extended<Explained, PlanBasis>, wide: bool) -> String {
+pub(super) fn explain(
+    Extended { base: explained, extension, .. }: &Extended<Explained, PlanBasis>,
+    wide: bool,
+) -> String {
     let mut header = vec!["TIER", "LOCALITY", "READY", "CARRIES", "SHARE", "BECAUSE"];
     if wide {
         header.splice(5..5, ["PRIORITY", "WEIGHT"]);
@@ -277,7 +279,7 @@ fn carries(planned: &PlannedLocality) -> String {
 }
 
 pub(super) fn explain_cluster(
-    Extended { base: explained, extension }: &Extended<ClusterExplained>,
+    Extended { base: explained, extension, .. }: &Extended<ClusterExplained>,
     wide: bool,
 ) -> String {
     let mut text = table(&CLUSTER_COLUMNS, &[cluster_row(&explained.cluster, extension, wide)]);

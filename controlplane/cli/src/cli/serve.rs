@@ -16,6 +16,17 @@ use portolan_federation::certs;
 use portolan_federation::disk::DirDisk;
 use portolan_federation::net::TokioNet;
 use portolan_federation::tls::{ClientCertificates, CredentialFiles, Credentials};
+use portolan_kube::kube::client::{self as kube_client, Access};
+use portolan_kube::kube::lease::{Claim, Timing};
+use portolan_kube::kube::silent_replicas;
+use portolan_kube::publishing::{self, PublisherFrom};
+use portolan_kube::source::kube::{KubeConfig, LEASE};
+use portolan_server::admin::liveness::Liveness;
+use portolan_server::config::ports::Addresses;
+use portolan_server::config::{
+    AdminAccess, Config, Exporting, Network, Options, PlaintextPort, SourceFrom, TopologyFrom, XdsOptions, XdsPort,
+};
+use portolan_server::topology_file;
 use portolan_topology::diagnostic::one_of;
 use portolan_topology::feedback::Mode;
 use portolan_topology::names::{ClusterName, NodeName};
@@ -28,17 +39,6 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing_subscriber::EnvFilter;
 
 use super::{Failure, output};
-use crate::config::{
-    AdminAccess, Config, Exporting, Network, Options, PlaintextPort, SourceFrom, TopologyFrom, XdsOptions, XdsPort,
-};
-use crate::kube::client::{self as kube_client, Access};
-use crate::kube::lease::{Claim, Timing};
-use crate::kube::silent_replicas;
-use crate::liveness::Liveness;
-use crate::ports::Addresses;
-use crate::publishing::{self, PublisherFrom};
-use crate::source::kube::{KubeConfig, LEASE};
-use crate::topology_file;
 
 /// The file in the data directory that lists a running control plane's listening addresses.
 const ADDRESSES: &str = "addresses.json";
@@ -397,7 +397,7 @@ impl Serve {
         let config = self.config(source, publisher, Arc::new(credentials));
         let (name, replicas) = (config.node.clone(), config.nodes.clone());
         let running =
-            crate::run::start_with(config, options, Arc::new(TokioNet), Arc::new(disk), StdRng::from_seed(seed))
+            portolan_server::start_with(config, options, Arc::new(TokioNet), Arc::new(disk), StdRng::from_seed(seed))
                 .await?;
         let addresses = running.addresses();
         let marking = marking.map(|client| {
@@ -474,12 +474,12 @@ impl Serve {
     }
 
     fn options(&self) -> Options {
-        Options {
-            modes: ModeDefaults::new(self.path_health.into(), self.capacity_estimate.into()),
-            admin: self.admin.clone(),
-            xds: self.xds.clone(),
-            cluster_domain: self.cluster_domain.clone(),
-        }
+        let mut options = Options::default();
+        options.modes = ModeDefaults::new(self.path_health.into(), self.capacity_estimate.into());
+        options.admin = self.admin.clone();
+        options.xds = self.xds.clone();
+        options.cluster_domain = self.cluster_domain.clone();
+        options
     }
 
     fn config(self, source: SourceFrom, publisher: PublisherFrom, credentials: Arc<Credentials>) -> Config {
@@ -544,11 +544,20 @@ fn end_asked() -> std::io::Result<impl Future<Output = ()>> {
     })
 }
 
+/// Parses a `RUST_LOG` filter, in which `portolan_controlplane` also stands for each of the internal crates.
+fn log_filter(text: &str) -> Option<EnvFilter> {
+    let internal = text
+        .split(',')
+        .filter_map(|it| it.strip_prefix("portolan_controlplane"))
+        .flat_map(|rest| ["core", "kube", "xds", "server", "cli"].map(|name| format!(",portolan_{name}{rest}")));
+    EnvFilter::try_new(format!("{text}{}", internal.collect::<String>())).ok()
+}
+
 /// Starts logging to standard error, which keeps standard output for command results. A second call in the same process
 /// has no effect.
 fn start_log(log: Log) {
     // The Kubernetes client and openraft log every retry. Portolan logs their changes of state instead.
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| {
+    let filter = std::env::var(EnvFilter::DEFAULT_ENV).ok().and_then(|text| log_filter(&text)).unwrap_or_else(|| {
         EnvFilter::new("info,openraft=off,sled=warn,chitchat=warn,kube_client=off,kube_runtime=off")
     });
     // A failed write would otherwise be reported with `eprintln!`, which panics if the log is on a full disk.
@@ -564,10 +573,19 @@ fn start_log(log: Log) {
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
+    use portolan_core::fixtures::topology;
 
     use super::*;
     use crate::cli::{Cli, Command};
-    use crate::resources::fixtures::topology;
+
+    #[test]
+    fn a_log_filter_for_the_control_plane_covers_its_internal_crates() {
+        let filter = log_filter("warn,portolan_controlplane::lrs=debug").unwrap();
+        tracing::subscriber::with_default(tracing_subscriber::fmt().with_env_filter(filter).finish(), || {
+            assert!(tracing::enabled!(target: "portolan_xds::lrs::store", tracing::Level::DEBUG));
+            assert!(!tracing::enabled!(target: "portolan_xds::xds::server", tracing::Level::INFO));
+        });
+    }
 
     #[test]
     fn flags_set_the_default_modes() {

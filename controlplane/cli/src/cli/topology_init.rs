@@ -8,13 +8,13 @@ use clap::Args;
 use k8s_openapi::api::core::v1::{Node, Service};
 use kube::api::ListParams;
 use kube::{Api, ResourceExt as _};
+use portolan_kube::kube::client::{Access, connect};
 use portolan_topology::address::HostPort;
 use portolan_topology::topology::Topology;
 use serde_json::json;
 
 use super::forward::SELECTOR;
 use super::{Failure, output};
-use crate::kube::client::{Access, connect};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 const REGION: &str = "topology.kubernetes.io/region";

@@ -2,11 +2,11 @@
 
 use clap::Args;
 use portolan_federation::policy::{Answers, VotersChanged};
+use portolan_server::admin::model;
 
 use super::admin_client::{At, Parameters};
 use super::format::{self, Format, Output, table};
 use super::{Failure, output};
-use crate::admin::model;
 
 #[derive(Debug, Args)]
 pub(super) struct Voters {

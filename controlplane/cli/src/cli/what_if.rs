@@ -4,6 +4,8 @@ pub(super) mod render;
 
 use anyhow::{Context as _, anyhow};
 use clap::{Args, ValueEnum};
+use portolan_core::catalog::what_if::Scopes;
+use portolan_core::catalog::what_if::model::{LostDemand, Outcome, Prediction, ServicePrediction};
 use portolan_topology::document::decode;
 use portolan_topology::names::ServiceId;
 use serde::Deserialize as _;
@@ -13,8 +15,6 @@ use super::admin_client::{At, Parameters};
 use super::format::{self, Format, Output};
 use super::policy::read_input;
 use super::{Failure, output};
-use crate::catalog::what_if::Scopes;
-use crate::catalog::what_if::model::{LostDemand, Outcome, Prediction, ServicePrediction};
 
 pub(super) const PATH: &str = "/api/v1/what-if";
 

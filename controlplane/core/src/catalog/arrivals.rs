@@ -195,7 +195,7 @@ mod tests {
     use portolan_topology::view::{LocalityFacts, ServiceView};
 
     use super::*;
-    use crate::resources::fixtures::{place, ready};
+    use crate::fixtures::{place, ready};
 
     const NOW: Duration = Duration::from_secs(1_000_000);
 

@@ -275,7 +275,7 @@ mod tests {
 
     use super::*;
     use crate::catalog::intended;
-    use crate::resources::fixtures::ready;
+    use crate::fixtures::ready;
 
     const TOPOLOGY: &str = "
 apiVersion: portolan.dev/v1alpha1

@@ -99,10 +99,11 @@ pub struct Listed {
 
 /// A query that clients subscribe to, with its current answer.
 #[derive(Debug, Clone)]
-pub(crate) struct Subscription {
-    pub(crate) query: Query,
-    pub(crate) served: Arc<ServedService>,
-    pub(crate) modes: Modes,
+#[doc(hidden)]
+pub struct Subscription {
+    pub query: Query,
+    pub served: Arc<ServedService>,
+    pub modes: Modes,
 }
 
 /// A plan's saved ramp state, and when it last had a subscriber.

@@ -8,16 +8,16 @@ use portolan_topology::names::ServiceId;
 
 /// The details of the services that have any.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Details {
+pub struct Details {
     /// Whether the source has been read completely.
-    pub(crate) synced: bool,
-    pub(crate) services: BTreeMap<ServiceId, Arc<ServiceDetails>>,
+    pub synced: bool,
+    pub services: BTreeMap<ServiceId, Arc<ServiceDetails>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct ServiceDetails {
+pub struct ServiceDetails {
     /// The settings of the Service that do not apply to xDS clients, as sentences.
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
     /// The endpoints that have a DNS name of their own, by hostname.
-    pub(crate) hosts: Vec<(Box<str>, IpAddr)>,
+    pub hosts: Vec<(Box<str>, IpAddr)>,
 }

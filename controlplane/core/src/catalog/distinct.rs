@@ -92,7 +92,7 @@ mod tests {
     use portolan_topology::view::{LocalityFacts, ServiceView};
 
     use super::*;
-    use crate::resources::fixtures::{place, place_in, ready, topology};
+    use crate::fixtures::{place, place_in, ready, topology};
 
     /// A service with these localities and addresses. Each endpoint can serve 100 requests per second.
     fn assembled(places: &[(Locality, &[&str])]) -> Assembled {

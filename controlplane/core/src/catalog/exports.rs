@@ -7,32 +7,32 @@ use portolan_topology::names::ServiceId;
 use portolan_topology::service::{Export, LocalServices};
 
 /// The namespace and name of the API server's Service. Every cluster has one, but each is a different service.
-pub(crate) const API_SERVER: (&str, &str) = ("default", "kubernetes");
+pub const API_SERVER: (&str, &str) = ("default", "kubernetes");
 
 /// The services that are exported to other clusters.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Exports {
+pub struct Exports {
     /// Whether all exports have been read. Until then, a missing entry does not mean that a service is unexported.
-    pub(crate) synced: bool,
+    pub synced: bool,
     /// Whether services without an entry are also exported.
-    pub(crate) all: bool,
+    pub all: bool,
     /// The Multi-Cluster Services API properties to gossip for each service that Kubernetes exports.
-    pub(crate) services: Arc<BTreeMap<ServiceId, Export>>,
+    pub services: Arc<BTreeMap<ServiceId, Export>>,
 }
 
 impl Exports {
     /// Exports all services, without Multi-Cluster Services properties. Used without Kubernetes.
-    pub(crate) fn everything() -> Self {
+    pub fn everything() -> Self {
         Self { synced: true, all: true, services: Arc::default() }
     }
 
     /// Whether the service `id` is exported.
-    pub(crate) fn contains(&self, id: &ServiceId) -> bool {
+    pub fn contains(&self, id: &ServiceId) -> bool {
         if self.all { (id.namespace(), id.name()) != API_SERVER } else { self.services.contains_key(id) }
     }
 
     /// The exported subset of `services`.
-    pub(crate) fn of(&self, services: &Arc<LocalServices>) -> Arc<LocalServices> {
+    pub fn of(&self, services: &Arc<LocalServices>) -> Arc<LocalServices> {
         if self.synced && services.services.keys().all(|id| self.contains(id)) {
             return services.clone();
         }

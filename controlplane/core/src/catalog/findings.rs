@@ -18,39 +18,39 @@ use crate::overrides::Active;
 /// One cluster's measurements of one service. Clusters gossip them as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Findings {
+pub struct Findings {
     /// For each port that its clients have called.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) ports: Vec<PortFindings>,
+    pub ports: Vec<PortFindings>,
     /// First attempts per second to the service's cluster-local name, by source zone. They cannot leave the cluster, and are
     /// not part of [`Inputs::demand`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) local_demand: Vec<(Option<ZoneName>, f64)>,
+    pub local_demand: Vec<(Option<ZoneName>, f64)>,
 }
 
 /// One cluster's path limits and capacity estimates for one port.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct PortFindings {
-    pub(crate) port: u16,
-    pub(crate) scope: NameScope,
+pub struct PortFindings {
+    pub port: u16,
+    pub scope: NameScope,
     /// Whether the cluster's plans follow capacity estimates.
-    pub(crate) follows_estimates: bool,
+    pub follows_estimates: bool,
     /// The enforced limits, by source and destination.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) limits: Vec<(Locality, Vec<(Locality, Limit)>)>,
+    pub limits: Vec<(Locality, Vec<(Locality, Limit)>)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) estimates: Vec<(Locality, Estimate)>,
+    pub estimates: Vec<(Locality, Estimate)>,
 }
 
 /// What decides the [`Modes`] and the local drains of a service.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Controls {
-    pub(crate) policy: Arc<Extended<PolicySet>>,
-    pub(crate) defaults: ModeDefaults,
+pub struct Controls {
+    pub policy: Arc<Extended<PolicySet>>,
+    pub defaults: ModeDefaults,
     /// Whether some cluster is known to be too old for the policy fields that set the modes.
-    pub(crate) old_cluster: bool,
-    pub(crate) overrides: Arc<Active>,
+    pub old_cluster: bool,
+    pub overrides: Arc<Active>,
 }
 
 impl Controls {
@@ -66,7 +66,7 @@ impl Controls {
 
 /// The findings of all clusters, including this one.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct AllFindings(BTreeMap<ServiceId, BTreeMap<ClusterName, Findings>>);
+pub struct AllFindings(BTreeMap<ServiceId, BTreeMap<ClusterName, Findings>>);
 
 impl AllFindings {
     /// Replaces a cluster's findings, and returns whether they differ.

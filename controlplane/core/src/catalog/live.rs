@@ -30,7 +30,7 @@ use super::saver::Saver;
 use super::served::{Catalog, Query, Served};
 use super::usage::Usages;
 use super::{Demand, Inputs, gateways, memory};
-use crate::slots::changed;
+use crate::tasks::changed;
 use crate::tasks::{self, Tasks};
 
 /// How long changes to plans are batched before they are written.
@@ -202,59 +202,70 @@ impl LiveCatalog {
     }
 
     /// Replaces the findings of clusters, and replans the services whose findings changed.
-    pub(crate) fn set_findings(&self, findings: Vec<(ClusterName, ServiceId, Findings)>) {
+    #[doc(hidden)]
+    pub fn set_findings(&self, findings: Vec<(ClusterName, ServiceId, Findings)>) {
         self.step(|core, now| core.set_findings(findings, now));
         self.asked.notify_one();
     }
 
     /// Replaces the modes and local overrides, and replans the affected services.
-    pub(crate) fn set_controls(&self, controls: Controls) {
+    #[doc(hidden)]
+    pub fn set_controls(&self, controls: Controls) {
         self.step(|core, now| core.set_controls(controls, now));
         self.asked.notify_one();
     }
 
     /// The subscriptions of each service that was planned, or lost a subscriber, since the last call.
-    pub(crate) fn take_planned(&self) -> Vec<(ServiceId, Vec<Subscription>)> {
+    #[doc(hidden)]
+    pub fn take_planned(&self) -> Vec<(ServiceId, Vec<Subscription>)> {
         self.lock().take_planned(self.clock.now())
     }
 
     /// The number of the port that `query` names.
-    pub(crate) fn port_of(&self, query: &Query) -> Option<u16> {
+    #[doc(hidden)]
+    pub fn port_of(&self, query: &Query) -> Option<u16> {
         self.lock().port_of(query, self.clock.now())
     }
 
     /// The requests per second that other clusters are planned to send to each locality of `key`'s port.
-    pub(crate) fn remote_loads(&self, key: &PlanKey) -> BTreeMap<Locality, f64> {
+    #[doc(hidden)]
+    pub fn remote_loads(&self, key: &PlanKey) -> BTreeMap<Locality, f64> {
         self.lock().planner.remote_loads(key, self.clock.now())
     }
 
     /// The figures behind the plan of `key`.
-    pub(crate) fn basis(&self, key: &PlanKey) -> Basis {
+    #[doc(hidden)]
+    pub fn basis(&self, key: &PlanKey) -> Basis {
         self.lock().basis(key, self.clock.now())
     }
 
     /// Demand and capacity by service and cluster.
-    pub(crate) fn usages(&self) -> Usages {
+    #[doc(hidden)]
+    pub fn usages(&self) -> Usages {
         self.lock().planner.usages(self.clock.now())
     }
 
     /// The lists that plans need, with the regions to fetch them from.
-    pub(crate) fn wanted_from(&self) -> watch::Receiver<Wanted> {
+    #[doc(hidden)]
+    pub fn wanted_from(&self) -> watch::Receiver<Wanted> {
         self.core.lock().plans.wanted_from()
     }
 
     /// Reads the inputs without keeping them, which would make the next change copy them.
-    pub(crate) fn with_inputs<R>(&self, read: impl FnOnce(&Inputs) -> R) -> R {
+    #[doc(hidden)]
+    pub fn with_inputs<R>(&self, read: impl FnOnce(&Inputs) -> R) -> R {
         read(self.lock().inputs())
     }
 
     /// A copy of everything that plans are made from, and the catalog's time.
-    pub(crate) fn planner(&self) -> (Planner, Duration) {
+    #[doc(hidden)]
+    pub fn planner(&self) -> (Planner, Duration) {
         (self.lock().planner.clone(), self.clock.now())
     }
 
     /// Reports every change of what is served to `observer`.
-    pub(crate) fn observe(&self, observer: Arc<dyn Observer>) {
+    #[doc(hidden)]
+    pub fn observe(&self, observer: Arc<dyn Observer>) {
         self.core.lock().observers.push(observer);
     }
 
@@ -289,7 +300,8 @@ impl LiveCatalog {
     }
 
     /// Like [`LiveCatalog::run`], with the changes of the local services and of the remote state.
-    pub(crate) async fn follow(
+    #[doc(hidden)]
+    pub async fn follow(
         self: Arc<Self>,
         mut streams: Streams,
         mut local: tracked::Receiver<LocalServices, ServiceId>,

@@ -18,13 +18,13 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::core::{PlanKey, Remembered};
 
-pub(crate) const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 1;
 
 /// A record's name, and the consequence of losing it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Record {
-    pub(crate) name: &'static str,
-    pub(crate) lost: &'static str,
+pub struct Record {
+    pub name: &'static str,
+    pub lost: &'static str,
 }
 
 pub(super) const PLANS: Record =
@@ -34,7 +34,7 @@ pub(super) const SERVICES: Record =
 
 /// Why a record cannot be used. The catalog continues without it.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum MemoryError {
+pub enum MemoryError {
     #[error("cannot read the record `{}` of the data directory; {}", .0.name, .0.lost)]
     Read(Record, #[source] io::Error),
     #[error("cannot write the record `{}` of the data directory; {}", .0.name, .0.lost)]
@@ -46,7 +46,7 @@ pub(crate) enum MemoryError {
 }
 
 /// Logs the error of a record that cannot be used.
-pub(crate) fn logged<T>(outcome: Result<T, MemoryError>) -> Option<T> {
+pub fn logged<T>(outcome: Result<T, MemoryError>) -> Option<T> {
     outcome.inspect_err(|error| tracing::warn!(error = error as &dyn std::error::Error, "{error}")).ok()
 }
 
@@ -56,7 +56,7 @@ struct Header {
 }
 
 /// A record that a [`Writer`] wrote, followed by its changes.
-pub(crate) fn read_all<T: DeserializeOwned>(disk: &dyn Disk, record: Record) -> Result<Vec<T>, MemoryError> {
+pub fn read_all<T: DeserializeOwned>(disk: &dyn Disk, record: Record) -> Result<Vec<T>, MemoryError> {
     let parts = Journal::read(disk, record.name).map_err(|error| MemoryError::Read(record, error))?;
     parts.into_iter().map(|bytes| parse(record, &bytes)).collect()
 }
@@ -78,21 +78,21 @@ fn to_json(file: &mut dyn io::Write, content: &impl Serialize) -> io::Result<()>
 
 /// Writes a record whole or as changes; see [`Journal`].
 #[derive(Debug)]
-pub(crate) struct Writer {
+pub struct Writer {
     record: Record,
     journal: Journal,
 }
 
 impl Writer {
-    pub(crate) fn new(record: Record) -> Self {
+    pub fn new(record: Record) -> Self {
         Self { record, journal: Journal::new(record.name) }
     }
 
-    pub(crate) fn needs_whole(&self) -> bool {
+    pub fn needs_whole(&self) -> bool {
         self.journal.needs_whole()
     }
 
-    pub(crate) fn write(&mut self, disk: &dyn Disk, whole: bool, content: &impl Serialize) -> Result<(), MemoryError> {
+    pub fn write(&mut self, disk: &dyn Disk, whole: bool, content: &impl Serialize) -> Result<(), MemoryError> {
         let written = self.journal.write(disk, whole, &mut |file| to_json(file, content));
         written.map_err(|error| MemoryError::Write(self.record, error))
     }
@@ -235,7 +235,7 @@ impl From<ServiceEntry> for LocalService {
 }
 
 /// The local services as they were stored last. An unreadable record counts as none, and the catalog logs it.
-pub(crate) fn stored_services(disk: &dyn Disk) -> BTreeMap<ServiceId, Arc<LocalService>> {
+pub fn stored_services(disk: &dyn Disk) -> BTreeMap<ServiceId, Arc<LocalService>> {
     load_services(disk).ok().flatten().map(|last| last.services).unwrap_or_default()
 }
 

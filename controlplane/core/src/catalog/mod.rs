@@ -7,16 +7,23 @@ mod arrivals;
 mod assemble;
 mod backlog;
 mod core;
-pub(crate) mod details;
+#[doc(hidden)]
+pub mod details;
 mod distinct;
-pub(crate) mod findings;
+#[doc(hidden)]
+pub mod exports;
+#[doc(hidden)]
+pub mod findings;
 mod gateways;
 mod horizon;
 mod inputs;
 mod live;
-pub(crate) mod memory;
-pub(crate) mod notes;
-pub(crate) mod observer;
+#[doc(hidden)]
+pub mod memory;
+#[doc(hidden)]
+pub mod notes;
+#[doc(hidden)]
+pub mod observer;
 pub(crate) mod planner;
 mod plans;
 mod policies;
@@ -30,14 +37,21 @@ pub mod served;
 mod terminating;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod timings;
 mod traffic;
-pub(crate) mod usage;
-pub(crate) mod what_if;
+#[doc(hidden)]
+pub mod usage;
+#[doc(hidden)]
+pub mod what_if;
 
-pub(crate) use self::core::Subscription;
-pub use self::core::{Explanation, Listed, PlanKey, intended};
 pub use distinct::Duplicate;
 pub use inputs::{Demand, Inputs};
 pub use live::{LiveCatalog, Streams};
-pub(crate) use planner::Basis;
+#[doc(hidden)]
+pub use planner::Basis;
 pub use resolve::port_name;
+
+#[doc(hidden)]
+pub use self::core::Subscription;
+pub use self::core::{Explanation, Listed, PlanKey, intended};

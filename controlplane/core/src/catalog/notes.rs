@@ -9,14 +9,14 @@ use super::inputs::Inputs;
 use super::ports;
 
 /// The notes of every service that has any.
-pub(crate) fn all(inputs: &Inputs, details: &Details) -> BTreeMap<ServiceId, Vec<String>> {
+pub fn all(inputs: &Inputs, details: &Details) -> BTreeMap<ServiceId, Vec<String>> {
     let remote = inputs.others().flat_map(|cluster| cluster.services.keys());
     let services: BTreeSet<_> = inputs.local.services.keys().chain(details.services.keys()).chain(remote).collect();
     let notes = services.into_iter().map(|service| (service.clone(), of(inputs, details, service)));
     notes.filter(|(_, notes)| !notes.is_empty()).collect()
 }
 
-pub(crate) fn of(inputs: &Inputs, details: &Details, service: &ServiceId) -> Vec<String> {
+pub fn of(inputs: &Inputs, details: &Details, service: &ServiceId) -> Vec<String> {
     let Inputs { cluster, topology, .. } = inputs;
     let mut notes = details.services.get(service).map(|details| details.notes.clone()).unwrap_or_default();
     let ports = inputs.local.services.get(service).into_iter().flat_map(|service| service.endpoints.values());

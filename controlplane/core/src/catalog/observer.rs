@@ -8,17 +8,17 @@ use super::served::ServedService;
 
 /// A change of what is served.
 #[derive(Debug, Clone)]
-pub(crate) struct Replanned {
-    pub(crate) key: PlanKey,
+pub struct Replanned {
+    pub key: PlanKey,
     /// `None` for a first answer.
-    pub(crate) before: Option<Arc<ServedService>>,
-    pub(crate) after: Arc<ServedService>,
+    pub before: Option<Arc<ServedService>>,
+    pub after: Arc<ServedService>,
     /// The time between the catalog receiving the cause and starting this batch.
     pub(crate) waited: Duration,
 }
 
 /// Called under the catalog's lock, so implementations must not block.
-pub(crate) trait Observer: Send + Sync {
+pub trait Observer: Send + Sync {
     /// The changes of one service, before its subscribers are woken.
     fn replanned(&self, changes: &[Replanned]);
     /// A batch of planning took this long.

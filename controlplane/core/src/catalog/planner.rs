@@ -25,18 +25,19 @@ use super::usage::{Usages, usages};
 
 /// The figures behind a plan.
 #[derive(Debug, Clone)]
-pub(crate) struct Basis {
-    pub(crate) modes: Modes,
+#[doc(hidden)]
+pub struct Basis {
+    pub modes: Modes,
     /// The first attempts per second of the clients in the plan's locality.
-    pub(crate) demand: Option<f64>,
+    pub demand: Option<f64>,
     /// The load of all sources on each destination.
-    pub(crate) loads: Vec<Load>,
+    pub loads: Vec<Load>,
     /// The limits on the plan's paths, by destination.
-    pub(crate) limits: BTreeMap<Locality, Limit>,
+    pub limits: BTreeMap<Locality, Limit>,
     /// Whether terminating endpoints are served as ready.
-    pub(crate) terminating: bool,
+    pub terminating: bool,
     /// How many regions have endpoints that are not served, because nearer ones are enough for a failover.
-    pub(crate) further_regions: usize,
+    pub further_regions: usize,
 }
 
 /// The planner's inputs. Without duplicate addresses, they are the same for all clients of one cluster.
@@ -71,7 +72,7 @@ impl Prepared {
 
 /// The state behind all plans.
 #[derive(Debug, Clone)]
-pub(crate) struct Planner {
+pub struct Planner {
     pub(super) inputs: Inputs,
     pub(super) findings: AllFindings,
     pub(super) controls: Controls,

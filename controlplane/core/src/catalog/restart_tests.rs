@@ -11,7 +11,7 @@ use portolan_topology::service::{LocalService, LocalServices, Port};
 use super::Inputs;
 use super::core::{Core, Remembered};
 use super::served::{NameScope, PortRef, Query, Served};
-use crate::resources::fixtures::{place, ready, topology};
+use crate::fixtures::{place, ready, topology};
 
 const START: Duration = Duration::from_secs(1_000_000);
 

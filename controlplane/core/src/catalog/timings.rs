@@ -17,13 +17,13 @@ const BUCKETS: [f64; 14] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1
 const KEEP: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
-pub(crate) struct Timings {
+pub struct Timings {
     /// Passes of the planner.
-    pub(crate) planning: Histogram,
+    pub planning: Histogram,
     /// From the arrival of an input at the catalog to a client's ACK of the endpoints that it changed.
-    pub(crate) propagation: Histogram,
+    pub propagation: Histogram,
     /// Policy writes that Raft committed.
-    pub(crate) commit: Histogram,
+    pub commit: Histogram,
     passes: AtomicU64,
     origins: Mutex<Origins>,
 }
@@ -46,12 +46,12 @@ impl Default for Timings {
 
 impl Timings {
     /// How many passes the planner has made.
-    pub(crate) fn passes(&self) -> u64 {
+    pub fn passes(&self) -> u64 {
         self.passes.load(Ordering::Relaxed)
     }
 
     /// When the input behind the latest change of `service` reached the catalog.
-    pub(crate) fn origin(&self, service: &ServiceId) -> Option<Instant> {
+    pub fn origin(&self, service: &ServiceId) -> Option<Instant> {
         let origins = self.origins.lock();
         origins.current.get(service).or_else(|| origins.previous.get(service)).copied()
     }

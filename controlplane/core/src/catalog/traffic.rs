@@ -13,18 +13,18 @@ use super::served::NameScope;
 
 /// Where the planner sends the demand that clusters report.
 #[derive(Debug, Default)]
-pub(crate) struct PlannedTraffic {
+pub struct PlannedTraffic {
     /// Requests per second, by source and destination.
-    pub(crate) rates: BTreeMap<(Locality, Locality), f64>,
+    pub rates: BTreeMap<(Locality, Locality), f64>,
     /// The number of called services that were not planned.
-    pub(crate) omitted_services: usize,
+    pub omitted_services: usize,
     /// Their requests per second.
-    pub(crate) omitted_demand: f64,
+    pub omitted_demand: f64,
 }
 
 impl Planner {
     /// Plans the first port of the `most` services with the highest demand.
-    pub(crate) fn traffic(&self, now: Duration, most: usize) -> PlannedTraffic {
+    pub fn traffic(&self, now: Duration, most: usize) -> PlannedTraffic {
         let usages = self.usages(now);
         let demands =
             usages.iter().map(|(service, clusters)| (service, clusters.values().filter_map(|it| it.demand).sum()));

@@ -11,21 +11,17 @@ use super::inputs::Inputs;
 
 /// One service in one cluster, in requests per second.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(crate) struct Usage {
+pub struct Usage {
     /// The first attempts of the cluster's clients, if they report any.
-    pub(crate) demand: Option<f64>,
+    pub demand: Option<f64>,
     /// What its ready endpoints can serve, if that is configured or estimated.
-    pub(crate) capacity: Option<f64>,
+    pub capacity: Option<f64>,
 }
 
 /// The usage of every service that some cluster's clients call.
-pub(crate) type Usages = BTreeMap<ServiceId, BTreeMap<ClusterName, Usage>>;
+pub type Usages = BTreeMap<ServiceId, BTreeMap<ClusterName, Usage>>;
 
-pub(crate) fn usages(
-    inputs: &Inputs,
-    findings: &AllFindings,
-    configured: impl Fn(&ServiceId) -> Option<Capacity>,
-) -> Usages {
+pub fn usages(inputs: &Inputs, findings: &AllFindings, configured: impl Fn(&ServiceId) -> Option<Capacity>) -> Usages {
     let mut usages = Usages::new();
     let mut add_demand = |service: &ServiceId, cluster: &ClusterName, rate: f64| {
         *usages.entry(service.clone()).or_default().entry(cluster.clone()).or_default().demand.get_or_insert(0.0) +=

@@ -1,7 +1,7 @@
 //! Predicts where traffic would go after a change, by running the planner on a copy of its inputs. Changes nothing.
 
 mod cases;
-pub(crate) mod model;
+pub mod model;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -17,7 +17,8 @@ use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 
 use self::cases::Change;
-pub(crate) use self::cases::{Scopes, check_scope};
+pub use self::cases::Scopes;
+pub(crate) use self::cases::check_scope;
 use self::model::{Case, Figures, LostDemand, Outcome, Prediction, Row, ServicePrediction};
 use self::service::Service;
 use super::planner::Planner;
@@ -26,34 +27,34 @@ use crate::overrides::{Active, Effect, LocalOverride};
 
 /// The changes to evaluate.
 #[derive(Debug, Default)]
-pub(crate) struct Question {
-    pub(crate) lose: Vec<Scopes>,
-    pub(crate) drain: Vec<Scopes>,
+pub struct Question {
+    pub lose: Vec<Scopes>,
+    pub drain: Vec<Scopes>,
     /// Multiplies all demand.
-    pub(crate) demand: Option<f64>,
-    pub(crate) lost_demand: LostDemand,
+    pub demand: Option<f64>,
+    pub lost_demand: LostDemand,
     /// Replaces the policy in effect.
-    pub(crate) policy: Option<Arc<Extended<PolicySet>>>,
+    pub policy: Option<Arc<Extended<PolicySet>>>,
     /// Replaces the topology in effect.
-    pub(crate) topology: Option<Arc<Topology>>,
+    pub topology: Option<Arc<Topology>>,
     /// The services to evaluate; empty for all.
-    pub(crate) services: Vec<ServiceId>,
+    pub services: Vec<ServiceId>,
     /// Whether every service gets its localities and flows.
-    pub(crate) detail: bool,
+    pub detail: bool,
 }
 
 /// State that affects other clusters' plans but is not among this cluster's planner inputs.
 #[derive(Debug, Default)]
-pub(crate) struct Context {
+pub struct Context {
     /// The local services that other clusters can use.
-    pub(crate) exported: Arc<LocalServices>,
+    pub exported: Arc<LocalServices>,
     /// The local overrides of all clusters.
-    pub(crate) overrides: Vec<LocalOverride>,
+    pub overrides: Vec<LocalOverride>,
 }
 
 /// Why a prediction failed.
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub(crate) enum Error {
+pub enum Error {
     #[error("{0}")]
     NotFound(String),
     #[error("{0}")]
@@ -65,7 +66,8 @@ pub(crate) enum Error {
 impl LiveCatalog {
     /// Answers `question`, or stops early once `cancelled` returns true. It holds the catalog's lock only to copy the
     /// planner, but occupies its thread.
-    pub(crate) fn what_if(
+    #[doc(hidden)]
+    pub fn what_if(
         &self,
         question: &Question,
         context: &Context,

@@ -8,7 +8,7 @@ use super::grants::Grants;
 use super::objects::{BackendRef, CleartextHttp2, GROUP, ObjectName, RouteKind};
 use super::plan::{Backend, Known, Share, Upstream};
 use crate::catalog::served::{NameScope, PortRef};
-use crate::gateway_model::extension::Extended;
+use crate::gateway::extension::Extended;
 
 /// The group and kind of a ServiceImport, which names a service across the federation.
 pub(super) const IMPORT: (&str, &str) = ("multicluster.x-k8s.io", "ServiceImport");

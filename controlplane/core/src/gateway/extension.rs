@@ -11,23 +11,23 @@ use serde::Deserialize;
 
 use super::objects::{GatewayObjects, ObjectName};
 
-pub(crate) type Labels = BTreeMap<String, String>;
+pub type Labels = BTreeMap<String, String>;
 
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct Extension {
+pub struct Extension {
     /// By Gateway.
-    pub(crate) selectors: BTreeMap<ObjectName, Selectors>,
+    pub selectors: BTreeMap<ObjectName, Selectors>,
     /// The labels of each namespace.
-    pub(crate) namespaces: BTreeMap<String, Labels>,
+    pub namespaces: BTreeMap<String, Labels>,
     /// The targets of each BackendTLSPolicy.
-    pub(crate) backend_tls: BTreeMap<ObjectName, Vec<TlsTarget>>,
+    pub backend_tls: BTreeMap<ObjectName, Vec<TlsTarget>>,
 }
 
 /// The objects together with their extension.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Extended<'a> {
-    pub(crate) base: &'a GatewayObjects,
-    pub(crate) extension: &'a Extension,
+pub struct Extended<'a> {
+    pub base: &'a GatewayObjects,
+    pub extension: &'a Extension,
 }
 
 impl Deref for Extended<'_> {
@@ -41,7 +41,7 @@ impl Deref for Extended<'_> {
 /// The namespace selectors in the `spec` of a Gateway.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Selectors {
+pub struct Selectors {
     listeners: Vec<Listener>,
 }
 
@@ -72,14 +72,14 @@ impl Selectors {
 /// The `spec` of a BackendTLSPolicy.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct BackendTlsSpec {
+pub struct BackendTlsSpec {
     target_refs: Vec<TlsTarget>,
     /// The field of `v1alpha2`.
     target_ref: Option<TlsTarget>,
 }
 
 impl BackendTlsSpec {
-    pub(crate) fn targets(self) -> Vec<TlsTarget> {
+    pub fn targets(self) -> Vec<TlsTarget> {
         self.target_refs.into_iter().chain(self.target_ref).collect()
     }
 }
@@ -87,7 +87,7 @@ impl BackendTlsSpec {
 /// A Service or ServiceImport in the namespace of its policy. The kind is not read: both have the same Pods.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct TlsTarget {
+pub struct TlsTarget {
     name: String,
     /// The name of a port.
     section_name: Option<String>,
@@ -98,7 +98,7 @@ pub(crate) struct TlsTarget {
 
 impl Extension {
     /// Looks up the ports that BackendTLSPolicies name, in the Services that `ports_of` finds.
-    pub(crate) fn resolve_ports<'a>(&mut self, ports_of: impl Fn(&ObjectName) -> Option<&'a [Port]>) {
+    pub fn resolve_ports<'a>(&mut self, ports_of: impl Fn(&ObjectName) -> Option<&'a [Port]>) {
         for (policy, targets) in &mut self.backend_tls {
             for target in targets.iter_mut().filter(|target| target.section_name.is_some()) {
                 let ports = ports_of(&ObjectName::new(&policy.namespace, &target.name)).unwrap_or_default();
@@ -108,7 +108,7 @@ impl Extension {
     }
 
     /// The BackendTLSPolicy that covers `port` of `backend`.
-    pub(crate) fn tls_policy(&self, backend: &ObjectName, port: u16) -> Option<&ObjectName> {
+    pub fn tls_policy(&self, backend: &ObjectName, port: u16) -> Option<&ObjectName> {
         let covers = |target: &TlsTarget| target.name == *backend.name && target.port.is_none_or(|own| own == port);
         let mut policies = self.backend_tls.iter();
         let found = policies.find(|(name, targets)| name.namespace == backend.namespace && targets.iter().any(covers));
@@ -116,7 +116,7 @@ impl Extension {
     }
 
     /// The namespaces that the selector of a listener matches, or why it is invalid.
-    pub(crate) fn selected(&self, gateway: &ObjectName, listener: &str) -> Result<BTreeSet<String>, String> {
+    pub fn selected(&self, gateway: &ObjectName, listener: &str) -> Result<BTreeSet<String>, String> {
         let selector = self.selectors.get(gateway).and_then(|selectors| selectors.of(listener));
         let selector = selector.ok_or("`from: Selector` requires `selector`")?;
         let selector = Selector::try_from(selector.clone()).map_err(|error| format!("invalid `selector`: {error}"))?;

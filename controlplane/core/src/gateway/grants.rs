@@ -4,12 +4,12 @@ use super::objects::{GatewayObjects, ObjectName};
 
 /// All grants.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Grants<'a>(pub(super) &'a GatewayObjects);
+pub struct Grants<'a>(pub &'a GatewayObjects);
 
 impl Grants<'_> {
     /// Whether `from` (group, kind, namespace) may refer to `to` (group, kind, name). References within a namespace are
     /// always allowed.
-    pub(super) fn allow(&self, from: (&str, &str, &str), to: (&str, &str, &ObjectName)) -> bool {
+    pub fn allow(&self, from: (&str, &str, &str), to: (&str, &str, &ObjectName)) -> bool {
         let (group, kind, namespace) = from;
         let (to_group, to_kind, name) = to;
         if namespace == &*name.namespace {

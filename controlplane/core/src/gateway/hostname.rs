@@ -82,8 +82,9 @@ impl fmt::Display for Hostname {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn host(text: &str) -> Hostname {
         Hostname::read(Some(text)).unwrap()

@@ -8,7 +8,7 @@ use super::conditions::{Condition, Fault, ListenerStatus, condition};
 use super::grants::Grants;
 use super::hostname::Hostname;
 use super::objects::{Certificate, Class, GROUP, GatewaySpec, Listener, ObjectName, RouteKind};
-use crate::gateway_model::extension::Extended;
+use crate::gateway::extension::Extended;
 
 /// The result of validating a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use super::plan::{Action, Attachment, Backend, Forward, Known, Matching, RoutePl
 use super::route::{JudgedRoute, judge_route};
 use super::rules::{AnyRule, Rank, Rule, RuleAction};
 use crate::catalog::served::{NameScope, PortRef};
-use crate::gateway_model::extension::Extended;
+use crate::gateway::extension::Extended;
 
 /// Plans the routes of each service that has any, and adds their statuses to `statuses`. `known` looks up a service's
 /// state.

@@ -6,15 +6,16 @@
 
 mod backends;
 pub mod conditions;
-mod grants;
+#[doc(hidden)]
+pub mod extension;
+#[doc(hidden)]
+pub mod grants;
+pub mod hostname;
 pub mod listeners;
-pub mod live;
 mod mesh;
+pub mod objects;
+pub mod plan;
 pub mod planner;
 mod re2;
 mod route;
 mod rules;
-#[cfg(test)]
-pub(crate) mod tests;
-
-pub use crate::gateway_model::{hostname, objects, plan};

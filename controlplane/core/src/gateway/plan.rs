@@ -1,5 +1,5 @@
 //! Gateway plans: each gateway's ports with their certificates, hosts and routes, in match order. Plans are independent
-//! of xDS; [`crate::resources::gateway`] encodes them.
+//! of xDS; [`portolan_xds::resources::gateway`] encodes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -105,7 +105,8 @@ impl Site {
 
 impl GatewayPlan {
     /// Removes the Secrets that are not `allowed`, and listeners left without one. Returns whether any were removed.
-    pub(crate) fn withdraw_secrets(&mut self, allowed: impl Fn(&ObjectName) -> bool) -> bool {
+    #[doc(hidden)]
+    pub fn withdraw_secrets(&mut self, allowed: impl Fn(&ObjectName) -> bool) -> bool {
         let mut any = false;
         self.certificates.retain(|secret, _| allowed(secret));
         self.ports.retain(|_, port| {
@@ -121,7 +122,8 @@ impl GatewayPlan {
     }
 
     /// Rejects the requests to the backends that are not `allowed`. Returns whether there were any.
-    pub(crate) fn withdraw_backends(&mut self, allowed: impl Fn(&Backend) -> bool) -> bool {
+    #[doc(hidden)]
+    pub fn withdraw_backends(&mut self, allowed: impl Fn(&Backend) -> bool) -> bool {
         let sites = self.ports.values_mut().flat_map(|port| match port {
             PortPlan::Http(site) => vec![site],
             PortPlan::Https(sites) => sites.iter_mut().map(|tls| &mut tls.site).collect(),

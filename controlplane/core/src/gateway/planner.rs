@@ -18,7 +18,7 @@ use super::plan::{
 };
 use super::route::{JudgedRoute, judge_route};
 use super::rules::{AnyRule, Rank, Rule, RuleAction, redirect_at};
-use crate::gateway_model::extension::{Extended, Extension};
+use crate::gateway::extension::{Extended, Extension};
 
 /// The result of planning.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -43,11 +43,8 @@ pub fn plan(objects: &GatewayObjects, certificates: &Certificates, known: impl F
     plan_extended(Extended { base: objects, extension: &Extension::default() }, certificates, known)
 }
 
-pub(super) fn plan_extended(
-    objects: Extended<'_>,
-    certificates: &Certificates,
-    known: impl Fn(&Backend) -> Known,
-) -> Planned {
+#[doc(hidden)]
+pub fn plan_extended(objects: Extended<'_>, certificates: &Certificates, known: impl Fn(&Backend) -> Known) -> Planned {
     let ours = objects.base.gateways.iter().filter_map(|(name, object)| {
         let class = objects.classes.0.get(&object.spec.gateway_class_name)?;
         Some((name, Gateway::new(name, object, *class, certificates, objects)))

@@ -6,7 +6,7 @@ use super::hostname::Hostname;
 use super::objects::{ObjectName, RouteSpec};
 use super::plan::{Backend, Known};
 use super::rules::{AnyRule, Rule, RuleAction};
-use crate::gateway_model::extension::Extended;
+use crate::gateway::extension::Extended;
 
 /// A route's validation results, which apply to all of its parents.
 pub(super) struct JudgedRoute {

@@ -20,8 +20,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::model::{Active, LocalOverride, Override, Reset};
 use super::set::{Millis, Record, Set};
-use crate::slots::changed;
 use crate::tasks;
+use crate::tasks::changed;
 
 /// The topic in the exchange, and the record in the data directory.
 const NAME: &str = "overrides";
@@ -38,18 +38,18 @@ const WAIT: Duration = Duration::from_secs(2);
 
 /// The local overrides of a running control plane.
 #[derive(Clone)]
-pub(crate) struct Overrides {
+pub struct Overrides {
     inner: Arc<Inner>,
     _tasks: Arc<[AbortOnDropHandle<()>; 2]>,
 }
 
 /// How far a change has spread. It is in effect on this replica in any case.
 #[derive(Debug, Default)]
-pub(crate) struct Outcome {
+pub struct Outcome {
     /// The other replicas that have not confirmed it.
-    pub(crate) unconfirmed: Vec<NodeName>,
+    pub unconfirmed: Vec<NodeName>,
     /// The error, if the change was not written to this replica's disk.
-    pub(crate) unsaved: Option<String>,
+    pub unsaved: Option<String>,
 }
 
 struct Inner {
@@ -82,12 +82,7 @@ struct State {
 impl Overrides {
     /// Loads the stored overrides and starts to follow the other replicas. If any override is active, this first waits
     /// briefly for those replicas, which may have ended it while this one was down.
-    pub(crate) async fn start(
-        cluster: ClusterName,
-        federation: Arc<Federation>,
-        disk: Arc<dyn Disk>,
-        rng: StdRng,
-    ) -> Self {
+    pub async fn start(cluster: ClusterName, federation: Arc<Federation>, disk: Arc<dyn Disk>, rng: StdRng) -> Self {
         let set = load(&*disk).unwrap_or_else(|error| {
             tracing::warn!(error, "ignoring the unreadable local overrides in the data directory");
             Set::default()
@@ -111,18 +106,18 @@ impl Overrides {
     }
 
     /// The overrides in effect in this cluster. The value changes when one begins, ends or expires.
-    pub(crate) fn active(&self) -> watch::Receiver<Arc<Active>> {
+    pub fn active(&self) -> watch::Receiver<Arc<Active>> {
         self.inner.active.subscribe()
     }
 
     /// The resets of the suspensions that have become known since the last call. [`Overrides::active`] may never show one that
     /// ended at once.
-    pub(crate) fn take_resets(&self) -> Vec<Reset> {
+    pub fn take_resets(&self) -> Vec<Reset> {
         std::mem::take(&mut self.inner.state.lock().resets)
     }
 
     /// The overrides of this cluster, then those that other clusters have gossiped.
-    pub(crate) fn list(&self) -> Vec<LocalOverride> {
+    pub fn list(&self) -> Vec<LocalOverride> {
         let (state, now) = (self.inner.state.lock(), self.inner.now());
         let own = state.set.active(now).map(|(_, spec, left)| (&self.inner.cluster, spec, left));
         let remote = state.remote.iter().map(|((cluster, _), (spec, at))| (cluster, spec, at.saturating_sub(now)));
@@ -137,7 +132,7 @@ impl Overrides {
     }
 
     /// Starts an override, in place of those with the same name.
-    pub(crate) async fn begin(&self, spec: Override, duration: Duration) -> Outcome {
+    pub async fn begin(&self, spec: Override, duration: Duration) -> Outcome {
         let duration = Millis::try_from(duration.as_millis()).unwrap_or(Millis::MAX);
         let edit = |state: &mut State, now: Millis| {
             // The creation time keeps IDs apart even if a restart repeats the random numbers.
@@ -151,7 +146,7 @@ impl Overrides {
     }
 
     /// Ends the overrides that `matches` selects.
-    pub(crate) async fn end(&self, matches: impl Fn(&Override) -> bool) -> Outcome {
+    pub async fn end(&self, matches: impl Fn(&Override) -> bool) -> Outcome {
         self.inner.edit(|state, _| state.set.end(matches)).await
     }
 }

@@ -9,17 +9,24 @@ mod set;
 
 use std::time::Duration;
 
-pub(crate) use live::{Outcome, Overrides};
+#[doc(hidden)]
+pub use live::{Outcome, Overrides};
+#[doc(hidden)]
+pub use model::Active;
+pub(crate) use model::one_line;
 #[cfg(test)]
 pub(crate) use model::tests;
-pub(crate) use model::{Active, one_line};
 pub use model::{Effect, LocalOverride, Mechanism, Override};
 
 /// How long an override lasts by default.
-pub(crate) const DEFAULT_DURATION: Duration = Duration::from_secs(3_600);
+#[doc(hidden)]
+pub const DEFAULT_DURATION: Duration = Duration::from_secs(3_600);
 /// The longest that an override may last. Anything longer belongs in policy.
-pub(crate) const MAX_DURATION: Duration = Duration::from_secs(7 * 24 * 3_600);
+#[doc(hidden)]
+pub const MAX_DURATION: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// The most overrides that a cluster may have in effect.
-pub(crate) const MAX_ACTIVE: usize = 256;
+#[doc(hidden)]
+pub const MAX_ACTIVE: usize = 256;
 /// The longest reason, in characters.
-pub(crate) const MAX_REASON: usize = 500;
+#[doc(hidden)]
+pub const MAX_REASON: usize = 500;

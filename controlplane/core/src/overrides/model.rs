@@ -80,19 +80,41 @@ pub enum Mechanism {
 
 /// A request to discard a mechanism's learned state. Every suspension issues one, however briefly it lasts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Reset {
-    pub(crate) mechanism: Mechanism,
+pub struct Reset {
+    pub mechanism: Mechanism,
     /// Empty for all.
     services: Vec<ServiceId>,
 }
 
 impl Reset {
-    pub(crate) fn applies_to(&self, service: &ServiceId) -> bool {
+    pub fn applies_to(&self, service: &ServiceId) -> bool {
         self.services.is_empty() || self.services.contains(service)
     }
 }
 
+impl LocalOverride {
+    #[doc(hidden)]
+    pub fn new(cluster: ClusterName, spec: Override, expires_in_seconds: u64) -> Self {
+        Self { cluster, spec, expires_in_seconds }
+    }
+}
+
 impl Override {
+    /// A suspension of `mechanism` for one service, or for all.
+    #[doc(hidden)]
+    pub fn suspension(mechanism: Mechanism, service: Option<ServiceId>, reason: &str, by: String) -> Self {
+        Self {
+            name: service
+                .as_ref()
+                .map_or(format!("local/{mechanism}"), |service| format!("local/{mechanism}-{service}")),
+            effect: Effect::Suspension { mechanism },
+            services: Vec::from_iter(service),
+            reason: reason.trim().to_owned(),
+            by,
+            at: Timestamp::now(),
+        }
+    }
+
     /// `None` unless it is a suspension.
     pub(super) fn reset(&self) -> Option<Reset> {
         let Effect::Suspension { mechanism } = self.effect else { return None };
@@ -104,14 +126,15 @@ impl Override {
     }
 
     /// Whether it drains exactly `wanted`.
-    pub(crate) fn is_drain_of(&self, wanted: &Scope) -> bool {
+    #[doc(hidden)]
+    pub fn is_drain_of(&self, wanted: &Scope) -> bool {
         matches!(&self.effect, Effect::Drain { scope, .. } if scope == wanted)
     }
 }
 
 /// The overrides in effect in this cluster.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Active(pub(crate) Vec<Override>);
+pub struct Active(pub Vec<Override>);
 
 impl Active {
     /// The local drains that apply to `service`.

@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::slots::changed;
 use crate::tasks;
+use crate::tasks::changed;
 
 /// The topic in the exchange, and its only key. A release that hashes differently must use another key.
 const TOPIC: &str = "policy-hash";
@@ -32,7 +32,7 @@ struct Fingerprint {
 
 /// Why another control plane's revisions do not identify the same policy as this replica's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mismatch {
+pub enum Mismatch {
     /// It belongs to another Raft group.
     OtherGroup,
     /// It has different objects at this revision.
@@ -51,21 +51,21 @@ impl Fingerprint {
 
 /// Publishes this replica's fingerprint, and compares it on request.
 #[derive(Clone)]
-pub(crate) struct Agreement {
+pub struct Agreement {
     federation: Arc<Federation>,
     own: watch::Receiver<Option<Fingerprint>>,
     _task: Arc<AbortOnDropHandle<()>>,
 }
 
 impl Agreement {
-    pub(crate) fn start(federation: Arc<Federation>) -> Self {
+    pub fn start(federation: Arc<Federation>) -> Self {
         let (sender, own) = watch::channel(None);
         Self { _task: Arc::new(tasks::spawn("policy hash", publish(federation.clone(), sender))), federation, own }
     }
 
     /// The clusters that differ from this replica. Releases 0.1.0 and 0.1.1 publish no hash, so they are listed only while a
     /// restore or recovery has not reached them.
-    pub(crate) fn clusters(&self) -> BTreeMap<ClusterName, Mismatch> {
+    pub fn clusters(&self) -> BTreeMap<ClusterName, Mismatch> {
         let awaited = self.federation.policy().progress().awaited;
         let awaited = awaited.iter().filter_map(|name| Some((name.parse().ok()?, Mismatch::OtherGroup)));
         let (own, records) = (self.own.borrow().clone(), self.federation.exchange().records().borrow().clone());
@@ -74,7 +74,7 @@ impl Agreement {
     }
 
     /// The other replicas of this cluster that have different objects at this replica's revision, with that revision.
-    pub(crate) fn diverged_replicas(&self) -> Vec<(NodeName, u64)> {
+    pub fn diverged_replicas(&self) -> Vec<(NodeName, u64)> {
         let (own, shared) = (self.own.borrow().clone(), self.federation.exchange().shared().borrow().clone());
         let diverged = |(name, entries): (&NodeName, _)| match own.as_ref()?.compare(entries)? {
             Mismatch::Diverged(revision) => Some((name.clone(), revision)),

@@ -15,13 +15,13 @@ use super::refusal::without_places;
 use super::{PolicyService, Refusal, WriteOptions, Writer};
 
 /// The largest backup that is restored. The history in it is limited to 16 MiB.
-pub(crate) const LARGEST_BACKUP: usize = 60 << 20;
+pub const LARGEST_BACKUP: usize = 60 << 20;
 const KIND: &str = "PolicyBackup";
 
 /// A backup file: all objects with their owners, revisions and times, and the history.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Backup {
+pub struct Backup {
     api_version: String,
     kind: String,
     /// The cluster that it was taken from.
@@ -35,12 +35,12 @@ pub(crate) struct Backup {
 
 /// What a restore or recovery does, or would do.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Recovered {
+pub struct Recovered {
     #[serde(flatten)]
-    pub(crate) recovery: Recovery,
+    pub recovery: Recovery,
     /// For a restore: how the backup differs from the policy that this cluster has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) differences: Option<Vec<Difference>>,
+    pub differences: Option<Vec<Difference>>,
 }
 
 /// Reads a [`Machine`] without its defaults: a backup that lacks a part must not restore as empty.
@@ -55,7 +55,7 @@ fn complete<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<Machine>, 
 
 impl PolicyService {
     /// A backup of the current policy, or of the policy that this cluster held before the last recovery.
-    pub(crate) async fn backup(&self, replaced: bool) -> Result<Backup, Refusal> {
+    pub async fn backup(&self, replaced: bool) -> Result<Backup, Refusal> {
         let raft = self.raft();
         let (policy, consistent) = if replaced {
             let none = || Refusal::not_found("no recovery has replaced this cluster's policy");
@@ -74,7 +74,7 @@ impl PolicyService {
     }
 
     /// Starts a new Raft group from the backup file `body`, or else from this cluster's log.
-    pub(crate) async fn recover(
+    pub async fn recover(
         &self,
         body: Option<&[u8]>,
         options: &WriteOptions,

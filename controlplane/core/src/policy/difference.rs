@@ -7,17 +7,17 @@ use serde::{Deserialize, Serialize};
 
 /// One object that differs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Difference {
-    pub(crate) key: String,
+pub struct Difference {
+    pub key: String,
     /// `added`, `changed` or `removed`.
-    pub(crate) change: String,
+    pub change: String,
     /// For a Drain: what it drains afterwards, or drained before its removal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) drains: Option<String>,
+    pub drains: Option<String>,
 }
 
 /// The objects that differ. Drains come first, because they move the most traffic.
-pub(crate) fn between(before: &Extended<PolicySet>, after: &Extended<PolicySet>) -> Vec<Difference> {
+pub fn between(before: &Extended<PolicySet>, after: &Extended<PolicySet>) -> Vec<Difference> {
     let keys: BTreeSet<&String> = before.objects.keys().chain(after.objects.keys()).collect();
     let difference = |key: &String| {
         let (change, stored) = match (before.objects.get(key), after.objects.get(key)) {

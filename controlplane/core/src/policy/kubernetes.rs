@@ -13,7 +13,7 @@ use super::{PolicyService, Refusal, WriteOptions, Writer};
 
 impl PolicyService {
     /// Parses a custom resource and validates it against the topology in effect.
-    pub(crate) fn read_object(&self, key: &str, object: &Value) -> Result<Extended<PolicyObject>, Refusal> {
+    pub fn read_object(&self, key: &str, object: &Value) -> Result<Extended<PolicyObject>, Refusal> {
         let topology = self.topology.borrow().clone();
         let objects =
             parse_extended(key, &object.to_string(), Some(&topology)).map_err(|mistakes| without_places(&mistakes))?;
@@ -24,7 +24,7 @@ impl PolicyService {
     }
 
     /// Writes or deletes objects with this cluster's Kubernetes as their owner.
-    pub(crate) async fn write_for_kubernetes(&self, change: Extended<PolicyChange>) -> Result<(), Refusal> {
+    pub async fn write_for_kubernetes(&self, change: Extended<PolicyChange>) -> Result<(), Refusal> {
         let owner = Owner::Kubernetes(self.cluster.clone());
         let by = owner.to_string();
         let writer = || Writer { owner: owner.clone(), by: by.clone(), token: None };
@@ -35,7 +35,7 @@ impl PolicyService {
     }
 
     /// The status of each object by key, as `portolan policy get` shows it.
-    pub(crate) async fn policy_statuses(&self) -> BTreeMap<String, Value> {
+    pub async fn policy_statuses(&self) -> BTreeMap<String, Value> {
         let statuses = self.read(false, |known| {
             let statuses = known.all().into_iter().map(|object| object["status"].clone());
             known.set.objects.keys().cloned().zip(statuses).collect()

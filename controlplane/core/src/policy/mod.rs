@@ -1,15 +1,16 @@
 //! The policy service: validates, writes and reports on TrafficPolicies and Drains for the admin API and the Kubernetes
 //! controllers. Replication and storage are in [`portolan_federation::policy`].
 
-pub(crate) mod agreement;
-pub(crate) mod backup;
-pub(crate) mod difference;
-pub(crate) mod drain;
+pub mod agreement;
+pub mod backup;
+pub mod difference;
+pub mod drain;
 mod kubernetes;
 pub(crate) mod preview;
-pub(crate) mod refusal;
+pub mod refusal;
+mod response;
 mod status;
-pub(crate) mod voters;
+pub mod voters;
 mod write;
 
 use std::sync::Arc;
@@ -23,30 +24,30 @@ use tokio::sync::watch;
 
 use self::agreement::Agreement;
 use self::refusal::Class;
-pub(crate) use self::refusal::Refusal;
+pub use self::refusal::Refusal;
 use self::status::Known;
-pub(crate) use self::write::{WriteOptions, Writer, Written};
+pub use self::write::{WriteOptions, Writer, Written};
 use crate::catalog::LiveCatalog;
-use crate::exports::Exports;
+use crate::catalog::exports::Exports;
+use crate::catalog::timings::Timings;
 use crate::overrides::Overrides;
-use crate::timings::Timings;
 
 /// Reads and writes policy.
 #[derive(Clone)]
-pub(crate) struct PolicyService {
-    pub(crate) cluster: ClusterName,
-    pub(crate) topology: watch::Receiver<Arc<Topology>>,
-    pub(crate) catalog: Arc<LiveCatalog>,
-    pub(crate) exports: watch::Receiver<Arc<Exports>>,
-    pub(crate) federation: Arc<Federation>,
-    pub(crate) overrides: Overrides,
-    pub(crate) agreement: Agreement,
-    pub(crate) timings: Arc<Timings>,
+pub struct PolicyService {
+    pub cluster: ClusterName,
+    pub topology: watch::Receiver<Arc<Topology>>,
+    pub catalog: Arc<LiveCatalog>,
+    pub exports: watch::Receiver<Arc<Exports>>,
+    pub federation: Arc<Federation>,
+    pub overrides: Overrides,
+    pub agreement: Agreement,
+    pub timings: Arc<Timings>,
 }
 
 impl PolicyService {
     /// The replicated store.
-    pub(crate) fn raft(&self) -> &Policy {
+    pub fn raft(&self) -> &Policy {
         self.federation.policy()
     }
 
@@ -67,7 +68,7 @@ impl PolicyService {
     }
 
     /// Reads the policy that this replica has applied.
-    pub(crate) async fn read<T>(&self, consistent: bool, read: impl FnOnce(Known<'_>) -> T) -> Result<T, Refusal> {
+    pub async fn read<T>(&self, consistent: bool, read: impl FnOnce(Known<'_>) -> T) -> Result<T, Refusal> {
         let policy = self.raft();
         if consistent {
             policy.read_barrier().await?;

@@ -10,7 +10,7 @@ use super::{PolicyService, Refusal, status, write};
 
 impl PolicyService {
     /// The policy after applying `text`, and a sentence on each object in it that would have no effect.
-    pub(crate) fn preview(
+    pub fn preview(
         &self,
         file: &str,
         text: &str,

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 /// The error of a rejected or failed request.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub struct Refusal {
     pub(crate) class: Class,
     reason: &'static str,
     error: String,
@@ -16,7 +16,7 @@ pub(crate) struct Refusal {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Class {
+pub enum Class {
     Invalid,
     Unauthenticated,
     Forbidden,
@@ -26,32 +26,32 @@ pub(crate) enum Class {
 }
 
 impl Refusal {
-    pub(crate) fn new(class: Class, reason: &'static str, error: impl ToString) -> Self {
+    pub fn new(class: Class, reason: &'static str, error: impl ToString) -> Self {
         Self { class, reason, error: error.to_string(), details: Vec::new() }
     }
 
     /// The request is invalid.
-    pub(crate) fn invalid(error: impl ToString) -> Self {
+    pub fn invalid(error: impl ToString) -> Self {
         Self::new(Class::Invalid, "Invalid", error)
     }
 
     /// The requested object does not exist.
-    pub(crate) fn not_found(error: impl ToString) -> Self {
+    pub fn not_found(error: impl ToString) -> Self {
         Self::new(Class::NotFound, "NotFound", error)
     }
 
     /// The request conflicts with the current state.
-    pub(crate) fn conflict(reason: &'static str, error: impl ToString) -> Self {
+    pub fn conflict(reason: &'static str, error: impl ToString) -> Self {
         Self::new(Class::Conflict, reason, error)
     }
 
     /// The machine-readable reason, as one word.
-    pub(crate) fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> &'static str {
         self.reason
     }
 
     /// Adds a line to the message.
-    pub(crate) fn followed_by(mut self, line: &str) -> Self {
+    pub fn followed_by(mut self, line: &str) -> Self {
         self.error = format!("{}\n{line}", self.error);
         self
     }

@@ -19,9 +19,10 @@ use super::drain::progress::{Phase, Progress, drains_since, progress};
 use crate::catalog::Inputs;
 
 /// What an object's status is made from.
-pub(crate) struct Known<'a> {
+pub struct Known<'a> {
     /// The policy that this cluster has applied.
-    pub(crate) set: &'a Extended<PolicySet>,
+    #[doc(hidden)]
+    pub set: &'a Extended<PolicySet>,
     /// The changes of an object, by its key, oldest first.
     pub(super) history: &'a dyn Fn(&str) -> Vec<Change>,
     pub(super) inputs: &'a Inputs,
@@ -82,13 +83,15 @@ struct ClusterStatus {
 
 impl Known<'_> {
     /// All objects, by key.
-    pub(crate) fn all(&self) -> Vec<Value> {
+    #[doc(hidden)]
+    pub fn all(&self) -> Vec<Value> {
         let conflicts = conflicts(self.set);
         self.set.objects.iter().map(|(key, stored)| self.object(key, stored, &conflicts)).collect()
     }
 
     /// One object, or `None` if it does not exist.
-    pub(crate) fn one(&self, key: &str) -> Option<Value> {
+    #[doc(hidden)]
+    pub fn one(&self, key: &str) -> Option<Value> {
         Some(self.object(key, self.set.objects.get(key)?, &conflicts(self.set)))
     }
 

@@ -10,7 +10,7 @@ use super::{PolicyService, Refusal, Writer};
 
 impl PolicyService {
     /// Sets the Raft voters to exactly the clusters that the topology marks as voters.
-    pub(crate) async fn set_voters_from_topology(&self, writer: &Writer) -> Result<VotersChanged, Refusal> {
+    pub async fn set_voters_from_topology(&self, writer: &Writer) -> Result<VotersChanged, Refusal> {
         self.check_writer()?;
         let topology = self.topology.borrow().clone();
         if marked(&topology).is_empty() {
@@ -26,12 +26,12 @@ impl PolicyService {
     }
 }
 
-pub(crate) fn marked(topology: &Topology) -> BTreeSet<ClusterName> {
+pub fn marked(topology: &Topology) -> BTreeSet<ClusterName> {
     topology.voters().into_iter().map(|cluster| cluster.name.clone()).collect()
 }
 
 /// What is wrong with this cluster's Raft member or with the voters, and the fix.
-pub(crate) fn trouble(standing: &Standing, topology: &Topology) -> Option<String> {
+pub fn trouble(standing: &Standing, topology: &Topology) -> Option<String> {
     if let Some(why) = &standing.ended {
         return Some(WriteError::Ended { why: why.clone() }.to_string());
     }

@@ -28,30 +28,30 @@ const ATTEMPTS: usize = 100;
 /// The options of a policy write.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct WriteOptions {
+pub struct WriteOptions {
     /// Checks everything and writes nothing.
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
     /// The revision that every object must have; 0: it must not exist.
-    pub(crate) expect_revision: Option<u64>,
+    pub expect_revision: Option<u64>,
     /// The body's name in messages.
-    pub(crate) file: Option<String>,
+    pub file: Option<String>,
 }
 
 /// The identity behind a write.
 #[derive(Clone)]
-pub(crate) struct Writer {
+pub struct Writer {
     /// The owner of the written objects. No other owner may change them.
-    pub(crate) owner: Owner,
+    pub owner: Owner,
     /// The requester, as recorded in the history.
-    pub(crate) by: String,
+    pub by: String,
     /// The name of the admin API token that was verified, if tokens are required.
-    pub(crate) token: Option<String>,
+    pub token: Option<String>,
 }
 
 /// The result of a write, or the predicted result of a dry run.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Written {
+pub struct Written {
     /// The policy revision after the write.
     pub(super) revision: u64,
     dry_run: bool,
@@ -69,7 +69,7 @@ struct WrittenObject {
 
 impl PolicyService {
     /// Parses `body`, YAML or JSON, and writes all of its objects or none.
-    pub(crate) async fn apply(&self, body: &[u8], options: &WriteOptions, writer: Writer) -> Result<Written, Refusal> {
+    pub async fn apply(&self, body: &[u8], options: &WriteOptions, writer: Writer) -> Result<Written, Refusal> {
         let file = options.file.as_deref().unwrap_or("body");
         let text = decode(file, body)?;
         let topology = self.topology.borrow().clone();
@@ -81,7 +81,7 @@ impl PolicyService {
     }
 
     /// Validates a change against the current state, and writes it.
-    pub(crate) async fn write(
+    pub async fn write(
         &self,
         change: impl Into<Extended<PolicyChange>>,
         options: &WriteOptions,
@@ -239,7 +239,7 @@ impl PolicyService {
         Some(format!("{other} was written at the same time, and with it {problem}; end one of them"))
     }
 
-    pub(crate) fn no_such(&self, key: &str) -> Refusal {
+    pub fn no_such(&self, key: &str) -> Refusal {
         let set = self.raft().set().borrow().clone();
         let nearest = portolan_topology::diagnostic::nearest(key, set.objects.keys().map(String::as_str));
         let hint = nearest.map_or(String::new(), |nearest| format!("; did you mean `{nearest}`?"));

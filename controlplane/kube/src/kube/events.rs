@@ -9,11 +9,11 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Client;
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
+use portolan_core::tasks;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::api::Causes;
-use crate::tasks;
 
 /// The capacity of the queue.
 const QUEUE: usize = 256;

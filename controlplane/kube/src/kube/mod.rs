@@ -3,13 +3,17 @@
 //!
 //! Service discovery (Services, EndpointSlices, Nodes) is in [`crate::source`]. This module makes no routing decisions.
 
-pub(crate) mod api;
-pub(crate) mod controllers;
+#[doc(hidden)]
+pub mod api;
+#[doc(hidden)]
+pub mod controllers;
 pub mod crd;
 pub mod events;
 pub mod lease;
-pub(crate) mod silent_replicas;
-pub(crate) mod tokens;
+#[doc(hidden)]
+pub mod silent_replicas;
+#[doc(hidden)]
+pub mod tokens;
 
 pub use api::client;
 

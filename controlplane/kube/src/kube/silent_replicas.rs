@@ -35,7 +35,7 @@ const SILENCE: Duration = Duration::from_secs(4);
 const API_LIMIT: Duration = Duration::from_secs(3);
 
 /// The federation's streams between this replica and another.
-pub(crate) trait Streams: Send + Sync {
+pub trait Streams: Send + Sync {
     /// Whether the stream that this replica opens to `replica` works.
     fn reaches(&self, replica: &NodeName) -> bool;
     /// Whether the stream that `replica` opens to this one works.
@@ -53,17 +53,17 @@ impl Streams for Federation {
 }
 
 /// This replica.
-pub(crate) struct Own {
-    pub(crate) name: NodeName,
+pub struct Own {
+    pub name: NodeName,
     /// The xDS port. The other replicas are assumed to use the same one.
-    pub(crate) xds_port: u16,
-    pub(crate) net: Arc<dyn Net>,
-    pub(crate) streams: Arc<dyn Streams>,
+    pub xds_port: u16,
+    pub net: Arc<dyn Net>,
+    pub streams: Arc<dyn Streams>,
 }
 
 /// Watches the other `replicas` until the handle is dropped. Each is the name of a Pod in the client's namespace, and its
 /// peer address.
-pub(crate) fn start(client: Client, own: Own, replicas: Vec<(NodeName, String)>) -> AbortOnDropHandle<()> {
+pub fn start(client: Client, own: Own, replicas: Vec<(NodeName, String)>) -> AbortOnDropHandle<()> {
     let (pods, own) = (Api::default_namespaced(client), Arc::new(own));
     let others = replicas.into_iter().filter(|(name, _)| *name != own.name).filter_map(|(name, address)| {
         let port = HostPort::parse(&address, None).ok()?.port;

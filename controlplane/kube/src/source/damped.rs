@@ -4,12 +4,12 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use portolan_core::tasks::Tasks;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::flap::Damper;
 use super::{Changes, Services, Source, SourceStatus, publish};
-use crate::tasks::Tasks;
 
 /// Wraps `source` to report flapping endpoints as not ready. Stops when the source ends or all receivers are dropped.
 #[must_use]
@@ -18,7 +18,7 @@ pub fn damped(source: Source) -> Source {
 }
 
 /// Like [`damped`], using the source's `changes` if it tracks them. Also returns the changes of the result.
-pub(crate) fn damp(source: Source, changes: Option<Changes>) -> (Source, Changes) {
+pub fn damp(source: Source, changes: Option<Changes>) -> (Source, Changes) {
     let Source { services, gateways, mut status } = source;
     let mut services = changes.unwrap_or_else(|| services.into());
     let (origin, mut damper, services_slot) = (Instant::now(), Damper::default(), Services::default());

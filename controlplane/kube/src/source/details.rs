@@ -1,7 +1,8 @@
 //! The Service fields that do not apply to xDS clients, and the hostnames of endpoints. Both sources report them alike.
 
+use portolan_core::catalog::details::ServiceDetails;
+
 use super::objects::{Service, Slice};
-use crate::catalog::details::ServiceDetails;
 
 /// The fields of a Service's `spec` that steer kube-proxy or DNS.
 #[derive(Debug, Clone, Copy)]

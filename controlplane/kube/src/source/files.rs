@@ -9,6 +9,10 @@ use std::time::Duration;
 use notify::event::{EventKind, ModifyKind, RenameMode};
 use notify::{RecommendedWatcher, RecursiveMode, Watcher};
 use parking_lot::Mutex;
+use portolan_core::catalog::details::Details;
+use portolan_core::gateway::extension::Extension as GatewayExtension;
+use portolan_core::gateway::objects::GatewayObjects;
+use portolan_core::tasks;
 use portolan_topology::changes::Selection;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -17,10 +21,6 @@ use tokio_util::task::AbortOnDropHandle;
 use super::folder::Folder;
 use super::listing::{Lister, is_manifest};
 use super::{Extension, Services, Source, SourceStatus, publish};
-use crate::catalog::details::Details;
-use crate::gateway_model::extension::Extension as GatewayExtension;
-use crate::gateway_model::objects::GatewayObjects;
-use crate::tasks;
 
 /// The capacity of the event queue. Dropping an event is safe, because the queued ones trigger a read.
 const EVENTS: usize = 64;
@@ -124,7 +124,8 @@ impl FilesSource {
         self.source.clone()
     }
 
-    pub(crate) fn extension(&self) -> Extension {
+    #[doc(hidden)]
+    pub fn extension(&self) -> Extension {
         self.extension.clone()
     }
 }

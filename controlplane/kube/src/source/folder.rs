@@ -6,6 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use portolan_core::catalog::details::Details;
+use portolan_core::gateway::extension::Extension;
+use portolan_core::gateway::objects::GatewayObjects;
 use portolan_topology::changes::{Selection, put};
 use portolan_topology::document;
 use portolan_topology::names::ServiceId;
@@ -15,9 +18,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::SourceStatus;
 use super::manifest::{self, Joined, Manifest};
 use super::objects::Surroundings;
-use crate::catalog::details::Details;
-use crate::gateway_model::extension::Extension;
-use crate::gateway_model::objects::GatewayObjects;
 
 /// The result of one listing: each file's name, once, and its content.
 pub(super) type Listing<'a> = Box<dyn Iterator<Item = (String, Content)> + 'a>;

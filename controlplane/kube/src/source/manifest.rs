@@ -5,21 +5,22 @@
 //! a known kind is an error, and its whole file is rejected.
 
 pub mod gateway;
+#[cfg(test)]
+mod gateway_tests;
 mod unread;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use portolan_core::catalog::details::ServiceDetails;
+use portolan_core::gateway::extension::Extension;
+use portolan_core::gateway::objects::{GatewayObjects, ObjectName};
 use portolan_topology::diagnostic::{Diagnostics, Report, Span, Warning};
 use portolan_topology::document::{self, Document, Fields, List, Spanned};
 use portolan_topology::names::{NameError, ServiceId, ZoneName};
 use portolan_topology::service::{LocalService, Port};
 use serde::Deserialize;
-
-use crate::catalog::details::ServiceDetails;
-use crate::gateway_model::extension::Extension;
-use crate::gateway_model::objects::{GatewayObjects, ObjectName};
 
 use super::details::{self, Routing, Unapplied};
 use super::objects::{

@@ -10,24 +10,24 @@ pub mod kube;
 mod listing;
 pub mod manifest;
 mod objects;
-pub(crate) mod starting;
-
-pub(crate) use damped::damp;
-pub use damped::damped;
+#[doc(hidden)]
+pub mod starting;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+#[doc(hidden)]
+pub use damped::damp;
+pub use damped::damped;
 use jiff::Timestamp;
+use portolan_core::catalog::details::Details;
+use portolan_core::gateway::extension::Extension as GatewayExtension;
+use portolan_core::gateway::objects::GatewayObjects;
 use portolan_federation::tracked;
 use portolan_topology::names::ServiceId;
 use portolan_topology::service::LocalServices;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-
-use crate::catalog::details::Details;
-use crate::gateway_model::extension::Extension as GatewayExtension;
-use crate::gateway_model::objects::GatewayObjects;
 
 /// A running source.
 #[derive(Debug, Clone)]
@@ -41,16 +41,18 @@ pub struct Source {
 }
 
 /// Local services, with the ones that have changed.
-pub(crate) type Changes = tracked::Receiver<LocalServices, ServiceId>;
+#[doc(hidden)]
+pub type Changes = tracked::Receiver<LocalServices, ServiceId>;
 type Services = tracked::Sender<LocalServices, ServiceId>;
 
 /// The outputs of a source that the public [`Source`] lacks. Each is updated before its counterpart there.
 #[derive(Debug, Clone)]
-pub(crate) struct Extension {
+#[doc(hidden)]
+pub struct Extension {
     /// The same as [`Source::services`], with the changed keys, if the source tracks them.
-    pub(crate) services: Option<Changes>,
-    pub(crate) details: watch::Receiver<Arc<Details>>,
-    pub(crate) gateways: watch::Receiver<Arc<GatewayExtension>>,
+    pub services: Option<Changes>,
+    pub details: watch::Receiver<Arc<Details>>,
+    pub gateways: watch::Receiver<Arc<GatewayExtension>>,
 }
 
 /// For a source that has no additional outputs.

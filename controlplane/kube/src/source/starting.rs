@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use portolan_core::tasks::Tasks;
 use portolan_federation::exchange::{Entries, Exchange, Role};
 use portolan_topology::changes::Selection;
 use portolan_topology::names::ServiceId;
@@ -22,17 +23,12 @@ use tokio::time::Instant;
 
 use self::expected::Expected;
 use super::{Changes, Services};
-use crate::tasks::Tasks;
 
 /// The topic in which replicas share the expected counts of services that have unready endpoints.
 const TOPIC: &str = "expected-endpoints";
 
 /// `services` without their starting endpoints. `stored` is the last result before a restart.
-pub(crate) fn leave_out(
-    services: Changes,
-    stored: BTreeMap<ServiceId, Arc<LocalService>>,
-    exchange: &Exchange,
-) -> Changes {
+pub fn leave_out(services: Changes, stored: BTreeMap<ServiceId, Arc<LocalService>>, exchange: &Exchange) -> Changes {
     let (mut source, mut role, shared) = (services.snapshots(), exchange.role(), exchange.shared());
     let publishers = async move {
         source.wait_for(|services| services.synced).await.ok()?;

@@ -2,63 +2,27 @@
 //! valid token if tokens are required.
 
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, Uri, header};
+use axum::http::{HeaderMap, header};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Json, Router};
+use portolan_core::policy::Refusal;
+use portolan_core::policy::refusal::Class;
 use portolan_federation::net::Listener;
 use portolan_federation::tls::{Credentials, CredentialsError, https};
 use serde::Serialize;
 
 use super::Admin;
-use super::tokens::{self, Role};
-use crate::policy::Refusal;
-use crate::policy::refusal::Class;
-
-// No doc comment: it would become the help of `serve`.
-#[expect(missing_docs, reason = "see above")]
-#[derive(Debug, Clone, Default, clap::Args)]
-#[non_exhaustive]
-pub struct AdminAccess {
-    /// Require a bearer token for the admin API, from a file with one `NAME read|write TOKEN` per line. Changes to the file
-    /// apply at once
-    #[arg(long, env = "PORTOLAN_ADMIN_TOKENS", value_name = "FILE")]
-    pub admin_tokens: Option<PathBuf>,
-    /// Serve the admin API over TLS, with this cluster's certificate
-    #[arg(long, env = "PORTOLAN_ADMIN_TLS")]
-    pub admin_tls: bool,
-    /// Further host names that the admin API accepts in Host and Origin headers, such as that of a proxy
-    #[arg(long, env = "PORTOLAN_ADMIN_ALLOWED_HOST", value_name = "NAME", value_delimiter = ',', value_parser = host_name)]
-    pub admin_allowed_host: Vec<String>,
-}
-
-/// Extracts the host from a name, an address or a URL.
-fn host_name(text: &str) -> Result<String, String> {
-    let host = text.trim().parse::<Uri>().ok().and_then(|uri| uri.host().map(str::to_owned));
-    host.ok_or_else(|| format!("`{text}`: expected a host name, such as portolan.example.com"))
-}
+use crate::config::AdminAccess;
+use crate::config::admin_tokens::{self, Role};
 
 impl AdminAccess {
-    /// Validates the token file, and warns if the port is reachable from the network without tokens or TLS.
-    pub(crate) fn check(&self, address: std::net::SocketAddr) -> anyhow::Result<()> {
-        self.admin_tokens.as_deref().map(tokens::read).transpose().map_err(anyhow::Error::msg)?;
-        let lacks = match (&self.admin_tokens, self.admin_tls) {
-            (None, _) => "has no authentication; set --admin-tokens and --admin-tls",
-            (Some(_), false) => "receives its tokens in plaintext; set --admin-tls",
-            (Some(_), true) => return Ok(()),
-        };
-        if !address.ip().is_loopback() {
-            tracing::warn!(%address, "the admin API is reachable from the network and {lacks}");
-        }
-        Ok(())
-    }
-
     /// The listener and the routes of the admin port.
     pub(crate) fn serve(
         &self,
@@ -147,7 +111,7 @@ fn authenticate(file: &Path, request: &Request) -> Result<String, Refusal> {
             "the admin API requires a bearer token; give `portolan` one with --admin-token-file",
         ));
     };
-    let tokens = tokens::read(file).map_err(|error| {
+    let tokens = admin_tokens::read(file).map_err(|error| {
         tracing::error!(error, "refusing admin API requests until the token file is fixed");
         Refusal::new(Class::Unavailable, "TokensUnreadable", "the file of --admin-tokens is invalid; see the log")
     })?;
@@ -189,7 +153,7 @@ mod tests {
 
     #[test]
     fn requests_of_other_sites_are_refused() {
-        let admin_allowed_host = vec![host_name("https://Proxy.example:8443").unwrap()];
+        let admin_allowed_host = vec![crate::config::admin_access::host_name("https://Proxy.example:8443").unwrap()];
         let access = AdminAccess { admin_allowed_host, ..AdminAccess::default() };
         for (loopback, host, origin, refused) in [
             (true, "127.0.0.1:7480", "", None),

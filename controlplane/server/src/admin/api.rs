@@ -7,8 +7,11 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
+use portolan_core::catalog::served::Query;
+use portolan_core::policy::Refusal;
 use portolan_topology::diagnostic::{nearest, one_of};
 use portolan_topology::names::{ClusterName, Locality};
+use portolan_xds::resources::target::Target;
 use serde::Deserialize;
 
 use super::Admin;
@@ -16,9 +19,6 @@ use super::model::{
     Clients, ClusterExplained, Endpoints, EndpointsOf, Explained, Extended, Loads, PlanBasis, ServiceTotals, Services,
     Status,
 };
-use crate::catalog::served::Query;
-use crate::policy::Refusal;
-use crate::resources::target::Target;
 
 pub(super) fn router(admin: Arc<Admin>) -> Router {
     Router::new()

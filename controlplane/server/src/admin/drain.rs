@@ -7,10 +7,11 @@ use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
 use axum::routing::{delete, post};
 use axum::{Json, Router};
+use portolan_core::policy::{Refusal, WriteOptions, Written};
 use serde_json::{Value, json};
 
 use super::Admin;
-use crate::policy::{Refusal, WriteOptions, Writer, Written};
+use super::policy::Author;
 
 pub(super) fn router(admin: Arc<Admin>) -> Router {
     Router::new().route("/api/v1/drains", post(begin)).route("/api/v1/drains/{scope}", delete(end)).with_state(admin)
@@ -19,7 +20,7 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
 async fn begin(
     State(admin): State<Arc<Admin>>,
     Query(options): Query<WriteOptions>,
-    writer: Writer,
+    Author(writer): Author,
     body: Bytes,
 ) -> Result<Json<Written>, Refusal> {
     admin.policy.drain(&body, &options, writer).await.map(Json)
@@ -29,7 +30,7 @@ async fn end(
     State(admin): State<Arc<Admin>>,
     Path(scope): Path<String>,
     Query(options): Query<WriteOptions>,
-    writer: Writer,
+    Author(writer): Author,
 ) -> Result<Json<Value>, Refusal> {
     let ended = admin.policy.undrain(&scope, &options, writer).await;
     // Ending a Drain does not end a local drain of the same scope, so warn if there is one.

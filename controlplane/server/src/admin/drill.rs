@@ -7,14 +7,15 @@ use axum::extract::{Path, Query, State};
 use axum::routing::{get, put};
 use axum::{Json, Router};
 use jiff::Timestamp;
+use portolan_core::policy::Refusal;
+use portolan_core::policy::drain::drill::running;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::Admin;
+use super::policy::Author;
 use crate::drill::model::Status;
-use crate::policy::drain::drill::running;
-use crate::policy::{Refusal, Writer};
 
 pub(super) fn router(admin: Arc<Admin>) -> Router {
     Router::new()
@@ -40,7 +41,7 @@ async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
 async fn start(
     State(admin): State<Arc<Admin>>,
     Query(StartOptions { dry_run }): Query<StartOptions>,
-    writer: Writer,
+    Author(writer): Author,
     body: Bytes,
 ) -> Result<Json<Value>, Refusal> {
     let id = admin.policy.start_drill(parse(&body)?, dry_run, writer).await?;
@@ -50,14 +51,18 @@ async fn start(
 async fn renew(
     State(admin): State<Arc<Admin>>,
     Path(id): Path<u64>,
-    writer: Writer,
+    Author(writer): Author,
     body: Bytes,
 ) -> Result<Json<Value>, Refusal> {
     admin.policy.renew_drill(id, &parse(&body)?, writer).await?;
     Ok(Json(json!({"id": id})))
 }
 
-async fn end(State(admin): State<Arc<Admin>>, Path(id): Path<u64>, writer: Writer) -> Result<Json<Value>, Refusal> {
+async fn end(
+    State(admin): State<Arc<Admin>>,
+    Path(id): Path<u64>,
+    Author(writer): Author,
+) -> Result<Json<Value>, Refusal> {
     admin.policy.end_drill(id, writer).await?;
     Ok(Json(json!({"id": id})))
 }

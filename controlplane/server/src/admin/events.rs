@@ -7,6 +7,7 @@ use axum::extract::{Query as Parameters, State};
 use axum::routing::get;
 use axum::{Json, Router};
 use jiff::Timestamp;
+use portolan_core::policy::Refusal;
 use portolan_topology::duration::DurationText;
 use portolan_topology::names::ServiceId;
 use serde::Deserialize;
@@ -15,7 +16,6 @@ use tokio::time::{Instant, timeout_at};
 use super::Admin;
 use crate::events::Filter;
 use crate::events::model::Events;
-use crate::policy::Refusal;
 
 const DEFAULT_LIMIT: usize = 1_000;
 /// The longest long poll. It is below the timeouts of the CLI and of common proxies.

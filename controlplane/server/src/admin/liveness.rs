@@ -4,23 +4,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use portolan_core::tasks::Tasks;
 use portolan_federation::Federation;
-
-use crate::tasks::Tasks;
 
 /// A stage that makes no progress for this long is stalled. A healthy one takes milliseconds per step.
 const STALLED_AFTER: Duration = Duration::from_secs(30);
 
 /// Finds stalled stages without taking any of their locks.
 #[derive(Clone)]
-pub(crate) struct Liveness {
+pub struct Liveness {
     pub(crate) tasks: Tasks,
     pub(crate) federation: Arc<Federation>,
 }
 
 impl Liveness {
     /// The stalled stages, and for how long each has been.
-    pub(crate) fn stalled(&self) -> Vec<(&'static str, Duration)> {
+    pub fn stalled(&self) -> Vec<(&'static str, Duration)> {
         let mut stages = self.tasks.running();
         stages.push(("federation coordinator", self.federation.stalled_for()));
         stages.retain(|(_, stalled_for)| *stalled_for >= STALLED_AFTER);

@@ -1,9 +1,9 @@
 //! Converts a service's load reports to the admin API's response type.
 
 use portolan_topology::names::ServiceId;
+use portolan_xds::lrs::store::{Load, LoadSnapshot};
 
 use super::model::{LoadFigures, LoadShown, Loads};
-use crate::lrs::store::{Load, LoadSnapshot};
 
 /// The entries of `snapshot` that belong to `service`.
 pub(super) fn of(service: ServiceId, snapshot: LoadSnapshot) -> Loads {
@@ -32,10 +32,10 @@ fn figures(load: Load) -> LoadFigures {
 mod tests {
     use std::collections::BTreeMap;
 
+    use portolan_xds::lrs::store::{LoadKey, MetricSum};
     use serde_json::json;
 
     use super::*;
-    use crate::lrs::store::{LoadKey, MetricSum};
 
     #[test]
     fn a_service_is_shown_by_source_destination_and_endpoint() {

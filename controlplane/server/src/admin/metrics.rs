@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use portolan_core::catalog::timings::Timings;
 use portolan_topology::estimate::Evidence;
 use portolan_topology::view::Liveness;
+use portolan_xds::xds::counters::Counts;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
@@ -16,8 +18,6 @@ use super::Admin;
 use super::model::{Extended, Extension, PathShown, Problem, Status};
 use super::problems::KINDS;
 use crate::events::model::kind;
-use crate::timings::Timings;
-use crate::xds::counters::Counts;
 
 /// The maximum number of paths that get their own series.
 const MAX_PATHS: usize = 100;
@@ -435,7 +435,7 @@ mod tests {
 
     #[test]
     fn all_unhealthy_paths_are_counted_and_a_bounded_number_show_their_evidence() {
-        let paths: Vec<_> = (1..=150).map(|port| crate::feedback::paths::tests::degraded(port, "a", "b")).collect();
+        let paths: Vec<_> = (1..=150).map(|port| crate::fixtures::degraded(port, "a", "b")).collect();
         let shown = text(of_paths(&paths));
         let path = r#"service="checkout.shop:1",source="a/use1-a",destination="b/use1-a""#;
         for line in [

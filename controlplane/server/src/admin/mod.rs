@@ -10,6 +10,8 @@ mod drain;
 mod drill;
 mod events;
 mod health;
+#[doc(hidden)]
+pub mod liveness;
 mod loads;
 mod metrics;
 pub mod model;
@@ -17,44 +19,42 @@ mod overrides;
 mod policy;
 mod problems;
 mod recovery;
-mod refusal;
 mod show;
-mod tokens;
 mod totals;
 mod voters;
 mod what_if;
-pub(crate) mod words;
+#[doc(hidden)]
+pub mod words;
 
 use std::sync::Arc;
 
 use axum::Router;
+pub(crate) use health::health_router;
+use portolan_core::catalog::LiveCatalog;
+use portolan_core::gateway::conditions::Statuses;
+use portolan_core::overrides::Overrides;
+use portolan_core::policy::PolicyService;
+use portolan_core::readiness::Readiness;
 use portolan_federation::Federation;
 use portolan_federation::tls::{Credentials, Refusals};
+use portolan_kube::kube::api::mirror::Forbidden;
+use portolan_kube::source::Source;
 use portolan_topology::names::{ClusterName, NodeName};
 use portolan_topology::topology::Topology;
+use portolan_xds::lrs::store::LoadStore;
+use portolan_xds::xds::server::XdsServer;
 use tokio::sync::watch;
 use tokio::time::Instant;
+pub(crate) use totals::Totals;
 
-use crate::catalog::LiveCatalog;
+use crate::admin::liveness::Liveness;
+pub use crate::config::AdminAccess;
 use crate::config::Network;
+use crate::config::ports::Addresses;
 use crate::drill::DrillLoads;
 use crate::events::History;
 use crate::feedback::Feedback;
-use crate::gateway::conditions::Statuses;
-use crate::kube::api::mirror::Forbidden;
-use crate::liveness::Liveness;
-use crate::lrs::store::LoadStore;
-use crate::overrides::Overrides;
-use crate::policy::PolicyService;
-use crate::ports::Addresses;
-use crate::readiness::Readiness;
-use crate::source::Source;
 use crate::topology_file::TopologyStatus;
-use crate::xds::server::XdsServer;
-
-pub use access::AdminAccess;
-pub(crate) use health::health_router;
-pub(crate) use totals::Totals;
 
 /// The state that the admin handlers share.
 pub(crate) struct Admin {

@@ -4,9 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use jiff::Timestamp;
+use portolan_core::catalog::Duplicate;
+use portolan_core::gateway::conditions::{GatewayStatus, Trouble};
+use portolan_core::overrides::LocalOverride;
 use portolan_federation::model::NodeShown;
 use portolan_federation::policy::Voter;
 use portolan_federation::tls::ClientCertificates;
+use portolan_kube::source::SourceStatus;
 use portolan_topology::feedback::{Limit, Modes};
 use portolan_topology::names::{ClusterName, Locality, NodeName, RegionName, ServiceId, ZoneName};
 use portolan_topology::plan::{Load, Plan};
@@ -14,12 +18,8 @@ use portolan_topology::service::{Endpoint, Port};
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::Duplicate;
+use crate::config::ports::Addresses;
 pub use crate::feedback::paths::PathShown;
-use crate::gateway::conditions::{GatewayStatus, Trouble};
-use crate::overrides::LocalOverride;
-use crate::ports::Addresses;
-use crate::source::SourceStatus;
 use crate::topology_file::TopologyStatus;
 
 /// `GET /api/v1/status`.
@@ -90,6 +90,13 @@ pub struct Extended<T, E = Extension> {
     /// The fields that were added since.
     #[serde(flatten)]
     pub extension: E,
+}
+
+impl<T, E> Extended<T, E> {
+    #[doc(hidden)]
+    pub fn new(base: T, extension: E) -> Self {
+        Self { base, extension }
+    }
 }
 
 /// Status fields that were added after the first release. Each has its default if the server is older.

@@ -9,7 +9,10 @@ use axum::extract::{Path, Query, State};
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
 use clap::ValueEnum as _;
-use jiff::Timestamp;
+use portolan_core::overrides::{
+    DEFAULT_DURATION, Effect, LocalOverride, MAX_ACTIVE, MAX_DURATION, MAX_REASON, Mechanism, Outcome, Override,
+};
+use portolan_core::policy::Refusal;
 use portolan_federation::exchange::MAX_RECORD;
 use portolan_topology::duration::DurationText;
 use portolan_topology::names::ServiceId;
@@ -18,10 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Admin;
-use crate::overrides::{
-    DEFAULT_DURATION, Effect, LocalOverride, MAX_ACTIVE, MAX_DURATION, MAX_REASON, Mechanism, Outcome, Override,
-};
-use crate::policy::{Refusal, Writer};
+use super::policy::Author;
 
 pub(super) fn router(admin: Arc<Admin>) -> Router {
     Router::new()
@@ -71,7 +71,7 @@ async fn list(State(admin): State<Arc<Admin>>) -> Json<Value> {
 async fn drain(
     State(admin): State<Arc<Admin>>,
     Query(options): Query<BeginOptions>,
-    writer: Writer,
+    Author(writer): Author,
     body: Bytes,
 ) -> Result<Json<Changed>, Refusal> {
     let active = admin.overrides.active().borrow().clone();
@@ -92,7 +92,7 @@ async fn suspend(
     State(admin): State<Arc<Admin>>,
     Path(mechanism): Path<String>,
     Query(options): Query<BeginOptions>,
-    writer: Writer,
+    Author(writer): Author,
     body: Bytes,
 ) -> Result<Json<Changed>, Refusal> {
     let mechanism = parse_mechanism(&mechanism)?;
@@ -100,14 +100,7 @@ async fn suspend(
     let Suspension { service, reason } =
         request.map_err(|error| Refusal::invalid(format!("the body is not a suspension in JSON: {error}")))?;
     admin.policy.require_services(service.as_slice())?;
-    let spec = Override {
-        name: service.as_ref().map_or(format!("local/{mechanism}"), |service| format!("local/{mechanism}-{service}")),
-        effect: Effect::Suspension { mechanism },
-        services: Vec::from_iter(service),
-        reason: reason.trim().to_owned(),
-        by: writer.by,
-        at: Timestamp::now(),
-    };
+    let spec = Override::suspension(mechanism, service, &reason, writer.by);
     admin.begin_override(spec, &options, Vec::new()).await
 }
 
@@ -156,7 +149,7 @@ impl Admin {
         if !options.dry_run {
             warnings.extend(self.warnings(self.overrides.begin(spec.clone(), duration).await));
         }
-        let listed = LocalOverride { cluster: self.cluster.clone(), spec, expires_in_seconds: duration.as_secs() };
+        let listed = LocalOverride::new(self.cluster.clone(), spec, duration.as_secs());
         let change = if replaces { "replaced" } else { "created" };
         Ok(Json(Changed { dry_run: options.dry_run, change, overrides: vec![listed], warnings }))
     }

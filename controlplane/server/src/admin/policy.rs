@@ -9,6 +9,7 @@ use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use axum::routing::get;
 use axum::{Json, Router};
+use portolan_core::policy::{Refusal, WriteOptions, Writer, Written};
 use portolan_federation::policy::{Change, PolicyChange};
 use portolan_topology::document::MAX_BYTES;
 use portolan_topology::policy::{Extended, Owner};
@@ -17,7 +18,6 @@ use serde_json::{Value, json};
 
 use super::Admin;
 use super::access::TokenName;
-use crate::policy::{Refusal, WriteOptions, Writer, Written};
 
 /// User names are truncated to this many characters.
 const LONGEST_USER: usize = 100;
@@ -69,7 +69,7 @@ async fn one(
 async fn apply(
     State(admin): State<Arc<Admin>>,
     Query(options): Query<WriteOptions>,
-    writer: Writer,
+    Author(writer): Author,
     body: Bytes,
 ) -> Result<Json<Written>, Refusal> {
     admin.policy.apply(&body, &options, writer).await.map(Json)
@@ -79,7 +79,7 @@ async fn delete(
     State(admin): State<Arc<Admin>>,
     Path(key): Path<String>,
     Query(options): Query<WriteOptions>,
-    writer: Writer,
+    Author(writer): Author,
 ) -> Result<Json<Written>, Refusal> {
     admin.policy.write(PolicyChange::Delete(vec![key]), &options, writer).await.map(Json)
 }
@@ -99,12 +99,15 @@ async fn history(State(admin): State<Arc<Admin>>, Query(options): Query<HistoryO
     Json(json!({"changes": changes.map(shown).collect::<Vec<_>>()}))
 }
 
-impl<S: Sync> FromRequestParts<S> for Writer {
+/// Extracts the author of a write from a request.
+pub(super) struct Author(pub(super) Writer);
+
+impl<S: Sync> FromRequestParts<S> for Author {
     type Rejection = Infallible;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Infallible> {
         let token = request.extensions.get().map(|TokenName(name)| name.clone());
-        Ok(Self { owner: Owner::Admin, by: user(&request.headers), token })
+        Ok(Self(Writer { owner: Owner::Admin, by: user(&request.headers), token }))
     }
 }
 

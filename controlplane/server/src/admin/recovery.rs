@@ -6,11 +6,12 @@ use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Query, State};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use portolan_core::policy::backup::{Backup, LARGEST_BACKUP, Recovered};
+use portolan_core::policy::{Refusal, WriteOptions};
 use serde::Deserialize;
 
 use super::Admin;
-use crate::policy::backup::{Backup, LARGEST_BACKUP, Recovered};
-use crate::policy::{Refusal, WriteOptions, Writer};
+use super::policy::Author;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -50,7 +51,7 @@ async fn backup(
 async fn restore(
     State(admin): State<Arc<Admin>>,
     Query(options): Query<RecoveryOptions>,
-    writer: Writer,
+    Author(writer): Author,
     body: Bytes,
 ) -> Result<Json<Recovered>, Refusal> {
     admin.policy.recover(Some(&body), &options.into(), &writer).await.map(Json)
@@ -59,7 +60,7 @@ async fn restore(
 async fn recover(
     State(admin): State<Arc<Admin>>,
     Query(options): Query<RecoveryOptions>,
-    writer: Writer,
+    Author(writer): Author,
 ) -> Result<Json<Recovered>, Refusal> {
     admin.policy.recover(None, &options.into(), &writer).await.map(Json)
 }

@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use portolan_core::catalog::served::Query;
+use portolan_core::catalog::usage::Usages;
+use portolan_core::catalog::{Basis, Inputs, PlanKey, notes};
 use portolan_federation::fleet::Fleet;
 use portolan_federation::model::{PolicyStanding, RemoteCluster, Role, Unreachable};
 use portolan_federation::policy::Progress;
@@ -10,6 +13,8 @@ use portolan_federation::tls::CertificateStatus;
 use portolan_topology::names::{ClusterName, ServiceId};
 use portolan_topology::service::{EndpointCounts, LocalService, Port};
 use portolan_topology::view::Liveness;
+use portolan_xds::xds::clients::{ClientState, SubscriptionState};
+use portolan_xds::xds::protocol::holding::SyncState;
 use tokio::time::Instant;
 
 use super::Admin;
@@ -18,11 +23,6 @@ use super::model::{
     LimitShown, PlanBasis, PolicyOfCluster, PolicyShown, ReadyOfTotal, ServiceShown, ServiceTotal, ServiceTotals,
     Services, Status, SubscriptionShown, TopologyShown, UnreachableShown,
 };
-use crate::catalog::served::Query;
-use crate::catalog::usage::Usages;
-use crate::catalog::{Basis, Inputs, PlanKey, notes};
-use crate::xds::clients::{ClientState, SubscriptionState};
-use crate::xds::protocol::holding::SyncState;
 
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -73,7 +73,7 @@ impl Admin {
             xds_security: self.xds_security,
             plaintext_from: self.plaintext_from.iter().map(ToString::to_string).collect(),
             policy: PolicyShown {
-                trouble: crate::policy::voters::trouble(&standing, &inputs.topology),
+                trouble: portolan_core::policy::voters::trouble(&standing, &inputs.topology),
                 revision: standing.revision,
                 group: standing.group,
                 leader: standing.leader,
@@ -372,10 +372,11 @@ mod tests {
     use std::num::NonZeroU32;
     use std::sync::Arc;
 
+    use portolan_core::catalog::Demand;
+    use portolan_core::catalog::usage::usages;
+    use portolan_core::policy::drain::fixtures::inputs;
+
     use super::*;
-    use crate::catalog::Demand;
-    use crate::catalog::usage::usages;
-    use crate::policy::drain::fixtures::inputs;
 
     #[tokio::test(start_paused = true)]
     async fn a_lagging_cluster_is_not_fresh_and_a_failed_one_is_not_lagging() {

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use portolan_core::catalog::Duplicate;
 use portolan_topology::names::{ClusterName, ServiceId};
 
 use super::model::ReadyOfTotal;
-use crate::catalog::Duplicate;
 
 type Snapshot = Weak<dyn Any + Send + Sync>;
 type Duplicates = BTreeMap<ServiceId, BTreeSet<Duplicate>>;

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::routing::get;
 use axum::{Json, Router};
+use portolan_core::policy::Refusal;
+use portolan_core::policy::voters::{marked, trouble};
 use portolan_federation::policy::VotersChanged;
 
 use super::Admin;
 use super::model::Voters;
-use crate::policy::voters::{marked, trouble};
-use crate::policy::{Refusal, Writer};
+use super::policy::Author;
 
 pub(super) fn router(admin: Arc<Admin>) -> Router {
     Router::new().route("/api/v1/voters", get(show).post(as_topology)).with_state(admin)
@@ -23,6 +24,6 @@ async fn show(State(admin): State<Arc<Admin>>) -> Json<Voters> {
     Json(Voters { voters: standing.voters, marked: marked(&topology), trouble })
 }
 
-async fn as_topology(State(admin): State<Arc<Admin>>, writer: Writer) -> Result<Json<VotersChanged>, Refusal> {
+async fn as_topology(State(admin): State<Arc<Admin>>, Author(writer): Author) -> Result<Json<VotersChanged>, Refusal> {
     admin.policy.set_voters_from_topology(&writer).await.map(Json)
 }

@@ -10,6 +10,10 @@ use axum::extract::{DefaultBodyLimit, Query, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
+use portolan_core::catalog::what_if::model::LostDemand;
+use portolan_core::catalog::what_if::{Context, Error, Question};
+use portolan_core::policy::Refusal;
+use portolan_core::policy::refusal::Class;
 use portolan_topology::document::MAX_BYTES;
 use portolan_topology::topology::Topology;
 use serde::Deserialize;
@@ -17,10 +21,6 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::Admin;
-use crate::catalog::what_if::model::LostDemand;
-use crate::catalog::what_if::{Context, Error, Question};
-use crate::policy::Refusal;
-use crate::policy::refusal::Class;
 
 /// The largest allowed demand multiplier.
 const MAX_DEMAND: f64 = 1000.0;
@@ -105,7 +105,7 @@ impl Admin {
         let local = self.catalog.with_inputs(|inputs| inputs.local.clone());
         let exported = self.policy.exports.borrow().of(&local);
         let context = Context { exported, overrides: self.overrides.list() };
-        let mut prediction = self.catalog.what_if(&question, &context, || cancel.is_cancelled())?;
+        let mut prediction = self.catalog.what_if(&question, &context, || cancel.is_cancelled()).map_err(refusal)?;
         prediction.assumptions.extend(notes);
         serde_json::to_vec(&prediction).map_err(Refusal::invalid)
     }
@@ -116,11 +116,9 @@ fn list<T: FromStr<Err: Display>>(text: &str) -> Result<Vec<T>, Refusal> {
     text.split_terminator(',').map(|item| item.parse().map_err(Refusal::invalid)).collect()
 }
 
-impl From<Error> for Refusal {
-    fn from(error: Error) -> Self {
-        match error {
-            Error::NotFound(_) => Self::not_found(error),
-            Error::Invalid(_) | Error::Cancelled => Self::invalid(error),
-        }
+fn refusal(error: Error) -> Refusal {
+    match error {
+        Error::NotFound(_) => Refusal::not_found(error),
+        Error::Invalid(_) | Error::Cancelled => Refusal::invalid(error),
     }
 }

@@ -1,7 +1,7 @@
 //! Descriptions of cluster states, problems and plans, shared by the admin API and the command line.
 
-pub(crate) mod plan;
-pub(crate) mod status;
+pub mod plan;
+pub mod status;
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use portolan_topology::view::Liveness;
 use super::model::{ClusterShown, Extension};
 
 /// Formats an age for tables: `74s`, `12m`, `3h` or `2d`. 740 ms is `0s`.
-pub(crate) fn age(milliseconds: u64) -> String {
+pub fn age(milliseconds: u64) -> String {
     let seconds = Duration::from_millis(milliseconds).as_secs();
     match seconds {
         0..120 => format!("{seconds}s"),
@@ -21,7 +21,7 @@ pub(crate) fn age(milliseconds: u64) -> String {
 }
 
 /// A cluster's state, as tables and metrics show it.
-pub(crate) fn state(cluster: &ClusterShown, extension: &Extension) -> &'static str {
+pub fn state(cluster: &ClusterShown, extension: &Extension) -> &'static str {
     match cluster.state {
         _ if extension.lagging_ms(&cluster.name).is_some() => "lagging",
         Liveness::Fresh => "fresh",
@@ -58,7 +58,7 @@ pub(crate) fn not_fresh(cluster: &ClusterShown, extension: &Extension) -> Option
 }
 
 /// The explanation of a cluster's state.
-pub(crate) fn cluster(cluster: &ClusterShown, extension: &Extension, own_topology: &str) -> Vec<String> {
+pub fn cluster(cluster: &ClusterShown, extension: &Extension, own_topology: &str) -> Vec<String> {
     if cluster.own {
         let synced = if cluster.complete { "has synced" } else { "has not synced yet" };
         return vec![format!("this is the local cluster; its source {synced}")];

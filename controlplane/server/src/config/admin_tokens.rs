@@ -9,28 +9,28 @@ use ring::digest::{SHA256, digest};
 const SHORTEST: usize = 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub(crate) enum Role {
     Read,
     Write,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Token {
+pub(crate) struct Token {
     /// Several tokens may have one name, so that they can be rotated.
-    pub(super) name: String,
-    pub(super) role: Role,
+    pub(crate) name: String,
+    pub(crate) role: Role,
     /// Digests are compared, so that the time of a comparison reveals nothing of the token.
     digest: Vec<u8>,
 }
 
 impl Token {
-    pub(super) fn matches(&self, secret: &str) -> bool {
+    pub(crate) fn matches(&self, secret: &str) -> bool {
         self.digest == digest(&SHA256, secret.as_bytes()).as_ref()
     }
 }
 
 /// Errors never quote the file, which holds secrets.
-pub(super) fn read(file: &Path) -> Result<Vec<Token>, String> {
+pub(crate) fn read(file: &Path) -> Result<Vec<Token>, String> {
     let name = file.display();
     let bytes = std::fs::read(file).map_err(|error| format!("cannot read the admin tokens in {name}: {error}"))?;
     let text = document::decode("", &bytes).map_err(|_| format!("{name}: the file is not text; save it as UTF-8"))?;

@@ -1,5 +1,10 @@
 //! The configuration of a control plane. The caller parses it; [`crate::start`] validates it as a whole.
 
+pub(crate) mod admin_access;
+pub(crate) mod admin_tokens;
+#[doc(hidden)]
+pub mod ports;
+
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -8,17 +13,17 @@ use std::sync::Arc;
 
 use portolan_federation::PeerPort;
 use portolan_federation::tls::{ClientCertificates, Credentials};
+pub use portolan_kube::kube::api::config::Exporting;
+use portolan_kube::kube::api::config::KubeConfig;
+use portolan_kube::publishing::PublisherFrom;
+use portolan_kube::source::Source;
 use portolan_topology::names::{ClusterName, NodeName};
 use portolan_topology::policy::ModeDefaults;
 use portolan_topology::topology::Topology;
+pub use portolan_xds::xds_common::options::{ReportMode, StatusScope, XdsOptions};
 use tokio::sync::watch;
 
-pub use crate::admin::AdminAccess;
-pub use crate::kube::api::config::Exporting;
-use crate::kube::api::config::KubeConfig;
-use crate::publishing::PublisherFrom;
-use crate::source::Source;
-pub use crate::xds_common::options::{ReportMode, StatusScope, XdsOptions};
+pub use self::admin_access::AdminAccess;
 
 /// The required settings of a control plane.
 pub struct Config {

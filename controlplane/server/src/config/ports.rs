@@ -76,7 +76,7 @@ impl Listener for Only {
 }
 
 /// Adapts a [`Listener`] for axum.
-pub(crate) struct Http(pub(crate) Box<dyn Listener>);
+pub struct Http(pub Box<dyn Listener>);
 
 impl axum::serve::Listener for Http {
     type Io = BoxStream;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use portolan_topology::names::ServiceId;
+use portolan_xds::lrs::store::LoadSnapshot;
 
 use super::model::{AddedErrors, LoadSummary};
-use crate::lrs::store::LoadSnapshot;
 
 /// Fewer added failures than this are not significant.
 const MIN_FAILURES: f64 = 5.0;
@@ -85,9 +85,9 @@ fn by_service(snapshot: &LoadSnapshot) -> BTreeMap<ServiceId, Calls> {
 #[cfg(test)]
 mod tests {
     use portolan_topology::names::Locality;
+    use portolan_xds::lrs::store::{Load, LoadKey};
 
     use super::*;
-    use crate::lrs::store::{Load, LoadKey};
 
     /// The calls and failures of the services `s0.shop`, `s1.shop` and so on in 10 seconds.
     fn snapshot(services: &[(u64, u64)]) -> LoadSnapshot {

@@ -2,7 +2,7 @@
 //! whole federation's traffic to `portolan drill`. Nothing is sent at other times.
 
 mod meter;
-pub(crate) mod model;
+pub mod model;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,24 +10,24 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
+use portolan_core::policy::drain::drill::running;
+use portolan_core::tasks;
+use portolan_core::tasks::changed;
 use portolan_federation::Federation;
 use portolan_federation::exchange::{Entries, Snapshot};
 use portolan_topology::names::ClusterName;
+use portolan_xds::lrs::store::LoadStore;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use self::meter::Meter;
 use self::model::{ClusterLoad, LoadSummary};
-use crate::lrs::store::LoadStore;
-use crate::policy::drain::drill::running;
-use crate::slots::changed;
-use crate::tasks;
 
 /// The topic in the exchange, and its only key.
 const TOPIC: &str = "drill";
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long summaries continue after the traffic should have returned.
-pub(crate) const LINGER: Duration = Duration::from_secs(45);
+pub const LINGER: Duration = Duration::from_secs(45);
 
 /// The latest summary of each cluster, and when it arrived.
 type Latest = Mutex<BTreeMap<ClusterName, (Instant, LoadSummary)>>;

@@ -9,50 +9,52 @@ const MAX_RATE: f64 = 1e12;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Status {
+pub struct Status {
     /// The drill that is running.
-    pub(crate) id: Option<u64>,
+    #[doc(hidden)]
+    pub id: Option<u64>,
     /// Every cluster of the topology.
-    pub(crate) clusters: Vec<ClusterLoad>,
+    #[doc(hidden)]
+    pub clusters: Vec<ClusterLoad>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ClusterLoad {
-    pub(crate) cluster: ClusterName,
+pub struct ClusterLoad {
+    pub cluster: ClusterName,
     /// The time since `load` arrived.
-    pub(crate) age_ms: Option<u64>,
-    pub(crate) load: Option<LoadSummary>,
+    pub age_ms: Option<u64>,
+    pub load: Option<LoadSummary>,
 }
 
 /// What the clients of some replicas reported in the last 10 seconds.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct LoadSummary {
+pub struct LoadSummary {
     /// The drill's ID.
-    pub(crate) drill: u64,
+    pub drill: u64,
     /// Makes each summary differ from the last, so that receivers can determine its age.
-    pub(crate) sequence: u64,
-    pub(crate) replicas: u32,
+    pub sequence: u64,
+    pub replicas: u32,
     /// The requests per second to the drilled services.
-    pub(crate) destinations: Vec<(Locality, f64)>,
+    pub destinations: Vec<(Locality, f64)>,
     /// The rate at which those requests fail.
-    pub(crate) failed_per_second: f64,
+    pub failed_per_second: f64,
     /// The largest significant rise of an error ratio since the drill began, in any service.
-    pub(crate) added_errors: Option<AddedErrors>,
+    pub added_errors: Option<AddedErrors>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct AddedErrors {
+pub struct AddedErrors {
     /// `None` for all services together.
-    pub(crate) service: Option<ServiceId>,
-    pub(crate) baseline: f64,
-    pub(crate) ratio: f64,
+    pub service: Option<ServiceId>,
+    pub baseline: f64,
+    pub ratio: f64,
 }
 
 impl AddedErrors {
-    pub(crate) fn added(&self) -> f64 {
+    pub fn added(&self) -> f64 {
         self.ratio - self.baseline
     }
 
@@ -63,7 +65,7 @@ impl AddedErrors {
 }
 
 impl LoadSummary {
-    pub(crate) fn rate(&self) -> f64 {
+    pub fn rate(&self) -> f64 {
         self.destinations.iter().fold(0.0, |sum, (_, rate)| sum + rate)
     }
 

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use portolan_core::catalog::served::ServedService;
 use portolan_topology::names::{ClusterName, Locality};
 use portolan_topology::plan::{Carries, PlannedLocality, Reason, Route};
 use portolan_topology::policy::{ActiveDrain, Scope};
-
-use crate::catalog::served::ServedService;
 
 /// Shares that differ by less than this are equal.
 const EPSILON: f64 = 1e-6;
@@ -204,8 +203,9 @@ pub(super) fn of(before: &ServedService, after: &ServedService, context: &Contex
 
 #[cfg(test)]
 mod tests {
+    use portolan_core::fixtures::{place, place_in, planned, service};
+
     use super::*;
-    use crate::resources::fixtures::{place, place_in, planned, service};
 
     #[test]
     fn unready_endpoints_are_not_blamed_on_demand() {

@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use portolan_core::catalog::PlanKey;
+use portolan_core::overrides::Active;
+use portolan_core::policy::difference;
 use portolan_federation::fleet::Fleet;
 use portolan_federation::model::Remote;
 use portolan_federation::policy::{Change, GroupPolicy, Machine};
@@ -11,16 +14,13 @@ use portolan_topology::estimate::PathState;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::policy::{PolicyObject, TargetRef};
 use portolan_topology::view::Liveness;
+use portolan_xds::xds::nacks::Nack;
 use tokio::time::Instant;
 
 use super::bursts::Similar;
 use super::history::PolicyMark;
 use super::model::{Event, kind};
-use crate::catalog::PlanKey;
 use crate::feedback::paths::PathShown;
-use crate::overrides::Active;
-use crate::policy::difference;
-use crate::xds::nacks::Nack;
 
 /// Similar path changes within this window form one event. A recovered path explains shifts for the same time.
 const PATH_WINDOW: Duration = Duration::from_secs(10);

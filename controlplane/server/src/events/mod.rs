@@ -7,7 +7,7 @@ mod bursts;
 mod cause;
 mod changes;
 mod history;
-pub(crate) mod model;
+pub mod model;
 mod recorder;
 mod shifts;
 mod store;

@@ -5,8 +5,8 @@ use portolan_topology::names::{ClusterName, NodeName, ServiceId};
 use serde::{Deserialize, Serialize};
 
 /// The kinds of events. On the wire a kind is a string, so that later versions can add more.
-pub(crate) mod kind {
-    pub(crate) const SHIFT: &str = "shift";
+pub mod kind {
+    pub const SHIFT: &str = "shift";
     pub(crate) const CLUSTER: &str = "cluster";
     pub(crate) const PATH: &str = "path";
     pub(crate) const POLICY: &str = "policy";
@@ -20,51 +20,51 @@ pub(crate) mod kind {
 /// The response of `GET /api/v1/events`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Events {
+pub struct Events {
     pub(crate) cluster: ClusterName,
     pub(crate) node: NodeName,
     /// Pass it as `after` to get only later events and updates.
-    pub(crate) cursor: u64,
+    pub cursor: u64,
     /// Whether older events were left out because of `limit`.
-    pub(crate) truncated: bool,
-    pub(crate) events: Vec<Event>,
+    pub truncated: bool,
+    pub events: Vec<Event>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Event {
+pub struct Event {
     /// Stays the same when the event is updated. 0 until it is in the history.
-    pub(crate) id: u64,
+    pub id: u64,
     /// The times of the first and the last change that the event covers.
-    pub(crate) at: Timestamp,
-    pub(crate) until: Timestamp,
+    pub at: Timestamp,
+    pub until: Timestamp,
     /// Whether it may still be updated.
-    pub(crate) ongoing: bool,
-    pub(crate) kind: String,
+    pub ongoing: bool,
+    pub kind: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) cause: Option<String>,
-    pub(crate) message: String,
+    pub cause: Option<String>,
+    pub message: String,
     /// Sorted. Empty if the event is not about particular services.
-    pub(crate) services: Vec<ServiceId>,
-    pub(crate) moves: Vec<Move>,
+    pub services: Vec<ServiceId>,
+    pub moves: Vec<Move>,
 }
 
 /// How the traffic of one source locality moved, for all services with the same change of shares.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Move {
-    pub(crate) source: String,
-    pub(crate) service_count: usize,
-    pub(crate) shares: Vec<Share>,
+pub struct Move {
+    pub source: String,
+    pub service_count: usize,
+    pub shares: Vec<Share>,
 }
 
 /// A destination's share, in percent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Share {
-    pub(crate) destination: String,
-    pub(crate) before: u8,
-    pub(crate) after: u8,
+pub struct Share {
+    pub destination: String,
+    pub before: u8,
+    pub after: u8,
 }
 
 /// The longest message, in bytes. Clients and users supply part of the text.

@@ -5,10 +5,17 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
+use portolan_core::catalog::observer::{Observer, Replanned};
+use portolan_core::catalog::served::ServedService;
+use portolan_core::catalog::{LiveCatalog, PlanKey};
+use portolan_core::overrides::Active;
+use portolan_core::tasks;
+use portolan_core::tasks::changed;
 use portolan_federation::Federation;
 use portolan_federation::disk::Disk;
 use portolan_federation::fleet::VERSION;
 use portolan_topology::topology::Topology;
+use portolan_xds::xds::nacks::Nacks;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -21,14 +28,7 @@ use super::history::History;
 use super::model::{Event, kind};
 use super::shifts::{Shifts, Step};
 use super::store::Store;
-use crate::catalog::observer::{Observer, Replanned};
-use crate::catalog::served::ServedService;
-use crate::catalog::{LiveCatalog, PlanKey};
 use crate::feedback::paths::PathShown;
-use crate::overrides::Active;
-use crate::slots::changed;
-use crate::tasks;
-use crate::xds::nacks::Nacks;
 
 /// How often ongoing events are updated.
 const UPDATE_EVERY: Duration = Duration::from_secs(1);

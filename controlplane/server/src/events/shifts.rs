@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use portolan_core::catalog::PlanKey;
+use portolan_core::catalog::served::ServedService;
 use portolan_topology::names::Locality;
 use tokio::time::Instant;
 
 use super::cause::{self, Cause};
 use super::history::{Entry, History};
 use super::model::{Event, Move, Share, kind};
-use crate::catalog::PlanKey;
-use crate::catalog::served::ServedService;
 
 /// Further plans join a shift for this long after it began.
 const JOIN: Duration = Duration::from_secs(10);

@@ -4,8 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use portolan_core::catalog::PlanKey;
+use portolan_core::catalog::served::{NameScope, ServedService};
+use portolan_core::fixtures::{place, place_in, planned, service};
 use portolan_federation::disk::{Disk, MemoryDisk};
 use portolan_topology::plan::{PlannedLocality, Reason, Tier};
+use portolan_xds::resources::Kind;
+use portolan_xds::xds::nacks::Nack;
 use tokio::time::Instant;
 
 use super::bursts::Bursts;
@@ -15,12 +20,7 @@ use super::history::{self, Filter, History};
 use super::model::{Event, kind};
 use super::shifts::{MAX_MOVES, Shifts, Step};
 use super::store::{self, Store};
-use crate::catalog::PlanKey;
-use crate::catalog::served::{NameScope, ServedService};
-use crate::feedback::paths::tests::degraded;
-use crate::resources::Kind;
-use crate::resources::fixtures::{place, place_in, planned, service};
-use crate::xds::nacks::Nack;
+use crate::fixtures::degraded;
 
 const WALL: Timestamp = Timestamp::constant(1_800_000_000, 0);
 

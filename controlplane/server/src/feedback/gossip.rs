@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use portolan_core::catalog::findings::Findings;
 use portolan_federation::exchange::{Entries, Exchange, MAX_RECORD, Snapshot};
 use portolan_topology::feedback::Limit;
 use portolan_topology::names::{ClusterName, ServiceId};
 use tokio::sync::watch;
-
-use crate::catalog::findings::Findings;
 
 const TOPIC: &str = "feedback";
 /// Shares are gossiped in steps of this size.

@@ -5,7 +5,7 @@
 
 mod gossip;
 mod outflow;
-pub(crate) mod paths;
+pub mod paths;
 mod port;
 mod probes;
 mod recordings;
@@ -17,12 +17,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use portolan_core::catalog::{Demand, LiveCatalog};
+use portolan_core::overrides::Overrides;
+use portolan_core::tasks;
 use portolan_federation::Federation;
 use portolan_federation::disk::Disk;
 use portolan_federation::net::Net;
 use portolan_topology::names::{ClusterName, NodeName, ServiceId};
 use portolan_topology::policy::ModeDefaults;
 use portolan_topology::topology::Topology;
+use portolan_xds::lrs::feed::Feed;
+use portolan_xds::xds_common::subscribers::Subscribers;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -31,11 +36,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use self::paths::PathShown;
 use self::recordings::Recordings;
 use self::stage::Stage;
-use crate::catalog::{Demand, LiveCatalog};
-use crate::lrs::feed::Feed;
-use crate::overrides::Overrides;
-use crate::tasks;
-use crate::xds_common::subscribers::Subscribers;
 
 /// The stage's dependencies.
 pub(crate) struct Inputs {

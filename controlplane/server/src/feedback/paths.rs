@@ -2,12 +2,11 @@
 
 use std::fmt;
 
+use portolan_core::catalog::served::NameScope;
 use portolan_topology::estimate::{Evidence, PathState, PathStatus};
 use portolan_topology::names::{Locality, ServiceId};
+use portolan_xds::resources::name::ResourceName;
 use serde::{Deserialize, Serialize};
-
-use crate::catalog::served::NameScope;
-use crate::resources::name::ResourceName;
 
 /// The health of one path to a service port.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -84,28 +83,16 @@ impl fmt::Display for PathShown {
 }
 
 /// A fraction as a percentage, with one decimal where it is not whole.
-pub(crate) fn percent(fraction: f64) -> String {
+pub fn percent(fraction: f64) -> String {
     // An empty sum of floats is negative zero.
     let percent = if fraction > 0.0 { 100.0 * fraction } else { 0.0 };
     if (percent - percent.round()).abs() < 0.05 { format!("{percent:.0}%") } else { format!("{percent:.1}%") }
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
-    use serde_json::json;
-
+mod tests {
     use super::*;
-    use crate::resources::fixtures::place;
-
-    /// A path of `checkout.shop` between two zones of `use1-a`.
-    pub(crate) fn degraded(port: u16, source: &str, destination: &str) -> PathShown {
-        serde_json::from_value(json!({
-            "service": "checkout.shop", "port": port, "scope": "federation", "source": place(source),
-            "destination": place(destination), "state": "degraded", "forMs": 12_400, "shareBefore": 0.7, "share": 0.005,
-            "evidence": {"kind": "errors", "ratio": 0.31, "reference": 0.001}, "enforced": true,
-        }))
-        .unwrap()
-    }
+    use crate::fixtures::degraded;
 
     #[test]
     fn a_path_is_described_with_its_evidence() {

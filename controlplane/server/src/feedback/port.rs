@@ -5,6 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use portolan_core::catalog::findings::PortFindings;
+use portolan_core::catalog::served::{NameScope, PortRef, ServedService};
+use portolan_core::catalog::{PlanKey, Subscription};
+use portolan_core::overrides::Mechanism;
 use portolan_topology::estimate::replay::Recorder;
 use portolan_topology::estimate::{
     Context, Destination, Destinations, Estimator, Outcome, PathStatus, Probe, Source, Zones,
@@ -14,16 +18,12 @@ use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::plan::Route;
 use portolan_topology::service::{Endpoint, Health};
 use portolan_topology::topology::Topology;
+use portolan_xds::lrs::feed::Batch;
+use portolan_xds::resources::name::ResourceName;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::outflow::Outflow;
-use crate::catalog::findings::PortFindings;
-use crate::catalog::served::{NameScope, PortRef, ServedService};
-use crate::catalog::{PlanKey, Subscription};
-use crate::lrs::feed::Batch;
-use crate::overrides::Mechanism;
-use crate::resources::name::ResourceName;
 
 /// A port without samples for this long, and without unhealthy paths, is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(30);
@@ -147,6 +147,7 @@ impl Port {
                 self.destinations.values_mut().for_each(|destination| destination.probe = None);
             }
             Mechanism::CapacityEstimate => self.state.estimator.forget_capacities(),
+            _ => {}
         }
         if self.state.findings.is_some() {
             self.conclude(key, now);

@@ -177,15 +177,15 @@ mod tests {
 
     use async_trait::async_trait;
     use parking_lot::Mutex;
+    use portolan_core::catalog::Subscription;
+    use portolan_core::catalog::served::{NameScope, Served};
+    use portolan_core::fixtures::{place, served, topology};
     use portolan_federation::net::{BoxStream, Listener};
     use portolan_topology::feedback::Modes;
     use tokio::time::Instant;
 
     use super::*;
-    use crate::catalog::Subscription;
-    use crate::catalog::served::{NameScope, Served};
     use crate::feedback::port::Probed;
-    use crate::resources::fixtures::{place, served, topology};
 
     /// Accepts connections to the `open` addresses, and drops all other packets.
     struct Fake {

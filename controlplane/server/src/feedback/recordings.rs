@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use portolan_core::catalog::served::NameScope;
 use portolan_topology::estimate::replay::Recorder;
 use portolan_topology::estimate::{Outcome, PathState};
 use portolan_topology::names::ServiceId;
 
 use super::port::PortKey;
-use crate::catalog::served::NameScope;
 
 /// The maximum number of recorded ports, and the maximum bytes for each.
 const PORTS: usize = 16;
@@ -73,7 +73,7 @@ impl Recordings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::feedback::paths::tests::degraded;
+    use crate::fixtures::degraded;
 
     #[test]
     fn a_full_set_of_recordings_keeps_those_that_are_running_and_then_the_verdicts() {

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use portolan_core::catalog::memory::{self, FORMAT, Record, Writer, logged};
 use portolan_federation::disk::Disk;
 use portolan_federation::exchange::Entries;
 use portolan_topology::changes::{Selection, differing};
+use portolan_xds::lrs::demand::{DemandKey, Rates};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::task::JoinHandle;
 
 use super::port::{PortKey, State};
-use crate::catalog::memory::{self, FORMAT, Record, Writer, logged};
-use crate::lrs::demand::{DemandKey, Rates};
 
 const PORTS: Record =
     Record { name: "feedback", lost: "after a restart, path health and capacity estimates are learned again" };

@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use portolan_core::catalog::served::Query;
 use portolan_federation::exchange::{Entries, Exchange, Message, Role, Snapshot};
 use portolan_topology::estimate::PathStatus;
 use portolan_topology::names::{NodeName, ServiceId, ZoneName};
+use portolan_xds::lrs::feed::Batch;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
 use super::Outflows;
 use super::port::{PortKey, State};
-use crate::catalog::served::Query;
-use crate::lrs::feed::Batch;
 
 const SAMPLES: &str = "feedback-samples";
 const CLIENTS: &str = "feedback-clients";

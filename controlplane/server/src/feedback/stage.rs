@@ -6,10 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use portolan_core::catalog::Demand;
+use portolan_core::catalog::findings::{Controls, Findings};
+use portolan_core::catalog::served::{Catalog as _, NameScope, PortRef, Query, Served};
+use portolan_core::overrides::Mechanism;
+use portolan_core::tasks::changed;
 use portolan_federation::exchange::Entries;
 use portolan_federation::fleet::POLICY_FEEDBACK_FIELDS;
 use portolan_topology::estimate::{PathState, PathStatus, STEP, Zones};
 use portolan_topology::names::{Locality, ServiceId, ZoneName};
+use portolan_xds::lrs::demand::{Meter, Rates};
+use portolan_xds::lrs::feed::{Batch, Feed};
+use portolan_xds::lrs::store::INTERVAL;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
@@ -22,14 +30,6 @@ use super::recordings::Recordings;
 use super::records::Records;
 use super::replicas::{Changes, Clients, Replicas, put};
 use super::{Feedback, Inputs, Outflows};
-use crate::catalog::Demand;
-use crate::catalog::findings::{Controls, Findings};
-use crate::catalog::served::{Catalog as _, NameScope, PortRef, Query, Served};
-use crate::lrs::demand::{Meter, Rates};
-use crate::lrs::feed::{Batch, Feed};
-use crate::lrs::store::INTERVAL;
-use crate::overrides::Mechanism;
-use crate::slots::changed;
 
 /// The stage's clock starts here, so that times before the start can be expressed.
 const ORIGIN: Duration = Duration::from_secs(366 * 24 * 3600);

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use portolan_federation::net::{Listener, Net};
 use portolan_federation::tls::ClientCertificates;
 
+use crate::config::ports::{Addresses, PortError, open};
 use crate::config::{Network, PlaintextPort, XdsPort};
-use crate::ports::{Addresses, PortError, open};
 
 /// A listener and the address that it is bound to.
 type Bound = (Box<dyn Listener>, SocketAddr);

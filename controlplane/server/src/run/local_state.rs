@@ -3,20 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use portolan_core::catalog::Demand;
+use portolan_core::catalog::exports::Exports;
+use portolan_core::tasks;
+use portolan_core::tasks::changed;
 use portolan_federation::model::{Local, PolicyStanding};
 use portolan_federation::{policy, tracked};
+use portolan_kube::source::Changes;
 use portolan_topology::changes::Selection;
 use portolan_topology::names::{ServiceId, ZoneName};
 use portolan_topology::service::{EndpointsByZone, LocalService, LocalServices};
 use portolan_topology::topology::Topology;
+use portolan_xds::xds::clients::ClientsRegistry;
 use tokio::sync::watch;
-
-use crate::catalog::Demand;
-use crate::exports::Exports;
-use crate::slots::changed;
-use crate::source::Changes;
-use crate::tasks;
-use crate::xds::clients::ClientsRegistry;
 
 /// The interval for counting clients that NACK, so that one that alternates ACK and NACK does not flood gossip.
 const COUNT_EVERY: Duration = Duration::from_secs(2);
@@ -93,7 +92,7 @@ pub(crate) fn exported(mut services: Changes, mut exports: watch::Receiver<Arc<E
             drop(part);
             tokio::select! {
                 () = services.next() => {}
-                () = crate::slots::changed(&mut exports) => {}
+                () = portolan_core::tasks::changed(&mut exports) => {}
                 () = slot.closed() => return,
             }
         }
@@ -137,8 +136,9 @@ pub(crate) async fn count_nacked(clients: Arc<ClientsRegistry>, slot: watch::Sen
 
 #[cfg(test)]
 mod tests {
+    use portolan_core::fixtures::ready;
+
     use super::*;
-    use crate::resources::fixtures::ready;
 
     #[test]
     fn zones_are_published_in_a_form_that_the_first_release_accepts() {

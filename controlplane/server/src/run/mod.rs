@@ -1,18 +1,26 @@
 //! Starts and stops a control plane: opens the listeners, starts the pipeline, then serves.
 
 mod listeners;
+mod local_state;
 mod pipeline;
 mod servers;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use portolan_core::catalog::LiveCatalog;
+use portolan_core::overrides::Overrides;
+use portolan_core::readiness::Readiness;
+use portolan_core::tasks::Tasks;
 use portolan_federation::Federation;
 use portolan_federation::disk::Disk;
 use portolan_federation::net::Net;
 use portolan_federation::nodes::Nodes;
 use portolan_federation::supervisor::TaskFailure;
 use portolan_federation::tls::CredentialsError;
+use portolan_kube::kube::controllers::Controllers;
+use portolan_kube::publishing::Publishing;
+use portolan_kube::source::files::FilesError;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::Instant;
@@ -21,16 +29,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::listeners::Listeners;
 use self::pipeline::{Inputs, Pipeline};
-use crate::catalog::LiveCatalog;
+use crate::admin::liveness::Liveness;
+use crate::config::ports::{Addresses, PortError};
 use crate::config::{Config, Options};
-use crate::kube::controllers::Controllers;
-use crate::liveness::Liveness;
-use crate::overrides::Overrides;
-use crate::ports::{Addresses, PortError};
-use crate::publishing::Publishing;
-use crate::readiness::Readiness;
-use crate::source::files::FilesError;
-use crate::tasks::Tasks;
 use crate::topology_file::TopologyError;
 
 /// The grace period for open streams at shutdown.
@@ -97,7 +98,8 @@ impl Running {
         &self.pipeline.federation
     }
 
-    pub(crate) fn liveness(&self) -> Liveness {
+    #[doc(hidden)]
+    pub fn liveness(&self) -> Liveness {
         self.pipeline.liveness()
     }
 

@@ -5,50 +5,50 @@ use std::future::pending;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use portolan_core::catalog::exports::Exports;
+use portolan_core::catalog::{LiveCatalog, Streams};
+use portolan_core::overrides::Overrides;
+use portolan_core::policy::PolicyService;
+use portolan_core::policy::agreement::Agreement;
+use portolan_core::readiness::Readiness;
+use portolan_core::tasks::changed;
+use portolan_core::tasks::{self, Tasks};
 use portolan_federation::disk::Disk;
 use portolan_federation::model::Wanted;
 use portolan_federation::net::Net;
 use portolan_federation::tls::Credentials;
 use portolan_federation::{Federation, policy};
+use portolan_kube::kube::api::Notes;
+use portolan_kube::kube::api::config::KubeConfig;
+use portolan_kube::kube::api::mirror::Forbidden;
+use portolan_kube::kube::controllers::mcs::exports;
+use portolan_kube::kube::controllers::{Context, Controllers};
+use portolan_kube::source::files::FilesSource;
+use portolan_kube::source::kube::KubeSource;
+use portolan_kube::source::{self, Changes, Source, damp};
 use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, NodeName, ServicePort};
 use portolan_topology::policy::PolicySet;
 use portolan_topology::service::LocalServices;
 use portolan_topology::topology::{Extension, Topology};
+use portolan_xds::gateway::{self, live::Gateways};
+use portolan_xds::lrs::evidence;
+use portolan_xds::lrs::store::LoadStore;
+use portolan_xds::xds::server::XdsServer;
+use portolan_xds::xds_common::Settings;
+use portolan_xds::xds_common::place::NodeZones;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::StartError;
-use crate::catalog::{LiveCatalog, Streams};
+use crate::admin::liveness::Liveness;
 use crate::config::{Options, SourceFrom, TopologyFrom};
 use crate::events::{self, History};
-use crate::exports::Exports;
 use crate::feedback::{self, Feedback};
-use crate::gateway::{self, live::Gateways};
-use crate::kube::api::Notes;
-use crate::kube::api::config::KubeConfig;
-use crate::kube::api::mirror::Forbidden;
-use crate::kube::controllers::mcs::exports;
-use crate::kube::controllers::{Context, Controllers};
-use crate::liveness::Liveness;
-use crate::local_state;
-use crate::lrs::evidence;
-use crate::lrs::store::LoadStore;
-use crate::overrides::Overrides;
-use crate::policy::PolicyService;
-use crate::policy::agreement::Agreement;
-use crate::readiness::Readiness;
-use crate::slots::changed;
-use crate::source::files::FilesSource;
-use crate::source::kube::KubeSource;
-use crate::source::{self, Changes, Source, damp};
-use crate::tasks::{self, Tasks};
+use crate::run::local_state;
 use crate::topology_file::{TopologyFile, TopologyStatus};
-use crate::xds::server::XdsServer;
-use crate::xds_common::Settings;
-use crate::xds_common::place::NodeZones;
 
 /// The watched topology, certificate and source.
 pub(super) struct Inputs {
@@ -163,7 +163,7 @@ impl Pipeline {
         disk: Arc<dyn Disk>,
         shutdown: &CancellationToken,
     ) -> Self {
-        let stored = crate::catalog::memory::stored_services(&*disk);
+        let stored = portolan_core::catalog::memory::stored_services(&*disk);
         inputs.services = source::starting::leave_out(inputs.services, stored, federation.exchange());
         inputs.source.services = inputs.services.snapshots();
         let Inputs { topology, source, .. } = &inputs;

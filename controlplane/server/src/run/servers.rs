@@ -3,8 +3,15 @@
 use std::io;
 use std::sync::Arc;
 
+use portolan_core::tasks;
 use portolan_federation::net::Listener;
 use portolan_federation::tls::{ClientCertificates, Credentials, Incoming, Refusals, Rule};
+use portolan_kube::kube::tokens::Verifier;
+use portolan_xds::lrs::known;
+use portolan_xds::lrs::service::LoadReports;
+use portolan_xds::xds::port::Port;
+use portolan_xds::xds::port::tokens::Tokens;
+use portolan_xds::xds::{grpc_health, grpc_reflection};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -13,15 +20,10 @@ use super::StartError;
 use super::listeners::Listeners;
 use super::pipeline::Pipeline;
 use crate::admin::model::XdsSecurity;
-use crate::admin::{self, Admin, AdminAccess};
+use crate::admin::{self, Admin};
+use crate::config::AdminAccess;
+use crate::config::ports::{Http, Only};
 use crate::drill::DrillLoads;
-use crate::lrs::known;
-use crate::lrs::service::LoadReports;
-use crate::ports::{Http, Only};
-use crate::tasks;
-use crate::xds::port::Port;
-use crate::xds::port::tokens::Tokens;
-use crate::xds::{grpc_health, grpc_reflection};
 
 pub(super) async fn start(
     listeners: Listeners,
@@ -35,7 +37,8 @@ pub(super) async fn start(
     let refusals = Arc::new(Refusals::new("xds"));
     let tokens = match (&xds.settings().options.token_audience, &inputs.kubernetes, listeners.xds_tls) {
         (Some(audience), Some((kube, _)), Some(clients)) => {
-            Some(Tokens::start(kube.client.clone(), audience, inputs.trust_domain.clone(), clients, refusals.clone()))
+            let verifier = Verifier::start(kube.client.clone(), audience);
+            Some(Tokens::new(verifier, inputs.trust_domain.clone(), clients, refusals.clone()))
         }
         _ => None,
     };

@@ -10,6 +10,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use portolan_core::catalog::served::{Catalog, PortRef, Query, Served};
+use portolan_core::gateway::conditions::Statuses;
+use portolan_core::gateway::extension::{Extended, Extension};
+use portolan_core::gateway::grants::Grants;
+use portolan_core::gateway::listeners::{CertificateState, Certificates};
+use portolan_core::gateway::objects::{Certificate, GROUP, GatewayObjects, ObjectName};
+use portolan_core::gateway::plan::{Backend, GatewayPlan, Known};
+use portolan_core::gateway::planner::{Planned, plan_extended};
+use portolan_core::tasks::changed;
+use portolan_core::tasks::{self, Tasks};
 use portolan_federation::tls::check_pair;
 use portolan_topology::names::{ClusterName, Locality};
 use portolan_topology::policy::EffectivePolicy;
@@ -18,19 +28,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::conditions::Statuses;
-use super::grants::Grants;
-use super::listeners::{CertificateState, Certificates};
-use super::objects::{Certificate, GROUP, GatewayObjects, ObjectName};
-use super::plan::{Backend, GatewayPlan, Known};
-use super::planner::{Planned, plan_extended};
-use crate::catalog::served::{Catalog, PortRef, Query, Served};
-use crate::gateway_model::extension::{Extended, Extension};
 use crate::resources::cache::ResourceCache;
 use crate::resources::gateway::GatewayResources;
 use crate::resources::gateway::book::{GatewayBook, ServedGateways};
-use crate::slots::changed;
-use crate::tasks::{self, Tasks};
 
 /// The longest wait for the first complete listing before services are served as if none had routes.
 const SETTLE: Duration = Duration::from_secs(30);
@@ -68,7 +68,8 @@ impl Gateways {
     }
 
     /// Like [`Gateways::start`]. The source must update `extension` before the objects.
-    pub(crate) fn start_extended(inputs: Inputs, extension: watch::Receiver<Arc<Extension>>) -> Self {
+    #[doc(hidden)]
+    pub fn start_extended(inputs: Inputs, extension: watch::Receiver<Arc<Extension>>) -> Self {
         inputs.services.withhold_routes();
         let (slot, statuses) = watch::channel(Arc::default());
         Self { statuses, _task: tasks::spawn("gateway planner", run(inputs, extension, slot)) }
@@ -298,10 +299,11 @@ impl Stage {
 
 #[cfg(test)]
 mod tests {
+    use portolan_core::catalog::served::{NameScope, ServedService};
+    use portolan_core::fixtures::{Told, place, served, topology};
+    use portolan_kube::fixtures::{GATEWAY, extension, objects};
+
     use super::*;
-    use crate::catalog::served::{NameScope, ServedService};
-    use crate::gateway::tests::{GATEWAY, extension, objects};
-    use crate::resources::fixtures::{Told, place, served, topology};
 
     #[tokio::test]
     async fn a_backend_that_comes_before_its_follower_has_begun_is_news() {

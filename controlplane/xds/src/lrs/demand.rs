@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use portolan_core::catalog::served::NameScope;
 use portolan_topology::names::{ServiceId, ZoneName};
-
-use crate::catalog::served::NameScope;
 
 /// A service, the zone of its callers, and the scope of the name that they call.
 pub type DemandKey = (ServiceId, Option<ZoneName>, NameScope);

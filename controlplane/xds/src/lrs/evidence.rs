@@ -16,7 +16,7 @@ const EVERY: Duration = Duration::from_secs(2);
 const LOOKS: u32 = 6;
 
 /// Keeps `hanging` up to date. Each check also removes the store's expired series.
-pub(crate) async fn run(store: Arc<LoadStore>, hanging: watch::Sender<BTreeSet<ClusterName>>) {
+pub async fn run(store: Arc<LoadStore>, hanging: watch::Sender<BTreeSet<ClusterName>>) {
     let mut evidence = Evidence::default();
     loop {
         tokio::select! {
@@ -48,9 +48,10 @@ impl Evidence {
 
 #[cfg(test)]
 mod tests {
+    use portolan_core::fixtures::{place, place_in};
+
     use super::*;
     use crate::lrs::store::{Load, LoadKey};
-    use crate::resources::fixtures::{place, place_in};
 
     fn snapshot(loads: &[(&str, f64, u64, u64)]) -> LoadSnapshot {
         let loads = loads.iter().map(|(service, begun, ended, open)| {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
 use parking_lot::Mutex;
+use portolan_core::catalog::served::{NameScope, PortRef, Query};
 use portolan_topology::estimate::{ClientKind, Sample, Trust};
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::topology::Topology;
@@ -17,7 +18,6 @@ use tokio::time::Instant;
 use super::demand::{DemandKey, Rates};
 use super::identity::{Claims, Identity};
 use super::store::{INTERVAL, Report};
-use crate::catalog::served::{NameScope, PortRef, Query};
 use crate::resources::class::ClientClass;
 use crate::resources::name::ResourceName;
 use crate::xds_common::GATEWAY;
@@ -37,11 +37,11 @@ const PER_REQUEST: f64 = 1000.0;
 /// What the clients in one locality reported about one service port since the last step.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Batch {
+pub struct Batch {
     /// Whether some subscribed client has never reported a call to the port.
-    pub(crate) silent: bool,
+    pub silent: bool,
     /// By destination.
-    pub(crate) samples: Vec<(Locality, Vec<Sample>)>,
+    pub samples: Vec<(Locality, Vec<Sample>)>,
 }
 
 impl Batch {
@@ -88,7 +88,7 @@ fn utilization(report: &Report) -> Option<f64> {
 
 /// Collects from all load report streams of one replica.
 #[derive(Debug)]
-pub(crate) struct Feed {
+pub struct Feed {
     cluster: ClusterName,
     subscribers: Arc<Subscribers>,
     /// Whether the cluster has other replicas, at which a client may have its xDS stream.
@@ -118,18 +118,13 @@ struct Claim {
 
 impl Feed {
     /// Streams are numbered from `first_caller`, which must be far from that of any other replica.
-    pub(crate) fn new(
-        cluster: ClusterName,
-        subscribers: Arc<Subscribers>,
-        replicated: bool,
-        first_caller: u64,
-    ) -> Self {
+    pub fn new(cluster: ClusterName, subscribers: Arc<Subscribers>, replicated: bool, first_caller: u64) -> Self {
         let (next_caller, unsubscribed) = (AtomicU64::new(first_caller), AtomicU64::default());
         Self { cluster, subscribers, replicated, next_caller, unsubscribed, state: Mutex::default() }
     }
 
     /// Removes and returns what has arrived since the last call.
-    pub(crate) fn take(&self) -> Vec<(Query, Batch)> {
+    pub fn take(&self) -> Vec<(Query, Batch)> {
         let mut state = self.state.lock();
         state.waiting = 0;
         state.waiting_by_identity.clear();
@@ -137,7 +132,7 @@ impl Feed {
     }
 
     /// First attempts per second of this cluster's clients, according to the newest report of each.
-    pub(crate) fn rates(&self) -> Rates {
+    pub fn rates(&self) -> Rates {
         let State { rates, logged, .. } = &mut *self.state.lock();
         let mut claims: HashMap<&ServiceId, Claims<'_>> = HashMap::new();
         if rates.keys().any(|claim| claim.bounded) {
@@ -167,7 +162,7 @@ impl Feed {
     }
 
     /// How many reports were for a service that their client does not subscribe to.
-    pub(crate) fn unsubscribed(&self) -> u64 {
+    pub fn unsubscribed(&self) -> u64 {
         self.unsubscribed.load(Ordering::Relaxed)
     }
 

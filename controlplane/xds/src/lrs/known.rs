@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
+use portolan_core::catalog::LiveCatalog;
 use portolan_federation::model::Remote;
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
 use portolan_topology::service::LocalServices;
-
-use crate::catalog::LiveCatalog;
 
 /// Returns the lookup for one request.
 pub type Known = Arc<dyn Fn() -> IsKnown + Send + Sync>;
@@ -15,7 +14,8 @@ pub type Known = Arc<dyn Fn() -> IsKnown + Send + Sync>;
 pub type IsKnown = Box<dyn Fn(&ServiceId) -> bool>;
 
 /// A lookup of the services in `catalog`, including those restored after a restart.
-pub(crate) fn to(catalog: Arc<LiveCatalog>) -> Known {
+#[doc(hidden)]
+pub fn to(catalog: Arc<LiveCatalog>) -> Known {
     Arc::new(move || -> IsKnown {
         let catalog = catalog.clone();
         Box::new(move |service| catalog.with_inputs(|inputs| is_known(&inputs.local, &inputs.remote, service)))
@@ -36,11 +36,13 @@ fn is_known(local: &LocalServices, remote: &Remote, service: &ServiceId) -> bool
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::collections::BTreeMap;
+
     use portolan_federation::model::{RemoteCluster, RemoteList, RemoteService};
     use portolan_topology::service::LocalService;
     use portolan_topology::view::Liveness;
-    use std::collections::BTreeMap;
+
+    use super::*;
 
     #[test]
     fn a_service_is_known_from_any_cluster() {

@@ -3,8 +3,10 @@
 
 #[doc(hidden)] // For `portolan-chaos simulate`.
 pub mod demand;
-pub(crate) mod evidence;
-pub(crate) mod feed;
+#[doc(hidden)]
+pub mod evidence;
+#[doc(hidden)]
+pub mod feed;
 mod identity;
 pub mod known;
 pub mod service;

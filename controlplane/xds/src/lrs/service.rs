@@ -82,11 +82,13 @@ impl LoadReports {
     }
 
     /// Also passes the reports of subscribed clients to `feed`.
-    pub(crate) fn feeding(self, feed: Arc<Feed>) -> Self {
+    #[doc(hidden)]
+    pub fn feeding(self, feed: Arc<Feed>) -> Self {
         Self { feed: Some(feed), ..self }
     }
 
-    pub(crate) fn with(self, settings: Settings) -> Self {
+    #[doc(hidden)]
+    pub fn with(self, settings: Settings) -> Self {
         Self { settings, ..self }
     }
 
@@ -335,9 +337,10 @@ fn listen(
 mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
+    use portolan_core::fixtures;
+
     use super::super::known::IsKnown;
     use super::*;
-    use crate::resources::fixtures;
 
     #[test]
     fn however_many_services_a_request_makes_up_it_looks_for_them_once() {

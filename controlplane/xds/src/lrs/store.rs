@@ -151,7 +151,8 @@ pub struct LoadStore {
     reports: AtomicU64,
     dropped: AtomicU64,
     invalid: AtomicU64,
-    pub(crate) traffic: Traffic,
+    #[doc(hidden)]
+    pub traffic: Traffic,
 }
 
 // `UnwindSafe` is part of the public API. `Charge` prevents the auto impl, but only releases its bytes on drop.
@@ -218,7 +219,8 @@ impl LoadStore {
     }
 
     /// The number of reports ignored because their figures are impossible.
-    pub(crate) fn invalid(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn invalid(&self) -> u64 {
         self.invalid.load(Ordering::Relaxed)
     }
 
@@ -434,8 +436,9 @@ impl Counts {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use tokio::time::advance;
+
+    use super::*;
 
     fn key(source: &str, upstream: &str) -> LoadKey {
         let locality = |zone: &str| Locality {

@@ -8,7 +8,7 @@ const TIERS: [&str; 3] = ["zone", "region", "other_region"];
 const RESULTS: [&str; 2] = ["succeeded", "failed"];
 
 #[derive(Debug, Default)]
-pub(crate) struct Traffic([[AtomicU64; RESULTS.len()]; TIERS.len()]);
+pub struct Traffic([[AtomicU64; RESULTS.len()]; TIERS.len()]);
 
 impl Traffic {
     pub(super) fn add(&self, source: &Locality, destination: &Locality, succeeded: u64, failed: u64) {
@@ -24,7 +24,7 @@ impl Traffic {
     }
 
     /// The calls since the start, by tier and result.
-    pub(crate) fn counts(&self) -> impl Iterator<Item = (&'static str, &'static str, u64)> {
+    pub fn counts(&self) -> impl Iterator<Item = (&'static str, &'static str, u64)> {
         TIERS.into_iter().zip(&self.0).flat_map(|(tier, counters)| {
             RESULTS.into_iter().zip(counters).map(move |(result, calls)| (tier, result, calls.load(Ordering::Relaxed)))
         })
@@ -33,8 +33,9 @@ impl Traffic {
 
 #[cfg(test)]
 mod tests {
+    use portolan_core::fixtures::{place, place_in};
+
     use super::*;
-    use crate::resources::fixtures::{place, place_in};
 
     #[test]
     fn a_zone_spans_clusters_and_an_unknown_zone_is_no_match() {

@@ -2,16 +2,15 @@
 
 use std::sync::Arc;
 
-use prost::Message;
-
+use portolan_core::catalog::served::{Served, ServedService};
+use portolan_core::gateway::plan::ServiceRoutes;
 use portolan_topology::policy::EffectivePolicy;
+use prost::Message;
 
 use super::class::ClientClass;
 use super::name::{ResourceName, authority_of, is_nowhere, nowhere};
 use super::target::Target;
 use super::{Encoded, Kind, Lookup, cluster, endpoints, listener, route, server, service_routes};
-use crate::catalog::served::{Served, ServedService};
-use crate::gateway_model::plan::ServiceRoutes;
 
 /// The state of a service's routes.
 #[derive(Debug, Clone, PartialEq)]

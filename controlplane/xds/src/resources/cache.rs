@@ -12,6 +12,11 @@ use std::sync::{Arc, Weak};
 use std::task::Poll;
 
 use parking_lot::Mutex;
+use portolan_core::catalog::details::Details;
+use portolan_core::catalog::served::{Catalog, Query, Served};
+use portolan_core::catalog::timings::Timings;
+use portolan_core::gateway::plan::ServiceRoutes;
+use portolan_core::tasks::Tasks;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -22,11 +27,6 @@ use super::class::ClientClass;
 use super::name::ResourceNameError;
 use super::target::{Target, only_host};
 use super::{Kind, Lookup};
-use crate::catalog::details::Details;
-use crate::catalog::served::{Catalog, Query, Served};
-use crate::gateway_model::plan::ServiceRoutes;
-use crate::tasks::Tasks;
-use crate::timings::Timings;
 
 /// How many watchers are notified before yielding to the tasks they woke. Small enough that neither the next change nor
 /// the last watcher waits for thousands of tasks, and that responses are sent while still in the CPU cache. Large
@@ -176,7 +176,8 @@ impl ResourceCache {
     }
 
     /// Resolves names in the DNS domain `domain` too, and the hostnames of endpoints by `details`.
-    pub(crate) fn follow_source(&self, domain: Option<&str>, mut details: watch::Receiver<Arc<Details>>) {
+    #[doc(hidden)]
+    pub fn follow_source(&self, domain: Option<&str>, mut details: watch::Receiver<Arc<Details>>) {
         if let Some(domain) = domain {
             *self.shared.domain.lock() = domain.trim().trim_matches('.').to_ascii_lowercase().into();
         }
@@ -193,17 +194,20 @@ impl ResourceCache {
     }
 
     /// The histograms. Changes are timed once these observe the catalog.
-    pub(crate) fn timings(&self) -> &Arc<Timings> {
+    #[doc(hidden)]
+    pub fn timings(&self) -> &Arc<Timings> {
         &self.shared.timings
     }
 
     /// The source's latest details.
-    pub(crate) fn details(&self) -> Arc<Details> {
+    #[doc(hidden)]
+    pub fn details(&self) -> Arc<Details> {
         self.shared.details.lock().clone()
     }
 
     /// What `asked` means to a client in `namespace`.
-    pub(crate) fn resolve(&self, asked: &str, namespace: Option<&str>) -> Result<Target, ResourceNameError> {
+    #[doc(hidden)]
+    pub fn resolve(&self, asked: &str, namespace: Option<&str>) -> Result<Target, ResourceNameError> {
         let domain = self.shared.domain.lock().clone();
         Target::resolve(asked, &domain, namespace)
     }

@@ -1,12 +1,14 @@
 //! Tests the cache against a fake catalog.
 
-use super::cache::{ResourceCache, Wanted, Watch, Watcher};
-use super::class::ClientClass;
-use super::fixtures::{Told, place, place_in, served};
-use super::*;
-use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Once;
+
+use parking_lot::Mutex;
+use portolan_core::fixtures::{Told, place, place_in, served};
+
+use super::cache::{ResourceCache, Wanted, Watch, Watcher};
+use super::class::ClientClass;
+use super::*;
 
 const SHOP: &str = "checkout.shop:8080";
 
@@ -154,7 +156,7 @@ kind: GRPCRoute
 metadata: {name: r, namespace: shop}
 spec: {parentRefs: [{group: '', kind: Service, name: checkout}], rules: [{backendRefs: [{name: a, port: 1}]}]}
 ";
-    let planned = crate::gateway::tests::planned(route).services;
+    let planned = portolan_kube::fixtures::planned(route).services;
     let (own, other) = (place("a"), place_in("use1-b", "a"));
     let watch = |kind, name: &str, client| {
         let listener = Arc::new(Listener::default());
@@ -193,7 +195,7 @@ spec: {parentRefs: [{group: '', kind: Service, name: checkout}], rules: [{backen
 
 #[tokio::test]
 async fn a_pod_s_name_leads_to_that_pod_alone_and_follows_its_address() {
-    use crate::catalog::details::{Details, ServiceDetails};
+    use portolan_core::catalog::details::{Details, ServiceDetails};
 
     let details = |address: &str| {
         let hosts = vec![("checkout-0".into(), address.parse().unwrap())];

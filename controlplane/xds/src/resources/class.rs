@@ -72,7 +72,7 @@ impl ClientClass {
     }
 
     /// How early the client may expire a served timeout. C-core takes a call's start time from a clock that lags its
-    /// other clock by one to two seconds, so with a 1 s timeout nearly every call fails before it is sent.
+    /// other clock by one to two seconds (grpc/grpc#34547), so with a 1 s timeout nearly every call fails before it is sent.
     #[must_use]
     pub fn times_out_early_by(self) -> Duration {
         if self == Self::GrpcCore { Duration::from_secs(2) } else { Duration::ZERO }

@@ -9,13 +9,13 @@ use envoy_types::pb::envoy::config::endpoint::v3::{
     ClusterLoadAssignment, Endpoint as ProtoEndpoint, LbEndpoint, LocalityLbEndpoints,
 };
 use envoy_types::pb::google::protobuf::UInt32Value;
+use portolan_core::catalog::served::ServedService;
 use portolan_topology::names::{Locality as OurLocality, ZoneName};
 use portolan_topology::plan::PlannedLocality;
 use portolan_topology::service::{Endpoint, Health};
 
 use super::server::socket_address;
 use super::shard;
-use crate::catalog::served::ServedService;
 
 /// In percent. Only the planner spills traffic: while one in a thousand of a locality's endpoints is healthy, Envoy
 /// neither discounts its weight nor moves load to the next priority. gRPC ignores this factor.

@@ -6,8 +6,7 @@ use envoy_types::pb::envoy::config::route::v3::route_match::{GrpcRouteMatchOptio
 use envoy_types::pb::envoy::config::route::v3::{HeaderMatcher, QueryParameterMatcher, RouteMatch};
 use envoy_types::pb::envoy::r#type::matcher::v3::string_matcher::MatchPattern;
 use envoy_types::pb::envoy::r#type::matcher::v3::{RegexMatcher, StringMatcher};
-
-use crate::gateway_model::plan::{Matching, PathMatch, TextMatch};
+use portolan_core::gateway::plan::{Matching, PathMatch, TextMatch};
 
 /// The match for Envoy, and for the Rust client's HTTP routes.
 pub(super) fn proxy_match(matching: &Matching) -> RouteMatch {

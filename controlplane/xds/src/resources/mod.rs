@@ -18,8 +18,6 @@ mod cache_tests;
 pub mod class;
 mod cluster;
 mod endpoints;
-#[cfg(test)]
-pub(crate) mod fixtures;
 pub mod gateway;
 mod listener;
 mod matching;
@@ -34,7 +32,8 @@ mod service_routes;
 #[cfg(test)]
 mod service_routes_tests;
 mod shard;
-pub(crate) mod target;
+#[doc(hidden)]
+pub mod target;
 #[cfg(test)]
 mod tests;
 

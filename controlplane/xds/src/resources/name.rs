@@ -20,10 +20,10 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use portolan_core::catalog::served::{NameScope, PortRef, Query};
 use portolan_topology::names::{Locality, NameError, ServiceId};
 
 use super::Kind;
-use crate::catalog::served::{NameScope, PortRef, Query};
 
 pub(super) const CLUSTER_SUFFIX: &str = ".svc.cluster.local";
 pub(super) const CLUSTERSET_SUFFIX: &str = ".svc.clusterset.local";
@@ -197,8 +197,9 @@ impl fmt::Display for ResourceName {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn read(text: &str) -> ResourceName {
         text.parse().unwrap()

@@ -13,16 +13,16 @@ use envoy_types::pb::envoy::extensions::load_balancing_policies::wrr_locality::v
 use portolan_client::xds::hashing::{HashOn, HashPolicy};
 use portolan_client::xds::routing::Forward;
 use portolan_client::xds::{model as client_model, resources as client};
+use portolan_core::catalog::served::{Served, ServedService};
+use portolan_core::fixtures::{place, planned, ready, service};
 use portolan_topology::policy::{
     Backoff, Connection, EffectivePolicy, OutlierDetection, Retry, RetryOn, Strategy as Balancer, Warmup,
 };
 use prost::Message;
 
 use super::class::ClientClass;
-use super::fixtures::{place, planned, ready, service};
 use super::tests::{CLASSES, accepted, decode, encoded};
 use super::*;
-use crate::catalog::served::{Served, ServedService};
 
 /// `checkout.shop` with one ready endpoint, under `policy`.
 fn limited(policy: EffectivePolicy) -> Served {

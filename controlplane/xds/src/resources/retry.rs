@@ -14,7 +14,6 @@ use envoy_types::util::pack_any;
 use portolan_topology::policy::{Retry, RetryOn};
 
 use super::class::ClientClass;
-
 use super::route::duration;
 
 /// Envoy's retry conditions for requests that never reached a server.

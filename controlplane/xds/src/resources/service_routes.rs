@@ -9,13 +9,13 @@ use envoy_types::pb::envoy::config::route::v3::{
     DirectResponseAction, RetryPolicy, Route, RouteAction, RouteConfiguration, WeightedCluster,
 };
 use envoy_types::pb::google::protobuf::UInt32Value;
+use portolan_core::gateway::plan::{Action, Forward, Limit, ServiceRoute, Share};
 use portolan_topology::policy::{EffectivePolicy, Retry};
 
 use super::class::ClientClass;
 use super::matching::{grpc_match, proxy_match};
 use super::name::{ResourceName, nowhere};
 use super::{Kind, retry, route};
-use crate::gateway_model::plan::{Action, Forward, Limit, ServiceRoute, Share};
 
 /// The service that the routes belong to, as the client requested it.
 #[derive(Debug, Clone, Copy)]

@@ -12,17 +12,17 @@ use envoy_types::pb::envoy::config::route::v3::route_match::PathSpecifier;
 use envoy_types::pb::envoy::config::route::v3::{Route, RouteAction, RouteConfiguration};
 use portolan_client::xds::matching::RequestHead;
 use portolan_client::xds::{resources as client, routing};
+use portolan_core::catalog::served::Served;
+use portolan_core::fixtures::{place, planned as locality, service};
+use portolan_kube::fixtures::service_routes;
 use portolan_topology::policy::{EffectivePolicy, Retry};
 use prost::Message;
 
 use super::build::{Routes, build};
 use super::class::ClientClass;
-use super::fixtures::{place, planned as locality, service};
 use super::name::ResourceName;
 use super::tests::{CLASSES, accepted};
 use super::*;
-use crate::catalog::served::Served;
-use crate::gateway::tests::service_routes;
 
 const SHOP: &str = "checkout.shop:8080";
 

@@ -3,25 +3,25 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use portolan_core::catalog::details::Details;
+use portolan_core::catalog::served::{Served, ServedService};
 use portolan_topology::plan::PlannedLocality;
 use portolan_topology::service::Endpoint;
 
 use super::Kind;
 use super::name::{CLUSTER_SUFFIX, CLUSTERSET_SUFFIX, ResourceName, ResourceNameError};
-use crate::catalog::details::Details;
-use crate::catalog::served::{Served, ServedService};
 
 /// What a client dials.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Target {
-    pub(crate) name: ResourceName,
+pub struct Target {
+    pub name: ResourceName,
     /// The hostname of one endpoint, as in `cart-0.cart.shop.svc`.
-    pub(crate) host: Option<Arc<str>>,
+    pub host: Option<Arc<str>>,
 }
 
 impl Target {
     /// Resolves `asked` in a cluster with the DNS domain `domain`, for a client in `namespace`.
-    pub(crate) fn resolve(asked: &str, domain: &str, namespace: Option<&str>) -> Result<Self, ResourceNameError> {
+    pub fn resolve(asked: &str, domain: &str, namespace: Option<&str>) -> Result<Self, ResourceNameError> {
         let error = match asked.parse() {
             Ok(name) => return Ok(Self { name, host: None }),
             Err(error) => error,

@@ -21,16 +21,16 @@ use envoy_types::pb::envoy::extensions::load_balancing_policies::wrr_locality::v
 use envoy_types::pb::google::protobuf::Any;
 use envoy_types::pb::google::protobuf::value::Kind as ValueKind;
 use portolan_client::xds::resources as client;
+use portolan_core::catalog::served::{Served, ServedService};
+use portolan_core::fixtures::{place, place_in, planned, ready, served, service};
 use portolan_topology::service::{Endpoint, Health, Shard};
 use proptest::prelude::*;
 use prost::Message;
 
 use super::build::{Routes, build, is_unmoved};
 use super::class::ClientClass;
-use super::fixtures::{place, place_in, planned, ready, served, service};
 use super::name::ResourceName;
 use super::*;
-use crate::catalog::served::{Served, ServedService};
 
 pub(super) const CLASSES: [ClientClass; 7] = [
     ClientClass::Envoy,

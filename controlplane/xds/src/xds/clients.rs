@@ -304,8 +304,9 @@ impl Drop for Registered {
 
 #[cfg(test)]
 mod tests {
+    use portolan_core::fixtures::place;
+
     use super::*;
-    use crate::resources::fixtures::place;
 
     #[test]
     fn what_a_client_says_of_itself_is_kept_up_to_a_limit() {

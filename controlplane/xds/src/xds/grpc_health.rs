@@ -1,16 +1,15 @@
 //! The gRPC health service of the xDS port: SERVING once this control plane is ready, and not before.
 
+use portolan_core::readiness::Readiness;
 use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::server::health_reporter;
-
-use crate::readiness::Readiness;
 
 /// The service name for the whole server, which health checkers use by default.
 const OVERALL: &str = "";
 
 /// A health service that follows `readiness`. Clones share its state.
-pub(crate) async fn follow(readiness: Readiness) -> HealthServer<impl Health> {
+pub async fn follow(readiness: Readiness) -> HealthServer<impl Health> {
     let (reporter, service) = health_reporter();
     reporter.set_service_status(OVERALL, ServingStatus::NotServing).await;
     tokio::spawn(async move {

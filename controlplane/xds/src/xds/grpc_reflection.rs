@@ -10,12 +10,12 @@ use tonic_reflection::server::{Builder, Error, v1, v1alpha};
 const DISCOVERY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/xds.bin"));
 
 /// The reflection service of the xDS port.
-pub(crate) fn service() -> Result<v1::ServerReflectionServer<impl v1::ServerReflection>, Error> {
+pub fn service() -> Result<v1::ServerReflectionServer<impl v1::ServerReflection>, Error> {
     builder().build_v1()
 }
 
 /// The `v1alpha` reflection service, for tools that do not support `v1`.
-pub(crate) fn old_service() -> Result<v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection>, Error> {
+pub fn old_service() -> Result<v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection>, Error> {
     builder().build_v1alpha()
 }
 

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
+use portolan_core::gateway::objects::ObjectName;
 
 use super::clients::Identity;
 use super::inbox::Inbox;
-use crate::gateway::objects::ObjectName;
 use crate::resources::gateway::GatewayResources;
 use crate::resources::gateway::book::{GatewayBook, GatewayWatch, GatewayWatcher};
 use crate::resources::{Kind, Lookup};
-pub(crate) use crate::xds_common::GATEWAY;
+pub use crate::xds_common::GATEWAY;
 use crate::xds_common::metadata;
 use crate::xds_common::principal::Principal;
 

@@ -9,11 +9,14 @@ pub mod csds;
 pub mod delta;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
-pub(crate) mod grpc_health;
-pub(crate) mod grpc_reflection;
+#[doc(hidden)]
+pub mod grpc_health;
+#[doc(hidden)]
+pub mod grpc_reflection;
 mod inbox;
 mod membership;
-pub(crate) mod nacks;
+#[doc(hidden)]
+pub mod nacks;
 mod open;
 pub mod port;
 pub mod protocol;
@@ -24,5 +27,7 @@ mod stream;
 mod tests;
 mod wire;
 
+#[doc(hidden)]
+pub use membership::GATEWAY;
+
 pub use crate::xds_common::counters;
-pub(crate) use membership::GATEWAY;

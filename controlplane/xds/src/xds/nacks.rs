@@ -10,15 +10,15 @@ use crate::resources::Kind;
 
 /// The first of `count` NACKs.
 #[derive(Debug)]
-pub(crate) struct Nack {
-    pub(crate) kind: Kind,
-    pub(crate) node: String,
-    pub(crate) reason: Arc<str>,
-    pub(crate) count: u64,
+pub struct Nack {
+    pub kind: Kind,
+    pub node: String,
+    pub reason: Arc<str>,
+    pub count: u64,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Nacks {
+pub struct Nacks {
     pending: Mutex<BTreeMap<Kind, Nack>>,
     added: Notify,
 }
@@ -31,7 +31,7 @@ impl Nacks {
     }
 
     /// Waits for NACKs, and takes them.
-    pub(crate) async fn next(&self) -> Vec<Nack> {
+    pub async fn next(&self) -> Vec<Nack> {
         self.added.notified().await;
         std::mem::take(&mut *self.pending.lock()).into_values().collect()
     }

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use portolan_core::tasks::changed;
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -12,7 +13,6 @@ use super::counters::count;
 use super::protocol::holding::Holding;
 use super::server::Shared;
 use crate::resources::Kind;
-use crate::slots::changed;
 use crate::xds_common::place::NodeZones;
 
 /// How often streams are checked for stalls.

@@ -4,6 +4,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use portolan_core::catalog::served::Catalog;
+use portolan_core::tasks;
 use portolan_topology::names::ClusterName;
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
@@ -26,11 +28,9 @@ use super::protocol::holding::Holding;
 use super::sotw::StateOfTheWorld;
 use super::stream::ClientStream;
 use super::wire::{Requests, Wire};
-use crate::catalog::served::Catalog;
 use crate::resources::Kind;
 use crate::resources::cache::ResourceCache;
 use crate::resources::gateway::book::GatewayBook;
-use crate::tasks;
 use crate::xds_common::Settings;
 use crate::xds_common::budget::Budgets;
 use crate::xds_common::subscribers::Subscribers;
@@ -71,7 +71,8 @@ impl XdsServer {
         Self::with(catalog, topology, cluster, Settings::default())
     }
 
-    pub(crate) fn with(
+    #[doc(hidden)]
+    pub fn with(
         catalog: Arc<dyn Catalog>,
         topology: watch::Receiver<Arc<Topology>>,
         cluster: ClusterName,
@@ -104,16 +105,19 @@ impl XdsServer {
             .with(ClientStatus::new(self.clone()).service())
     }
 
-    pub(crate) fn settings(&self) -> &Settings {
+    #[doc(hidden)]
+    pub fn settings(&self) -> &Settings {
         &self.shared.settings
     }
 
-    pub(crate) fn nacks(&self) -> &Arc<Nacks> {
+    #[doc(hidden)]
+    pub fn nacks(&self) -> &Arc<Nacks> {
         &self.shared.nacks
     }
 
     /// When and why a client was last refused for its memory budget.
-    pub(crate) fn last_over_budget(&self) -> Option<(Instant, String)> {
+    #[doc(hidden)]
+    pub fn last_over_budget(&self) -> Option<(Instant, String)> {
         self.shared.budgets.last_refusal()
     }
 
@@ -124,7 +128,8 @@ impl XdsServer {
     }
 
     /// The endpoint assignments that each client subscribes to.
-    pub(crate) fn subscribers(&self) -> &Arc<Subscribers> {
+    #[doc(hidden)]
+    pub fn subscribers(&self) -> &Arc<Subscribers> {
         &self.shared.subscribers
     }
 

@@ -4,10 +4,10 @@
 pub(crate) mod budget;
 pub mod counters;
 pub(crate) mod misuse;
-pub(crate) mod options;
-pub(crate) mod place;
+pub mod options;
+pub mod place;
 pub(crate) mod principal;
-pub(crate) mod subscribers;
+pub mod subscribers;
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use envoy_types::pb::envoy::config::core::v3::Node;
 use envoy_types::pb::google::protobuf::value::Kind;
 
 /// The key in a node's metadata by which an Envoy names its gateway, `NAMESPACE/NAME`.
-pub(crate) const GATEWAY: &str = "portolan.dev/gateway";
+pub const GATEWAY: &str = "portolan.dev/gateway";
 /// The key by which a client names the Kubernetes Node that it runs on.
 pub(crate) const KUBERNETES_NODE: &str = "portolan.dev/node";
 /// The key by which a client without an identity names its namespace.
@@ -23,13 +23,13 @@ pub(crate) const NAMESPACE: &str = "portolan.dev/namespace";
 
 /// What the services of the port need besides the topology.
 #[derive(Debug, Clone)]
-pub(crate) struct Settings {
-    pub(crate) options: Arc<options::XdsOptions>,
+pub struct Settings {
+    pub options: Arc<options::XdsOptions>,
     pub(crate) zones: place::NodeZones,
 }
 
 impl Settings {
-    pub(crate) fn new(options: options::XdsOptions, zones: Option<place::NodeZones>) -> Self {
+    pub fn new(options: options::XdsOptions, zones: Option<place::NodeZones>) -> Self {
         let zones = zones.unwrap_or_else(|| tokio::sync::watch::channel(Arc::default()).1);
         Self { options: Arc::new(options), zones }
     }

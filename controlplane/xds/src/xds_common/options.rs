@@ -53,7 +53,8 @@ impl Default for XdsOptions {
 
 impl XdsOptions {
     /// Refuses flags that would have no effect.
-    pub(crate) fn check(&self, kubernetes: bool, tls: bool) -> Result<(), String> {
+    #[doc(hidden)]
+    pub fn check(&self, kubernetes: bool, tls: bool) -> Result<(), String> {
         let problem = if self.token_audience.is_some() && !kubernetes {
             "--xds-token-audience requires --source kube, because the API server verifies the tokens"
         } else if self.token_audience.is_some() && !tls {

@@ -12,7 +12,7 @@ use super::principal::Principal;
 use super::{KUBERNETES_NODE, metadata};
 
 /// The zone of each Kubernetes Node of this cluster.
-pub(crate) type NodeZones = watch::Receiver<Arc<HashMap<String, ZoneName>>>;
+pub type NodeZones = watch::Receiver<Arc<HashMap<String, ZoneName>>>;
 
 /// The longest name of a Kubernetes Node.
 const MAX_NODE_NAME: usize = 253;

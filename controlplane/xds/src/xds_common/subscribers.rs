@@ -19,7 +19,7 @@ impl ClientId {
 
 /// The EDS subscriptions of the clients of one replica.
 #[derive(Debug, Default)]
-pub(crate) struct Subscribers(Mutex<State>);
+pub struct Subscribers(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {

@@ -3,11 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use portolan_core::gateway::objects::ObjectName;
+use portolan_xds::xds::GATEWAY;
 use serde_json::{Value, json};
 
 use super::{Client, Security};
-use crate::gateway::objects::ObjectName;
-use crate::xds::GATEWAY;
 
 /// The name of the Envoy cluster for the control plane.
 const PORTOLAN: &str = "portolan";

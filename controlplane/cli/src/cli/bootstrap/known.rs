@@ -2,12 +2,11 @@
 
 use std::net::SocketAddr;
 
+use portolan_server::admin::model::{Status, XdsSecurity};
 use portolan_topology::address::HostPort;
 use portolan_topology::diagnostic::{nearest, one_of};
 use portolan_topology::names::{ClusterName, RegionName, ZoneName};
 use portolan_topology::topology::Topology;
-
-use crate::admin::model::{Status, XdsSecurity};
 
 /// The xDS host name if the chart is installed as documented.
 pub(in crate::cli) const SERVICE: &str = "portolan.portolan.svc";

@@ -12,6 +12,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use known::Known;
+pub(super) use known::{SERVICE, XDS_PORT};
+use portolan_core::gateway::objects::ObjectName;
+use portolan_server::admin::model::Status;
+use portolan_server::topology_file;
 use portolan_topology::address::HostPort;
 use portolan_topology::duration::DurationText;
 use portolan_topology::names::{ClusterName, RegionName, ZoneName};
@@ -19,11 +24,6 @@ use portolan_topology::topology::Topology;
 
 use super::admin_client::{At, Parameters};
 use super::{Failure, format, output};
-use crate::admin::model::Status;
-use crate::gateway::objects::ObjectName;
-use crate::topology_file;
-use known::Known;
-pub(super) use known::{SERVICE, XDS_PORT};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Bootstrap {

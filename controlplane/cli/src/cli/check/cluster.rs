@@ -9,14 +9,14 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition as Crd;
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt as _};
+use portolan_kube::kube::api::{Causes, is_ready};
+use portolan_kube::source::kube::LEASE;
 use portolan_topology::topology::Cluster;
 use serde::Deserialize;
 
 use super::super::forward::state;
 use super::clock;
 use super::finding::Finding;
-use crate::kube::api::{Causes, is_ready};
-use crate::source::kube::LEASE;
 
 /// The oldest Kubernetes version that the chart supports. The chart needs the `preStop` sleep action.
 const OLDEST: (u32, u32) = (1, 30);
@@ -245,10 +245,11 @@ fn some(names: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::finding::Mark;
-    use super::*;
     use portolan_topology::topology::Topology;
     use serde_json::json;
+
+    use super::super::finding::Mark;
+    use super::*;
 
     fn node(name: &str, zone: &str) -> Node {
         let labels = match zone {

@@ -16,6 +16,9 @@ use clap::Args;
 use jiff::SignedDuration;
 use kube::{Client, ResourceExt as _};
 use portolan_federation::tls::{CredentialFiles, Credentials};
+use portolan_kube::kube::api::Causes;
+use portolan_server::admin::model::{Extended, Status};
+use portolan_server::topology_file;
 use portolan_topology::names::ClusterName;
 use portolan_topology::topology::Topology;
 
@@ -23,9 +26,6 @@ use self::finding::{Finding, Mark};
 use self::permissions::Who;
 use super::admin_client::At;
 use super::{Failure, output};
-use crate::admin::model::{Extended, Status};
-use crate::kube::api::Causes;
-use crate::topology_file;
 
 /// Portolan's own CRDs.
 const DEFINITIONS: [&str; 2] = ["drains.portolan.dev", "trafficpolicies.portolan.dev"];
@@ -227,7 +227,7 @@ impl Report {
                 .context("this version of portolan cannot parse the response")
         });
         match status {
-            Ok(Extended { base: status, extension }) => {
+            Ok(Extended { base: status, extension, .. }) => {
                 if std::mem::take(&mut self.defined) {
                     self.findings.extend(plane::objects(&status));
                 }

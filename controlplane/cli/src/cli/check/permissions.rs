@@ -7,9 +7,9 @@ use k8s_openapi::api::authorization::v1::{
 };
 use kube::api::PostParams;
 use kube::{Api, Client};
+use portolan_kube::kube::api::Causes;
 
 use super::finding::Finding;
-use crate::kube::api::Causes;
 
 /// A namespaced or cluster-wide permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -220,12 +220,13 @@ async fn allowed(client: &Client, who: Who<'_>, right: &Right<'_>, namespace: &s
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::*;
     use serde_json::Value;
 
-    const LEAST: &str = include_str!("../../../../deploy/helm/golden/least.yaml");
+    use super::*;
+
+    const LEAST: &str = include_str!("../../../../../deploy/helm/golden/least.yaml");
     /// A rendered chart that watches Pods.
-    const FULL: &str = include_str!("../../../../deploy/helm/golden/full.yaml");
+    const FULL: &str = include_str!("../../../../../deploy/helm/golden/full.yaml");
 
     /// The permissions that a rendered chart's bound roles grant, as (namespaced, group, resource, verb).
     fn granted(chart: &str) -> BTreeSet<(bool, String, String, String)> {

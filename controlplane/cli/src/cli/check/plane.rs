@@ -1,11 +1,11 @@
 //! Evaluates the status of a running control plane. Pure.
 
+use portolan_server::admin::model::{Problem, Severity, Status};
+use portolan_server::admin::words::age;
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 
 use super::finding::Finding;
-use crate::admin::model::{Problem, Severity, Status};
-use crate::admin::words::age;
 
 /// This program's version.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -41,11 +41,11 @@ pub(super) fn objects(status: &Status) -> Option<Finding> {
     status.policy.config.is_empty().then(|| Finding::warning("policy", seen, mend))
 }
 
-pub(super) fn problem(Problem { kind, severity, message, fix }: Problem) -> Finding {
+pub(super) fn problem(Problem { kind, severity, message, fix, .. }: Problem) -> Finding {
     let seen = format!("{kind}: {message}");
     match severity {
         Severity::Error => Finding::bad("problem", seen, fix),
-        Severity::Warning => Finding::warning("problem", seen, fix),
+        _ => Finding::warning("problem", seen, fix),
     }
 }
 

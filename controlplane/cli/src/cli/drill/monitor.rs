@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use portolan_core::catalog::what_if::model::Figures;
+use portolan_server::drill::model::{AddedErrors, LoadSummary, Status};
 use portolan_topology::names::{ClusterName, Locality};
 use portolan_topology::policy::Scope;
 
-use crate::catalog::what_if::model::Figures;
 use crate::cli::what_if::render::names;
-use crate::drill::model::{AddedErrors, LoadSummary, Status};
 
 /// A cluster's reports are missing once its latest summary is this old.
 pub(super) const SILENCE: Duration = Duration::from_secs(10);
@@ -173,8 +173,9 @@ pub(super) fn percent(fraction: f64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use portolan_server::drill::model::ClusterLoad;
+
     use super::*;
-    use crate::drill::model::ClusterLoad;
 
     fn seconds(seconds: u64) -> Duration {
         Duration::from_secs(seconds)

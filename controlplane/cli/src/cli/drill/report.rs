@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use portolan_core::catalog::what_if::model::Case;
 use portolan_topology::names::Locality;
 use portolan_topology::policy::Scope;
 use serde::Serialize;
@@ -10,7 +11,6 @@ use serde::Serialize;
 use super::Drill;
 use super::monitor::{Abort, Sample, percent};
 use super::session::{RETURNED, Run};
-use crate::catalog::what_if::model::Case;
 use crate::cli::format::table;
 use crate::report::html::{self, Check};
 use crate::report::svg::{Frame, escape, round_up};

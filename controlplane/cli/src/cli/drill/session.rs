@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use hyper::Method;
+use portolan_core::catalog::what_if::model::{Case, Outcome};
+use portolan_core::policy::drain::drill::Renewal;
+use portolan_server::drill::LINGER;
+use portolan_server::drill::model::Status;
 use portolan_topology::duration::DurationText;
 use serde_json::Value;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -12,12 +16,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::monitor::{Abort, Monitor, SILENCE, Sample, percent};
 use super::{Drill, PATH};
-use crate::catalog::what_if::model::{Case, Outcome};
 use crate::cli::admin_client::{Parameters, request};
 use crate::cli::{output, what_if};
-use crate::drill::LINGER;
-use crate::drill::model::Status;
-use crate::policy::drain::drill::Renewal;
 
 const POLL: Duration = Duration::from_secs(1);
 /// The timeouts of a read and of a write. A read can be retried before reports count as missing.

@@ -12,6 +12,7 @@ use clap::Args;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
 use kube::api::ListParams;
+use portolan_kube::kube::client::{Access, connect};
 use portolan_topology::address::HostPort;
 use portolan_topology::document;
 
@@ -19,7 +20,6 @@ use self::manifests::Injection;
 use super::bootstrap::{SERVICE, XDS_PORT, host_and_port};
 use super::forward::{NAMESPACE, SELECTOR};
 use super::{Failure, output};
-use crate::kube::client::{Access, connect};
 
 #[derive(Debug, Args)]
 pub(super) struct Inject {

@@ -1,12 +1,12 @@
 //! The part of `explain` that shows what a plan is based on: demand and capacity.
 
+use portolan_server::admin::model::PlanBasis;
+use portolan_server::feedback::paths::percent;
 use portolan_topology::feedback::CapacitySource;
 use portolan_topology::plan::Load;
 
 use super::NONE;
-use crate::admin::model::PlanBasis;
 use crate::cli::format::table;
-use crate::feedback::paths::percent;
 
 /// The load and capacity of each destination, if any is known.
 pub(super) fn figures(basis: &PlanBasis) -> String {

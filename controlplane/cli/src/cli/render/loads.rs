@@ -1,7 +1,8 @@
 //! The load that clients report, as a table.
 
+use portolan_server::admin::model::{LoadFigures, Loads};
+
 use super::NONE;
-use crate::admin::model::{LoadFigures, Loads};
 use crate::cli::format::table;
 
 /// One row per source and destination. `wide` adds ORCA metrics and a row for each reported endpoint.

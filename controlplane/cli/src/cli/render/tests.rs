@@ -2,14 +2,14 @@
 
 use std::num::NonZeroU32;
 
+use portolan_server::admin::words::status::EXPIRES_SOON;
+use portolan_server::fixtures::degraded;
 use portolan_topology::names::Locality;
 use portolan_topology::plan::{Omitted, OmittedBecause, Plan, Reason, Route, Tier};
 use portolan_topology::view::Liveness;
 use serde_json::json;
 
 use super::*;
-use crate::admin::words::status::EXPIRES_SOON;
-use crate::feedback::paths::tests::degraded;
 
 fn cluster(name: &str, region: &str, own: bool) -> ClusterShown {
     ClusterShown {
@@ -68,6 +68,12 @@ fn a_status() -> Status {
     .unwrap();
     status.clusters = vec![cluster("use1-a", "us-east", true), silent];
     status
+}
+
+fn status_with(change: impl FnOnce(&mut Extension)) -> Extended<Status> {
+    let mut extension = Extension::default();
+    change(&mut extension);
+    Extended::new(a_status(), extension)
 }
 
 #[test]
@@ -184,7 +190,7 @@ fn status_shows_versions_lag_and_a_lost_quorum() {
     let extension = serde_json::from_value(json!({"noQuorum": true, "fleet": {
         "use1-a": {"versions": ["0.2.0"], "features": ["a", "b"]},
         "usw2-a": {"versions": ["0.1.0", "0.2.0"], "laggingMs": 12_000, "policyLag": 3}}}));
-    let extended = Extended { base, extension: extension.unwrap() };
+    let extended = Extended::new(base, extension.unwrap());
     assert_eq!(
         super::status(&extended, false),
         "\
@@ -318,7 +324,7 @@ fn explain_shows_demand_capacity_and_limited_paths() {
         ],
     }));
     assert_eq!(
-        super::explain(&Extended { base, extension: extension.unwrap() }, false),
+        super::explain(&Extended::new(base, extension.unwrap()), false),
         format!(
             "\
 TIER          LOCALITY           READY  CARRIES  SHARE  BECAUSE
@@ -342,8 +348,7 @@ us-east-1b/use1-a  0 rps  unknown   –                   –     –
 fn status_groups_service_notes_and_lists_every_warning_of_a_file() {
     let notes =
         ["a", "b", "c", "d", "e"].map(|name| (format!("{name}.shop").parse().unwrap(), vec!["same".to_owned()]));
-    let mut shown =
-        Extended { base: a_status(), extension: Extension { service_notes: notes.into(), ..Extension::default() } };
+    let mut shown = status_with(|extension| extension.service_notes = notes.into());
     let warnings = "m.yaml:1:1: warning: first\n  1 | kind: service\n    | ^\nsecond";
     shown.base.source.warnings = [("m.yaml".to_owned(), warnings.to_owned())].into();
     let text = super::status(&shown, false);
@@ -355,7 +360,7 @@ fn status_groups_service_notes_and_lists_every_warning_of_a_file() {
 #[test]
 fn status_lists_unhealthy_paths_up_to_a_limit() {
     let paths = (1..=23).map(|port| degraded(port, "a", "b")).collect();
-    let shown = Extended { base: a_status(), extension: Extension { paths, ..Extension::default() } };
+    let shown = status_with(|extension| extension.paths = paths);
     let listed = |wide| super::status(&shown, wide).matches("a → b/use1-a is degraded: 31% errors").count();
     assert_eq!([false, true].map(listed), [20, 23]);
     assert!(super::status(&shown, false).contains("! 3 more paths are not healthy. Next: portolan status -o wide\n"));
@@ -367,7 +372,7 @@ fn status_gives_a_zone_verdict_one_line() {
     for (number, path) in paths.iter_mut().enumerate().skip(1) {
         (path.service, path.status.zone_wide) = (format!("s{}.shop", number % 25).parse().unwrap(), true);
     }
-    let shown = Extended { base: a_status(), extension: Extension { paths, ..Extension::default() } };
+    let shown = status_with(|extension| extension.paths = paths);
     let line = "zone b/use1-a is degraded: 31% errors against 0.1% elsewhere, across the zone's services; services affected: 25";
     assert!(super::status(&shown, false).contains(line));
     assert_eq!([false, true].map(|wide| super::status(&shown, wide).matches("a → b/use1-a is").count()), [1, 30]);
@@ -428,14 +433,14 @@ fn a_silent_cluster_is_explained() {
     silent.complete = false;
     silent.topology = Some("0bad".into());
     let explained = ClusterExplained {
-        because: crate::admin::words::cluster(&silent, &Extension::default(), "9f3c"),
+        because: portolan_server::admin::words::cluster(&silent, &Extension::default(), "9f3c"),
         cluster: silent,
         from: "use1-a".parse().unwrap(),
         services: [("checkout.shop".parse().unwrap(), ReadyOfTotal { ready: 40, total: 40 })].into(),
         lists: 1,
     };
     assert_eq!(
-        explain_cluster(&Extended { base: explained, extension: Extension::default() }, false),
+        explain_cluster(&Extended::new(explained, Extension::default()), false),
         "\
 CLUSTER  REGION   STATE  HEARD  READY  UTIL  POLICY  TOPOLOGY  VERSION
 usw2-a   us-west  stale  74s    80/80  –     r41     0bad      –
@@ -529,7 +534,7 @@ checkout.shop  grpc:8080,metrics:9100  49/50  use1-a, usw2-a  1000 rps  –     
     );
     let extension =
         serde_json::from_value(json!({"totals": {"checkout.shop": {"demand": 1320.0, "capacity": 4900.0}}}));
-    let totals = super::services(&Extended { base: shown.clone(), extension: extension.unwrap() }, false);
+    let totals = super::services(&Extended::new(shown.clone(), extension.unwrap()), false);
     assert!(totals.ends_with("use1-a, usw2-a  1320 rps  27%   yes\n"), "{totals}");
     assert!(services(&shown, true).contains("use1-a 10/10, usw2-a 39/40"));
     let here = json!({"region": "us-east", "zone": "us-east-1a", "cluster": "use1-a"});

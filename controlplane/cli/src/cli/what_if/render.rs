@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use portolan_core::catalog::what_if::model::{Case, Outcome, Prediction, Row, ServicePrediction};
 use portolan_topology::feedback::CapacitySource;
 use portolan_topology::names::ServiceId;
 
-use crate::catalog::what_if::model::{Case, Outcome, Prediction, Row, ServicePrediction};
 use crate::cli::format::table;
 
 /// With more services than this, only those that are not ok are listed.

@@ -12,10 +12,10 @@ use portolan_topology::names::Locality;
 use portolan_topology::policy::document;
 use portolan_topology::policy::{Drain, DrainSpec, PolicyObject, PolicySet, Scope, StoredPolicy};
 use portolan_topology::view::Liveness;
+use world::{START, World, endpoint, list, place, port, query, service, shown, zones};
 
 use super::resolve::SETTLE;
 use super::served::{NameScope, PortRef, Query};
-use world::{START, World, endpoint, list, place, port, query, service, shown, zones};
 
 fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)

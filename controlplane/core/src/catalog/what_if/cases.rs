@@ -15,7 +15,7 @@ const EACH: [(&str, &str); 3] = [("each-region", "region"), ("each-cluster", "cl
 
 /// One scope, or every scope of a kind in turn.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Scopes {
+pub enum Scopes {
     One(Scope),
     /// `region`, `cluster` or `zone`.
     Each(&'static str),

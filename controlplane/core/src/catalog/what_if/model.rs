@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// What becomes of the calls of clients in a lost scope.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum LostDemand {
+pub enum LostDemand {
     /// They continue, and go where those clients would fail over
     #[default]
     Moves,
@@ -17,56 +17,56 @@ pub(crate) enum LostDemand {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Prediction {
+pub struct Prediction {
     /// The cluster whose view of the federation was used.
-    pub(crate) cluster: ClusterName,
-    pub(crate) assumptions: Vec<String>,
-    pub(crate) cases: Vec<Case>,
+    pub cluster: ClusterName,
+    pub assumptions: Vec<String>,
+    pub cases: Vec<Case>,
 }
 
 /// The result of one set of changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Case {
-    pub(crate) name: String,
+pub struct Case {
+    pub name: String,
     /// All services together. The utilization is that of the busiest.
-    pub(crate) localities: Vec<Row>,
+    pub localities: Vec<Row>,
     /// The worst outcome first.
-    pub(crate) services: Vec<ServicePrediction>,
+    pub services: Vec<ServicePrediction>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ServicePrediction {
-    pub(crate) service: ServiceId,
+pub struct ServicePrediction {
+    pub service: ServiceId,
     pub(crate) port: u16,
-    pub(crate) before: Summary,
-    pub(crate) after: Summary,
+    pub before: Summary,
+    pub after: Summary,
     /// The least trusted source of its localities' capacities; `None` if they are unknown.
-    pub(crate) capacity_source: Option<CapacitySource>,
+    pub capacity_source: Option<CapacitySource>,
     pub(crate) target_utilization: f64,
     /// The additional pods that would serve all demand at the target utilization; `None` if capacity is unknown.
-    pub(crate) pods_needed: Option<u32>,
-    pub(crate) localities: Vec<Row>,
-    pub(crate) flows: Vec<Flow>,
+    pub pods_needed: Option<u32>,
+    pub localities: Vec<Row>,
+    pub flows: Vec<Flow>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Summary {
-    pub(crate) outcome: Outcome,
+pub struct Summary {
+    pub outcome: Outcome,
     /// Requests per second.
-    pub(crate) demand: f64,
+    pub demand: f64,
     /// The part of the demand that has no endpoints.
     pub(crate) unserved: f64,
     /// The utilization of the busiest locality.
-    pub(crate) utilization: Option<f64>,
+    pub utilization: Option<f64>,
 }
 
 /// The predicted result for a service, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum Outcome {
+pub enum Outcome {
     Ok,
     /// A locality is further above the target utilization than the planner tolerates.
     AboveTarget,
@@ -93,11 +93,11 @@ impl std::fmt::Display for Outcome {
 /// One destination.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Row {
-    pub(crate) locality: Locality,
-    pub(crate) before: Figures,
-    pub(crate) after: Figures,
-    pub(crate) pods_needed: u32,
+pub struct Row {
+    pub locality: Locality,
+    pub before: Figures,
+    pub after: Figures,
+    pub pods_needed: u32,
 }
 
 impl Row {
@@ -108,17 +108,17 @@ impl Row {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Figures {
-    pub(crate) requests_per_second: f64,
+pub struct Figures {
+    pub requests_per_second: f64,
     /// Its fraction of the demand.
-    pub(crate) share: f64,
-    pub(crate) utilization: Option<f64>,
-    pub(crate) ready: u32,
+    pub share: f64,
+    pub utilization: Option<f64>,
+    pub ready: u32,
 }
 
 impl Figures {
     /// 0 if there is no `total`.
-    pub(crate) fn share_of(part: f64, total: f64) -> f64 {
+    pub fn share_of(part: f64, total: f64) -> f64 {
         if part > 0.0 && total > 0.0 { part / total } else { 0.0 }
     }
 }
@@ -126,9 +126,9 @@ impl Figures {
 /// The requests per second from one locality to another.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Flow {
-    pub(crate) source: Locality,
-    pub(crate) destination: Locality,
-    pub(crate) before: f64,
-    pub(crate) after: f64,
+pub struct Flow {
+    pub source: Locality,
+    pub destination: Locality,
+    pub before: f64,
+    pub after: f64,
 }

@@ -23,27 +23,27 @@ const MAX_RAMP: Duration = Duration::from_secs(24 * 3_600);
 /// A request to start a drill. Nothing is drained until the first [`Renewal`] with a percentage.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(crate) struct Start {
-    pub(crate) scope: Scope,
+pub struct Start {
+    pub scope: Scope,
     #[serde(default)]
-    pub(crate) services: Vec<ServiceId>,
-    pub(crate) restore_over: DurationText,
-    pub(crate) lease: DurationText,
+    pub services: Vec<ServiceId>,
+    pub restore_over: DurationText,
+    pub lease: DurationText,
     #[serde(default)]
-    pub(crate) force: bool,
+    pub force: bool,
 }
 
 /// A request to extend the lease, and to drain `percent` of the scope.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(crate) struct Renewal {
-    pub(crate) percent: u32,
-    pub(crate) over: DurationText,
-    pub(crate) lease: DurationText,
+pub struct Renewal {
+    pub percent: u32,
+    pub over: DurationText,
+    pub lease: DurationText,
 }
 
 /// The Drain of the drill that is running at `now`.
-pub(crate) fn running(set: &PolicySet, now: Timestamp) -> Option<(&StoredPolicy, &DrainSpec)> {
+pub fn running(set: &PolicySet, now: Timestamp) -> Option<(&StoredPolicy, &DrainSpec)> {
     let stored = set.objects.get(KEY)?;
     let PolicyObject::Drain(drain) = &stored.object else { return None };
     drain.spec.end_time.is_none_or(|end| now < end).then_some((stored, &drain.spec))
@@ -51,7 +51,7 @@ pub(crate) fn running(set: &PolicySet, now: Timestamp) -> Option<(&StoredPolicy,
 
 impl PolicyService {
     /// Starts a drill, and returns its ID.
-    pub(crate) async fn start_drill(&self, start: Start, dry_run: bool, writer: Writer) -> Result<u64, Refusal> {
+    pub async fn start_drill(&self, start: Start, dry_run: bool, writer: Writer) -> Result<u64, Refusal> {
         let Start { scope, services, restore_over, lease, force } = start;
         let topology = self.topology.borrow().clone();
         check_scope(&scope, &topology).map_err(Refusal::not_found)?;
@@ -84,7 +84,7 @@ impl PolicyService {
         Ok(self.write(change, &options((!dry_run).then_some(0)), writer).await?.revision)
     }
 
-    pub(crate) async fn renew_drill(&self, id: u64, renewal: &Renewal, writer: Writer) -> Result<(), Refusal> {
+    pub async fn renew_drill(&self, id: u64, renewal: &Renewal, writer: Writer) -> Result<(), Refusal> {
         let set = self.current_set().await?;
         let own = running(&set, Timestamp::now()).filter(|(stored, _)| stored.created == id);
         let (stored, spec) = own.ok_or_else(|| Refusal::not_found(format!("{KEY} has expired or was deleted")))?;
@@ -93,7 +93,7 @@ impl PolicyService {
     }
 
     /// Deletes the drill's Drain, if it still exists.
-    pub(crate) async fn end_drill(&self, id: u64, writer: Writer) -> Result<(), Refusal> {
+    pub async fn end_drill(&self, id: u64, writer: Writer) -> Result<(), Refusal> {
         if self.current_set().await?.objects.get(KEY).is_none_or(|stored| stored.created != id) {
             return Ok(());
         }

@@ -13,7 +13,7 @@ use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 
 use crate::catalog::Inputs;
-use crate::resources::fixtures;
+use crate::fixtures;
 
 const TOPOLOGY: &str = "
 apiVersion: portolan.dev/v1alpha1
@@ -37,7 +37,7 @@ spec:
 ";
 
 /// `ready` lists each `CLUSTER/ZONE` where checkout.shop has a ready endpoint. The local cluster is `use1-a`.
-pub(crate) fn inputs(ready: &[&str], failed: &[&str]) -> Inputs {
+pub fn inputs(ready: &[&str], failed: &[&str]) -> Inputs {
     let id: ServiceId = "checkout.shop".parse().unwrap();
     let ports = vec![Port { number: 80, name: None }];
     let (topology, _) = Topology::parse("topology", TOPOLOGY).unwrap();
@@ -80,7 +80,7 @@ pub(crate) fn inputs(ready: &[&str], failed: &[&str]) -> Inputs {
     }
 }
 
-pub(crate) fn drain(scope: &str) -> Drain {
+pub fn drain(scope: &str) -> Drain {
     let spec = DrainSpec {
         scope: scope.parse().unwrap(),
         services: None,
@@ -95,7 +95,7 @@ pub(crate) fn drain(scope: &str) -> Drain {
     Drain { name: scope.replace('=', "-"), spec }
 }
 
-pub(crate) fn set(drains: &[Drain]) -> PolicySet {
+pub fn set(drains: &[Drain]) -> PolicySet {
     let stored = |drain: &Drain| {
         let object = PolicyObject::Drain(drain.clone());
         let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);

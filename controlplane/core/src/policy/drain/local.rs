@@ -21,12 +21,7 @@ use crate::policy::{PolicyService, Refusal};
 
 impl PolicyService {
     /// The local drain whose Drain `spec` is `body`, and warnings about it. `active` are the overrides in effect.
-    pub(crate) fn local_drain(
-        &self,
-        body: &[u8],
-        by: String,
-        active: &Active,
-    ) -> Result<(Override, Vec<String>), Refusal> {
+    pub fn local_drain(&self, body: &[u8], by: String, active: &Active) -> Result<(Override, Vec<String>), Refusal> {
         let mut spec = spec_of(body)?;
         let reason = spec["reason"].as_str().unwrap_or_default().trim().to_owned();
         if let Some(fields) = spec.as_object_mut() {
@@ -52,7 +47,7 @@ impl PolicyService {
     }
 
     /// Rejects a service that no cluster is known to have.
-    pub(crate) fn require_services(&self, services: &[ServiceId]) -> Result<(), Refusal> {
+    pub fn require_services(&self, services: &[ServiceId]) -> Result<(), Refusal> {
         let inputs = self.catalog.inputs();
         let remote = inputs.remote.clusters.values().flat_map(|cluster| cluster.services.keys());
         let known: BTreeSet<_> = inputs.local.services.keys().chain(remote).collect();
@@ -168,7 +163,7 @@ pub(super) fn command(spec: &DrainSpec, given: &Value, now: Timestamp) -> String
 }
 
 /// ` --NAME VALUE`, quoted for a POSIX shell.
-pub(crate) fn shell_flag(name: &str, value: &str) -> String {
+pub fn shell_flag(name: &str, value: &str) -> String {
     let separator = if value.starts_with('-') { '=' } else { ' ' };
     if !value.is_empty() && value.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:/@".contains(c)) {
         format!(" --{name}{separator}{value}")

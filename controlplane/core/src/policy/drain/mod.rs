@@ -1,9 +1,10 @@
 //! Drains: starting and ending them by scope, their progress, and the services that they would leave without endpoints.
 
-pub(crate) mod drill;
-#[cfg(test)]
-pub(crate) mod fixtures;
-pub(crate) mod local;
+pub mod drill;
+#[cfg(any(test, feature = "fixtures"))]
+#[allow(clippy::unwrap_used)]
+pub mod fixtures;
+pub mod local;
 pub(super) mod progress;
 pub(super) mod reach;
 
@@ -22,7 +23,7 @@ use super::{PolicyService, Refusal, WriteOptions, Writer, Written};
 
 impl PolicyService {
     /// Writes the Drain whose `spec` is `body`, in JSON.
-    pub(crate) async fn drain(&self, body: &[u8], options: &WriteOptions, writer: Writer) -> Result<Written, Refusal> {
+    pub async fn drain(&self, body: &[u8], options: &WriteOptions, writer: Writer) -> Result<Written, Refusal> {
         let given = spec_of(body)?;
         let drain = self.parse_drain(&given)?;
         let command = local::command(&drain.spec, &given, Timestamp::now());
@@ -55,12 +56,7 @@ impl PolicyService {
     }
 
     /// Deletes every Drain of `scope`.
-    pub(crate) async fn undrain(
-        &self,
-        scope: &str,
-        options: &WriteOptions,
-        writer: Writer,
-    ) -> Result<Written, Refusal> {
+    pub async fn undrain(&self, scope: &str, options: &WriteOptions, writer: Writer) -> Result<Written, Refusal> {
         let scope: Scope = scope.parse().map_err(Refusal::invalid)?;
         let set = self.raft().set().borrow().clone();
         let drains = || {

@@ -7,7 +7,7 @@ use kube::core::Status;
 
 /// An error and its causes in one line. A cause that an outer error already quotes is not repeated, and an API server's
 /// refusal is shown as its message.
-pub(crate) struct Causes<'a>(pub(crate) &'a (dyn Error + 'static));
+pub struct Causes<'a>(pub &'a (dyn Error + 'static));
 
 impl fmt::Display for Causes<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,8 +1,7 @@
 //! The watched resource kinds and their API names.
 
 use kube::api::{ApiResource, GroupVersionKind};
-
-use crate::gateway_model::objects::GROUP;
+use portolan_core::gateway::objects::GROUP;
 
 /// A type that is watched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

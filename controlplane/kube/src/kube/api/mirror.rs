@@ -10,20 +10,20 @@ use futures::StreamExt as _;
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, watcher};
 use kube::{Api, Client, ResourceExt as _};
+use portolan_core::tasks;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::backoff::WatchBackoff;
 use super::client::{RENEW_SECONDS, telling};
-use crate::tasks;
 
 /// An object's namespace (empty: none) and name.
 pub(crate) type Name = (String, String);
 
 /// An error message for each kind that RBAC forbids watching. Shared by a replica's mirrors.
 #[derive(Debug, Clone)]
-pub(crate) struct Forbidden(Arc<watch::Sender<BTreeMap<String, String>>>);
+pub struct Forbidden(Arc<watch::Sender<BTreeMap<String, String>>>);
 
 impl Default for Forbidden {
     fn default() -> Self {
@@ -33,7 +33,7 @@ impl Default for Forbidden {
 
 impl Forbidden {
     /// Subscribes to the messages, keyed by RBAC resource name.
-    pub(crate) fn kinds(&self) -> watch::Receiver<BTreeMap<String, String>> {
+    pub fn kinds(&self) -> watch::Receiver<BTreeMap<String, String>> {
         self.0.subscribe()
     }
 

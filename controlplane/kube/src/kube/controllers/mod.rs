@@ -2,13 +2,17 @@
 
 mod conditions;
 mod gateway;
-pub(crate) mod mcs;
+pub mod mcs;
 mod notes;
 mod policy;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use portolan_core::catalog::exports::Exports;
+use portolan_core::gateway::conditions::Statuses;
+use portolan_core::policy::PolicyService;
+use portolan_core::tasks;
 use portolan_federation::model::Remote;
 use portolan_topology::names::{ClusterName, NodeName, ServicePort};
 use portolan_topology::service::LocalServices;
@@ -23,27 +27,23 @@ use super::api::config::KubeConfig;
 use super::api::mirror::Forbidden;
 use super::events::Events;
 use super::lease::{Claim, Lease, Timing};
-use crate::exports::Exports;
-use crate::gateway::conditions::Statuses;
-use crate::policy::PolicyService;
-use crate::tasks;
 
 /// The inputs of the controllers.
 #[derive(Clone)]
-pub(crate) struct Context {
-    pub(crate) cluster: ClusterName,
-    pub(crate) node: NodeName,
-    pub(crate) topology: watch::Receiver<Arc<Topology>>,
-    pub(crate) local: watch::Receiver<Arc<LocalServices>>,
-    pub(crate) remote: watch::Receiver<Arc<Remote>>,
-    pub(crate) exports: watch::Receiver<Arc<Exports>>,
-    pub(crate) gateways: watch::Receiver<Arc<Statuses>>,
-    pub(crate) forbidden: Forbidden,
-    pub(crate) policy: PolicyService,
+pub struct Context {
+    pub cluster: ClusterName,
+    pub node: NodeName,
+    pub topology: watch::Receiver<Arc<Topology>>,
+    pub local: watch::Receiver<Arc<LocalServices>>,
+    pub remote: watch::Receiver<Arc<Remote>>,
+    pub exports: watch::Receiver<Arc<Exports>>,
+    pub gateways: watch::Receiver<Arc<Statuses>>,
+    pub forbidden: Forbidden,
+    pub policy: PolicyService,
 }
 
 /// The running controllers; dropping this stops them.
-pub(crate) struct Controllers {
+pub struct Controllers {
     lease: Lease,
     tasks: Vec<AbortOnDropHandle<()>>,
 }
@@ -51,7 +51,7 @@ pub(crate) struct Controllers {
 impl Controllers {
     /// Starts the controllers. The endpoint lists that imports need are sent to `wanted`. `notes` has the problems to
     /// report as Events.
-    pub(crate) fn start(
+    pub fn start(
         context: &Context,
         config: &KubeConfig,
         wanted: watch::Sender<BTreeSet<ServicePort>>,
@@ -84,7 +84,7 @@ impl Controllers {
     }
 
     /// Stops the controllers, and then releases the Lease.
-    pub(crate) async fn stop(self) {
+    pub async fn stop(self) {
         drop(self.tasks);
         self.lease.release().await;
     }

@@ -13,10 +13,9 @@ mod status;
 mod tests;
 mod traffic_policy;
 
+pub use drain::{Drain, DrainSpec, DrainStatus};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt as _;
-
-pub use drain::{Drain, DrainSpec, DrainStatus};
 pub use status::{ClusterStatus, Condition};
 pub use traffic_policy::{TrafficPolicy, TrafficPolicySpec, TrafficPolicyStatus};
 

@@ -102,7 +102,7 @@ fn covers(schema: &Value, value: &Value, at: &str) {
 /// The chart and users install these files.
 #[test]
 fn the_files_in_deploy_are_what_the_code_derives() {
-    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
     // A chart cannot read files outside its directory, so it has a copy.
     for folder in ["deploy/crds", "deploy/helm/portolan/files/crds"] {
         for (name, text) in files().unwrap() {

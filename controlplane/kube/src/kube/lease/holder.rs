@@ -7,6 +7,7 @@ use k8s_openapi::api::coordination::v1 as api;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::PostParams;
 use kube::{Api, Client};
+use portolan_core::tasks;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -15,7 +16,6 @@ use tokio_util::task::AbortOnDropHandle;
 use super::candidate::{Act, Candidate, Record};
 use super::{Claim, Standing};
 use crate::kube::api::Causes;
-use crate::tasks;
 
 /// The timeout for releasing the Lease at shutdown.
 const FAREWELL: Duration = Duration::from_secs(2);

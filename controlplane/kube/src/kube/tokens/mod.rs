@@ -4,19 +4,25 @@
 //! the cluster's signing keys. The kubelet cannot renew a token during an outage, so expiry is judged by the time of the last
 //! contact.
 
+#[cfg(any(test, feature = "fixtures"))]
+#[allow(clippy::unwrap_used)]
+pub mod fixtures;
 mod jwt;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use jiff::Timestamp;
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
 use kube::api::PostParams;
 use kube::{Api, Client};
 use parking_lot::Mutex;
+use portolan_core::tasks;
+use portolan_core::tokens::{ServiceAccount, TokenError, VerifyToken};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -33,28 +39,10 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const REVIEWS: usize = 16;
 const MAX_VERDICTS: usize = 50_000;
 
-/// The owner of a valid token.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ServiceAccount {
-    pub(crate) namespace: String,
-    pub(crate) name: String,
-    /// The Node of the Pod that the token is bound to.
-    pub(crate) node: Option<String>,
-    pub(crate) expires: Timestamp,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum TokenError {
-    #[error("the service-account token is refused: {0}")]
-    Invalid(String),
-    #[error("the service-account token cannot be verified: {0}")]
-    Unverifiable(String),
-}
-
 /// The result of a review. The outer error is an outage.
 type Review = Result<Result<(), TokenError>, String>;
 
-pub(crate) struct Verifier {
+pub struct Verifier {
     client: Client,
     audience: String,
     /// For tokens without and with a known signature.
@@ -74,13 +62,27 @@ struct State {
     pending: HashMap<String, watch::Sender<Option<Review>>>,
 }
 
+#[async_trait]
+impl VerifyToken for Verifier {
+    async fn owner(self: Arc<Self>, token: &str) -> Result<ServiceAccount, TokenError> {
+        self.verify(token).await
+    }
+}
+
 impl Verifier {
-    pub(crate) fn new(client: Client, audience: String) -> Self {
+    /// Verifies tokens for `audience`, with a task that keeps the signing keys current.
+    pub fn start(client: Client, audience: &str) -> Arc<Self> {
+        let verifier = Arc::new(Self::new(client, audience.to_owned()));
+        tasks::spawn("token signing keys", verifier.clone().maintain()).detach();
+        verifier
+    }
+
+    fn new(client: Client, audience: String) -> Self {
         Self { client, audience, reviews: [(); 2].map(|()| Semaphore::new(REVIEWS)), state: Mutex::default() }
     }
 
     /// Keeps the signing keys current, and forgets old verdicts while the API server answers. Never returns.
-    pub(crate) async fn maintain(self: Arc<Self>) {
+    async fn maintain(self: Arc<Self>) {
         let mut warned = false;
         loop {
             let request = http::Request::get("/openid/v1/jwks").body(Vec::new()).expect("the path is valid");
@@ -103,7 +105,7 @@ impl Verifier {
         }
     }
 
-    pub(crate) async fn verify(self: &Arc<Self>, token: &str) -> Result<ServiceAccount, TokenError> {
+    async fn verify(self: &Arc<Self>, token: &str) -> Result<ServiceAccount, TokenError> {
         let invalid = TokenError::Invalid;
         let claims = Claims::of(token);
         let claims =

@@ -8,15 +8,15 @@ use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::DynamicObject;
 use kube::runtime::watcher::Event;
+use portolan_core::gateway::extension::{BackendTlsSpec, Extension, Labels, Selectors, TlsTarget};
+use portolan_core::gateway::objects::{
+    CONTROLLER, Certificate, Class, Classes, CleartextHttp2, GatewayObjects, GatewaySpec, GrantSpec, GrpcRule,
+    HttpRule, Metadata, Object as GatewayObject, ObjectName, RouteSpec, TLS_SECRET,
+};
 use serde::de::DeserializeOwned;
 
 use super::project::Projected;
 use super::state::{Kept, Name, Noted, Object};
-use crate::gateway_model::extension::{BackendTlsSpec, Extension, Labels, Selectors, TlsTarget};
-use crate::gateway_model::objects::{
-    CONTROLLER, Certificate, Class, Classes, CleartextHttp2, GatewayObjects, GatewaySpec, GrantSpec, GrpcRule,
-    HttpRule, Metadata, Object as GatewayObject, ObjectName, RouteSpec, TLS_SECRET,
-};
 use crate::kube::api::kind::Kind;
 
 /// The `appProtocol` of a port that serves cleartext HTTP/2.

@@ -15,6 +15,10 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use jiff::Timestamp;
+use portolan_core::catalog::details::Details;
+use portolan_core::gateway::extension::Extension as GatewayExtension;
+use portolan_core::gateway::objects::GatewayObjects;
+use portolan_core::tasks;
 use portolan_topology::names::{ClusterName, ZoneName};
 use portolan_topology::topology::Topology;
 use rand::SeedableRng;
@@ -24,12 +28,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::state::{State, Update, Watched};
 use super::{Extension, Services, Source, SourceStatus, publish};
-use crate::catalog::details::Details;
-use crate::gateway_model::extension::Extension as GatewayExtension;
-use crate::gateway_model::objects::GatewayObjects;
 use crate::kube::api::Notes;
 pub use crate::kube::api::config::{KubeConfig, LEASE};
-use crate::tasks;
 
 /// The maximum number of queued updates that are processed as one batch.
 const AT_ONCE: usize = 1024;
@@ -41,7 +41,8 @@ pub struct KubeSource {
     extension: Extension,
     notes: slot::Receiver<Arc<Notes>>,
     /// The zone of each Node.
-    pub(crate) zones: slot::Receiver<Arc<HashMap<String, ZoneName>>>,
+    #[doc(hidden)]
+    pub zones: slot::Receiver<Arc<HashMap<String, ZoneName>>>,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -78,12 +79,14 @@ impl KubeSource {
         self.source.clone()
     }
 
-    pub(crate) fn extension(&self) -> Extension {
+    #[doc(hidden)]
+    pub fn extension(&self) -> Extension {
         self.extension.clone()
     }
 
     /// The problems to report as Kubernetes Events.
-    pub(crate) fn notes(&self) -> slot::Receiver<Arc<Notes>> {
+    #[doc(hidden)]
+    pub fn notes(&self) -> slot::Receiver<Arc<Notes>> {
         self.notes.clone()
     }
 }

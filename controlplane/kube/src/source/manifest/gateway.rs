@@ -5,6 +5,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use portolan_core::gateway::extension::{BackendTlsSpec, Extension, Selectors};
+use portolan_core::gateway::objects::{
+    CLASS, CleartextHttp2, GROUP, GatewayObjects, Metadata, Object, ObjectName, SecretObject, TLS_SECRET,
+};
 use portolan_topology::diagnostic::Report;
 use portolan_topology::document::{Document, Fields};
 use portolan_topology::names::ServiceId;
@@ -12,10 +16,6 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::{Manifest, MetadataObject, Services};
-use crate::gateway_model::extension::{BackendTlsSpec, Extension, Selectors};
-use crate::gateway_model::objects::{
-    CLASS, CleartextHttp2, GROUP, GatewayObjects, Metadata, Object, ObjectName, SecretObject, TLS_SECRET,
-};
 
 /// The only `appProtocol` value that has an effect.
 const CLEARTEXT_HTTP2: &str = "kubernetes.io/h2c";

@@ -9,64 +9,16 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use super::listeners::{CertificateState, Certificates};
-use super::objects::{Certificate, GatewayObjects};
-use super::plan::{Action, Backend, Known, PathMatch, PortPlan, RoutePlan, ServiceRoutes, Site, TextMatch, Upstream};
-use super::planner::{Planned, plan, plan_extended};
-use crate::gateway_model::extension::{Extended, Extension};
+use portolan_core::gateway::listeners::CertificateState;
+use portolan_core::gateway::objects::Certificate;
+use portolan_core::gateway::plan::{Action, Backend, PathMatch, PortPlan, RoutePlan, Site, TextMatch, Upstream};
+use portolan_core::gateway::planner::{Planned, plan};
+
+use crate::fixtures::*;
 use crate::source::manifest;
 
-pub(crate) const GATEWAY: &str = "
-apiVersion: gateway.networking.k8s.io/v1
-kind: Gateway
-metadata: {name: edge, namespace: shop}
-spec:
-  gatewayClassName: portolan
-  listeners:
-  - {name: web, port: 8080, protocol: HTTP}
-";
-
-/// Parses a manifest into objects that are marked as synced.
-pub(crate) fn objects(text: &str) -> GatewayObjects {
-    let (manifest, warnings) = manifest::parse("m.yaml", text).unwrap_or_else(|refused| panic!("{refused}"));
-    assert!(warnings.is_empty(), "{warnings:?}");
-    GatewayObjects { synced: true, ..manifest.gateways().cloned().unwrap_or_default() }
-}
-
-pub(crate) fn extension(text: &str) -> Extension {
-    let (manifest, _) = manifest::parse("m.yaml", text).unwrap();
-    let (services, _) = manifest::join([("m.yaml", &manifest)], &BTreeMap::new());
-    manifest::gateway::join_extensions([&manifest], &services)
-}
-
-/// The file's Secrets, all of them usable.
-pub(crate) fn usable(objects: &GatewayObjects) -> Certificates {
-    let usable = |certificate: &Arc<Certificate>| CertificateState::Usable(certificate.clone());
-    objects.certificates.iter().map(|(name, certificate)| (name.clone(), usable(certificate))).collect()
-}
-
-/// Plans a manifest. Services named `gone*` are absent, `late*` are not known yet, and `idle*` have no usable endpoint.
-pub(crate) fn planned(text: &str) -> Planned {
-    let objects = objects(text);
-    plan_extended(Extended { base: &objects, extension: &extension(text) }, &usable(&objects), known)
-}
-
-/// Plans a manifest and returns the routes of `service`.
-pub(crate) fn service_routes(text: &str, service: &str) -> Option<Arc<ServiceRoutes>> {
-    planned(text).services.get(&service.parse().unwrap()).cloned()
-}
-
-pub(crate) fn known(backend: &Backend) -> Known {
-    match backend.service.name() {
-        name if name.starts_with("gone") => Known::Absent,
-        name if name.starts_with("late") => Known::NotYet,
-        name if name.starts_with("idle") => Known::Idle,
-        _ => Known::Present,
-    }
-}
-
 /// Formats the gateway plans, one line per route.
-pub(crate) fn shown(planned: &Planned) -> String {
+fn shown(planned: &Planned) -> String {
     let mut text = String::new();
     for (name, gateway) in &planned.gateways {
         let address = gateway.address.map(|address| format!(" at {address}")).unwrap_or_default();
@@ -140,8 +92,8 @@ fn show_upstream(upstream: &Upstream) -> String {
 }
 
 /// Formats the failing conditions, one per line.
-pub(crate) fn troubles(planned: &Planned) -> Vec<String> {
-    let line = |trouble: super::conditions::Trouble| {
+fn troubles(planned: &Planned) -> Vec<String> {
+    let line = |trouble: portolan_core::gateway::conditions::Trouble| {
         let condition = trouble.condition;
         format!("{}: {} {}: {}", trouble.object, condition.r#type, condition.reason, condition.message)
     };

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use portolan_core::policy::Refusal;
+use portolan_core::policy::refusal::Class;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-
-use crate::policy::Refusal;
-use crate::policy::refusal::Class;
 
 /// A result is reused for this multiple of its computation time, which limits the cost to 5% of a core.
 const REUSE: u32 = 20;

@@ -3,8 +3,7 @@
 use axum::extract::Path;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-
-use crate::policy::Refusal;
+use portolan_core::policy::Refusal;
 
 /// The page may load only its own files, and cannot turn a string into markup or code.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use portolan_core::catalog::Inputs;
 use portolan_topology::names::ClusterName;
 use portolan_topology::view::Liveness;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::admin::model::{ClientShown, Clients, Extended, ServiceTotals, Services};
-use crate::catalog::Inputs;
 
 const PAGE: usize = 50;
 
@@ -81,8 +81,9 @@ pub(super) fn clients(Clients { mut clients, .. }: Clients) -> Vec<Row> {
 
 #[cfg(test)]
 mod tests {
+    use portolan_core::policy::drain::fixtures::inputs;
+
     use super::*;
-    use crate::policy::drain::fixtures::inputs;
 
     #[test]
     fn a_page_has_the_rows_with_every_word() {

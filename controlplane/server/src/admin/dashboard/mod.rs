@@ -15,6 +15,7 @@ use std::time::Duration;
 use axum::extract::{Path, Query, State};
 use axum::routing::get;
 use axum::{Json, Router};
+use portolan_core::policy::Refusal;
 use serde_json::{Value, json};
 
 use self::cache::Cache;
@@ -22,7 +23,6 @@ use self::lists::{Row, Search};
 use super::model::Extended;
 use super::words::plan::{because, because_of_path, caveats, tier};
 use super::{Admin, api};
-use crate::policy::Refusal;
 
 /// The minimum time for which a summary is cached. The page polls once a second.
 const SUMMARY_AGE: Duration = Duration::from_millis(900);

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use portolan_topology::names::{ClusterName, Locality};
 use portolan_topology::plan::Load;
+use portolan_xds::lrs::store::LoadSnapshot;
 use serde_json::{Value, json};
 
 use crate::admin::Admin;
-use crate::lrs::store::LoadSnapshot;
 
 /// The maximum number of services planned for one matrix.
 const MAX_SERVICES: usize = 250;
@@ -87,8 +87,9 @@ fn by_cluster<'a>(rates: impl Iterator<Item = (&'a Locality, &'a Locality, f64)>
 
 #[cfg(test)]
 mod tests {
+    use portolan_xds::lrs::store::{Load, LoadKey};
+
     use super::*;
-    use crate::lrs::store::{Load, LoadKey};
 
     #[test]
     fn a_call_crosses_zones_if_both_are_known_and_differ_or_the_regions_differ() {

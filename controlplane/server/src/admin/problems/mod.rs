@@ -9,13 +9,13 @@ mod unknown_names;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use portolan_core::catalog::Inputs;
+use portolan_core::overrides::LocalOverride;
 use tokio::time::Instant;
 
 use super::Admin;
 use super::model::{Problem, Severity};
 use super::words::age;
-use crate::catalog::Inputs;
-use crate::overrides::LocalOverride;
 
 /// A kind of problem. Its name is part of the API.
 #[derive(Debug, Clone, Copy)]

@@ -1,12 +1,12 @@
 //! Finds policy that is lost, or that differs between control planes.
 
+use portolan_core::catalog::Inputs;
+use portolan_core::policy::PolicyService;
+use portolan_core::policy::agreement::Mismatch;
 use portolan_topology::view::Liveness;
 
 use super::{POLICY_DATA_LOST, POLICY_DIVERGED};
 use crate::admin::model::Problem;
-use crate::catalog::Inputs;
-use crate::policy::PolicyService;
-use crate::policy::agreement::Mismatch;
 
 const RESTORE: &str = "run `portolan policy backup FILE` against a cluster whose policy is right, then `portolan policy \
                        restore FILE` while all clusters are reachable";

@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use portolan_core::catalog::Inputs;
+use portolan_core::overrides::{Effect, LocalOverride};
 use portolan_topology::policy::{PolicyObject, Scope};
 use portolan_topology::topology::Topology;
 
 use super::UNKNOWN_NAME;
 use crate::admin::model::Problem;
-use crate::catalog::Inputs;
-use crate::overrides::{Effect, LocalOverride};
 
 /// The maximum number of objects named in one problem.
 const LISTED: usize = 3;
@@ -22,7 +22,7 @@ pub(super) fn find(inputs: &Inputs, overrides: &[LocalOverride], now: Timestamp)
     let in_policy = objects.flat_map(|(key, stored)| names(&stored.object, now).into_iter().map(move |it| (it, key)));
     let local = overrides.iter().filter(|it| it.cluster == inputs.cluster).filter_map(|it| match &it.spec.effect {
         Effect::Drain { scope, .. } => Some((scope.clone(), &it.spec.name)),
-        Effect::Suspension { .. } => None,
+        _ => None,
     });
     let mut unknown: BTreeMap<Scope, BTreeSet<&str>> = BTreeMap::new();
     for (name, object) in in_policy.chain(local).filter(|(name, _)| !exists(&inputs.topology, name)) {
@@ -68,12 +68,12 @@ fn exists(topology: &Topology, name: &Scope) -> bool {
 mod tests {
     use std::sync::Arc;
 
+    use portolan_core::policy::drain::fixtures::inputs;
     use portolan_topology::policy::document::{check_against, parse};
     use portolan_topology::policy::{PolicySet, StoredPolicy};
     use serde_json::json;
 
     use super::*;
-    use crate::policy::drain::fixtures::inputs;
 
     fn object(kind: &str, metadata: &str, spec: &str) -> PolicyObject {
         let text =

@@ -1,15 +1,15 @@
 //! The reasons for a plan's shares, as `portolan explain` and the dashboard give them.
 
+use portolan_core::catalog::Duplicate;
 use portolan_topology::feedback::{Limit, Mode};
 use portolan_topology::names::Locality;
 use portolan_topology::plan::{Plan, PlannedLocality, Reason, Tier};
 
 use crate::admin::model::{Explained, PlanBasis};
-use crate::catalog::Duplicate;
 use crate::feedback::paths::percent;
 
 /// A tier, as tables show it.
-pub(crate) fn tier(tier: &Tier) -> String {
+pub fn tier(tier: &Tier) -> String {
     match tier {
         Tier::Zone => "zone".to_owned(),
         Tier::ZoneElsewhere => "zone, elsewhere".to_owned(),
@@ -32,7 +32,7 @@ fn tier_word(tier: &Tier) -> &'static str {
 }
 
 /// The planner's reason for the share of `planned`.
-pub(crate) fn because(planned: &PlannedLocality, plan: &Plan) -> String {
+pub fn because(planned: &PlannedLocality, plan: &Plan) -> String {
     match &planned.because {
         Reason::Nearest => "nearest, with enough capacity".to_owned(),
         Reason::Full { demand: Some(demand), target_utilization_percent: Some(target) } => {
@@ -65,7 +65,7 @@ fn full_before(planned: &PlannedLocality, plan: &Plan) -> Option<&'static str> {
 }
 
 /// Why `destination` has its share: the state of the path if that limits it, and otherwise the planner's `reason`.
-pub(crate) fn because_of_path(basis: &PlanBasis, destination: &Locality, reason: String) -> String {
+pub fn because_of_path(basis: &PlanBasis, destination: &Locality, reason: String) -> String {
     let path = basis.paths.iter().find(|path| path.status.destination == *destination);
     let limit = basis.limits.iter().find(|it| it.destination == *destination).map(|it| it.limit);
     match (path, limit) {
@@ -78,7 +78,7 @@ pub(crate) fn because_of_path(basis: &PlanBasis, destination: &Locality, reason:
 }
 
 /// Notes that accompany a plan's table, one sentence each.
-pub(crate) fn caveats(explained: &Explained, basis: &PlanBasis) -> Vec<String> {
+pub fn caveats(explained: &Explained, basis: &PlanBasis) -> Vec<String> {
     let mut notes: Vec<String> = basis.paths.iter().map(ToString::to_string).collect();
     let modes = basis.modes;
     let mechanisms = [

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use portolan_core::gateway::conditions::{Condition, Trouble};
 use portolan_federation::model::NodeShown;
 use portolan_topology::view::Liveness;
 
 use super::{age, not_fresh};
 use crate::admin::model::{Extension, PathShown, Problem, Severity, Status};
 use crate::admin::problems::CERTIFICATE_REJECTED;
-use crate::gateway::conditions::{Condition, Trouble};
 
 /// A certificate needs attention if it expires within this many seconds.
-pub(crate) const EXPIRES_SOON: i64 = 3 * 24 * 3600;
+pub const EXPIRES_SOON: i64 = 3 * 24 * 3600;
 
 /// An unreachable control plane is reported only after this many seconds, to allow for a restart.
 const RESTARTS: u64 = 10;
@@ -20,7 +20,7 @@ const RESTARTS: u64 = 10;
 const MAX_PATHS: usize = 20;
 
 /// Everything that needs attention, one sentence each. Long lists are truncated unless `wide` is set.
-pub(crate) fn problems(status: &Status, extension: &Extension, wide: bool) -> Vec<String> {
+pub fn problems(status: &Status, extension: &Extension, wide: bool) -> Vec<String> {
     let overrides = extension.overrides.iter().map(|it| format!("local override in {it}"));
     let problems = extension.problems.iter().map(problem).chain(path_notes(extension, wide)).chain(overrides);
     problems.chain(notes(status, extension)).chain(service_notes(extension, wide)).collect()

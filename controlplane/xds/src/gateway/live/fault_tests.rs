@@ -1,10 +1,10 @@
 //! Tests what is served for an invalid gateway, with and without an earlier valid plan.
 
 use parking_lot::Mutex;
+use portolan_core::fixtures::{Told, place};
+use portolan_kube::fixtures::{GATEWAY, objects, usable};
 
 use super::*;
-use crate::gateway::tests::{GATEWAY, objects, usable};
-use crate::resources::fixtures::{Told, place};
 use crate::resources::gateway::book::GatewayWatcher;
 use crate::resources::{Kind, Lookup};
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use portolan_core::gateway::objects::ObjectName;
 
 use super::GatewayResources;
-use crate::gateway_model::objects::ObjectName;
 
 /// Receives a gateway's resources. It is called from the task that made the change, so it must not block.
 pub trait GatewayWatcher: Send + Sync + 'static {

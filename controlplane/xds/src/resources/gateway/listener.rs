@@ -17,13 +17,13 @@ use envoy_types::pb::envoy::extensions::transport_sockets::tls::v3::{
 };
 use envoy_types::pb::google::protobuf::BoolValue;
 use envoy_types::util::pack_any;
+use portolan_core::gateway::hostname::Hostname;
+use portolan_core::gateway::plan::{GatewayPlan, PortPlan, TlsSite};
 
 use super::super::listener::{manager, over_ads};
 use super::super::server::{MANAGER, socket_address};
 use super::super::shard;
 use super::{secret_name, tls_routes_name};
-use crate::gateway_model::hostname::Hostname;
-use crate::gateway_model::plan::{GatewayPlan, PortPlan, TlsSite};
 
 /// The Listener `name`.
 pub(super) fn listener(name: &str, plan: &GatewayPlan, port: u16, served: &PortPlan) -> Listener {

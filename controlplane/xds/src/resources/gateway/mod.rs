@@ -1,4 +1,4 @@
-//! Encodes a plan from [`crate::gateway`] as Listeners, RouteConfigurations and Secrets, once for all of a gateway's
+//! Encodes a plan from [`portolan_core::gateway`] as Listeners, RouteConfigurations and Secrets, once for all of a gateway's
 //! Envoys. Clusters and endpoints are the services' own resources, and are only referenced by name.
 
 pub mod book;
@@ -11,13 +11,13 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use portolan_core::gateway::objects::ObjectName;
+use portolan_core::gateway::plan::{Backend, GatewayPlan, PortPlan, Site, Upstream};
 use portolan_topology::policy::EffectivePolicy;
 use prost::Message;
 
 use super::name::ResourceName;
 use super::{Encoded, Kind, Lookup};
-use crate::gateway_model::objects::ObjectName;
-use crate::gateway_model::plan::{Backend, GatewayPlan, PortPlan, Site, Upstream};
 
 /// Looks up the effective policy of a backend.
 pub type PolicyOf<'a> = &'a dyn Fn(&Backend) -> Arc<EffectivePolicy>;

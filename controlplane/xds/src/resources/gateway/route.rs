@@ -18,6 +18,11 @@ use envoy_types::pb::envoy::config::route::v3::{
 };
 use envoy_types::pb::envoy::r#type::matcher::v3::RegexMatchAndSubstitute;
 use envoy_types::pb::google::protobuf::UInt32Value;
+use portolan_core::gateway::hostname::Hostname;
+use portolan_core::gateway::objects::Header;
+use portolan_core::gateway::plan::{
+    Action, Forward, Limit, Matching, PathChange, PathMatch, RedirectPlan, RoutePlan, Share, Site, TextMatch,
+};
 
 use super::super::class::ClientClass;
 use super::super::matching::{proxy_match, regex};
@@ -25,11 +30,6 @@ use super::super::name::NOWHERE;
 use super::super::route::{duration, hash_policy};
 use super::super::service_routes::limits;
 use super::{PolicyOf, cluster_name};
-use crate::gateway_model::hostname::Hostname;
-use crate::gateway_model::objects::Header;
-use crate::gateway_model::plan::{
-    Action, Forward, Limit, Matching, PathChange, PathMatch, RedirectPlan, RoutePlan, Share, Site, TextMatch,
-};
 
 /// Envoy's default stream idle timeout, which a route can override. Listeners keep the default, because it ends
 /// requests whose headers never arrive.

@@ -4,8 +4,7 @@ use envoy_types::pb::envoy::config::core::v3::DataSource;
 use envoy_types::pb::envoy::config::core::v3::data_source::Specifier;
 use envoy_types::pb::envoy::extensions::transport_sockets::tls::v3::secret::Type;
 use envoy_types::pb::envoy::extensions::transport_sockets::tls::v3::{Secret, TlsCertificate};
-
-use crate::gateway_model::objects::Certificate;
+use portolan_core::gateway::objects::Certificate;
 
 /// The Secret `name`.
 pub(super) fn secret(name: &str, certificate: &Certificate) -> Secret {

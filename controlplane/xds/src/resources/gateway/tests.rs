@@ -1,5 +1,7 @@
 //! Tests the Envoy resources that are built from gateway plans.
 
+use std::time::Duration;
+
 use envoy_types::pb::envoy::config::core::v3::data_source::Specifier;
 use envoy_types::pb::envoy::config::listener::v3::Listener;
 use envoy_types::pb::envoy::config::route::v3::header_matcher::HeaderMatchSpecifier;
@@ -10,13 +12,11 @@ use envoy_types::pb::envoy::config::route::v3::{Route, RouteConfiguration};
 use envoy_types::pb::envoy::extensions::transport_sockets::tls::v3::Secret;
 use envoy_types::pb::envoy::extensions::transport_sockets::tls::v3::secret::Type;
 use envoy_types::pb::envoy::r#type::matcher::v3::string_matcher::MatchPattern;
-
+use portolan_kube::fixtures::{GATEWAY, planned};
 use portolan_topology::policy::Retry;
 use regex::Regex;
-use std::time::Duration;
 
 use super::*;
-use crate::gateway::tests::{GATEWAY, planned};
 
 fn resources(text: &str) -> GatewayResources {
     resources_under(text, &|_| Arc::default())

@@ -9,7 +9,8 @@ mod corked;
 pub(super) mod messages;
 #[cfg(test)]
 mod tests;
-pub(crate) mod tokens;
+#[doc(hidden)]
+pub mod tokens;
 mod wakeup;
 
 use std::convert::Infallible;
@@ -60,7 +61,8 @@ impl Port {
     }
 
     /// The same port, which checks calls without a client certificate against `tokens`.
-    pub(crate) fn with_tokens(&self, tokens: Option<Tokens>) -> Self {
+    #[doc(hidden)]
+    pub fn with_tokens(&self, tokens: Option<Tokens>) -> Self {
         Self { tokens: tokens.map(Arc::new), ..self.clone() }
     }
 

@@ -4,16 +4,15 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use http::HeaderMap;
+use portolan_core::tokens::{TokenError, VerifyToken};
 use portolan_federation::tls::{ClientCertificates, Refusal, Refusals};
 use tonic::Status;
 
-use crate::kube::tokens::{TokenError, Verifier};
-use crate::tasks;
 use crate::xds_common::principal::{Principal, instant_of};
 
 /// The token check of a port whose TLS handshake does not require a certificate.
-pub(crate) struct Tokens {
-    verifier: Arc<Verifier>,
+pub struct Tokens {
+    verifier: Arc<dyn VerifyToken>,
     trust_domain: Arc<str>,
     /// Whether a call needs a certificate or a token.
     required: bool,
@@ -27,15 +26,12 @@ impl std::fmt::Debug for Tokens {
 }
 
 impl Tokens {
-    pub(crate) fn start(
-        client: kube::Client,
-        audience: &str,
+    pub fn new(
+        verifier: Arc<dyn VerifyToken>,
         trust_domain: Arc<str>,
         clients: ClientCertificates,
         refusals: Arc<Refusals>,
     ) -> Self {
-        let verifier = Arc::new(Verifier::new(client, audience.to_owned()));
-        tasks::spawn("token signing keys", verifier.clone().maintain()).detach();
         Self { verifier, trust_domain, required: clients == ClientCertificates::Required, refusals }
     }
 
@@ -55,7 +51,7 @@ impl Tokens {
                            and GRPC_EXPERIMENTAL_XDS_BOOTSTRAP_CALL_CREDS=true";
             return if self.required { Err(Status::unauthenticated(missing)) } else { Ok(anonymous.clone()) };
         };
-        let account = match self.verifier.verify(token.trim()).await {
+        let account = match self.verifier.clone().owner(token.trim()).await {
             Ok(account) => account,
             Err(TokenError::Unverifiable(_)) if !self.required => return Ok(anonymous.clone()),
             Err(error @ TokenError::Unverifiable(_)) => return Err(Status::unavailable(error.to_string())),

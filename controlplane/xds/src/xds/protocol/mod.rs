@@ -16,12 +16,12 @@ pub(super) mod subscription;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holding::{Holding, SyncState};
+use subscription::Subscription;
 use tokio::time::Instant;
 
 use crate::resources::name::clusters_of;
 use crate::resources::{Encoded, Kind, Lookup, Version};
-use holding::{Holding, SyncState};
-use subscription::Subscription;
 
 /// How many names one type of one stream may subscribe to.
 pub const MAX_NAMES: usize = 10_000;

@@ -5,6 +5,8 @@ use std::time::Duration;
 use bytes::{Buf, BufMut};
 use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryRequest, DiscoveryRequest};
 use envoy_types::pb::google::rpc::Status as RpcStatus;
+use portolan_core::catalog::served::Served;
+use portolan_core::fixtures::served;
 use prost::Message;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
@@ -12,9 +14,7 @@ use tonic::{Code, Status};
 
 use super::harness::{Plane, STREAM_WINDOW, until};
 use super::{SHOP, addresses};
-use crate::catalog::served::Served;
 use crate::resources::Kind;
-use crate::resources::fixtures::served;
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_without_a_node_is_refused() {

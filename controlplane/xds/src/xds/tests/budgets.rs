@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use envoy_types::pb::envoy::config::endpoint::v3::EndpointLoadMetricStats;
+use portolan_core::fixtures::served;
 use tonic::{Code, Status};
 use tower::ServiceExt as _;
 
@@ -13,7 +14,6 @@ use super::feed::Reports;
 use super::harness::{Ads, Plane, certified, node};
 use super::reports::stats;
 use crate::resources::Kind;
-use crate::resources::fixtures::served;
 use crate::xds_common::Settings;
 use crate::xds_common::options::XdsOptions;
 

@@ -8,6 +8,8 @@ use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service
 use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryRequest, DeltaDiscoveryResponse};
 use envoy_types::pb::envoy::service::endpoint::v3::endpoint_discovery_service_client::EndpointDiscoveryServiceClient;
 use envoy_types::pb::google::rpc::Status as RpcStatus;
+use portolan_core::catalog::served::Served;
+use portolan_core::fixtures::served;
 use prost::Message;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -15,9 +17,7 @@ use tonic::{Code, Status, Streaming};
 
 use super::SHOP;
 use super::harness::{Plane, node, until};
-use crate::catalog::served::Served;
 use crate::resources::Kind;
-use crate::resources::fixtures::served;
 use crate::xds::protocol::holding::SyncState;
 
 /// A raw delta client.

@@ -1,13 +1,16 @@
 //! What load reports give the feedback stage.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use envoy_types::pb::envoy::config::core::v3::Node;
 use envoy_types::pb::envoy::config::endpoint::v3::{ClusterStats, UnnamedEndpointLoadMetricStats};
 use envoy_types::pb::envoy::service::load_stats::v3::LoadStatsRequest;
 use envoy_types::pb::envoy::service::load_stats::v3::load_reporting_service_client::LoadReportingServiceClient;
 use envoy_types::pb::google::protobuf::{Duration as ProtoDuration, Struct};
+use portolan_core::catalog::served::{NameScope, PortRef};
+use portolan_core::fixtures::{place, served};
 use portolan_topology::estimate::{ClientKind, Trust};
-use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
@@ -15,9 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::SHOP;
 use super::harness::{Plane, certified, node};
 use super::reports::stats;
-use crate::catalog::served::{NameScope, PortRef};
 use crate::resources::Kind;
-use crate::resources::fixtures::{place, served};
 use crate::xds_common::options::{ReportMode, XdsOptions};
 use crate::xds_common::{GATEWAY, Settings};
 

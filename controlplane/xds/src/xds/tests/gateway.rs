@@ -7,13 +7,13 @@ use envoy_types::pb::envoy::config::cluster::v3::Cluster;
 use envoy_types::pb::envoy::config::core::v3::Node;
 use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryRequest, DiscoveryResponse};
 use envoy_types::pb::google::protobuf::{Struct, Value, value};
+use portolan_core::fixtures::served;
+use portolan_kube::fixtures::{GATEWAY, planned};
 use prost::Message;
 
 use super::delta::{DeltaAds, owned, request};
 use super::harness::{Plane, node};
-use crate::gateway::tests::{GATEWAY, planned};
 use crate::resources::Kind;
-use crate::resources::fixtures::served;
 use crate::resources::gateway::GatewayResources;
 use crate::xds::membership;
 

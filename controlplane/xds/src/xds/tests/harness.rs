@@ -15,6 +15,7 @@ use envoy_types::pb::envoy::service::discovery::v3::{DiscoveryRequest, Discovery
 use envoy_types::pb::google::rpc::Status as RpcStatus;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use portolan_core::fixtures::{Told, served, topology};
 use portolan_topology::names::ServiceId;
 use portolan_topology::topology::Topology;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
@@ -32,7 +33,6 @@ use crate::lrs::known::IsKnown;
 use crate::lrs::service::LoadReports;
 use crate::lrs::store::LoadStore;
 use crate::resources::Kind;
-use crate::resources::fixtures::{Told, served, topology};
 use crate::xds::grpc_reflection;
 use crate::xds::port::Port;
 use crate::xds::server::XdsServer;

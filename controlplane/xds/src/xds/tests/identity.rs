@@ -12,7 +12,10 @@ use envoy_types::pb::envoy::service::status::v3::ClientStatusRequest;
 use envoy_types::pb::envoy::service::status::v3::client_status_discovery_service_client::ClientStatusDiscoveryServiceClient;
 use envoy_types::pb::google::protobuf::{Struct, Value, value};
 use futures::StreamExt as _;
+use portolan_core::fixtures::{place, served};
 use portolan_federation::tls::{ClientCertificates, Refusals};
+use portolan_kube::kube::tokens::Verifier;
+use portolan_kube::kube::tokens::fixtures::ApiServer;
 use tokio::sync::watch;
 use tonic::{Code, Request, Status};
 
@@ -21,9 +24,7 @@ use super::feed::Reports;
 use super::gateway::{envoy, with_key};
 use super::harness::{Ads, Plane, certified, node};
 use super::reports::stats;
-use crate::kube::tokens::tests::ApiServer;
 use crate::resources::Kind;
-use crate::resources::fixtures::{place, served};
 use crate::xds::clients::ClientState;
 use crate::xds::port::tokens::Tokens;
 use crate::xds_common::options::{StatusScope, XdsOptions};
@@ -67,7 +68,12 @@ async fn admitted(plane: &Plane, token: Option<&str>) -> Result<ClientState, Sta
 async fn a_token_replaces_a_certificate_and_gives_the_zone() {
     for clients in [ClientCertificates::Required, ClientCertificates::Optional] {
         let (api, mut plane) = (ApiServer::new(), plane(XdsOptions::default(), Some(watch::channel(worker_in("b")).1)));
-        let tokens = Tokens::start(api.client(), "portolan", "trial".into(), clients, Arc::new(Refusals::new("xds")));
+        let tokens = Tokens::new(
+            Verifier::start(api.client(), "portolan"),
+            "trial".into(),
+            clients,
+            Arc::new(Refusals::new("xds")),
+        );
         plane.port = plane.port.with_tokens(Some(tokens));
         let mut connect = async |principal, token: Option<&str>| {
             plane.connect_as(principal);

@@ -21,18 +21,18 @@ use envoy_types::pb::envoy::config::endpoint::v3::ClusterLoadAssignment;
 use envoy_types::pb::envoy::config::listener::v3::Listener;
 use envoy_types::pb::envoy::service::discovery::v3::DiscoveryResponse;
 use envoy_types::pb::envoy::service::endpoint::v3::endpoint_discovery_service_client::EndpointDiscoveryServiceClient;
+use harness::{Ads, Plane, node, until};
 use portolan_client::xds::model::Resolution;
 use portolan_client::xds::sotw::{ServerIndex, SotwClient};
+use portolan_core::catalog::served::Served;
+use portolan_core::fixtures::{place, place_in, served};
 use prost::Message;
 use tokio::task::coop::unconstrained;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
 use super::protocol::holding::SyncState;
-use crate::catalog::served::Served;
 use crate::resources::Kind;
-use crate::resources::fixtures::{place, place_in, served};
-use harness::{Ads, Plane, node, until};
 
 const SHOP: &str = "checkout.shop:8080";
 

@@ -9,13 +9,13 @@ use envoy_types::pb::envoy::service::load_stats::v3::LoadStatsRequest;
 use envoy_types::pb::envoy::service::load_stats::v3::load_reporting_service_client::LoadReportingServiceClient;
 use envoy_types::pb::google::protobuf::Duration as ProtoDuration;
 use futures::StreamExt;
+use portolan_core::fixtures::place;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
 use super::harness::{Plane, node, until};
 use crate::lrs::store::MetricSum;
-use crate::resources::fixtures::place;
 
 pub(super) fn stats(cluster: &str, zone: &str, issued: u64) -> ClusterStats {
     let locality = ProtoLocality { region: "us-east".into(), zone: zone.into(), sub_zone: "use1-a".into() };

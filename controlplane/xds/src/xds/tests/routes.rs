@@ -1,13 +1,13 @@
 //! The routes of services, on the stream of a client.
 
 use envoy_types::pb::envoy::config::route::v3::RouteConfiguration;
+use portolan_core::fixtures::served;
+use portolan_kube::fixtures::planned;
 use prost::Message;
 
 use super::SHOP;
 use super::harness::Plane;
-use crate::gateway::tests::planned;
 use crate::resources::Kind;
-use crate::resources::fixtures::served;
 
 const WEB: &str = "web.shop:8080";
 

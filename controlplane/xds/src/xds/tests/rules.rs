@@ -8,14 +8,14 @@ use envoy_types::pb::envoy::config::listener::v3::Listener;
 use envoy_types::pb::envoy::config::route::v3::RouteConfiguration;
 use envoy_types::pb::envoy::service::discovery::v3::DiscoveryRequest;
 use envoy_types::pb::google::rpc::Status as RpcStatus;
+use portolan_core::catalog::served::{Served, ServedService};
+use portolan_core::fixtures::{place, served};
 use portolan_topology::policy::{Connection, EffectivePolicy};
 use prost::Message;
 
 use super::harness::{Ads, Plane, node};
 use super::{SHOP, addresses};
-use crate::catalog::served::{Served, ServedService};
 use crate::resources::Kind;
-use crate::resources::fixtures::{place, served};
 
 /// Sends a request with an explicit version and nonce.
 async fn say(ads: &Ads, kind: Kind, names: &[&str], version: &str, nonce: &str) {
@@ -257,8 +257,8 @@ const SOURCES: [&str; 10] = [
     include_str!("../delta/tests.rs"),
     include_str!("../../resources/tests.rs"),
     include_str!("../../resources/service_routes_tests.rs"),
-    include_str!("../../../../topology/src/plan/tests/pace_properties.rs"),
-    include_str!("../../../../docs/xds.md"),
+    include_str!("../../../../../topology/src/plan/tests/pace_properties.rs"),
+    include_str!("../../../../../docs/xds.md"),
 ];
 
 #[test]

@@ -8,6 +8,8 @@ use portolan_client::Channel;
 use portolan_client::balancer::strategies::PickFirst;
 use portolan_client::channel::Picked;
 use portolan_client::xds::bootstrap::{Bootstrap, Origin};
+use portolan_core::catalog::served::Served;
+use portolan_core::fixtures::served;
 use portolan_topology::policy::{EffectivePolicy, Strategy};
 use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;
@@ -17,8 +19,6 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
 use super::harness::Plane;
-use crate::catalog::served::Served;
-use crate::resources::fixtures::served;
 
 #[expect(clippy::disallowed_methods, reason = "the test's own servers listen on real loopback sockets")]
 async fn listen() -> (SocketAddr, TcpListenerStream) {

@@ -10,14 +10,14 @@ use envoy_types::pb::envoy::service::status::v3::{ClientStatusRequest, ConfigSta
 use envoy_types::pb::envoy::r#type::matcher::v3::string_matcher::MatchPattern;
 use envoy_types::pb::envoy::r#type::matcher::v3::{NodeMatcher, StringMatcher};
 use jiff::Timestamp;
+use portolan_core::catalog::served::Served;
+use portolan_core::fixtures::served;
 use prost::Message;
 use tonic::Code;
 
 use super::SHOP;
 use super::harness::{Plane, until};
-use crate::catalog::served::Served;
 use crate::resources::Kind;
-use crate::resources::fixtures::served;
 use crate::xds::protocol::holding::SyncState;
 
 /// The resources of the only connected client.

@@ -13,12 +13,12 @@ use jiff::Timestamp;
 use kube::api::{DynamicObject, Patch, PatchParams};
 use kube::runtime::watcher;
 use kube::{Api, Client};
+use portolan_core::gateway::conditions::Statuses;
+use portolan_core::gateway::objects::{CONTROLLER, ObjectName, RouteKind};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use self::status::{of_class, of_gateway, of_route};
-use crate::gateway::conditions::Statuses;
-use crate::gateway_model::objects::{CONTROLLER, ObjectName, RouteKind};
 use crate::kube::api::Causes;
 use crate::kube::api::kind::Kind;
 use crate::kube::api::mirror::{Forbidden, Mirror, Name};

@@ -2,11 +2,11 @@
 //! returns the patch to apply to `before`, or `None` if that is up to date.
 
 use jiff::Timestamp;
+use portolan_core::gateway::conditions::{Condition, GatewayStatus, ListenerStatus, ParentStatus};
+use portolan_core::gateway::objects::{CONTROLLER, GROUP, ParentRef};
 use serde_json::{Map, Value, json};
 
 use super::super::conditions::dated;
-use crate::gateway::conditions::{Condition, GatewayStatus, ListenerStatus, ParentStatus};
-use crate::gateway_model::objects::{CONTROLLER, GROUP, ParentRef};
 
 /// The status patch for one of this controller's GatewayClasses.
 pub(super) fn of_class(parameters: bool, generation: Option<i64>, before: &Value, now: Timestamp) -> Option<Value> {

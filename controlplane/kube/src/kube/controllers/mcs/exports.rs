@@ -7,16 +7,16 @@ use k8s_openapi::api::core::v1::{Namespace, Service};
 use kube::Client;
 use kube::api::DynamicObject;
 use kube::runtime::watcher;
+use portolan_core::catalog::exports::{API_SERVER, Exports};
+use portolan_core::tasks;
 use portolan_topology::names::ServiceId;
 use portolan_topology::service::{Export, ExportedPort};
 use tokio::sync::watch;
 
 use super::service_export;
-use crate::exports::{API_SERVER, Exports};
 use crate::kube::api::NOT_IMPORTED;
 use crate::kube::api::config::Exporting;
 use crate::kube::api::mirror::{Forbidden, Mirror, Mirrored};
-use crate::tasks;
 
 /// The RBAC resource name of ServiceExports.
 const DECLARATIONS: &str = "serviceexports.multicluster.x-k8s.io";
@@ -43,7 +43,7 @@ pub(super) struct Declared {
 }
 
 /// Watches the cluster's exports.
-pub(crate) fn follow(client: &Client, exporting: Exporting, forbidden: &Forbidden) -> watch::Receiver<Arc<Exports>> {
+pub fn follow(client: &Client, exporting: Exporting, forbidden: &Forbidden) -> watch::Receiver<Arc<Exports>> {
     let nothing_read = Exports { all: exporting == Exporting::All, ..Exports::default() };
     let (slot, receiver) = watch::channel(Arc::new(nothing_read));
     let mut services = services(client, forbidden);

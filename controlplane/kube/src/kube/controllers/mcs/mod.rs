@@ -6,7 +6,7 @@
 //! them an address, and EndpointSlices. A silent cluster keeps its slices until it is known to have failed, leaves the
 //! topology, or stops exporting. An import and its address survive the failure of its clusters.
 
-pub(crate) mod exports;
+pub mod exports;
 mod imports;
 mod objects;
 mod observed;

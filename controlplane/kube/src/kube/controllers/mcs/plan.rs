@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use portolan_core::catalog::exports::Exports;
 use portolan_federation::model::Remote;
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
 use portolan_topology::service::{Export, ExportedPort, LocalServices};
@@ -15,7 +16,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::slices::{self, Of};
 use super::{GROUP, MANAGED_BY, SERVICE_NAME, US};
-use crate::exports::Exports;
 use crate::kube::api::mirror::Name;
 
 /// The inputs of the plan.

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use portolan_core::catalog::exports::Exports;
+use portolan_core::fixtures;
 use portolan_federation::model::{Remote, RemoteCluster, RemoteList, RemoteService};
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
 use portolan_topology::service::{Endpoint, Export, ExportedPort, Health, LocalService, LocalServices, Port};
@@ -13,8 +15,6 @@ use serde_json::{Value, json};
 
 use super::plan::{Conflict, Given, Plan, Seen, conflicts, plan, wanted};
 use super::{PROXIED_SERVICE, SERVICE_NAME, SOURCE_CLUSTER};
-use crate::exports::Exports;
-use crate::resources::fixtures;
 
 const TOPOLOGY: &str = "
 apiVersion: portolan.dev/v1alpha1

@@ -70,7 +70,7 @@ fn a_backend_under_a_tls_policy_is_never_called() {
         let planned = planned(&[GATEWAY, &service, &route("shop"), &policy].concat());
         let upstreams = planned.gateways.values().flat_map(|gateway| gateway.upstreams());
         let ports: Vec<_> = upstreams.map(|upstream| upstream.backend.port.clone()).collect();
-        assert_eq!(ports, [80, 443].map(crate::catalog::served::PortRef::Number)[..called], "{targets}");
+        assert_eq!(ports, [80, 443].map(portolan_core::catalog::served::PortRef::Number)[..called], "{targets}");
         assert_eq!(troubles(&planned).concat().contains("BackendTLSPolicy shop/p requires TLS"), called < 2);
     }
 }

@@ -1,9 +1,9 @@
 //! Tests the plans and statuses of routes whose parent is a service.
 
+use portolan_core::catalog::served::NameScope;
 use proptest::prelude::*;
 
 use super::*;
-use crate::catalog::served::NameScope;
 
 /// Routes for `checkout.shop`, each given as its kind, its name and the part of its spec after `parentRefs`.
 fn routes(given: &[(&str, &str, &str)]) -> String {

@@ -1,9 +1,9 @@
 //! Tests match precedence, and which routes apply to each host.
 
+use portolan_core::gateway::hostname::Hostname;
 use proptest::prelude::*;
 
 use super::*;
-use crate::gateway::hostname::Hostname;
 
 fn routes(rules: &[(&str, &str, &str)]) -> String {
     let mut text = GATEWAY.to_owned();

@@ -5,7 +5,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 
-use crate::policy::refusal::{Class, Refusal};
+use super::refusal::{Class, Refusal};
 
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {

@@ -1,0 +1,18 @@
+//! Part of Portolan's control plane: the catalog, policy, overrides and gateway planning.
+//!
+//! This crate is internal, and any release may change it. Depend on `portolan-controlplane` instead.
+
+pub mod catalog;
+#[cfg(any(test, feature = "fixtures"))]
+#[doc(hidden)]
+#[allow(clippy::unwrap_used)]
+pub mod fixtures;
+pub mod gateway;
+pub mod overrides;
+#[doc(hidden)]
+pub mod policy;
+pub mod readiness;
+#[doc(hidden)]
+pub mod tasks;
+#[doc(hidden)]
+pub mod tokens;

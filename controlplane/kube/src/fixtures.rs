@@ -1,0 +1,61 @@
+//! Gateway API objects and plans from manifests, for tests.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use portolan_core::gateway::extension::{Extended, Extension};
+use portolan_core::gateway::listeners::{CertificateState, Certificates};
+use portolan_core::gateway::objects::{Certificate, GatewayObjects};
+use portolan_core::gateway::plan::{Backend, Known, ServiceRoutes};
+use portolan_core::gateway::planner::{Planned, plan_extended};
+
+use crate::source::manifest;
+
+pub const GATEWAY: &str = "
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge, namespace: shop}
+spec:
+  gatewayClassName: portolan
+  listeners:
+  - {name: web, port: 8080, protocol: HTTP}
+";
+
+/// Parses a manifest into objects that are marked as synced.
+pub fn objects(text: &str) -> GatewayObjects {
+    let (manifest, warnings) = manifest::parse("m.yaml", text).unwrap_or_else(|refused| panic!("{refused}"));
+    assert!(warnings.is_empty(), "{warnings:?}");
+    GatewayObjects { synced: true, ..manifest.gateways().cloned().unwrap_or_default() }
+}
+
+pub fn extension(text: &str) -> Extension {
+    let (manifest, _) = manifest::parse("m.yaml", text).unwrap();
+    let (services, _) = manifest::join([("m.yaml", &manifest)], &BTreeMap::new());
+    manifest::gateway::join_extensions([&manifest], &services)
+}
+
+/// The file's Secrets, all of them usable.
+pub fn usable(objects: &GatewayObjects) -> Certificates {
+    let usable = |certificate: &Arc<Certificate>| CertificateState::Usable(certificate.clone());
+    objects.certificates.iter().map(|(name, certificate)| (name.clone(), usable(certificate))).collect()
+}
+
+/// Plans a manifest. Services named `gone*` are absent, `late*` are not known yet, and `idle*` have no usable endpoint.
+pub fn planned(text: &str) -> Planned {
+    let objects = objects(text);
+    plan_extended(Extended { base: &objects, extension: &extension(text) }, &usable(&objects), known)
+}
+
+/// Plans a manifest and returns the routes of `service`.
+pub fn service_routes(text: &str, service: &str) -> Option<Arc<ServiceRoutes>> {
+    planned(text).services.get(&service.parse().unwrap()).cloned()
+}
+
+pub(crate) fn known(backend: &Backend) -> Known {
+    match backend.service.name() {
+        name if name.starts_with("gone") => Known::Absent,
+        name if name.starts_with("late") => Known::NotYet,
+        name if name.starts_with("idle") => Known::Idle,
+        _ => Known::Present,
+    }
+}

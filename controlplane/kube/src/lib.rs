@@ -1,0 +1,11 @@
+//! Part of Portolan's control plane: service discovery and the Kubernetes controllers.
+//!
+//! This crate is internal, and any release may change it. Depend on `portolan-controlplane` instead.
+
+#[cfg(any(test, feature = "fixtures"))]
+#[doc(hidden)]
+#[allow(clippy::unwrap_used)]
+pub mod fixtures;
+pub mod kube;
+pub mod publishing;
+pub mod source;

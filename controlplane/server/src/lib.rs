@@ -1,0 +1,21 @@
+//! Part of Portolan's control plane: the pipeline, traffic feedback, events and the admin API.
+//!
+//! This crate is internal, and any release may change it. Depend on `portolan-controlplane` instead.
+
+pub mod admin;
+pub mod config;
+#[doc(hidden)]
+pub mod drill;
+#[doc(hidden)]
+pub mod events;
+#[doc(hidden)]
+pub mod feedback;
+#[cfg(any(test, feature = "fixtures"))]
+#[doc(hidden)]
+#[allow(clippy::unwrap_used)]
+pub mod fixtures;
+mod run;
+pub mod topology_file;
+
+pub use config::ports::{Addresses, PortError};
+pub use run::{Running, StartError, run, start, start_with};
