@@ -4,7 +4,6 @@
 //! standard input changes its latency and makes it fail calls.
 
 pub(crate) mod load_report;
-mod method;
 mod queue;
 
 use std::io::Write;
@@ -23,12 +22,11 @@ use tonic::transport::server::TcpIncoming;
 use tonic::{Code, Request, Response, Status};
 use tower::util::MapResponseLayer;
 
-use self::method::Quota;
-pub(crate) use self::method::{METHOD, Method};
 use self::queue::Queue;
 use crate::caller::Caller;
 use crate::echo::echo_server::{Echo, EchoServer};
 use crate::echo::{CallReply, CallRequest};
+use crate::method::{METHOD, Method, Quota};
 use crate::{lifeline, sockets};
 
 /// The line that a backend prints once it is listening.

@@ -13,9 +13,9 @@ use portolan_client::xds::bootstrap::{Bootstrap, Origin};
 use tokio::time::Instant;
 use tonic::{Request, Status};
 
-use crate::backend::{METHOD, Method};
 use crate::echo::echo_client::EchoClient;
 use crate::echo::{CallReply, CallRequest};
+use crate::method::{METHOD, Method};
 
 /// Calls one service.
 #[derive(Debug, Clone)]

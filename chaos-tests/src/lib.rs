@@ -19,7 +19,9 @@ mod echo;
 #[cfg(test)]
 mod fixtures;
 mod lifeline;
+mod logs;
 pub mod measure;
+mod method;
 mod namespace;
 mod program;
 pub mod report;
@@ -31,6 +33,7 @@ mod sockets;
 mod suites;
 pub mod terminal;
 pub mod verdict;
+mod wording;
 
 pub use runner::load;
 #[cfg(feature = "suites")]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::process::Command;
 
 use super::recipe::{Recipe, Tool};
-use crate::runner::process::tail;
+use crate::logs::tail;
 
 /// The marker file of a completed installation.
 const DONE: &str = "done";

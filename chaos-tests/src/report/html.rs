@@ -12,7 +12,7 @@ use super::Run;
 use super::json::{OutcomeReport, Report, Verdict};
 use super::series::Series;
 use crate::measure::{Record, Window, Zones};
-use crate::verdict::percents;
+use crate::wording::percents;
 
 /// The page.
 pub(super) fn page(report: &Report, run: Run<'_>) -> String {

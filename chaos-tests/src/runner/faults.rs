@@ -18,7 +18,7 @@ use crate::echo::CallRequest;
 use crate::echo::echo_client::EchoClient;
 use crate::scenario::{Effect, Experiment, Fault, Part, Target};
 use crate::sockets;
-use crate::verdict::spoken;
+use crate::wording::spoken;
 
 /// How long a process may take to show a change.
 const SHOWN_WITHIN: Duration = Duration::from_secs(5);

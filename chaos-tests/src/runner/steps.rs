@@ -16,7 +16,8 @@ use super::timeline::Cue;
 use crate::measure::{BackendId, Death};
 use crate::scenario::{Action, Change, Experiment, Goal, Target};
 use crate::sockets;
-use crate::verdict::{Details, Ended, Observed, Prediction, StepTime, Trouble, spoken};
+use crate::verdict::{Details, Ended, Observed, Prediction, StepTime, Trouble};
+use crate::wording::spoken;
 
 /// Carries out a scenario's steps.
 pub(super) struct Stage<'a> {

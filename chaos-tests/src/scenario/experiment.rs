@@ -11,9 +11,10 @@ use portolan_topology::topology::Topology;
 
 use super::fault::Fault;
 use super::job::Job;
-use super::model::{Action, Between, Clients, Expectation, Scenario, Service, Step, Target, Wanted, spoken};
+use super::model::{Action, Between, Clients, Expectation, Scenario, Service, Step, Target, Wanted, describe};
 use crate::clients::Kind;
 use crate::measure::Window;
+use crate::wording::spoken;
 
 /// Any valid scenario file, checked against one topology.
 #[derive(Debug, Clone)]
@@ -338,20 +339,20 @@ impl fmt::Display for Change {
         match self {
             Self::Basic(action) => action.fmt(f),
             Self::Fault(fault) => fault.fmt(f),
-            Self::Flap { every, .. } => write!(f, "flap every {}", crate::verdict::spoken(*every)),
+            Self::Flap { every, .. } => write!(f, "flap every {}", spoken(*every)),
             Self::Heal { .. } => f.write_str("heal"),
             #[cfg(feature = "suites")]
             Self::External(description) => f.write_str(description),
             Self::Demand(Demand { clients_in, rate, .. }) => {
-                let clients = clients_in.as_ref().map_or("all zones".to_owned(), spoken);
+                let clients = clients_in.as_ref().map_or("all zones".to_owned(), describe);
                 write!(f, "set the rate of clients in {clients} to {rate} calls a second")
             }
             Self::ScaleUp { service, from, ready_after } => {
-                let after = crate::verdict::spoken(*ready_after);
+                let after = spoken(*ready_after);
                 write!(f, "scale {service} up from {from} a zone, ready after {after}")
             }
             Self::Delete { service, scope, count } => {
-                write!(f, "delete {count} backends of {service} per zone in {}", spoken(scope))
+                write!(f, "delete {count} backends of {service} per zone in {}", describe(scope))
             }
         }
     }

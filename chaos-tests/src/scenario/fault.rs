@@ -12,7 +12,7 @@ use super::document::{self as doc, Part};
 use super::experiment::{Change, Event};
 use super::model::Target;
 use super::roles::{Roles, service};
-use crate::verdict::spoken;
+use crate::wording::{list, spoken};
 
 /// The longest delay of a link or a backend: the runner waits that long to verify it.
 const LONGEST: Duration = Duration::from_secs(10);
@@ -68,7 +68,7 @@ impl fmt::Display for Fault {
         });
         let scope =
             |target: &Target| if *target == Target::All { "all regions".to_owned() } else { target.to_string() };
-        let whom = format!("{} in {}", crate::verdict::list(&parts.collect::<Vec<_>>()), scope(&self.scope));
+        let whom = format!("{} in {}", list(&parts.collect::<Vec<_>>()), scope(&self.scope));
         match &self.effect {
             Effect::Network { from, one_way, impairment: Impairment { loss, delay } } => {
                 let (from, way) = (scope(from), if *one_way { ", one way" } else { "" });

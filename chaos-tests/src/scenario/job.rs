@@ -7,7 +7,7 @@ use portolan_topology::document::Spanned;
 
 use super::check::{at_least_one, optional, percentage, positive, time};
 use super::document as doc;
-use crate::backend::Method;
+use crate::method::Method;
 
 /// A caller that makes a batch of calls, once or repeatedly.
 #[derive(Debug, Clone, Copy, PartialEq)]

@@ -300,7 +300,7 @@ impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::All => f.write_str("all"),
-            Self::Scope(scope) => f.write_str(&spoken(scope)),
+            Self::Scope(scope) => f.write_str(&describe(scope)),
             Self::Leader => f.write_str("the policy leader"),
         }
     }
@@ -318,9 +318,9 @@ impl fmt::Display for Action {
                 }
             }
             Self::Restart { target } => write!(f, "restart {target}"),
-            Self::Degrade { scope, percent } => write!(f, "degrade {} by {percent}%", spoken(scope)),
-            Self::Drain { scope, .. } => write!(f, "drain {}", spoken(scope)),
-            Self::Undrain { scope } => write!(f, "undrain {}", spoken(scope)),
+            Self::Degrade { scope, percent } => write!(f, "degrade {} by {percent}%", describe(scope)),
+            Self::Drain { scope, .. } => write!(f, "drain {}", describe(scope)),
+            Self::Undrain { scope } => write!(f, "undrain {}", describe(scope)),
             Self::Policy { .. } => f.write_str("apply a policy"),
             Self::Scale { service, per_zone } => write!(f, "scale {service} to {per_zone} a zone"),
         }
@@ -328,6 +328,6 @@ impl fmt::Display for Action {
 }
 
 /// Formats a scope for display: `region us-east`.
-pub(super) fn spoken(scope: &Scope) -> String {
+pub(super) fn describe(scope: &Scope) -> String {
     scope.to_string().replace('=', " ")
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use tokio::time::Instant;
 
+use crate::logs::tail;
 use crate::runner::folder::RunFolder;
-use crate::runner::process::tail;
 use crate::terminal::{Terminal, Tone};
 
 /// The default timeout of a check.

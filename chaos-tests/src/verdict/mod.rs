@@ -2,7 +2,6 @@
 
 mod observed;
 mod prediction;
-mod wording;
 
 #[cfg(test)]
 mod tests;
@@ -21,11 +20,12 @@ use crate::scenario::{
     Action, Between, Check, Experiment, FEWEST_CALLS, FEWEST_CALLS_BEHIND_A_SHARE, Goal, Scenario, Success, Target,
     Wanted,
 };
+use crate::wording::bounds;
 
+pub use crate::wording::{list, percents, spoken};
 pub(crate) use observed::Details;
 pub use observed::{Ended, Observed, StepTime, Trouble, Write};
 pub(crate) use prediction::Prediction;
-pub use wording::{list, percents, spoken};
 
 /// The result of one expectation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -217,7 +217,7 @@ impl Judge<'_> {
         let (record, window) = (self.record, calls.window);
         match goal {
             Wanted::InZoneSharePercent { min, max } => {
-                let wanted = wording::bounds(*min, *max);
+                let wanted = bounds(*min, *max);
                 let Some((fraction, count)) = in_zone(record, &calls) else { return unseen(0, wanted) };
                 let percent = fraction * 100.0;
                 if count < FEWEST_CALLS_BEHIND_A_SHARE {

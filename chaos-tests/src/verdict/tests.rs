@@ -176,7 +176,7 @@ fn figures_read_well() {
     assert_eq!(percents::<String>(&Default::default()), "no traffic");
     let bounds: Vec<String> = [(99.0, 100.0), (0.0, 5.5), (53.0, 59.0), (0.0, 100.0)]
         .into_iter()
-        .map(|(min, max)| wording::bounds(min, max))
+        .map(|(min, max)| bounds(min, max))
         .collect();
     assert_eq!(bounds, ["at least 99%", "at most 5.5%", "53% to 59%", "0% to 100%"]);
     assert_eq!(list(&["a".into(), "b".into(), "c".into()]), "a, b and c");

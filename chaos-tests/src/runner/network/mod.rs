@@ -26,9 +26,10 @@ use tokio_util::sync::DropGuard;
 pub(crate) use links::{Links, Pairs, Rule};
 
 use super::portolan::RunPaths;
-use super::process::{Launch, Process, tail};
+use super::process::{Launch, Process};
 use crate::backend::LISTENING;
-use crate::verdict::spoken;
+use crate::logs::tail;
+use crate::wording::spoken;
 
 /// The prefix of the runner's veth devices.
 const DEVICE: &str = "chaos";

@@ -23,8 +23,8 @@ use tokio::process::Command;
 
 use super::load::Load;
 use crate::clients::Kind;
+use crate::logs::tail;
 use crate::report::Run;
-use crate::runner::process::tail;
 use crate::scenario::{Between, Callers, Change, Check, Event, Experiment, Goal, Success, Wanted};
 use crate::verdict::{Details, Observed, Outcome, StepTime, Trouble, evaluate};
 

@@ -37,7 +37,7 @@ pub fn list(items: &[String]) -> String {
 }
 
 /// `at least 99%`.
-pub(super) fn bounds(min: f64, max: f64) -> String {
+pub(crate) fn bounds(min: f64, max: f64) -> String {
     match (min > 0.0, max < 100.0) {
         (true, false) => format!("at least {}%", round(min)),
         (_, true) if min <= 0.0 => format!("at most {}%", round(max)),

@@ -22,10 +22,10 @@ pub(crate) struct Method {
 
 /// A token bucket that holds one second's calls. All jobs with a quota share it.
 #[derive(Debug, Default)]
-pub(super) struct Quota(Option<(f64, Instant)>);
+pub(crate) struct Quota(Option<(f64, Instant)>);
 
 impl Quota {
-    pub(super) fn admits(&mut self, per_second: u16, now: Instant) -> bool {
+    pub(crate) fn admits(&mut self, per_second: u16, now: Instant) -> bool {
         let rate = f64::from(per_second);
         let tokens = self.0.map_or(rate, |(tokens, at)| rate.min(tokens + rate * (now - at).as_secs_f64()));
         self.0 = Some((if tokens >= 1.0 { tokens - 1.0 } else { tokens }, now));
