@@ -15,6 +15,7 @@ mod batch;
 mod caller;
 pub mod cli;
 mod clients;
+mod compat;
 mod echo;
 #[cfg(test)]
 mod fixtures;

@@ -16,7 +16,7 @@ use crate::wording::percents;
 
 /// The page.
 pub(super) fn page(report: &Report, run: Run<'_>) -> String {
-    let Run { scenario, observed, details } = run;
+    let Run { scenario, observed } = run;
     let mut page = head(&report.scenario, report.verdict == Verdict::Pass);
     let requests = &report.requests;
     let _ = writeln!(
@@ -36,7 +36,7 @@ pub(super) fn page(report: &Report, run: Run<'_>) -> String {
     let kinds = scenario.kinds();
     for kind in &kinds {
         let suffix = if kinds.len() > 1 { format!(": {kind}") } else { String::new() };
-        plots(&mut page, &details.record_of(*kind, &observed.record), scenario.duration, &suffix, &marks);
+        plots(&mut page, &observed.record_of(*kind), scenario.duration, &suffix, &marks);
     }
     page + &clients(report) + html::END
 }
@@ -58,11 +58,11 @@ fn steps(report: &Report) -> String {
 }
 
 /// A plot for each service with finite capacity.
-fn utilization(page: &mut String, Run { scenario, observed, details }: Run<'_>, marks: &[(f64, String)]) {
+fn utilization(page: &mut String, Run { scenario, observed }: Run<'_>, marks: &[(f64, String)]) {
     let width = (scenario.duration / 200).max(Duration::from_secs(1));
     for service in scenario.services.iter().map(|service| &service.id) {
         let Some(capacity) = scenario.capacity(service) else { continue };
-        let zones = Zones::new(&observed.record, &details.arrivals, service, capacity.calls_per_second);
+        let zones = Zones::new(&observed.record, &observed.arrivals, service, capacity.calls_per_second);
         let mut series: BTreeMap<_, Vec<Option<f64>>> = BTreeMap::new();
         let windows = (0..).map(|index| Window::new(width * index, width * (index + 1)));
         for window in windows.take_while(|window| window.until <= scenario.duration) {

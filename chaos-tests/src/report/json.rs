@@ -9,7 +9,7 @@ use super::Run;
 use crate::clients::Kind;
 use crate::measure::{ClientId, Selection, Window, moved, shares_by_region};
 use crate::scenario::{Action, Event, Scenario};
-use crate::verdict::{Details, Observed, Outcome, Recovery, after_step, killed_scope};
+use crate::verdict::{Observations, Observed, Outcome, Recovery, killed_scope};
 
 /// The whole report.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -111,12 +111,12 @@ pub struct ClientReport {
 /// The report of a run.
 #[must_use]
 pub fn report(scenario: &Scenario, observed: &Observed, outcomes: &[Outcome], portolan: &str) -> Report {
-    Run { scenario: &scenario.into(), observed, details: &Details::default() }.report(outcomes, portolan)
+    Run { scenario: &scenario.into(), observed: &observed.into() }.report(outcomes, portolan)
 }
 
 impl Run<'_> {
     pub(crate) fn report(self, outcomes: &[Outcome], portolan: &str) -> Report {
-        let Self { scenario, observed, details } = self;
+        let Self { scenario, observed } = self;
         let record = &observed.record;
         let all = Selection::all(Window::new(std::time::Duration::ZERO, std::time::Duration::MAX));
         let held = outcomes.iter().all(|outcome| outcome.held);
@@ -145,13 +145,13 @@ impl Run<'_> {
                     wanted: outcome.wanted.clone(),
                 })
                 .collect(),
-            clients: clients(observed, details),
+            clients: clients(observed),
         }
     }
 }
 
-fn step_report(index: usize, step: &Event, observed: &Observed) -> StepReport {
-    let window = after_step(observed, index);
+fn step_report(index: usize, step: &Event, observed: &Observations) -> StepReport {
+    let window = observed.after_step(index);
     let moved_after = step.basic().and_then(killed_scope).and_then(|killed| moved(&observed.record, killed, window));
     let clients_in = step.basic().and_then(|action| match action {
         Action::Degrade { scope, .. } | Action::Drain { scope, .. } | Action::Undrain { scope } => Some(scope),
@@ -171,7 +171,7 @@ fn step_report(index: usize, step: &Event, observed: &Observed) -> StepReport {
     }
 }
 
-fn clients(observed: &Observed, details: &Details) -> Vec<ClientReport> {
+fn clients(observed: &Observations) -> Vec<ClientReport> {
     let record = &observed.record;
     let mut counts = vec![(0, 0); record.clients.len()];
     for call in &record.calls {
@@ -183,7 +183,7 @@ fn clients(observed: &Observed, details: &Details) -> Vec<ClientReport> {
     let mut zones: BTreeMap<(ZoneName, Kind), (usize, usize)> = BTreeMap::new();
     for ((id, client), (calls, failed)) in (0..).map(ClientId).zip(&record.clients).zip(counts) {
         if let Some(zone) = &client.locality.zone {
-            let sum = zones.entry((zone.clone(), details.kind(id))).or_default();
+            let sum = zones.entry((zone.clone(), observed.kind(id))).or_default();
             *sum = (sum.0 + calls, sum.1 + failed);
         }
     }

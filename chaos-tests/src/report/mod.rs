@@ -13,19 +13,18 @@ use std::path::Path;
 pub use json::{Report, Verdict, report};
 
 use crate::scenario::{Experiment, Scenario};
-use crate::verdict::{Details, Observed, Recovery};
+use crate::verdict::{Observations, Observed, Recovery};
 
 /// Everything that a report is made from.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Run<'a> {
     pub scenario: &'a Experiment,
-    pub observed: &'a Observed,
-    pub details: &'a Details,
+    pub observed: &'a Observations,
 }
 
 /// Writes both files into `folder`, creating it if needed.
 pub fn write(folder: &Path, report: &Report, scenario: &Scenario, observed: &Observed) -> anyhow::Result<()> {
-    Run { scenario: &scenario.into(), observed, details: &Details::default() }.write(folder, report, &[])
+    Run { scenario: &scenario.into(), observed: &observed.into() }.write(folder, report, &[])
 }
 
 impl Run<'_> {

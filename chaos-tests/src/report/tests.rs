@@ -32,8 +32,7 @@ fn one_expectation_that_does_not_hold_fails_the_run() {
 #[test]
 fn the_page_is_whole_and_needs_nothing_from_outside() {
     let (report, scenario, observed) = by_hand();
-    let page =
-        html::page(&report, Run { scenario: &(&scenario).into(), observed: &observed, details: &Details::default() });
+    let page = html::page(&report, Run { scenario: &(&scenario).into(), observed: &(&observed).into() });
     for wanted in
         ["<title>FAIL: by-hand</title>", "us-west", "<svg", "kill region us-east", "✗", "✓", "99th percentile"]
     {

@@ -12,7 +12,7 @@ use super::addresses::Addresses;
 use super::network::{Links, Pairs, Rule, ipv4};
 use super::site::{ClientSite, Site};
 use crate::clients::Kind;
-use crate::scenario::{Effect, Experiment, Fault, Impairment, Job, Part, Scenario};
+use crate::scenario::{ClientGroup, Effect, Experiment, Fault, Impairment, Job, Part, localities};
 
 #[derive(Debug)]
 pub(crate) struct Layout {
@@ -32,13 +32,13 @@ pub(crate) struct ClientHost {
     pub process: Option<[SocketAddr; 2]>,
 }
 
-/// Each client of a scenario, with the index of its group and its kind.
-pub(super) fn clients(scenario: &Experiment, topology: &Topology) -> Vec<(ClientSite, usize, Kind)> {
+/// Each client of a scenario, with its group and its kind.
+pub(super) fn clients<'a>(scenario: &'a Experiment, topology: &Topology) -> Vec<(ClientSite, &'a ClientGroup, Kind)> {
     let mut clients = Vec::new();
-    for (index, (group, callers)) in scenario.clients.iter().zip(&scenario.callers).enumerate() {
-        for locality in Scenario::localities(topology, group.within.as_ref()) {
-            for kind in callers.kinds.iter().flat_map(|kind| std::iter::repeat_n(*kind, group.per_zone.into())) {
-                clients.push((ClientSite { locality: locality.clone(), group: group.clone() }, index, kind));
+    for group in &scenario.clients {
+        for locality in localities(topology, group.within.as_ref()) {
+            for kind in group.kinds.iter().flat_map(|kind| std::iter::repeat_n(*kind, group.per_zone.into())) {
+                clients.push((ClientSite { locality: locality.clone(), group: group.to_public() }, group, kind));
             }
         }
     }
@@ -60,13 +60,12 @@ impl Layout {
         let mut site = Site::of(scenario, topology, addresses)?;
         let mut hosts = Vec::new();
         for (_, group, kind) in clients(scenario, topology) {
-            let callers = &scenario.callers[group];
             let mut process = None;
-            if scenario.is_process(callers, kind) {
+            if scenario.is_process(group, kind) {
                 let host = addresses.host();
                 process = Some([addresses.port(host, None)?, addresses.port(host, None)?]);
             }
-            hosts.push(ClientHost { kind, start: callers.start, scale: callers.scale, job: callers.job, process });
+            hosts.push(ClientHost { kind, start: group.start, scale: group.scale, job: group.job, process });
         }
         // Some gRPC libraries cannot use mTLS to reach a control plane.
         for plane in site.control_planes.iter_mut().filter(|_| hosts.iter().any(|host| host.process.is_some())) {

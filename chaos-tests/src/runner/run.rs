@@ -31,7 +31,7 @@ use crate::report::{self, Verdict};
 use crate::runner::load::{Clients, Load};
 use crate::scenario::{Experiment, Scenario};
 use crate::terminal::{Terminal, Tone};
-use crate::verdict::{Details, Evaluation, Observed, Outcome, Trouble, evaluate};
+use crate::verdict::{Evaluation, Observations, Outcome, Trouble, evaluate};
 
 /// How long the Raft group may take to form.
 const POLICY_WITHIN: Duration = Duration::from_secs(40);
@@ -107,8 +107,10 @@ pub(crate) async fn execute(options: Job, terminal: &mut Terminal) -> anyhow::Re
     let mut run = Run {
         fleet: Fleet::new(Arc::clone(&site), Arc::clone(&scenario), portolan.clone(), paths.clone(), network.clone()),
         policy: PolicyWriter { site: Arc::clone(&site), portolan, paths: paths.clone() },
-        observed: Observed::default(),
-        details: Details { kinds: layout.clients.iter().map(|client| client.kind).collect(), ..Details::default() },
+        observed: Observations {
+            kinds: layout.clients.iter().map(|client| client.kind).collect(),
+            ..Observations::default()
+        },
         load: None,
         options,
         scenario,
@@ -156,12 +158,11 @@ struct Run {
     scenario: Arc<Experiment>,
     layout: Layout,
     network: Option<Arc<Network>>,
-    details: Details,
     site: Arc<Site>,
     paths: RunPaths,
     fleet: Fleet,
     policy: PolicyWriter,
-    observed: Observed,
+    observed: Observations,
     load: Option<Load>,
 }
 
@@ -284,7 +285,6 @@ impl Run {
                 envoys,
                 zero,
                 observed: &mut self.observed,
-                details: &mut self.details,
                 removed: &mut removed,
             };
             let steps = async {
@@ -328,7 +328,7 @@ impl Run {
         let arrival = |(backend, at): (usize, Instant)| {
             Some(Arrival { backend: BackendId(backend.try_into().ok()?), at: at.checked_duration_since(zero)? })
         };
-        self.details.arrivals = self.fleet.arrivals().into_iter().filter_map(arrival).collect();
+        self.observed.arrivals = self.fleet.arrivals().into_iter().filter_map(arrival).collect();
         let mut errors: Vec<_> = errors.into_iter().collect();
         errors.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         for (error, count) in errors.into_iter().take(5) {
@@ -365,8 +365,8 @@ impl Run {
     }
 
     fn conclude(&self, version: &str, terminal: &Terminal) -> anyhow::Result<Vec<Outcome>> {
-        let Evaluation { outcomes, recoveries } = evaluate(&self.scenario, &self.observed, &self.details);
-        let run = report::Run { scenario: &self.scenario, observed: &self.observed, details: &self.details };
+        let Evaluation { outcomes, recoveries } = evaluate(&self.scenario, &self.observed);
+        let run = report::Run { scenario: &self.scenario, observed: &self.observed };
         let report = run.report(&outcomes, version);
         run.write(&self.options.report, &report, &recoveries)
             .with_context(|| format!("cannot write the report to {}", self.options.report.display()))?;

@@ -100,10 +100,10 @@ impl Site {
             });
         }
         let mut backends = Vec::new();
-        for (number, service) in scenario.services.iter().enumerate() {
+        for service in &scenario.services {
             // As in Kubernetes, all of a service's pods use the same port if each has its own address.
             let mut common = None;
-            for (locality, count) in scenario.backends(number, topology) {
+            for (locality, count) in service.backends(topology) {
                 for index in 0..count {
                     let host = addresses.host();
                     let address = addresses.port(host, common)?;

@@ -16,7 +16,7 @@ use super::timeline::Cue;
 use crate::measure::{BackendId, Death};
 use crate::scenario::{Action, Change, Experiment, Goal, Target};
 use crate::sockets;
-use crate::verdict::{Details, Ended, Observed, Prediction, StepTime, Trouble};
+use crate::verdict::{Ended, Observations, Prediction, StepTime, Trouble};
 use crate::wording::spoken;
 
 /// Carries out a scenario's steps.
@@ -30,8 +30,7 @@ pub(super) struct Stage<'a> {
     /// The Envoys of the clients that start late.
     pub(super) envoys: BTreeMap<usize, Launch>,
     pub(super) zero: Instant,
-    pub(super) observed: &'a mut Observed,
-    pub(super) details: &'a mut Details,
+    pub(super) observed: &'a mut Observations,
     /// When each scaled-down backend was removed.
     pub(super) removed: &'a mut Vec<(usize, Duration)>,
 }
@@ -79,7 +78,7 @@ impl Stage<'_> {
                 planes.reverse();
                 let output = self.policy.command(&["what-if", flag, "--service", &name, "-o", "json"], &planes).await;
                 match output.and_then(|output| Ok(Prediction::parse(&output)?)) {
-                    Ok(prediction) => drop(self.details.predictions.insert((index, service.clone()), prediction)),
+                    Ok(prediction) => drop(self.observed.predictions.insert((index, service.clone()), prediction)),
                     Err(error) => drop(self.trouble("what-if", &error)),
                 }
             }

@@ -12,10 +12,10 @@ use serde_json::json;
 
 use super::document as doc;
 use super::expectations::Expectations;
-use super::experiment::{Callers, Capacity, Change, Demand, Event, Experiment, Pods};
+use super::experiment::{Capacity, Change, ClientGroup, Demand, Event, Experiment, ServiceSpec, localities};
 use super::fault::Faults;
 use super::job;
-use super::model::{Action, Clients, Scenario, Service, Target};
+use super::model::{Action, Target};
 use super::roles::{Roles, service};
 use crate::clients::Kind;
 use crate::measure::Window;
@@ -48,14 +48,13 @@ pub(super) fn check(file: doc::File, topology: &Topology, kinds: &[Kind], report
     if let Some(replicas) = spec.replicas.filter(|replicas| !(1..=MOST_REPLICAS).contains(&replicas.value)) {
         report.error(replicas.span, format!("the count {} is out of range", *replicas)).expected("1 to 5 replicas");
     }
-    let (services, pods): (Vec<_>, Vec<_>) = services(&spec.services, &roles, report).into_iter().unzip();
+    let services = services(&spec.services, &roles, report);
     let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
-    let (clients, mut callers): (Vec<_>, Vec<_>) =
-        clients(&spec.clients, &ids, duration, &roles, report).into_iter().unzip();
-    for (group, callers) in clients.iter().zip(&mut callers).filter(|_| !kinds.is_empty()) {
-        let named = std::mem::replace(&mut callers.kinds, distinct(kinds));
-        if services.iter().zip(&pods).any(|(service, pods)| service.id == group.service && pods.capacity.is_some()) {
-            callers.scale = named.len() as f64 / callers.kinds.len() as f64;
+    let mut clients = clients(&spec.clients, &ids, duration, &roles, report);
+    for group in clients.iter_mut().filter(|_| !kinds.is_empty()) {
+        let named = std::mem::replace(&mut group.kinds, distinct(kinds));
+        if services.iter().any(|service| service.id == group.service && service.capacity.is_some()) {
+            group.scale = named.len() as f64 / group.kinds.len() as f64;
         }
     }
     let retried = retried(&spec.clients, report);
@@ -68,9 +67,7 @@ pub(super) fn check(file: doc::File, topology: &Topology, kinds: &[Kind], report
     let scenario = Experiment {
         name,
         services,
-        pods,
         clients,
-        callers,
         replicas: spec.replicas.map_or(1, |replicas| *replicas),
         rtt: spec.rtt,
         policies,
@@ -102,7 +99,7 @@ pub(super) fn check(file: doc::File, topology: &Topology, kinds: &[Kind], report
 }
 
 fn sizes(scenario: &Experiment, topology: &Topology, services: Span, clients: Span, report: &mut Report) {
-    let zones = (0..scenario.services.len()).flat_map(|service| scenario.backends(service, topology));
+    let zones = scenario.services.iter().flat_map(|service| service.backends(topology));
     let backends: usize = zones.map(|(_, count)| usize::from(count)).sum();
     if backends > MOST_BACKENDS {
         report
@@ -110,10 +107,10 @@ fn sizes(scenario: &Experiment, topology: &Topology, services: Span, clients: Sp
             .expected(format!("at most {MOST_BACKENDS}, because each is a process"));
     }
     let (mut count, mut processes) = (0, 0);
-    for (group, callers) in scenario.clients.iter().zip(&scenario.callers) {
-        let here = Scenario::localities(topology, group.within.as_ref()).len() * usize::from(group.per_zone);
-        count += here * callers.kinds.len();
-        processes += here * callers.kinds.iter().filter(|kind| scenario.is_process(callers, **kind)).count();
+    for group in &scenario.clients {
+        let here = localities(topology, group.within.as_ref()).len() * usize::from(group.per_zone);
+        count += here * group.kinds.len();
+        processes += here * group.kinds.iter().filter(|kind| scenario.is_process(group, **kind)).count();
     }
     if processes > MOST_CLIENT_PROCESSES {
         report
@@ -131,7 +128,7 @@ fn sizes(scenario: &Experiment, topology: &Topology, services: Span, clients: Sp
     }
 }
 
-fn services(list: &[doc::Service], roles: &Roles<'_>, report: &mut Report) -> Vec<(Service, Pods)> {
+fn services(list: &[doc::Service], roles: &Roles<'_>, report: &mut Report) -> Vec<ServiceSpec> {
     if list.is_empty() {
         report.error(Span::default(), "`services` is empty").expected("at least one service");
     }
@@ -156,10 +153,12 @@ fn services(list: &[doc::Service], roles: &Roles<'_>, report: &mut Report) -> Ve
         if raw.port.value == 0 {
             report.error(raw.port.span, "invalid port 0").expected("1 to 65535");
         }
-        let pods = pods(raw, roles, report);
+        let zones =
+            raw.zones.iter().filter_map(|zone| Some((roles.scope(&zone.scope, report)?, zone.backends))).collect();
+        let capacity = raw.capacity.as_ref().map(|raw| capacity(raw, roles, report));
         if let (Ok(id), Some(latency), Some(within), Some(calls)) = (raw.name.parse(), latency, within, calls) {
             let (port, backends_per_zone) = (*raw.port, *raw.backends_per_zone);
-            checked.push((Service { id, port, backends_per_zone, latency, within, calls }, pods));
+            checked.push(ServiceSpec { id, port, backends_per_zone, latency, within, calls, zones, capacity });
         }
     }
     for raw in list {
@@ -173,27 +172,23 @@ fn services(list: &[doc::Service], roles: &Roles<'_>, report: &mut Report) -> Ve
     checked
 }
 
-fn pods(raw: &doc::Service, roles: &Roles<'_>, report: &mut Report) -> Pods {
-    let zones = raw.zones.iter().filter_map(|zone| Some((roles.scope(&zone.scope, report)?, zone.backends))).collect();
-    let capacity = raw.capacity.as_ref().map(|capacity| {
-        rate(&capacity.calls_per_second, 1.0, report);
-        let cluster = |text: &Spanned<doc::ScopeText>| {
-            let target = target(text, roles, report)?;
-            if matches!(target, Target::Scope(policy::Scope::Zone(_))) {
-                report
-                    .error(text.span, "a capacity is declared for a whole cluster")
-                    .expected("a cluster, a region or `all`");
-            }
-            Some(target)
-        };
-        Capacity {
-            calls_per_second: *capacity.calls_per_second,
-            queue: capacity.queue.unwrap_or(QUEUE),
-            orca: capacity.orca,
-            declared_in: capacity.declared_in.iter().filter_map(cluster).collect(),
+fn capacity(capacity: &doc::Capacity, roles: &Roles<'_>, report: &mut Report) -> Capacity {
+    rate(&capacity.calls_per_second, 1.0, report);
+    let cluster = |text: &Spanned<doc::ScopeText>| {
+        let target = target(text, roles, report)?;
+        if matches!(target, Target::Scope(policy::Scope::Zone(_))) {
+            report
+                .error(text.span, "a capacity is declared for a whole cluster")
+                .expected("a cluster, a region or `all`");
         }
-    });
-    Pods { zones, capacity }
+        Some(target)
+    };
+    Capacity {
+        calls_per_second: *capacity.calls_per_second,
+        queue: capacity.queue.unwrap_or(QUEUE),
+        orca: capacity.orca,
+        declared_in: capacity.declared_in.iter().filter_map(cluster).collect(),
+    }
 }
 
 fn rate(rate: &Spanned<f64>, least: f64, report: &mut Report) {
@@ -222,36 +217,37 @@ fn clients(
     duration: Option<Duration>,
     roles: &Roles<'_>,
     report: &mut Report,
-) -> Vec<(Clients, Callers)> {
+) -> Vec<ClientGroup> {
     let mut checked = Vec::new();
     for raw in list {
         if let Some(per_zone) = &raw.per_zone {
             at_least_one(per_zone, report);
         }
         rate(&raw.rate, 0.1, report);
-        let mut callers =
-            Callers { job: raw.job.as_ref().and_then(|raw| job::check(raw, report)), ..Callers::default() };
-        if let Some(list) = &raw.kinds {
-            callers.kinds = kinds(list, report);
-        }
+        let job = raw.job.as_ref().and_then(|raw| job::check(raw, report));
+        let kinds = raw.kinds.as_ref().map_or_else(|| vec![Kind::Rust], |list| kinds(list, report));
+        let mut start = Duration::ZERO;
         if let Some(text) = &raw.start_at {
-            callers.start = time(text, report).unwrap_or_default();
-            if duration.is_some_and(|duration| callers.start >= duration) {
+            start = time(text, report).unwrap_or_default();
+            if duration.is_some_and(|duration| start >= duration) {
                 report.error(text.span, "the clients start after the scenario").expected("a time before `duration`");
             }
         }
         let timeout = raw.timeout.as_ref().map_or(Some(Duration::from_secs(1)), |text| positive(text, report));
         let within = optional(raw.within.as_ref(), |text| roles.scope(text, report));
         if let (Some(service), Some(timeout), Some(within)) = (service(&raw.service, ids, report), timeout, within) {
-            let clients = Clients {
+            checked.push(ClientGroup {
                 service,
                 per_zone: raw.per_zone.map_or(1, |per_zone| *per_zone),
                 rate: *raw.rate,
                 timeout,
                 retries: raw.retries,
                 within,
-            };
-            checked.push((clients, callers));
+                kinds,
+                start,
+                scale: 1.0,
+                job,
+            });
         }
     }
     checked
@@ -259,7 +255,7 @@ fn clients(
 
 fn steps(
     list: &[Spanned<doc::Step>],
-    services: &[Service],
+    services: &[ServiceSpec],
     retried: &BTreeSet<ServiceId>,
     roles: &Roles<'_>,
     duration: Option<Duration>,
@@ -297,7 +293,7 @@ fn steps(
 fn action(
     step: &Spanned<doc::Step>,
     earlier: &[Event],
-    services: &[Service],
+    services: &[ServiceSpec],
     retried: &BTreeSet<ServiceId>,
     roles: &Roles<'_>,
     report: &mut Report,
@@ -393,7 +389,12 @@ pub(super) fn target(text: &Spanned<doc::ScopeText>, roles: &Roles<'_>, report: 
     }
 }
 
-fn scale(scale: &Spanned<doc::Scale>, ids: &[ServiceId], services: &[Service], report: &mut Report) -> Option<Action> {
+fn scale(
+    scale: &Spanned<doc::Scale>,
+    ids: &[ServiceId],
+    services: &[ServiceSpec],
+    report: &mut Report,
+) -> Option<Action> {
     let id = service(&scale.service, ids, report)?;
     let now = services.iter().find(|service| service.id == id)?.backends_per_zone;
     let per_zone = match (&scale.percent, &scale.to) {
@@ -419,7 +420,7 @@ fn scale_up(
     raw: &doc::ScaleUp,
     earlier: &[Event],
     ids: &[ServiceId],
-    services: &[Service],
+    services: &[ServiceSpec],
     report: &mut Report,
 ) -> Option<Change> {
     let id = service(&raw.service, ids, report)?;

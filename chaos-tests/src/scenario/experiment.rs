@@ -1,5 +1,4 @@
-//! A checked scenario with everything that a file can express. [`Scenario`] is the subset without faults other than
-//! process deaths, and with Rust clients only.
+//! A validated scenario with everything that a file can express. The runner, the verdict and the reports use this model.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,7 +10,7 @@ use portolan_topology::topology::Topology;
 
 use super::fault::Fault;
 use super::job::Job;
-use super::model::{Action, Between, Clients, Expectation, Scenario, Service, Step, Target, Wanted, describe};
+use super::model::{Action, Between, Target, Wanted, describe};
 use crate::clients::Kind;
 use crate::measure::Window;
 use crate::wording::spoken;
@@ -20,12 +19,8 @@ use crate::wording::spoken;
 #[derive(Debug, Clone)]
 pub struct Experiment {
     pub(crate) name: String,
-    pub(crate) services: Vec<Service>,
-    /// One for each of `services`.
-    pub(crate) pods: Vec<Pods>,
-    pub(crate) clients: Vec<Clients>,
-    /// One for each of `clients`.
-    pub(crate) callers: Vec<Callers>,
+    pub(crate) services: Vec<ServiceSpec>,
+    pub(crate) clients: Vec<ClientGroup>,
     pub(crate) policies: Vec<String>,
     pub(crate) block_peers: bool,
     pub(crate) detect: Duration,
@@ -38,12 +33,36 @@ pub struct Experiment {
     pub(crate) expectations: Vec<Check>,
 }
 
-/// The settings of a service's backends that [`Service`] does not hold.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Pods {
-    /// Overrides of the service's `backends_per_zone`. The last match applies.
+/// A service and its backends.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct ServiceSpec {
+    pub id: ServiceId,
+    pub port: u16,
+    pub backends_per_zone: u16,
+    pub latency: Duration,
+    /// The scope that has backends. `None`: everywhere.
+    pub within: Option<Scope>,
+    /// The service that its backends call once for each request.
+    pub calls: Option<ServiceId>,
+    /// Overrides of `backends_per_zone`. The last match applies.
     pub zones: Vec<(Scope, u16)>,
     pub capacity: Option<Capacity>,
+}
+
+impl ServiceSpec {
+    pub(crate) fn new(id: ServiceId, port: u16, backends_per_zone: u16) -> Self {
+        let (latency, zones) = Default::default();
+        Self { id, port, backends_per_zone, latency, within: None, calls: None, zones, capacity: None }
+    }
+
+    /// Each of its localities, with the number of backends there.
+    pub(crate) fn backends(&self, topology: &Topology) -> Vec<(Locality, u16)> {
+        let count = |locality: &Locality| {
+            let own = self.zones.iter().rfind(|(scope, _)| scope.contains(locality));
+            own.map_or(self.backends_per_zone, |(_, count)| *count)
+        };
+        localities(topology, self.within.as_ref()).iter().map(|locality| (locality.clone(), count(locality))).collect()
+    }
 }
 
 /// The finite capacity of one backend.
@@ -56,9 +75,17 @@ pub(crate) struct Capacity {
     pub declared_in: Vec<Target>,
 }
 
-/// The settings of a group of clients that [`Clients`] does not hold.
+/// Clients of one service.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Callers {
+pub(crate) struct ClientGroup {
+    pub service: ServiceId,
+    pub per_zone: u16,
+    /// Calls per second from each client.
+    pub rate: f64,
+    pub timeout: Duration,
+    pub retries: bool,
+    /// The scope that has clients. `None`: everywhere.
+    pub within: Option<Scope>,
     /// Each zone has `per_zone` clients of each kind.
     pub kinds: Vec<Kind>,
     pub start: Duration,
@@ -68,9 +95,21 @@ pub(crate) struct Callers {
     pub job: Option<Job>,
 }
 
-impl Default for Callers {
-    fn default() -> Self {
-        Self { kinds: vec![Kind::Rust], start: Duration::ZERO, scale: 1.0, job: None }
+impl ClientGroup {
+    /// One Rust client in each zone.
+    pub(crate) fn new(service: ServiceId, rate: f64) -> Self {
+        Self {
+            service,
+            per_zone: 1,
+            rate,
+            timeout: Duration::from_secs(1),
+            retries: false,
+            within: None,
+            kinds: vec![Kind::Rust],
+            start: Duration::ZERO,
+            scale: 1.0,
+            job: None,
+        }
     }
 }
 
@@ -174,67 +213,35 @@ pub(crate) struct Success {
     pub min_calls: usize,
 }
 
-impl From<&Scenario> for Experiment {
-    fn from(scenario: &Scenario) -> Self {
-        let Scenario { name, services, clients, policies, block_peers, detect, steps, duration, expectations } =
-            scenario.clone();
-        let event = |Step { name, at, action }| Event { name, at, action: Change::Basic(action) };
-        let check = |Expectation { name, window, clients_in, service, kind }| Check {
-            name,
-            window,
-            clients_in,
-            service,
-            kinds: None,
-            kind: Goal::Basic(kind),
-        };
-        Self {
-            name,
-            pods: vec![Pods::default(); services.len()],
-            services,
-            callers: vec![Callers::default(); clients.len()],
-            clients,
-            policies,
-            block_peers,
-            detect,
-            replicas: 1,
-            rtt: false,
-            steps: steps.into_iter().map(event).collect(),
-            duration,
-            expectations: expectations.into_iter().map(check).collect(),
-        }
-    }
+/// Every zone of every cluster in `within`, or in the whole topology if it is `None`, in topology order.
+pub(crate) fn localities(topology: &Topology, within: Option<&Scope>) -> Vec<Locality> {
+    let all = topology.clusters().flat_map(|cluster| {
+        cluster.zones.iter().map(|zone| Locality {
+            region: cluster.region.clone(),
+            zone: Some(zone.clone()),
+            cluster: cluster.name.clone(),
+        })
+    });
+    all.filter(|locality| within.is_none_or(|scope| scope.contains(locality))).collect()
 }
 
 impl Experiment {
-    /// Converts to a [`Scenario`], if that can express all of it.
-    pub(super) fn into_scenario(self) -> Option<Scenario> {
-        let plain = !self.needs_network()
-            && self.pods.iter().all(|pods| *pods == Pods::default())
-            && self.callers.iter().all(|callers| *callers == Callers::default());
-        let Self { name, services, clients, policies, block_peers, detect, duration, .. } = self;
-        let step = |event: Event| match event.action {
-            Change::Basic(action) => Some(Step { name: event.name, at: event.at, action }),
-            _ => None,
-        };
-        let expectation = |check| match check {
-            Check { name, window, clients_in, service, kinds: None, kind: Goal::Basic(kind) } => {
-                Some(Expectation { name, window, clients_in, service, kind })
-            }
-            _ => None,
-        };
-        let steps = self.steps.into_iter().map(step).collect::<Option<_>>()?;
-        let expectations = self.expectations.into_iter().map(expectation).collect::<Option<_>>()?;
-        plain.then_some(Scenario {
-            name,
-            services,
-            clients,
-            policies,
-            block_peers,
-            detect,
-            steps,
-            duration,
-            expectations,
-        })
+    /// A scenario without services, clients, steps or expectations, for a suite to fill in.
+    #[cfg(feature = "suites")]
+    pub(crate) fn empty(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            services: Vec::new(),
+            clients: Vec::new(),
+            policies: Vec::new(),
+            block_peers: false,
+            detect: Duration::ZERO,
+            replicas: 1,
+            rtt: false,
+            steps: Vec::new(),
+            duration: Duration::ZERO,
+            expectations: Vec::new(),
+        }
     }
 
     /// Whether each process needs a network namespace.
@@ -243,27 +250,17 @@ impl Experiment {
     }
 
     /// Whether a client runs in its own process, not in the runner's.
-    pub(crate) fn is_process(&self, callers: &Callers, kind: Kind) -> bool {
-        kind != Kind::Rust || !callers.start.is_zero() || self.needs_network()
+    pub(crate) fn is_process(&self, group: &ClientGroup, kind: Kind) -> bool {
+        kind != Kind::Rust || !group.start.is_zero() || self.needs_network()
     }
 
     /// The kinds of all clients.
     pub(crate) fn kinds(&self) -> BTreeSet<Kind> {
-        self.callers.iter().flat_map(|callers| &callers.kinds).copied().collect()
-    }
-
-    /// Each locality of a service, with its number of backends.
-    pub(crate) fn backends(&self, service: usize, topology: &Topology) -> Vec<(Locality, u16)> {
-        let count = |locality: &Locality| {
-            let own = self.pods[service].zones.iter().rfind(|(scope, _)| scope.contains(locality));
-            own.map_or(self.services[service].backends_per_zone, |(_, count)| *count)
-        };
-        let localities = Scenario::localities(topology, self.services[service].within.as_ref());
-        localities.iter().map(|locality| (locality.clone(), count(locality))).collect()
+        self.clients.iter().flat_map(|group| &group.kinds).copied().collect()
     }
 
     pub(crate) fn capacity(&self, service: &ServiceId) -> Option<&Capacity> {
-        self.services.iter().zip(&self.pods).find(|(own, _)| own.id == *service)?.1.capacity.as_ref()
+        self.services.iter().find(|own| own.id == *service)?.capacity.as_ref()
     }
 
     /// How many calls start in `window`, by the clients that `selects` accepts.
@@ -274,17 +271,17 @@ impl Experiment {
         selects: impl Fn(&ServiceId, &Locality, Kind) -> bool,
     ) -> f64 {
         let mut calls = 0.0;
-        for (group, callers) in self.clients.iter().zip(&self.callers) {
-            for locality in Scenario::localities(topology, group.within.as_ref()) {
-                let kinds = callers.kinds.iter().filter(|kind| selects(&group.service, &locality, **kind)).count();
-                let clients = kinds as f64 * f64::from(group.per_zone) * callers.scale;
+        for group in &self.clients {
+            for locality in localities(topology, group.within.as_ref()) {
+                let kinds = group.kinds.iter().filter(|kind| selects(&group.service, &locality, **kind)).count();
+                let clients = kinds as f64 * f64::from(group.per_zone) * group.scale;
                 let changes = self.steps.iter().filter_map(|step| match &step.action {
                     Change::Demand(demand) if demand.applies_to(&group.service, &locality) => {
                         Some((step.at, demand.rate))
                     }
                     _ => None,
                 });
-                let (mut from, mut rate) = (window.from.max(callers.start), group.rate);
+                let (mut from, mut rate) = (window.from.max(group.start), group.rate);
                 for (at, next) in changes.chain([(window.until, 0.0)]) {
                     calls += clients * rate * at.min(window.until).saturating_sub(from).as_secs_f64();
                     (from, rate) = (from.max(at), next);

@@ -21,10 +21,8 @@ use portolan_topology::document::{self as documents, Fields};
 use portolan_topology::topology::Topology;
 
 pub(crate) use document::Part;
-#[cfg(feature = "suites")]
-pub(crate) use experiment::Callers;
 pub use experiment::Experiment;
-pub(crate) use experiment::{Change, Check, Demand, Event, Goal, Success};
+pub(crate) use experiment::{Change, Check, ClientGroup, Demand, Event, Goal, ServiceSpec, Success, localities};
 pub(crate) use fault::{Effect, Fault, Impairment};
 pub(crate) use job::Job;
 pub use model::{Action, Between, Clients, Expectation, Scenario, Service, Step, Target, Wanted};

@@ -1,4 +1,6 @@
-//! A validated scenario, with every role resolved to a name.
+//! The public types of a validated scenario, with every role resolved to a name.
+//!
+//! They cannot gain fields or variants without breaking callers. New ones go into [`Experiment`](super::Experiment).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,9 +8,7 @@ use std::time::Duration;
 
 use portolan_topology::names::{ClusterName, Locality, RegionName, ServiceId};
 use portolan_topology::policy::Scope;
-use portolan_topology::topology::Topology;
 
-use super::Experiment;
 use crate::measure::Window;
 
 /// A scenario for one topology.
@@ -246,43 +246,6 @@ pub enum Wanted {
         /// The settling time at the start of the window, which is not measured.
         within: Duration,
     },
-}
-
-impl Scenario {
-    /// The window of an expectation, from the scheduled times of the steps.
-    #[must_use]
-    pub fn planned(&self, between: &Between) -> Window {
-        Experiment::from(self).planned(between)
-    }
-
-    /// Every zone of every cluster in `within`, or in the whole topology if it is `None`, in topology order.
-    #[must_use]
-    pub fn localities(topology: &Topology, within: Option<&Scope>) -> Vec<Locality> {
-        let all = topology.clusters().flat_map(|cluster| {
-            cluster.zones.iter().map(|zone| Locality {
-                region: cluster.region.clone(),
-                zone: Some(zone.clone()),
-                cluster: cluster.name.clone(),
-            })
-        });
-        all.filter(|locality| within.is_none_or(|scope| scope.contains(locality))).collect()
-    }
-
-    /// Whether the scenario writes policy, and so needs the Raft group.
-    #[must_use]
-    pub fn writes_policy(&self) -> bool {
-        let by_step = self.steps.iter().any(|step| {
-            matches!(step.action, Action::Drain { .. } | Action::Undrain { .. } | Action::Policy { .. })
-                || matches!(step.action, Action::Kill { target: Target::Leader, .. })
-        });
-        by_step || !self.policies.is_empty() || self.probes_writes()
-    }
-
-    /// Whether the runner writes policy throughout the run to measure write availability.
-    #[must_use]
-    pub fn probes_writes(&self) -> bool {
-        Experiment::from(self).probes_writes()
-    }
 }
 
 impl Target {

@@ -22,7 +22,7 @@ use crate::runner::manifests::{self, Pod, Readiness};
 use crate::runner::portolan::Portolan;
 use crate::runner::process::Process;
 use crate::runner::{RunPaths, Site};
-use crate::scenario::{API_VERSION, Clients, Scenario, Service};
+use crate::scenario::{API_VERSION, ClientGroup, Experiment, ServiceSpec};
 use crate::sockets;
 use crate::terminal::Terminal;
 
@@ -59,7 +59,7 @@ impl Lab {
 /// The control planes. Dropping this value kills them.
 pub(super) struct Planes {
     /// One service with a backend and a client in each region. A check that needs them starts them.
-    pub scenario: Arc<Scenario>,
+    pub scenario: Arc<Experiment>,
     pub site: Site,
     pub paths: RunPaths,
     /// The build that each control plane runs from its next start.
@@ -73,7 +73,7 @@ impl Planes {
     pub(super) async fn new(lab: &Lab, count: usize) -> anyhow::Result<Self> {
         let (topology, scenario) = (topology(count)?, Arc::new(scenario()?));
         let mut addresses = Addresses::new(lab.seed);
-        let mut site = Site::new(&scenario, &topology, &mut addresses).context("cannot find free addresses")?;
+        let mut site = Site::of(&scenario, &topology, &mut addresses).context("cannot find free addresses")?;
         for plane in &mut site.control_planes {
             plane.plaintext = Some(addresses.port(plane.xds.ip(), None)?);
         }
@@ -227,26 +227,13 @@ fn topology(count: usize) -> anyhow::Result<Topology> {
     Ok(Topology::parse("topology.yaml", &document.to_string())?.0)
 }
 
-fn scenario() -> anyhow::Result<Scenario> {
+fn scenario() -> anyhow::Result<Experiment> {
     let id = ServiceId::new("checkout", "shop")?;
     let timeout = Duration::from_secs(5);
-    Ok(Scenario {
-        name: "suites".to_owned(),
-        clients: vec![Clients { service: id.clone(), per_zone: 1, rate: 50.0, timeout, retries: false, within: None }],
-        services: vec![Service {
-            id,
-            port: PORT,
-            backends_per_zone: 1,
-            latency: Duration::ZERO,
-            within: None,
-            calls: None,
-        }],
-        policies: Vec::new(),
-        block_peers: false,
-        detect: Duration::ZERO,
-        steps: Vec::new(),
-        duration: Duration::ZERO,
-        expectations: Vec::new(),
+    Ok(Experiment {
+        clients: vec![ClientGroup { timeout, ..ClientGroup::new(id.clone(), 50.0) }],
+        services: vec![ServiceSpec::new(id, PORT, 1)],
+        ..Experiment::empty("suites")
     })
 }
 

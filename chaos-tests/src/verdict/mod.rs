@@ -23,8 +23,8 @@ use crate::scenario::{
 use crate::wording::bounds;
 
 pub use crate::wording::{list, percents, spoken};
-pub(crate) use observed::Details;
-pub use observed::{Ended, Observed, StepTime, Trouble, Write};
+pub(crate) use observed::Observations;
+pub use observed::{Ended, Observed, StepTime, Trouble, Write, after_step};
 pub(crate) use prediction::Prediction;
 
 /// The result of one expectation.
@@ -43,7 +43,7 @@ pub struct Outcome {
 /// Evaluates every expectation in the scenario's order, then appends a failed outcome for each [`Trouble`].
 #[must_use]
 pub fn judge(scenario: &Scenario, observed: &Observed) -> Vec<Outcome> {
-    evaluate(&scenario.into(), observed, &Details::default()).outcomes
+    evaluate(&scenario.into(), &observed.into()).outcomes
 }
 
 /// The results of a run's expectations.
@@ -66,15 +66,15 @@ pub(crate) struct Recovery {
 }
 
 /// Like [`judge`]. An expectation that is checked for each kind of client has an outcome for each.
-pub(crate) fn evaluate(scenario: &Experiment, observed: &Observed, details: &Details) -> Evaluation {
+pub(crate) fn evaluate(scenario: &Experiment, observed: &Observations) -> Evaluation {
     let mut evaluation = Evaluation::default();
     for check in &scenario.expectations {
-        let all = Judge { scenario, observed, details, record: &observed.record, kind: None };
+        let all = Judge { scenario, observed, record: &observed.record, kind: None };
         match &check.kinds {
             None => all.one(check, &mut evaluation),
             Some(kinds) => {
                 for kind in kinds {
-                    let record = &details.record_of(*kind, &observed.record);
+                    let record = &observed.record_of(*kind);
                     Judge { record, kind: Some(*kind), ..all }.one(check, &mut evaluation);
                 }
             }
@@ -90,13 +90,6 @@ pub(crate) fn evaluate(scenario: &Experiment, observed: &Observed, details: &Det
     evaluation
 }
 
-/// The window from a step's actual start until the next step's start or the end of the run.
-#[must_use]
-pub fn after_step(observed: &Observed, step: usize) -> Window {
-    let until = observed.steps.get(step + 1).map_or(observed.duration, |next| next.began);
-    Window::new(observed.steps.get(step).map_or(observed.duration, |step| step.began), until)
-}
-
 /// The scope whose backends a step killed, if it did that.
 #[must_use]
 pub fn killed_scope(action: &Action) -> Option<&Scope> {
@@ -108,8 +101,7 @@ pub fn killed_scope(action: &Action) -> Option<&Scope> {
 
 struct Judge<'a> {
     scenario: &'a Experiment,
-    observed: &'a Observed,
-    details: &'a Details,
+    observed: &'a Observations,
     /// The calls of `kind`, or all.
     record: &'a Record,
     kind: Option<Kind>,
@@ -119,7 +111,7 @@ impl Judge<'_> {
     fn one(&self, expectation: &Check, evaluation: &mut Evaluation) {
         let window = match expectation.window {
             Between::Times(window) => window,
-            Between::AfterStep(step) => after_step(self.observed, step),
+            Between::AfterStep(step) => self.observed.after_step(step),
         };
         let calls =
             Selection { window, clients_in: expectation.clients_in.clone(), service: expectation.service.clone() };
@@ -184,7 +176,7 @@ impl Judge<'_> {
         let after = if within.is_zero() { String::new() } else { format!(" after {}", spoken(within)) };
         let wanted = format!("at most {max_percent}% in each zone{every}{after}");
         let capacity = self.scenario.capacity(service).map_or(0.0, |capacity| capacity.calls_per_second);
-        let zones = Zones::new(self.record, &self.details.arrivals, service, capacity);
+        let zones = Zones::new(self.record, &self.observed.arrivals, service, capacity);
         let settled = Window::new(window.from + within, window.until.min(self.scenario.duration));
         let count = zones.arrivals(settled);
         match zones.hottest(settled, over.unwrap_or(settled.length())) {
@@ -198,7 +190,7 @@ impl Judge<'_> {
 
     fn as_predicted(&self, service: &ServiceId, step: usize, tolerance: f64, window: Window) -> (bool, String, String) {
         let wanted = format!("each zone within {tolerance} points of `what-if`");
-        let Some(prediction) = self.details.predictions.get(&(step, service.clone())) else {
+        let Some(prediction) = self.observed.predictions.get(&(step, service.clone())) else {
             return (false, "there is no prediction".to_owned(), wanted);
         };
         let shares =
@@ -207,7 +199,7 @@ impl Judge<'_> {
             return unseen(shares.calls, wanted);
         }
         let capacity = self.scenario.capacity(service).map_or(0.0, |capacity| capacity.calls_per_second);
-        let zones = Zones::new(self.record, &self.details.arrivals, service, capacity);
+        let zones = Zones::new(self.record, &self.observed.arrivals, service, capacity);
         let utilization = zones.during(window).filter_map(|(locality, it)| Some((locality, it?))).collect();
         let (points, measured) = prediction.compare(&shares, &utilization);
         (points <= tolerance, measured, wanted)
@@ -342,7 +334,7 @@ impl Judge<'_> {
 
     fn writes_within(&self, within: Duration, step: usize) -> (bool, String, String) {
         let wanted = format!("within {}", spoken(within));
-        let window = after_step(self.observed, step);
+        let window = self.observed.after_step(step);
         // Ignores writes that began before the step, because they may have committed before it.
         let first = self
             .observed

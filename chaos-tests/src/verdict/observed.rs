@@ -7,7 +7,7 @@ use portolan_topology::names::ServiceId;
 
 use super::prediction::Prediction;
 use crate::clients::Kind;
-use crate::measure::{Arrival, ClientId, Record};
+use crate::measure::{Arrival, ClientId, Record, Window};
 
 /// The observations of a run.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -28,9 +28,16 @@ pub struct Observed {
     pub duration: Duration,
 }
 
-/// What a run showed in addition to [`Observed`].
+/// All observations of a run. [`Observed`] is the public subset, and documents the fields that both have.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Details {
+pub(crate) struct Observations {
+    pub record: Record,
+    pub steps: Vec<StepTime>,
+    pub ended: Vec<Ended>,
+    pub writes: Vec<Write>,
+    pub history: Option<Vec<u64>>,
+    pub troubles: Vec<Trouble>,
+    pub duration: Duration,
     /// By client. A client without an entry is a Rust client.
     pub kinds: Vec<Kind>,
     /// The calls that reached backends with finite capacity.
@@ -39,14 +46,29 @@ pub(crate) struct Details {
     pub predictions: BTreeMap<(usize, ServiceId), Prediction>,
 }
 
-impl Details {
+impl Observations {
+    pub(crate) fn after_step(&self, step: usize) -> Window {
+        step_window(&self.steps, self.duration, step)
+    }
+
     pub(crate) fn kind(&self, client: ClientId) -> Kind {
         self.kinds.get(usize::from(client.0)).copied().unwrap_or(Kind::Rust)
     }
 
-    pub(crate) fn record_of(&self, kind: Kind, record: &Record) -> Record {
-        record.of_clients(|client| self.kind(client) == kind)
+    pub(crate) fn record_of(&self, kind: Kind) -> Record {
+        self.record.of_clients(|client| self.kind(client) == kind)
     }
+}
+
+/// The window from a step's actual start until the next step's start or the end of the run.
+#[must_use]
+pub fn after_step(observed: &Observed, step: usize) -> Window {
+    step_window(&observed.steps, observed.duration, step)
+}
+
+fn step_window(steps: &[StepTime], duration: Duration, step: usize) -> Window {
+    let start = |step: usize| steps.get(step).map_or(duration, |step| step.began);
+    Window::new(start(step), start(step + 1))
 }
 
 /// When a step happened.

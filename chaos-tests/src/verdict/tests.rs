@@ -183,18 +183,18 @@ fn figures_read_well() {
 }
 
 /// Each outcome as `name: held: measured`.
-fn evaluated(fields: &str, observed: &Observed, details: &Details) -> Vec<String> {
-    let outcomes = evaluate(&fixtures::experiment(fields).unwrap(), observed, details).outcomes;
+fn evaluated(fields: &str, observed: &Observations) -> Vec<String> {
+    let outcomes = evaluate(&fixtures::experiment(fields).unwrap(), observed).outcomes;
     outcomes.iter().map(|outcome| format!("{}: {}: {}", outcome.name, outcome.held, outcome.measured)).collect()
 }
 
 #[test]
 fn success_is_judged_for_each_kind_after_the_time_allowed() {
     // Envoy's calls fail from 10 s to 10.52 s.
-    let details = Details { kinds: vec![Kind::Envoy], ..Details::default() };
+    let observed = Observations { kinds: vec![Kind::Envoy], ..(&fixtures::region_loss()).into() };
     let expect = |goal: &str| {
         let fields = format!("expect: [{{name: e, from: 10s, until: 25s, perKind: true, successPercent: {goal}}}]");
-        evaluated(&fields, &fixtures::region_loss(), &details)
+        evaluated(&fields, &observed)
     };
     let rust = "e (rust): true: 100.00% of 2800 calls; recovered after 0 ms";
     let envoy = "e (envoy): true: 100.00% of 7000 calls; recovered after 518 ms";
@@ -213,16 +213,17 @@ fn utilization_is_that_of_the_hottest_zone_and_its_remaining_backends() {
     observed.record.backends.push(second);
     // 150 calls a second reach the first zone, which loses one of its two backends at 40 s.
     let arrival = |call: u64| crate::measure::Arrival { backend: crate::measure::BackendId(0), at: ms(call * 20 / 3) };
-    let details = Details { arrivals: (0..7_500).map(arrival).collect(), ..Details::default() };
-    let expect = |goal: &str, details: &Details| {
+    let idle = Observations::from(&observed);
+    let busy = Observations { arrivals: (0..7_500).map(arrival).collect(), ..idle.clone() };
+    let expect = |goal: &str, observed: &Observations| {
         let fields = format!(
             "services: [{{name: checkout.shop, port: 1, backendsPerZone: 1, capacity: {{callsPerSecond: 100}}}}]
 expect: [{{name: e, utilizationPercent: {{service: checkout.shop, max: 100, {goal}}}}}]"
         );
-        evaluated(&fields, &observed, details).remove(0)
+        evaluated(&fields, observed).remove(0)
     };
-    assert!(expect("within: 0s", &details).starts_with("e: true: 83.3% in us-east"));
-    assert!(expect("over: 2s", &details).starts_with("e: false: 150.0% in us-east"));
-    assert!(expect("within: 40s", &details).starts_with("e: false: 150.0% in us-east"));
-    assert_eq!(expect("within: 0s", &Details::default()), "e: false: only 0 calls, too few to evaluate");
+    assert!(expect("within: 0s", &busy).starts_with("e: true: 83.3% in us-east"));
+    assert!(expect("over: 2s", &busy).starts_with("e: false: 150.0% in us-east"));
+    assert!(expect("within: 40s", &busy).starts_with("e: false: 150.0% in us-east"));
+    assert_eq!(expect("within: 0s", &idle), "e: false: only 0 calls, too few to evaluate");
 }

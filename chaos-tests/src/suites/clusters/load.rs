@@ -21,7 +21,7 @@ use crate::measure::{Backend, BackendId, Call, Client, ClientId, Record};
 use crate::suites::checks::eventually;
 
 /// The interval between two calls of a client.
-const PERIOD: Duration = Duration::from_millis(40);
+pub(super) const PERIOD: Duration = Duration::from_millis(40);
 /// The deadline that `load.sh` gives the clients.
 const DEADLINE: Duration = Duration::from_secs(1);
 const FIRST_CALL_WITHIN: Duration = Duration::from_secs(30);

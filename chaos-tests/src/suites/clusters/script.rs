@@ -17,16 +17,17 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::ValueEnum;
+use portolan_topology::names::ServiceId;
 use portolan_topology::policy::Scope;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 
-use super::load::Load;
+use super::load::{Load, PERIOD};
 use crate::clients::Kind;
 use crate::logs::tail;
 use crate::report::Run;
-use crate::scenario::{Between, Callers, Change, Check, Event, Experiment, Goal, Success, Wanted};
-use crate::verdict::{Details, Observed, Outcome, StepTime, Trouble, evaluate};
+use crate::scenario::{Between, Change, Check, ClientGroup, Event, Experiment, Goal, Success, Wanted};
+use crate::verdict::{Observations, Outcome, StepTime, Trouble, evaluate};
 
 /// Four seconds of one client's calls.
 const MIN_CALLS: usize = 100;
@@ -44,7 +45,8 @@ struct Announced {
 /// Runs the check `name`, and writes its report and logs into `directory`.
 pub(super) async fn run(name: &str, directory: &Path) -> anyhow::Result<Vec<Outcome>> {
     std::fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
-    let (load, mut announced) = (Load::new(format!("echo.{name}").parse()?), Announced::default());
+    let service: ServiceId = format!("echo.{name}").parse()?;
+    let (load, mut announced) = (Load::new(service.clone()), Announced::default());
     let log = directory.join("commands.log");
     let trouble = announced.follow(name, &log, &load).await.err().map(|error| Trouble {
         what: "commands".to_owned(),
@@ -55,32 +57,20 @@ pub(super) async fn run(name: &str, directory: &Path) -> anyhow::Result<Vec<Outc
     std::fs::write(directory.join("failed-calls.log"), calls.failures)?;
 
     let Announced { kinds, steps, expectations, mut verified } = announced;
-    let observed = Observed {
+    let clients = ClientGroup { kinds: kinds.clone(), ..ClientGroup::new(service, 1.0 / PERIOD.as_secs_f64()) };
+    let observed = Observations {
         record: calls.record,
         steps: steps.iter().map(|step| StepTime { began: step.at, done: step.at }).collect(),
         troubles: trouble.into_iter().collect(),
         duration,
-        ..Observed::default()
+        kinds,
+        ..Observations::default()
     };
-    let scenario = Experiment {
-        name: name.to_owned(),
-        services: Vec::new(),
-        pods: Vec::new(),
-        clients: Vec::new(),
-        callers: vec![Callers { kinds: kinds.clone(), ..Callers::default() }],
-        policies: Vec::new(),
-        block_peers: false,
-        detect: Duration::ZERO,
-        replicas: 2,
-        rtt: false,
-        steps,
-        duration,
-        expectations,
-    };
-    let details = Details { kinds, ..Details::default() };
-    let evaluation = evaluate(&scenario, &observed, &details);
+    let scenario =
+        Experiment { clients: vec![clients], replicas: 2, steps, duration, expectations, ..Experiment::empty(name) };
+    let evaluation = evaluate(&scenario, &observed);
     verified.extend(evaluation.outcomes);
-    let run = Run { scenario: &scenario, observed: &observed, details: &details };
+    let run = Run { scenario: &scenario, observed: &observed };
     run.write(directory, &run.report(&verified, env!("CARGO_PKG_VERSION")), &evaluation.recoveries)?;
     Ok(verified)
 }

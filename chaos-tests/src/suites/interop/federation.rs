@@ -26,7 +26,7 @@ use crate::runner::manifests::{self, Pod, Readiness};
 use crate::runner::policy::PolicyWriter;
 use crate::runner::portolan::Portolan;
 use crate::runner::{BackendSite, ControlPlaneSite, RunPaths, Site};
-use crate::scenario::{Scenario, Service, Target};
+use crate::scenario::{Experiment, ServiceSpec, Target};
 
 /// The services' port.
 pub(super) const PORT: u16 = 8080;
@@ -118,27 +118,13 @@ impl Federation {
     /// Prepares the federation for `subjects` in `folder`, without starting any process.
     pub(super) async fn new(folder: &Path, subjects: &[&'static Subject], seed: u64) -> anyhow::Result<Self> {
         let (topology, _) = Topology::parse("chaos-tests/interop/topology.yaml", TOPOLOGY)?;
-        let echo = Service {
-            id: ServiceId::new("echo", NAMESPACE)?,
-            port: PORT,
-            backends_per_zone: 2,
-            latency: Duration::ZERO,
-            within: None,
-            calls: None,
-        };
-        let scenario = Arc::new(Scenario {
-            name: "interop".to_owned(),
-            services: vec![echo],
-            clients: Vec::new(),
-            policies: Vec::new(),
-            block_peers: false,
+        let scenario = Arc::new(Experiment {
+            services: vec![ServiceSpec::new(ServiceId::new("echo", NAMESPACE)?, PORT, 2)],
             detect: Duration::from_secs(2),
-            steps: Vec::new(),
-            duration: Duration::ZERO,
-            expectations: Vec::new(),
+            ..Experiment::empty("interop")
         });
         let mut addresses = Addresses::new(seed);
-        let mut site = Site::new(&scenario, &topology, &mut addresses).context("cannot find free addresses")?;
+        let mut site = Site::of(&scenario, &topology, &mut addresses).context("cannot find free addresses")?;
         for plane in &mut site.control_planes {
             plane.plaintext = Some(addresses.port(plane.xds.ip(), None)?);
         }
@@ -158,13 +144,7 @@ impl Federation {
         }
         let readiness = site.backends.iter().map(|backend| (backend.name.clone(), Some(Readiness::Ready))).collect();
         Ok(Self {
-            fleet: Fleet::new(
-                Arc::clone(&site),
-                Arc::new(scenario.as_ref().into()),
-                portolan.clone(),
-                paths.clone(),
-                None,
-            ),
+            fleet: Fleet::new(Arc::clone(&site), scenario, portolan.clone(), paths.clone(), None),
             policy: PolicyWriter { site: Arc::clone(&site), portolan: portolan.clone(), paths: paths.clone() },
             addresses,
             paths,

@@ -25,7 +25,7 @@ pub(super) async fn run(lab: Lab) -> anyhow::Result<()> {
     let prometheus = Prometheus::start(&planes, &lab.folder, lab.seed)?;
     // Without control planes, a fleet runs only the backends.
     let backends = Arc::new(Site { control_planes: Vec::new(), ..planes.site.clone() });
-    let scenario = Arc::new(planes.scenario.as_ref().into());
+    let scenario = Arc::clone(&planes.scenario);
     let mut fleet = Fleet::new(backends, scenario, lab.portolan.clone(), planes.paths.clone(), None);
     fleet.start().await?;
     bootstrap::write_all(&planes.site, &planes.paths)?;

@@ -54,7 +54,7 @@ async fn roll(lab: Lab, old: Portolan) -> anyhow::Result<()> {
     let planes = Planes::running(&Lab { portolan: old.clone(), ..lab.clone() }, VOTERS.len()).await?;
     // Without control planes, a fleet runs only the backends.
     let backends = Arc::new(Site { control_planes: Vec::new(), ..planes.site.clone() });
-    let scenario = Arc::new(planes.scenario.as_ref().into());
+    let scenario = Arc::clone(&planes.scenario);
     let mut fleet = Fleet::new(backends, scenario, lab.portolan.clone(), planes.paths.clone(), None);
     fleet.start().await?;
     drain(&planes).await?;
