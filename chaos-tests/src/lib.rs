@@ -24,6 +24,7 @@ mod logs;
 pub mod measure;
 mod method;
 mod namespace;
+mod poll;
 mod program;
 pub mod report;
 pub mod runner;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use futures::future::try_join_all;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tonic::transport::Endpoint;
 use tonic::{Code, Request};
 
@@ -16,6 +16,7 @@ use super::network::{Network, Rule};
 use crate::backend::{Behavior, PROBE};
 use crate::echo::CallRequest;
 use crate::echo::echo_client::EchoClient;
+use crate::poll::Poller;
 use crate::scenario::{Effect, Experiment, Fault, Part, Target};
 use crate::sockets;
 use crate::wording::spoken;
@@ -166,7 +167,7 @@ impl<'a> Faults<'a> {
 
 /// Waits until a backend fails exactly the expected fraction of calls, and takes the expected time.
 async fn shows(backend: SocketAddr, behavior: Behavior, faster_than: Duration) -> anyhow::Result<()> {
-    let deadline = Instant::now() + SHOWN_WITHIN + behavior.latency;
+    let poller = Poller::new(SHOWN_WITHIN + behavior.latency, TRY_EVERY);
     // The lowest draw that succeeds, and one just below it.
     let draws = [(behavior.errors, Code::Ok), (behavior.errors - 0.001, Code::from(behavior.code))];
     let draws = draws.iter().filter(|(draw, _)| (0.0..1.0).contains(draw));
@@ -177,13 +178,7 @@ async fn shows(backend: SocketAddr, behavior: Behavior, faster_than: Duration) -
         ensure!((behavior.latency..faster_than).contains(&took), "it answers after {}", spoken(took));
         Ok(())
     };
-    while let Err(error) = try_join_all(draws.clone().map(check)).await {
-        if Instant::now() > deadline {
-            bail!(error);
-        }
-        sleep(TRY_EVERY).await;
-    }
-    Ok(())
+    poller.retry(|| try_join_all(draws.clone().map(check))).await.map(drop)
 }
 
 /// Calls a backend directly, and returns the status code and the latency.

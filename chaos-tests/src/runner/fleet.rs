@@ -20,6 +20,7 @@ use super::process::{Killed, Launch, Process};
 use super::site::{Site, place};
 use crate::backend::LISTENING;
 use crate::lifeline::FINISH;
+use crate::poll::Poller;
 use crate::scenario::{Experiment, Part, Target};
 use crate::sockets;
 
@@ -108,16 +109,15 @@ impl Fleet {
     }
 
     async fn planes_ready(&mut self, planes: &[usize]) -> anyhow::Result<()> {
-        let deadline = Instant::now() + READY_WITHIN;
+        let poller = Poller::new(READY_WITHIN, ASK_EVERY);
         for plane in planes {
             let metrics = self.site.control_planes[*plane].metrics;
             let Some(process) = &mut self.planes[*plane] else { continue };
             while !matches!(sockets::http_status(metrics, "GET", "/readyz").await, Ok(200)) {
                 process.check()?;
-                if Instant::now() > deadline {
+                if !poller.again().await {
                     return Err(process.not_ready(READY_WITHIN).into());
                 }
-                tokio::time::sleep(ASK_EVERY).await;
             }
         }
         Ok(())

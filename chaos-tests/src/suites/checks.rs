@@ -4,10 +4,11 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use tokio::time::Instant;
 
 use crate::logs::tail;
+use crate::poll::Poller;
 use crate::runner::folder::RunFolder;
 use crate::terminal::{Terminal, Tone};
 
@@ -119,17 +120,20 @@ pub(super) async fn eventually<T, F>(what: &str, within: Duration, mut look: imp
 where
     F: Future<Output = anyhow::Result<Option<T>>>,
 {
-    let deadline = Instant::now() + within;
+    let poller = Poller::new(within, LOOK_EVERY);
     loop {
-        let seen = look().await;
-        match seen {
+        let error = match look().await {
             Ok(Some(found)) => return Ok(found),
-            Ok(None) if Instant::now() < deadline => {}
-            Err(_) if Instant::now() < deadline => {}
-            Ok(None) => bail!("condition not met within {} s: {what}", within.as_secs()),
-            Err(error) => return Err(error.context(format!("condition not met within {} s: {what}", within.as_secs()))),
+            Ok(None) => None,
+            Err(error) => Some(error),
+        };
+        if !poller.again().await {
+            let message = format!("condition not met within {} s: {what}", within.as_secs());
+            return Err(match error {
+                Some(error) => error.context(message),
+                None => anyhow!(message),
+            });
         }
-        tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 

@@ -12,11 +12,11 @@ use portolan_topology::names::ServiceId;
 use portolan_topology::topology::Topology;
 use serde_json::{Value, json};
 use tokio::process::Command;
-use tokio::time::Instant;
 
 use super::admin::Admin;
 use super::checks::eventually;
 use super::policies::Batch;
+use crate::poll::Poller;
 use crate::runner::addresses::Addresses;
 use crate::runner::manifests::{self, Pod, Readiness};
 use crate::runner::portolan::Portolan;
@@ -135,13 +135,12 @@ impl Planes {
     /// Starts processes and waits until they are ready.
     pub(super) async fn start(&mut self, planes: &[usize]) -> anyhow::Result<()> {
         self.spawn(planes)?;
-        let deadline = Instant::now() + PATIENCE;
+        let poller = Poller::new(PATIENCE, Duration::from_millis(50));
         for &plane in planes {
             let metrics = self.site.control_planes[plane].metrics;
             while !matches!(sockets::http_status(metrics, "GET", "/readyz").await, Ok(200)) {
                 self.check()?;
-                ensure!(Instant::now() < deadline, "{} is not ready after {PATIENCE:?}", self.name(plane));
-                tokio::time::sleep(Duration::from_millis(50)).await;
+                ensure!(poller.again().await, "{} is not ready after {PATIENCE:?}", self.name(plane));
             }
         }
         Ok(())

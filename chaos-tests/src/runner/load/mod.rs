@@ -24,6 +24,7 @@ use crate::caller::{Caller, Sent, describe};
 use crate::clients::piped::{GRACE, Piped};
 use crate::echo::CallReply;
 use crate::measure::{BackendId, Call, ClientId};
+use crate::poll::Poller;
 use crate::runner::{ClientSite, RunPaths, Site, place};
 use crate::scenario::{Demand, Job};
 
@@ -166,16 +167,12 @@ impl Clients {
 }
 
 async fn first_call(client: &Client) -> anyhow::Result<()> {
-    let deadline = Instant::now() + FIRST_CALL_WITHIN;
-    while let (Err(error), _) = client.source.call(client.site.group.timeout).await {
-        if Instant::now() > deadline {
-            let (service, locality) = (&client.site.group.service, &client.site.locality);
-            let within = FIRST_CALL_WITHIN.as_secs();
-            anyhow::bail!("no call from {locality} to {service} succeeded within {within} s; last error: {error}");
-        }
-        tokio::time::sleep(TRY_EVERY).await;
-    }
-    Ok(())
+    let call = || async { client.source.call(client.site.group.timeout).await.0.map(drop) };
+    Poller::new(FIRST_CALL_WITHIN, TRY_EVERY).retry(call).await.map_err(|error| {
+        let (service, locality) = (&client.site.group.service, &client.site.locality);
+        let within = FIRST_CALL_WITHIN.as_secs();
+        anyhow::anyhow!("no call from {locality} to {service} succeeded within {within} s; last error: {error}")
+    })
 }
 
 impl Load {

@@ -20,6 +20,7 @@ use super::bootstrap::{Connection, Names};
 use super::security::Security;
 use super::subject::{NAMESPACE, Subject};
 use super::{faulty, policies};
+use crate::poll::Poller;
 use crate::runner::addresses::Addresses;
 use crate::runner::fleet::Fleet;
 use crate::runner::manifests::{self, Pod, Readiness};
@@ -218,13 +219,12 @@ impl Federation {
 
     /// Waits until the clients' control plane knows every service that [`Self::offer_part`] created.
     pub(super) async fn until_heard(&self) -> anyhow::Result<()> {
-        let deadline = Instant::now() + HEARD_WITHIN;
+        let poller = Poller::new(HEARD_WITHIN, ASK_EVERY);
         loop {
             let known = self.ask::<Services>(&["services"]).await?.services;
             let is_missing = |part: &&ServiceId| known.iter().all(|it| it.service != **part);
             let Some(missing) = self.parts.keys().find(is_missing) else { return Ok(()) };
-            anyhow::ensure!(Instant::now() < deadline, "the clients' control plane has not discovered {missing}");
-            tokio::time::sleep(ASK_EVERY).await;
+            anyhow::ensure!(poller.again().await, "the clients' control plane has not discovered {missing}");
         }
     }
 

@@ -14,7 +14,6 @@ use std::time::Duration;
 use anyhow::Context;
 use futures::future::join_all;
 use portolan_topology::names::ServiceId;
-use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig};
 
@@ -27,6 +26,7 @@ use super::player::call_over;
 use super::security::Security;
 use super::subject::NAMESPACE;
 use super::tally::{Counts, Tally};
+use crate::poll::Poller;
 use crate::runner::process::Process;
 use connection::{Connection, Pair};
 use objects::{Echo, SHARD_POD};
@@ -206,10 +206,8 @@ async fn connect(gateways: &[Gateway], pair: &Pair) -> Vec<anyhow::Result<(Conne
 
 /// Waits until the control plane lists the gateway as a client, or the timeout passes.
 async fn until_connected(federation: &Federation, gateway: &Gateway) -> anyhow::Result<()> {
-    let deadline = Instant::now() + 2 * WITHIN;
-    while Instant::now() < deadline && !federation.clients().await?.iter().any(|seen| seen.node == gateway.name) {
-        tokio::time::sleep(LOOK_EVERY).await;
-    }
+    let poller = Poller::new(2 * WITHIN, LOOK_EVERY);
+    while !federation.clients().await?.iter().any(|seen| seen.node == gateway.name) && poller.again().await {}
     Ok(())
 }
 
@@ -224,14 +222,13 @@ async fn until(gateways: &[Gateway], holds: impl Fn(&Gateway) -> bool) -> Vec<Op
 }
 
 async fn until_one(gateway: &Gateway, holds: impl Fn(&Gateway) -> bool) -> Option<Duration> {
-    let began = Instant::now();
-    while began.elapsed() <= 2 * WITHIN {
-        if holds(gateway) {
-            return Some(began.elapsed());
+    let poller = Poller::new(2 * WITHIN, LOOK_EVERY);
+    while !holds(gateway) {
+        if !poller.again().await {
+            return None;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
     }
-    None
+    Some(poller.elapsed())
 }
 
 impl Gateway {
@@ -294,18 +291,12 @@ impl Gateway {
 
     /// Retries until a connection presents the certificate `pair` and a request on it succeeds.
     async fn connection(&self, pair: &Pair) -> anyhow::Result<(Connection, Duration)> {
-        let began = Instant::now();
-        loop {
-            let tried = async {
-                let mut connection = Connection::open(self.listen, pair).await?;
-                connection.get("/livez").await?;
-                anyhow::Ok(connection)
-            };
-            match tried.await {
-                Ok(connection) => return Ok((connection, began.elapsed())),
-                Err(error) if began.elapsed() > WITHIN => return Err(error),
-                Err(_) => tokio::time::sleep(LOOK_EVERY).await,
-            }
-        }
+        let poller = Poller::new(WITHIN, LOOK_EVERY);
+        let attempt = || async {
+            let mut connection = Connection::open(self.listen, pair).await?;
+            connection.get("/livez").await?;
+            Ok((connection, poller.elapsed()))
+        };
+        poller.retry(attempt).await
     }
 }

@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use super::{NOW, Play, WITHIN};
+use crate::poll::Poller;
 use crate::suites::interop::federation::Seen;
 use crate::suites::interop::player::Player;
 use crate::suites::interop::tally::Counts;
@@ -26,20 +25,19 @@ impl Play<'_> {
         within: Duration,
         mut look: impl AsyncFnMut(&mut Self) -> anyhow::Result<Vec<bool>>,
     ) -> anyhow::Result<Vec<Option<Duration>>> {
-        let began = Instant::now();
+        let poller = Poller::new(within, LOOK_EVERY);
         let mut took = vec![None; self.players.len()];
         loop {
             for (took, holds) in took.iter_mut().zip(look(self).await?) {
                 if took.is_none() && holds {
-                    *took = Some(began.elapsed());
+                    *took = Some(poller.elapsed());
                 }
             }
             let running: Vec<bool> = self.players.iter_mut().map(Player::runs).collect();
             let settled = took.iter().zip(running).all(|(took, runs)| took.is_some() || !runs);
-            if settled || began.elapsed() > within {
+            if settled || !poller.again().await {
                 return Ok(took);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context;
 use http::{HeaderMap, Uri};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::Channel;
 
@@ -14,6 +14,7 @@ use super::objects::{route_with, web_server};
 use super::{Gateway, LOOK_EVERY};
 use crate::echo::CallRequest;
 use crate::echo::echo_client::EchoClient;
+use crate::poll::Poller;
 use crate::sockets;
 use crate::suites::interop::cases::WITHIN;
 use crate::suites::interop::federation::{Federation, PORT};
@@ -98,13 +99,11 @@ pub(super) async fn play(federation: &mut Federation, gateways: &mut [Gateway]) 
         route_with("GRPCRoute", "anchored", &anchored, gateways),
     ];
     federation.publish(FILE, objects.concat())?;
-    let deadline = Instant::now() + WITHIN;
+    let poller = Poller::new(WITHIN, LOOK_EVERY);
     for gateway in gateways {
         let plain = gateway.plain;
         // All routes of a listener arrive in one update, so waiting for one is enough.
-        while ask(plain, &[("GET /exact", 200, "")]).await.is_err() && Instant::now() < deadline {
-            sleep(LOOK_EVERY).await;
-        }
+        while ask(plain, &[("GET /exact", 200, "")]).await.is_err() && poller.again().await {}
         for (check, cases) in CHECKS {
             note(gateway, check, ask(plain, cases).await);
         }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures::future::join_all;
-use tokio::time::{Instant, sleep};
 
 use super::connection::Pair;
 use super::objects::SECRET_FILE;
 use super::{Gateway, LOOK_EVERY, connect};
+use crate::poll::Poller;
 use crate::sockets;
 use crate::suites::interop::cases::{WITHIN, in_time};
 use crate::suites::interop::federation::Federation;
@@ -38,13 +38,12 @@ pub(super) async fn play(federation: &mut Federation, gateways: &mut [Gateway]) 
 
 /// Returns how long the HTTPS port took to refuse connections. Fails if the HTTP port stops responding too.
 async fn until_closed(gateway: &Gateway) -> anyhow::Result<Duration> {
-    let began = Instant::now();
+    let poller = Poller::new(WITHIN, LOOK_EVERY);
     let is_refusal = |error: std::io::Error| error.kind() == ErrorKind::ConnectionRefused;
     while !sockets::connect(gateway.listen, WITHIN).await.is_err_and(is_refusal) {
-        ensure!(began.elapsed() < WITHIN, "the HTTPS port still accepts connections");
-        sleep(LOOK_EVERY).await;
+        ensure!(poller.again().await, "the HTTPS port still accepts connections");
     }
-    let took = began.elapsed();
+    let took = poller.elapsed();
     sockets::http_status(gateway.plain, "GET", "/").await.context("the HTTP listener stopped responding")?;
     Ok(took)
 }
