@@ -32,6 +32,8 @@ use connection::{Connection, Pair};
 use objects::{Echo, SHARD_POD};
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The detail of a check whose calls did not follow a route.
+const NOT_MOVED: &str = "did not move";
 /// The request header that selects a shard.
 const SHARD_HEADER: &str = "portolan-shard";
 
@@ -127,6 +129,7 @@ async fn move_a_route(federation: &mut Federation, gateways: &mut [Gateway]) -> 
     let marks = mark(gateways);
     objects::lead(federation, gateways, Echo::Next)?;
     let took = until(gateways, |gateway| goes(gateway, |now| now.percent_from(OTHER_ZONE) == 100.0)).await;
+    let took = took.into_iter().map(|took| took.ok_or(NOT_MOVED)).collect();
     followed(gateways, &marks, took, "a route moves to a new backend");
     Ok(())
 }
@@ -144,8 +147,11 @@ async fn move_it_back_unseen(
     federation.restart_plane().await?;
     // Measure from each gateway's reconnection, to exclude Envoy's reconnect backoff.
     let took = join_all(gateways.iter().map(async |gateway| {
-        until_connected(federation, gateway).await?;
-        anyhow::Ok(until_one(gateway, |gateway| goes(gateway, |now| now.percent_from(OWN_ZONE) >= 95.0)).await)
+        if !until_connected(federation, gateway).await? {
+            return anyhow::Ok(Err("did not reconnect"));
+        }
+        let took = until_one(gateway, |gateway| goes(gateway, |now| now.percent_from(OWN_ZONE) >= 95.0)).await;
+        Ok(took.ok_or(NOT_MOVED))
     }));
     let took = took.await.into_iter().collect::<Result<_, _>>()?;
     followed(gateways, &marks, took, "follows a route that changed while the control plane was down");
@@ -159,14 +165,14 @@ fn goes(gateway: &Gateway, there: impl Fn(&Counts) -> bool) -> bool {
 }
 
 /// Records under `check` whether each gateway's calls moved in time, with no failure since `marks`.
-fn followed(gateways: &mut [Gateway], marks: &[Counts], took: Vec<Option<Duration>>, check: &'static str) {
+fn followed(gateways: &mut [Gateway], marks: &[Counts], took: Vec<Result<Duration, &str>>, check: &'static str) {
     for ((gateway, mark), took) in gateways.iter_mut().zip(marks).zip(took) {
         let since = gateway.echo.total().since(mark);
         let detail = match took {
-            Some(took) => format!("moved after {}, {since}", seconds(took)),
-            None => format!("did not move, {since}"),
+            Ok(took) => format!("moved after {}, {since}", seconds(took)),
+            Err(why) => format!("{why}, {since}"),
         };
-        gateway.found(check, in_time(took) && since.failures() == 0, detail);
+        gateway.found(check, in_time(took.ok()) && since.failures() == 0, detail);
     }
 }
 
@@ -204,11 +210,16 @@ async fn connect(gateways: &[Gateway], pair: &Pair) -> Vec<anyhow::Result<(Conne
     join_all(gateways.iter().map(|gateway| gateway.connection(pair))).await
 }
 
-/// Waits until the control plane lists the gateway as a client, or the timeout passes.
-async fn until_connected(federation: &Federation, gateway: &Gateway) -> anyhow::Result<()> {
+/// Waits until the control plane lists the gateway as a client. A timeout returns false, because an error would
+/// discard the checks of all gateways.
+async fn until_connected(federation: &Federation, gateway: &Gateway) -> anyhow::Result<bool> {
     let poller = Poller::new(2 * WITHIN, LOOK_EVERY);
-    while !federation.clients().await?.iter().any(|seen| seen.node == gateway.name) && poller.again().await {}
-    Ok(())
+    while !federation.clients().await?.iter().any(|seen| seen.node == gateway.name) {
+        if !poller.again().await {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// A snapshot of each gateway's call counts.

@@ -358,11 +358,11 @@ async fn of_services(lab: Lab) -> anyhow::Result<()> {
     let plane = Plane::start(&lab.folder, &serve).await?;
     // Without the Gateway API CRDs, the client gets the default route and does not wait for route objects.
     let client = Envoy::start(plane.xds(), None, &["a.shop:80"], &[]).await?;
-    eventually("the client gets the Service's own route", SOON, || async {
+    let has_lane = eventually("the client gets the Service's own route", SOON, || async {
         Ok(client.has(ROUTES, "a.shop:80").map(|routes| contains(&routes, b"lane")))
     })
-    .await
-    .and_then(|lane| if lane { Err(anyhow::anyhow!("there is no route yet")) } else { Ok(()) })?;
+    .await?;
+    ensure!(!has_lane, "the client has a route that matches `lane` before any GRPCRoute exists");
     let folder = lab.tools.gateway_api.display().to_string();
     lab.kubectl(&kubeconfig, &["apply", "--server-side", "-f", &folder]).await?.done()?;
     let objects = Objects::new(&admin);

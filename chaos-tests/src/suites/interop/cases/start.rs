@@ -55,8 +55,9 @@ impl Play<'_> {
             };
             let passed = tried.is_some() && took.is_some() && early == 0;
             player.found("works when started before its control plane", passed, detail);
-            let said = player.version == player.subject.version;
-            player.found("reports the installed version", said, format!("it reports {}", player.version));
+            let passed = player.version == player.subject.version;
+            let reported = if player.version.is_empty() { "no version" } else { &player.version };
+            player.found("reports the installed version", passed, format!("it reports {reported}"));
         }
         self.tell();
         Ok(())
