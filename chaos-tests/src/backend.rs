@@ -165,7 +165,7 @@ pub(crate) async fn run_with(options: Options, limits: Limits) -> anyhow::Result
     let latency = Duration::from_millis(options.latency_ms);
     let behavior = Arc::new(Mutex::new(Behavior { latency, ..Behavior::default() }));
     let changed = Arc::clone(&behavior);
-    let told_to_finish = lifeline::hold_reading(move |line| {
+    let finish_requested = lifeline::hold_reading(move |line| {
         if let Ok(behavior) = serde_json::from_str(line) {
             *changed.lock() = behavior;
         }
@@ -197,10 +197,10 @@ pub(crate) async fn run_with(options: Options, limits: Limits) -> anyhow::Result
         .and_then(|()| stdout.flush())
         .context("cannot write the readiness line to standard output")?;
     tonic::transport::Server::builder()
-        .layer(MapResponseLayer::new(load_report::tell))
+        .layer(MapResponseLayer::new(load_report::attach))
         .add_service(EchoServer::new(backend))
         .serve_with_incoming_shutdown(TcpIncoming::from(listener).with_nodelay(Some(true)), async {
-            drop(told_to_finish.await)
+            drop(finish_requested.await)
         })
         .await
         .context("the gRPC server failed")

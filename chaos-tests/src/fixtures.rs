@@ -65,15 +65,15 @@ spec:
 /// One client and one backend in each region. The us-east client makes 500 calls a second, the others 100. After the
 /// kill, its calls fail for 520 ms, with two more in flight. Then 70% go to us-west until failback, from 30 s to 40 s.
 pub(crate) fn region_loss() -> Observed {
-    let place = |region: &str, zone: &str, cluster: &str| Locality {
+    let locality_of = |region: &str, zone: &str, cluster: &str| Locality {
         region: region.parse().unwrap(),
         zone: Some(zone.parse().unwrap()),
         cluster: cluster.parse().unwrap(),
     };
-    let places = [
-        place("us-east", "us-east-1a", "use1-a"),
-        place("us-west", "us-west-2a", "usw2-a"),
-        place("eu-west", "eu-west-1a", "euw1-a"),
+    let localities = [
+        locality_of("us-east", "us-east-1a", "use1-a"),
+        locality_of("us-west", "us-west-2a", "usw2-a"),
+        locality_of("eu-west", "eu-west-1a", "euw1-a"),
     ];
     let service = || "checkout.shop".parse().unwrap();
     let mut calls: Vec<Call> = (0..25_000_u64)
@@ -81,13 +81,13 @@ pub(crate) fn region_loss() -> Observed {
             let start = index * 2;
             // Shuffled with a step coprime to 100, so that the shares are even over time.
             let ticket = (index * 37) % 100;
-            let away = if ticket % 10 < 7 { 1 } else { 2 };
+            let remote = if ticket % 10 < 7 { 1 } else { 2 };
             let home_percent = start.saturating_sub(30_000) / 100;
             let (backend, ok) = match start {
                 ..10_000 => (0, true),
                 10_000..10_520 => (0, false),
-                10_520..30_000 => (away, true),
-                _ => (if (index * 59) % 100 < home_percent { 0 } else { away }, true),
+                10_520..30_000 => (remote, true),
+                _ => (if (index * 59) % 100 < home_percent { 0 } else { remote }, true),
             };
             call(0, start, backend, ok)
         })
@@ -97,8 +97,8 @@ pub(crate) fn region_loss() -> Observed {
     }
     Observed {
         record: Record {
-            clients: places.iter().map(|at| Client { service: service(), locality: at.clone() }).collect(),
-            backends: places
+            clients: localities.iter().map(|at| Client { service: service(), locality: at.clone() }).collect(),
+            backends: localities
                 .iter()
                 .map(|at| Backend {
                     name: format!("checkout-{}", at.cluster),

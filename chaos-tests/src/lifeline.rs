@@ -15,7 +15,7 @@ pub(crate) fn hold() -> oneshot::Receiver<()> {
 
 /// Like [`hold`], and passes every other line to `read`.
 pub(crate) fn hold_reading(read: impl Fn(&str) + Send + 'static) -> oneshot::Receiver<()> {
-    let (finish, told) = oneshot::channel();
+    let (finish, requested) = oneshot::channel();
     std::thread::spawn(move || {
         let mut finish = Some(finish);
         for line in std::io::stdin().lock().lines() {
@@ -31,5 +31,5 @@ pub(crate) fn hold_reading(read: impl Fn(&str) + Send + 'static) -> oneshot::Rec
         // The runner has exited.
         std::process::exit(0);
     });
-    told
+    requested
 }

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_inside_looks_for_a_proxy() {
+    fn processes_in_the_namespace_use_no_proxy() {
         let command = Namespace { flags: &[], set_up: "true" }.command("true");
         let removed: Vec<&OsStr> = command.get_envs().filter(|(_, to)| to.is_none()).map(|(name, _)| name).collect();
         for name in ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "grpc_proxy"] {

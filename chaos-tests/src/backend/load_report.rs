@@ -18,15 +18,15 @@ pub(super) fn report(in_flight: usize) -> OrcaReport {
 }
 
 /// Moves the report from the response's extensions to its trailers.
-pub(super) fn tell(mut response: Response<Body>) -> Response<Body> {
+pub(super) fn attach(mut response: Response<Body>) -> Response<Body> {
     let Some(report) = response.extensions_mut().remove::<OrcaReport>() else { return response };
-    let mut said = MetadataMap::new();
-    said.insert_bin(TRAILER, BinaryMetadataValue::from_bytes(&report.encode_to_vec()));
-    let said = said.into_headers();
+    let mut metadata = MetadataMap::new();
+    metadata.insert_bin(TRAILER, BinaryMetadataValue::from_bytes(&report.encode_to_vec()));
+    let metadata = metadata.into_headers();
     response.map(|body| {
         Body::new(body.map_frame(move |mut frame| {
             if let Some(trailers) = frame.trailers_mut() {
-                trailers.extend(said.clone());
+                trailers.extend(metadata.clone());
             }
             frame
         }))
@@ -42,19 +42,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_answer_ends_with_what_the_backend_says_and_keeps_its_other_trailers() {
+    async fn a_response_ends_with_the_load_report_and_keeps_its_other_trailers() {
         let mut status = HeaderMap::new();
         status.insert("grpc-status", HeaderValue::from_static("0"));
         let answer = Full::new(Bytes::from_static(b"answer")).with_trailers(async move { Some(Ok(status)) });
         let mut response = Response::new(Body::new(answer));
         response.extensions_mut().insert(report(3));
-        let answer = tell(response).into_body().collect().await.unwrap();
+        let answer = attach(response).into_body().collect().await.unwrap();
         let trailers = answer.trailers().unwrap().clone();
         assert_eq!(trailers["grpc-status"], "0");
         assert_eq!(OrcaReport::of(&trailers).unwrap().named_metrics[IN_FLIGHT], 3.0);
         assert_eq!(answer.to_bytes(), "answer");
 
-        let silent = tell(Response::new(Body::new(Empty::new()))).into_body().collect().await.unwrap();
+        let silent = attach(Response::new(Body::new(Empty::new()))).into_body().collect().await.unwrap();
         assert!(silent.trailers().is_none());
     }
 }

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_fails_is_said_with_its_log_and_tried_again() {
+    async fn a_failure_is_reported_with_its_log_and_retried() {
         static FAILS: Recipe = Recipe {
             name: "fails",
             tools: SHELL,

@@ -31,10 +31,10 @@ fn window(from: u64, until: u64) -> Window {
 
 /// Client and backend 0 are in east, 1 in west, 2 in north.
 fn three_regions() -> Record {
-    let places = [locality("east", "e-1", "ce"), locality("west", "w-1", "cw"), locality("north", "n-1", "cn")];
+    let localities = [locality("east", "e-1", "ce"), locality("west", "w-1", "cw"), locality("north", "n-1", "cn")];
     Record {
-        clients: places.iter().map(|at| Client { service: service("a.b"), locality: at.clone() }).collect(),
-        backends: places
+        clients: localities.iter().map(|at| Client { service: service("a.b"), locality: at.clone() }).collect(),
+        backends: localities
             .iter()
             .map(|at| Backend {
                 name: format!("a-{}", at.cluster),
@@ -97,7 +97,7 @@ fn calls_that_succeed_in_the_killed_scope_have_not_moved() {
 }
 
 #[test]
-fn nobody_calling_proves_nothing() {
+fn a_run_without_calls_proves_nothing() {
     assert_eq!(moved(&three_regions(), &east(), window(0, 1_000)), None);
     // Failed calls, then no calls.
     let record = each_ms(window(0, 400), |_| (1, false));
@@ -215,7 +215,7 @@ fn percentiles_are_by_nearest_rank() {
 }
 
 #[test]
-fn balance_counts_idle_backends_and_leaves_out_those_scaled_away() {
+fn balance_counts_idle_backends_and_omits_removed_ones() {
     let mut record = three_regions();
     record.calls = (0..30).map(|at| call(0, ms(at), u16::from(at % 3 == 0), true)).collect();
     let all = balance(&record, &service("a.b"), window(0, 100)).unwrap();

@@ -60,7 +60,7 @@ impl Callers<'_> {
         let launch = |program, arguments| {
             let mut launch = Launch::new(format!("client {name}"), program, arguments, self.paths.log(&name));
             launch.environment.push(("GRPC_XDS_BOOTSTRAP".to_owned(), bootstrap.display().to_string()));
-            Network::place(self.network, listen.ip(), launch)
+            Network::on_host(self.network, listen.ip(), launch)
         };
         let folder = || self.installed.get(&host.kind).with_context(|| format!("{} is not installed", host.kind));
         let (target, timeout) = (format!("xds:///{}", site.group.service), site.group.timeout);

@@ -102,7 +102,7 @@ impl Fleet {
             let replicas: Vec<_> =
                 self.site.control_planes.iter().filter(|other| other.cluster == site.cluster).collect();
             let launch = self.portolan.serve_replica(site, &replicas, &self.paths);
-            let launch = Network::place(self.network.as_deref(), site.xds.ip(), launch)?;
+            let launch = Network::on_host(self.network.as_deref(), site.xds.ip(), launch)?;
             self.planes[*plane] = Some(launch.start()?);
         }
         Ok(())
@@ -133,7 +133,7 @@ impl Fleet {
 
     async fn start_backend(&self, backend: usize) -> anyhow::Result<Process> {
         let host = self.site.backends[backend].address.ip();
-        let launch = Network::place(self.network.as_deref(), host, self.backend_launch(backend))?;
+        let launch = Network::on_host(self.network.as_deref(), host, self.backend_launch(backend))?;
         let (process, _, mut lines) = launch.start_reading_after(|line| line == LISTENING, READY_WITHIN).await?;
         let arrivals = Arc::clone(&self.arrivals);
         tokio::spawn(async move {

@@ -39,11 +39,11 @@ impl PolicyWriter {
         for plane in planes {
             let address = self.admin(*plane);
             match self.portolan.run(&["policy", "apply", "-f", &file, "-o", "json", "--address", &address]).await {
-                Ok(said) => {
+                Ok(output) => {
                     let revision =
-                        serde_json::from_str(&said).ok().and_then(|said| revisions_in(&said).into_iter().max());
+                        serde_json::from_str(&output).ok().and_then(|json| revisions_in(&json).into_iter().max());
                     return revision.ok_or_else(|| {
-                        anyhow::anyhow!("the output of `policy apply` has no revision: {}", said.trim())
+                        anyhow::anyhow!("the output of `policy apply` has no revision: {}", output.trim())
                     });
                 }
                 Err(error) => last = Some(error),
@@ -112,13 +112,13 @@ impl PolicyWriter {
     /// The revisions that are in the history.
     pub(crate) async fn history(&self, planes: &[usize]) -> anyhow::Result<Vec<u64>> {
         let plane = planes.first().ok_or_else(|| anyhow::anyhow!("no control plane is running"))?;
-        let said = self.portolan.run(&["policy", "history", "-o", "json", "--address", &self.admin(*plane)]).await?;
-        Ok(revisions_in(&serde_json::from_str(&said)?))
+        let output = self.portolan.run(&["policy", "history", "-o", "json", "--address", &self.admin(*plane)]).await?;
+        Ok(revisions_in(&serde_json::from_str(&output)?))
     }
 
     async fn status(&self, plane: usize) -> Result<Value, CommandError> {
-        let said = self.portolan.run(&["status", "-o", "json", "--address", &self.admin(plane)]).await?;
-        Ok(serde_json::from_str(&said).unwrap_or_default())
+        let output = self.portolan.run(&["status", "-o", "json", "--address", &self.admin(plane)]).await?;
+        Ok(serde_json::from_str(&output).unwrap_or_default())
     }
 
     fn admin(&self, plane: usize) -> String {
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn revisions_are_found_wherever_they_stand() {
+    fn revisions_are_found_at_any_depth() {
         let history =
             serde_json::json!({"changes": [{"revision": 3, "object": {"status": {"revision": 3}}}, {"revision": 7}]});
         assert_eq!(revisions_in(&history), [3, 3, 7]);

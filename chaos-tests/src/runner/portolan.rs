@@ -229,8 +229,8 @@ impl RunPaths {
 
     /// A client's bootstrap.
     #[must_use]
-    pub fn bootstrap(&self, place: &str) -> PathBuf {
-        self.0.join("bootstrap").join(format!("{place}.json"))
+    pub fn bootstrap(&self, name: &str) -> PathBuf {
+        self.0.join("bootstrap").join(format!("{name}.json"))
     }
 
     /// A policy file for `portolan policy apply`.

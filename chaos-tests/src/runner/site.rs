@@ -79,8 +79,8 @@ impl Site {
             let mut port = |host| addresses.port(host, None);
             let (peer, xds, admin, metrics) = (port(host)?, port(host)?, port(host)?, port(host)?);
             let advertised = if scenario.block_peers {
-                let nobody = addresses.host();
-                addresses.port(nobody, None)?
+                let unused = addresses.host();
+                addresses.port(unused, None)?
             } else {
                 peer
             };

@@ -333,15 +333,16 @@ fn action(
     }
     if let Some(delete) = &step.delete {
         at_least_one(&delete.count, report);
-        let whom = service(&delete.service, &ids, report).zip(roles.scope(&delete.scope, report));
-        actions.push(whom.map(|(service, scope)| Change::Delete { service, scope, count: *delete.count }));
+        let selected = service(&delete.service, &ids, report).zip(roles.scope(&delete.scope, report));
+        actions.push(selected.map(|(service, scope)| Change::Delete { service, scope, count: *delete.count }));
     }
     if let Some(demand) = &step.demand {
         rate(&demand.rate, 0.0, report);
         let clients_in = optional(demand.clients_in.as_ref(), |text| roles.scope(text, report));
-        let whom = clients_in.zip(optional(demand.service.as_ref(), |text| service(text, &ids, report)));
-        actions
-            .push(whom.map(|(clients_in, service)| Change::Demand(Demand { clients_in, service, rate: *demand.rate })));
+        let selected = clients_in.zip(optional(demand.service.as_ref(), |text| service(text, &ids, report)));
+        actions.push(
+            selected.map(|(clients_in, service)| Change::Demand(Demand { clients_in, service, rate: *demand.rate })),
+        );
     }
     actions.extend(Faults { roles, services: &ids, earlier }.actions(step, report));
     if actions.len() != 1 {
@@ -466,8 +467,8 @@ fn policy_document(
     }
     let document = policy_yaml(name, service.namespace(), &value);
     if let Err(refused) = policy::document::parse_extended("the policy", &document, Some(roles.topology())) {
-        for mistake in refused.iter() {
-            report.error(spec.span, mistake.message.clone()).expected.clone_from(&mistake.expected);
+        for error in refused.iter() {
+            report.error(spec.span, error.message.clone()).expected.clone_from(&error.expected);
         }
         return None;
     }

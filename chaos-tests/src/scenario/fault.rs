@@ -68,7 +68,7 @@ impl fmt::Display for Fault {
         });
         let scope =
             |target: &Target| if *target == Target::All { "all regions".to_owned() } else { target.to_string() };
-        let whom = format!("{} in {}", list(&parts.collect::<Vec<_>>()), scope(&self.scope));
+        let affected = format!("{} in {}", list(&parts.collect::<Vec<_>>()), scope(&self.scope));
         match &self.effect {
             Effect::Network { from, one_way, impairment: Impairment { loss, delay } } => {
                 let (from, way) = (scope(from), if *one_way { ", one way" } else { "" });
@@ -77,14 +77,14 @@ impl fmt::Display for Fault {
                     (true, true) => write!(f, "drop {:.0}% of packets", loss * 100.0)?,
                     (true, false) => f.write_str("drop all packets")?,
                 }
-                write!(f, " from {from} to {whom}{way}")
+                write!(f, " from {from} to {affected}{way}")
             }
             Effect::Errors { fraction, code, writes_only } => {
                 let calls = if *writes_only { "writes" } else { "calls" };
-                write!(f, "fail {:.0}% of {calls} to {whom} ({code:?})", fraction * 100.0)
+                write!(f, "fail {:.0}% of {calls} to {affected} ({code:?})", fraction * 100.0)
             }
-            Effect::Slow(latency) => write!(f, "slow {whom} to {}", spoken(*latency)),
-            Effect::Pause => write!(f, "pause {whom}"),
+            Effect::Slow(latency) => write!(f, "slow {affected} to {}", spoken(*latency)),
+            Effect::Pause => write!(f, "pause {affected}"),
         }
     }
 }

@@ -54,7 +54,7 @@ fn every_builtin_scenario_fits_its_topology_and_names_it() {
 }
 
 #[test]
-fn a_topology_is_not_a_scenario_and_is_told_so() {
+fn a_topology_is_refused_as_a_scenario() {
     let refused = topology_path("t.yaml", builtin::TOPOLOGY).unwrap_err();
     assert_eq!(refused.first().headline(), "t.yaml:7:7: the file's kind is Topology; expected a Scenario");
 }
@@ -117,7 +117,7 @@ fn a_policy_gets_its_namespace_and_the_names_of_roles() {
 }
 
 #[test]
-fn mistakes_have_a_place_what_was_expected_and_a_suggestion() {
+fn errors_have_a_position_what_was_expected_and_a_suggestion() {
     let refusals = [
         refusal("{name: good}", "{name: Good}"),
         refusal("kind: Scenario", "kind: Scenery"),
@@ -158,23 +158,23 @@ fn mistakes_have_a_place_what_was_expected_and_a_suggestion() {
 #[test]
 fn a_scenario_that_expects_nothing_is_refused() {
     let nothing = GOOD.split("  expect:").next().unwrap();
-    let said = read(nothing).unwrap_err();
-    assert!(said.contains("has no expectations"), "{said}");
-    let said = read(&format!("{nothing}  expect: []\n")).unwrap_err();
-    assert!(said.contains("has no expectations"), "{said}");
+    let error = read(nothing).unwrap_err();
+    assert!(error.contains("has no expectations"), "{error}");
+    let error = read(&format!("{nothing}  expect: []\n")).unwrap_err();
+    assert!(error.contains("has no expectations"), "{error}");
 }
 
 #[test]
 fn an_expectation_needs_a_thousand_calls_and_a_share_five_thousand() {
     // The 4 clients in us-east make 4 × 13 s × 96/s = 4992 calls.
-    let said = read(&GOOD.replacen("rate: 200", "rate: 96", 1)).unwrap_err();
-    insta::assert_snapshot!(said, @"s.yaml:13:7: the expectation `split` covers only 4992 calls; expected at least 5000; raise `rate` or lengthen the window");
+    let error = read(&GOOD.replacen("rate: 200", "rate: 96", 1)).unwrap_err();
+    insta::assert_snapshot!(error, @"s.yaml:13:7: the expectation `split` covers only 4992 calls; expected at least 5000; raise `rate` or lengthen the window");
     assert!(read(&GOOD.replacen("rate: 200", "rate: 97", 1)).is_ok());
     let no_share =
         GOOD.replacen("    - {name: split, from: 12s, until: 25s, clientsIn: $lost, regionShares: topology}\n", "", 1);
     assert!(read(&no_share.replacen("rate: 200", "rate: 17", 1)).is_ok());
-    let said = read(&no_share.replacen("rate: 200", "rate: 16", 1)).unwrap_err();
-    assert!(said.contains("`moved` covers only 960 calls; expected at least 1000"), "{said}");
+    let error = read(&no_share.replacen("rate: 200", "rate: 16", 1)).unwrap_err();
+    assert!(error.contains("`moved` covers only 960 calls; expected at least 1000"), "{error}");
 }
 
 #[test]
@@ -189,10 +189,10 @@ fn a_latency_expectation_needs_a_baseline_with_enough_calls() {
 
 #[test]
 fn sizes_that_a_machine_cannot_bear_are_refused() {
-    let said = refusal("backendsPerZone: 2", "backendsPerZone: 40");
-    assert!(said.contains("too many backends: 480; expected at most 400"), "{said}");
-    let said = refusal("rate: 200", "rate: 4000");
-    assert!(said.contains("too many calls: 2400000; expected at most 2000000"), "{said}");
+    let error = refusal("backendsPerZone: 2", "backendsPerZone: 40");
+    assert!(error.contains("too many backends: 480; expected at most 400"), "{error}");
+    let error = refusal("rate: 200", "rate: 4000");
+    assert!(error.contains("too many calls: 2400000; expected at most 2000000"), "{error}");
 }
 
 #[test]
@@ -224,11 +224,11 @@ fn a_scenario_is_refused_rather_than_read_without_its_new_fields() {
 }
 
 #[test]
-fn mistakes_in_faults_and_their_expectations_are_explained() {
+fn errors_in_faults_and_their_expectations_are_explained() {
     let steps =
         |first: &str, second: &str| format!("steps: [{{name: a, at: 1s, {first}}}, {{name: b, at: 2s, {second}}}]");
     let pause = "pause: {scope: all}";
-    let mistakes = [
+    let invalid = [
         steps("heal: {}", pause),
         steps(pause, "heal: {step: c}"),
         steps(pause, "flap: {step: a, every: 10ms}"),
@@ -245,7 +245,7 @@ fn mistakes_in_faults_and_their_expectations_are_explained() {
         "expect: [{name: e, perKind: true, historyKept: true}]".to_owned(),
         "expect: [{name: e, kinds: [grpcio], failed: {max: 0}}]".to_owned(),
     ];
-    insta::assert_snapshot!(mistakes.map(|fields| experiment(&fields).unwrap_err()).join("\n"));
+    insta::assert_snapshot!(invalid.map(|fields| experiment(&fields).unwrap_err()).join("\n"));
 }
 
 #[test]

@@ -150,7 +150,7 @@ impl Measured {
 /// Prints the table, and returns whether both targets were met.
 fn report(figures: &Figures, terminal: &Terminal) -> bool {
     let target = Target::of(figures.clusters);
-    let judged = |what: &str, measured: u64, below: u64, unit: &str| {
+    let evaluate = |what: &str, measured: u64, below: u64, unit: &str| {
         let held = measured < below;
         let mark = if held { terminal.tone("✓", Tone::Good) } else { terminal.tone("✗", Tone::Bad) };
         terminal.say(&format!("{mark} {what:<36}{measured:>9} {unit:<5}under {below}"));
@@ -159,14 +159,14 @@ fn report(figures: &Figures, terminal: &Terminal) -> bool {
     let shown = |what: &str, measured: u64, unit: &str| terminal.say(&format!("  {what:<36}{measured:>9} {unit}"));
     terminal.say(&format!("  {:<36}{:>9}      TARGET", "METRIC", "MEASURED"));
     shown("propagation to all clusters, p50", figures.change_everywhere_p50_ms, "ms");
-    let fast = judged(
+    let fast = evaluate(
         "propagation to all clusters, p99",
         figures.change_everywhere_p99_ms,
         target.change_everywhere_p99_ms,
         "ms",
     );
     let cheap =
-        judged("sent per control plane", figures.bytes_per_second_per_node, target.bytes_per_second_per_node, "B/s");
+        evaluate("sent per control plane", figures.bytes_per_second_per_node, target.bytes_per_second_per_node, "B/s");
     shown("of which heartbeats", figures.heartbeat_bytes_per_second_per_node, "B/s");
     if let Some(burst) = &figures.burst {
         shown("changes of demand", figures.demand_changes_per_second, "/s");

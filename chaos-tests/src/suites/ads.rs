@@ -39,9 +39,9 @@ pub(super) async fn serves<M: Message + Default>(
     service: &ServiceId,
     is_wanted: impl Fn(M) -> bool,
 ) -> anyhow::Result<()> {
-    let (cluster, place) = (plane.cluster.to_string(), &plane.locality);
-    let zone = place.zone.as_ref().map(ToString::to_string).unwrap_or_default();
-    let locality = Locality { region: place.region.to_string(), zone, sub_zone: cluster.clone() };
+    let (cluster, own) = (plane.cluster.to_string(), &plane.locality);
+    let zone = own.zone.as_ref().map(ToString::to_string).unwrap_or_default();
+    let locality = Locality { region: own.region.to_string(), zone, sub_zone: cluster.clone() };
     let request = DiscoveryRequest {
         node: Some(Node { id: "suite".to_owned(), cluster, locality: Some(locality), ..Node::default() }),
         resource_names: vec![format!("{service}:{PORT}")],

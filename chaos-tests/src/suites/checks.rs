@@ -149,7 +149,7 @@ mod tests {
         for (file, text) in files {
             std::fs::write(folder.path().join(file), text).unwrap();
         }
-        let told = "\nlast lines of north/apiserver.log:\nit listens\nlast lines of one.log:\nit waits";
-        assert_eq!(logs(folder.path()), told);
+        let expected = "\nlast lines of north/apiserver.log:\nit listens\nlast lines of one.log:\nit waits";
+        assert_eq!(logs(folder.path()), expected);
     }
 }

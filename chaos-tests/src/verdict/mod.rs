@@ -69,13 +69,13 @@ pub(crate) struct Recovery {
 pub(crate) fn evaluate(scenario: &Experiment, observed: &Observations) -> Evaluation {
     let mut evaluation = Evaluation::default();
     for check in &scenario.expectations {
-        let all = Judge { scenario, observed, record: &observed.record, kind: None };
+        let all = Evaluator { scenario, observed, record: &observed.record, kind: None };
         match &check.kinds {
             None => all.one(check, &mut evaluation),
             Some(kinds) => {
                 for kind in kinds {
                     let record = &observed.record_of(*kind);
-                    Judge { record, kind: Some(*kind), ..all }.one(check, &mut evaluation);
+                    Evaluator { record, kind: Some(*kind), ..all }.one(check, &mut evaluation);
                 }
             }
         }
@@ -99,7 +99,7 @@ pub fn killed_scope(action: &Action) -> Option<&Scope> {
     }
 }
 
-struct Judge<'a> {
+struct Evaluator<'a> {
     scenario: &'a Experiment,
     observed: &'a Observations,
     /// The calls of `kind`, or all.
@@ -107,7 +107,7 @@ struct Judge<'a> {
     kind: Option<Kind>,
 }
 
-impl Judge<'_> {
+impl Evaluator<'_> {
     fn one(&self, expectation: &Check, evaluation: &mut Evaluation) {
         let window = match expectation.window {
             Between::Times(window) => window,

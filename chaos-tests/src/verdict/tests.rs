@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::*;
 use crate::fixtures::{self, ms, scenario};
 
-fn judged(expectation: &str, observed: &Observed) -> Outcome {
+fn outcome_of(expectation: &str, observed: &Observed) -> Outcome {
     let scenario = scenario(&[expectation]);
     judge(&scenario, observed).remove(0)
 }
@@ -30,10 +30,10 @@ fn the_run_made_by_hand_holds_what_region_loss_wants() {
 #[test]
 fn each_expectation_fails_on_a_run_that_breaks_it() {
     let good = fixtures::region_loss();
-    let mut stays = good.clone();
+    let mut leaves_zone = good.clone();
     // A tenth of the calls before the kill leave their zone.
-    for call in stays.record.calls.iter_mut().filter(|call| call.start < ms(10_000)).step_by(10) {
-        call.backend = stays.record.backends.iter().position(|b| b.locality.region.as_str() == "eu-west").map(id);
+    for call in leaves_zone.record.calls.iter_mut().filter(|call| call.start < ms(10_000)).step_by(10) {
+        call.backend = leaves_zone.record.backends.iter().position(|b| b.locality.region.as_str() == "eu-west").map(id);
     }
     let mut fails = good.clone();
     for call in fails.record.calls.iter_mut().filter(|call| call.start > ms(12_000)).take(50) {
@@ -44,7 +44,7 @@ fn each_expectation_fails_on_a_run_that_breaks_it() {
         call.backend = Some(call.client.0).map(|client| id(usize::from(client)));
     }
     for (expectation, broken) in [
-        ("{name: in-zone, from: 2s, until: 10s, inZoneSharePercent: {min: 99}}", &stays),
+        ("{name: in-zone, from: 2s, until: 10s, inZoneSharePercent: {min: 99}}", &leaves_zone),
         ("{name: split, from: 30s, until: 50s, clientsIn: $lost, regionShares: topology}", &good),
         ("{name: split, from: 12s, until: 25s, clientsIn: $lost, regionShares: {us-west: 50, eu-west: 50}}", &good),
         ("{name: moved, after: kill, movedWithin: 400ms}", &good),
@@ -54,7 +54,7 @@ fn each_expectation_fails_on_a_run_that_breaks_it() {
         ("{name: ramp, after: restart, rampsBackOver: {min: 20s}}", &good),
         ("{name: ramp, after: restart, rampsBackOver: {min: 0s}}", &jumps),
     ] {
-        let outcome = judged(expectation, broken);
+        let outcome = outcome_of(expectation, broken);
         assert!(!outcome.held, "{expectation}: {outcome:?}");
         assert!(!outcome.measured.is_empty() && !outcome.wanted.is_empty());
     }
@@ -75,7 +75,7 @@ fn what_rests_on_too_few_calls_does_not_hold() {
         "{name: d, from: 20s, until: 30s, p99Within: {factor: 1.5, of: {from: 2s, until: 10s}}}",
         "{name: e, after: restart, maxOverMean: {service: checkout.shop, max: 1.15}}",
     ] {
-        let outcome = judged(expectation, &few);
+        let outcome = outcome_of(expectation, &few);
         assert!(!outcome.held && outcome.measured.contains("too few to evaluate"), "{outcome:?}");
     }
 }
@@ -84,11 +84,11 @@ fn what_rests_on_too_few_calls_does_not_hold() {
 fn latency_is_compared_with_another_window() {
     let expectation = "{name: p99, from: 26s, until: 30s, p99Within: {factor: 1.5, of: {from: 2s, until: 10s}}}";
     let mut observed = fixtures::region_loss();
-    assert_eq!(judged(expectation, &observed).measured, "1.00× (5.0 ms against 5.0 ms)");
+    assert_eq!(outcome_of(expectation, &observed).measured, "1.00× (5.0 ms against 5.0 ms)");
     for call in observed.record.calls.iter_mut().filter(|call| call.start >= ms(26_000)) {
         call.end += ms(3);
     }
-    let slower = judged(expectation, &observed);
+    let slower = outcome_of(expectation, &observed);
     assert!(!slower.held && slower.measured.starts_with("1.60×"), "{slower:?}");
 }
 
@@ -102,7 +102,7 @@ fn latency_is_compared_with_the_other_clients_at_the_same_time() {
         for call in observed.record.calls.iter_mut().filter(|call| call.start >= ms(25_000) && affected(call)) {
             call.end += ms(5);
         }
-        judged(expectation, &observed)
+        outcome_of(expectation, &observed)
     };
     let busy_machine = delayed(|_| true);
     assert!(busy_machine.held && busy_machine.measured == "1.00× (10.0 ms against 10.0 ms)", "{busy_machine:?}");
@@ -112,10 +112,10 @@ fn latency_is_compared_with_the_other_clients_at_the_same_time() {
 }
 
 #[test]
-fn a_killed_process_is_gone_only_if_nobody_answers_there() {
+fn a_killed_process_is_gone_only_if_its_address_refuses_connections() {
     let expectation = "{name: gone, after: kill, processGone: true}";
     let mut observed = fixtures::region_loss();
-    assert_eq!(judged(expectation, &observed).measured, "no process was killed");
+    assert_eq!(outcome_of(expectation, &observed).measured, "no process was killed");
     let ended = |name: &str, by_kill, still_answers| Ended {
         step: 0,
         name: name.to_owned(),
@@ -124,12 +124,12 @@ fn a_killed_process_is_gone_only_if_nobody_answers_there() {
         still_answers,
     };
     observed.ended = vec![ended("control plane use1-a", true, false)];
-    assert_eq!(judged(expectation, &observed).measured, "control plane use1-a exited after 3 ms");
+    assert_eq!(outcome_of(expectation, &observed).measured, "control plane use1-a exited after 3 ms");
     observed.ended.push(ended("control plane use1-b", true, true));
-    let outcome = judged(expectation, &observed);
+    let outcome = outcome_of(expectation, &observed);
     assert!(!outcome.held && outcome.measured == "not ended by the kill: control plane use1-b", "{outcome:?}");
     observed.ended[1] = ended("control plane use1-b", false, false);
-    assert!(!judged(expectation, &observed).held);
+    assert!(!outcome_of(expectation, &observed).held);
 }
 
 #[test]
@@ -142,18 +142,18 @@ fn writes_work_again_with_the_first_that_was_asked_for_after_the_step() {
     let mut observed = fixtures::region_loss();
     // The first write began before the kill, so it may have committed before it.
     observed.writes = vec![write(9_900, Some((10_100, 7))), write(10_200, None), write(13_000, Some((14_000, 8)))];
-    let outcome = judged(expectation, &observed);
+    let outcome = outcome_of(expectation, &observed);
     assert!(outcome.held && outcome.measured == "after 4 s", "{outcome:?}");
     observed.writes[2].acknowledged = None;
-    assert!(!judged(expectation, &observed).held);
+    assert!(!outcome_of(expectation, &observed).held);
 
     let history = "{name: history, historyKept: true}";
     observed.history = Some(vec![1, 7, 9]);
-    assert_eq!(judged(history, &observed).measured, "all 1");
+    assert_eq!(outcome_of(history, &observed).measured, "all 1");
     observed.history = Some(vec![1, 9]);
-    assert_eq!(judged(history, &observed).measured, "1 of 1 lost: r7");
+    assert_eq!(outcome_of(history, &observed).measured, "1 of 1 lost: r7");
     observed.history = None;
-    assert!(!judged(history, &observed).held);
+    assert!(!outcome_of(history, &observed).held);
 }
 
 #[test]
@@ -168,9 +168,9 @@ fn a_command_of_the_scenario_that_failed_fails_the_run() {
 
 #[test]
 fn figures_read_well() {
-    let said: Vec<String> =
+    let texts: Vec<String> =
         [0, 210, 999, 1_000, 1_540, 90_000].map(|millis| spoken(Duration::from_millis(millis))).into();
-    assert_eq!(said, ["0 ms", "210 ms", "999 ms", "1 s", "1.5 s", "90 s"]);
+    assert_eq!(texts, ["0 ms", "210 ms", "999 ms", "1 s", "1.5 s", "90 s"]);
     let shares = [("us-west", 0.701), ("eu-west", 0.299)].into_iter().collect();
     assert_eq!(percents(&shares), "us-west 70.1%, eu-west 29.9%");
     assert_eq!(percents::<String>(&Default::default()), "no traffic");
@@ -189,7 +189,7 @@ fn evaluated(fields: &str, observed: &Observations) -> Vec<String> {
 }
 
 #[test]
-fn success_is_judged_for_each_kind_after_the_time_allowed() {
+fn success_is_evaluated_for_each_kind_after_the_time_allowed() {
     // Envoy's calls fail from 10 s to 10.52 s.
     let observed = Observations { kinds: vec![Kind::Envoy], ..(&fixtures::region_loss()).into() };
     let expect = |goal: &str| {

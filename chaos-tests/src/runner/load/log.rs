@@ -91,19 +91,19 @@ impl Log {
             let mut kept = self.kept.lock();
             std::mem::replace(&mut *kept, Kept { closed: true, ..Kept::default() })
         };
-        let mut place = 0;
-        let places: Vec<Option<usize>> = calls
+        let mut count = 0;
+        let new_indices: Vec<Option<usize>> = calls
             .iter()
             .map(|call| {
                 let kept = call.start < until;
-                place += usize::from(kept);
-                kept.then(|| place - 1)
+                count += usize::from(kept);
+                kept.then(|| count - 1)
             })
             .collect();
         let calls = calls.into_iter().filter(|call| call.start < until).collect();
         let earlier = earlier
             .into_iter()
-            .filter_map(|attempt| places[attempt.call].map(|call| EarlierAttempt { call, ..attempt }))
+            .filter_map(|attempt| new_indices[attempt.call].map(|call| EarlierAttempt { call, ..attempt }))
             .collect();
         (calls, earlier, errors)
     }
@@ -131,8 +131,8 @@ mod tests {
         assert_eq!(log.live(), Live::default(), "nothing new");
         let (calls, earlier, errors) = log.take(Duration::from_millis(500));
         assert_eq!(calls, [call(0), call(100)]);
-        let places: Vec<_> = earlier.iter().map(|attempt| (attempt.call, attempt.start.as_millis())).collect();
-        assert_eq!(places, [(0, 0), (1, 100)]);
+        let attempts: Vec<_> = earlier.iter().map(|attempt| (attempt.call, attempt.start.as_millis())).collect();
+        assert_eq!(attempts, [(0, 0), (1, 100)]);
         assert_eq!(errors["no"], 3);
         log.push(call(1), std::iter::empty(), None);
         assert!(log.take(Duration::MAX).0.is_empty(), "closed");

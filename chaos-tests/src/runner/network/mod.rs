@@ -130,7 +130,7 @@ impl Network {
     }
 
     /// Changes `launch` to run on the host with this address, if the run has a network.
-    pub(crate) fn place(network: Option<&Self>, address: IpAddr, mut launch: Launch) -> anyhow::Result<Launch> {
+    pub(crate) fn on_host(network: Option<&Self>, address: IpAddr, mut launch: Launch) -> anyhow::Result<Launch> {
         let Some(network) = network else { return Ok(launch) };
         let pid = network.hosts.get(&address).and_then(Process::id).with_context(|| format!("no host {address}"))?;
         let program = std::mem::replace(&mut launch.program, "nsenter".into());

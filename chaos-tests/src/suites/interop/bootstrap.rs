@@ -78,8 +78,8 @@ pub(super) async fn printed(
 /// Like [`printed`], but reads the topology file, because the control plane may not be running yet.
 async fn for_client(federation: &Federation, kind: &str, to: &Connection, flags: &[&str]) -> anyhow::Result<Value> {
     let (topology, server) = (federation.paths.topology().display().to_string(), to.server.to_string());
-    let place = ["--topology", &topology, "--server", &server];
-    let flags = [&place[..], flags].concat();
+    let source = ["--topology", &topology, "--server", &server];
+    let flags = [&source[..], flags].concat();
     printed(federation, kind, &to.node, to.security, &flags).await
 }
 
@@ -125,7 +125,7 @@ pub(super) async fn envoy(
         let routed = routes::BACKENDS.map(routes::cluster);
         let clusters = std::iter::once(&service).chain(&routed).map(|name| cluster(name));
         own["clusters"].as_array_mut().context("the bootstrap has no clusters")?.extend(clusters);
-        speak_the_state_of_the_world(&mut bootstrap);
+        use_state_of_the_world(&mut bootstrap);
     }
     Ok(bootstrap)
 }
@@ -152,7 +152,7 @@ fn without_ads(mut bootstrap: Value, listen: SocketAddr, service: &str, delta: b
 }
 
 /// Switches Envoy to state-of-the-world ADS, which `portolan bootstrap` does not print.
-pub(super) fn speak_the_state_of_the_world(bootstrap: &mut Value) {
+pub(super) fn use_state_of_the_world(bootstrap: &mut Value) {
     bootstrap["dynamic_resources"]["ads_config"]["api_type"] = json!("GRPC");
 }
 

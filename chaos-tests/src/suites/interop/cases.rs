@@ -99,17 +99,17 @@ impl Play<'_> {
                 player.found("exits when killed", false, format!("{error:#}"));
             }
         }
-        self.tell();
+        self.print_new_checks();
         self.players.into_iter().map(Player::outcome).collect()
     }
 
     /// Prints one line for each check that has not been printed yet.
-    fn tell(&mut self) {
+    fn print_new_checks(&mut self) {
         for player in &mut self.players {
-            for check in player.checks.iter().skip(player.told) {
-                check.say(&player.subject.title(), self.terminal);
+            for check in player.checks.iter().skip(player.printed_checks) {
+                check.print(&player.subject.title(), self.terminal);
             }
-            player.told = player.checks.len();
+            player.printed_checks = player.checks.len();
         }
     }
 }

@@ -37,7 +37,7 @@ const HOME: &str = "use1";
 /// How long the Raft group may take to form.
 const POLICY_WITHIN: Duration = Duration::from_secs(40);
 /// How long the clients' control plane may take to learn of a remote service, and the polling interval.
-const HEARD_WITHIN: Duration = Duration::from_secs(30);
+const DISCOVERED_WITHIN: Duration = Duration::from_secs(30);
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
 /// The control planes, backends and manifests.
@@ -218,8 +218,8 @@ impl Federation {
     }
 
     /// Waits until the clients' control plane knows every service that [`Self::offer_part`] created.
-    pub(super) async fn until_heard(&self) -> anyhow::Result<()> {
-        let poller = Poller::new(HEARD_WITHIN, ASK_EVERY);
+    pub(super) async fn until_discovered(&self) -> anyhow::Result<()> {
+        let poller = Poller::new(DISCOVERED_WITHIN, ASK_EVERY);
         loop {
             let known = self.ask::<Services>(&["services"]).await?.services;
             let is_missing = |part: &&ServiceId| known.iter().all(|it| it.service != **part);
@@ -278,8 +278,8 @@ impl Federation {
     async fn ask<T: DeserializeOwned>(&self, command: &[&str]) -> anyhow::Result<T> {
         let address = self.home()?.admin.to_string();
         let home = ["-o", "json", "--address", &address];
-        let said = self.portolan.run(&[command, &home[..]].concat()).await?;
-        serde_json::from_str(&said).with_context(|| format!("`portolan {}`", command.join(" ")))
+        let output = self.portolan.run(&[command, &home[..]].concat()).await?;
+        serde_json::from_str(&output).with_context(|| format!("`portolan {}`", command.join(" ")))
     }
 
     /// The settings with which `node` connects to the clients' control plane.

@@ -17,7 +17,7 @@ use portolan_topology::names::ServiceId;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig};
 
-use super::bootstrap::{printed, speak_the_state_of_the_world};
+use super::bootstrap::{printed, use_state_of_the_world};
 use super::cases::{NOW, OTHER_ZONE, OWN_ZONE, SHARE_CALLS, WEST, WITHIN, in_time};
 use super::envoy;
 use super::federation::Federation;
@@ -266,7 +266,7 @@ impl Gateway {
         let flags = ["--address", &asked, "--gateway", &gateway, "--admin-listen", &admin];
         let mut bootstrap = printed(federation, "envoy", self.name, Security::Mtls, &flags).await?;
         if !self.delta {
-            speak_the_state_of_the_world(&mut bootstrap);
+            use_state_of_the_world(&mut bootstrap);
         }
         let config = federation.paths.bootstrap(self.name);
         std::fs::write(&config, serde_json::to_vec_pretty(&bootstrap)?)

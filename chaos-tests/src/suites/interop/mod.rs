@@ -124,7 +124,7 @@ async fn install_and_play(
             Ok(player) => players.push(player),
             Err(error) => {
                 let outcome = Outcome::never_ran(subject, error);
-                outcome.checks.iter().for_each(|check| check.say(&outcome.title, terminal));
+                outcome.checks.iter().for_each(|check| check.print(&outcome.title, terminal));
                 outcomes.push(outcome);
             }
         }

@@ -21,7 +21,7 @@ pub(super) struct Check {
 
 impl Check {
     /// Prints the result on one line.
-    pub(super) fn say(&self, subject: &str, terminal: &Terminal) {
+    pub(super) fn print(&self, subject: &str, terminal: &Terminal) {
         let mark = if self.passed { terminal.tone("✓", Tone::Good) } else { terminal.tone("✗", Tone::Bad) };
         terminal.say(&format!("{mark} {subject}: {}: {}", self.name, self.detail));
     }
@@ -80,18 +80,18 @@ pub(super) struct Summary {
 impl Summary {
     /// Summarizes `outcomes`, preserving their order.
     pub(super) fn all(outcomes: &[Outcome]) -> Vec<Self> {
-        let mut places = BTreeMap::new();
+        let mut indices = BTreeMap::new();
         let mut summaries: Vec<Self> = Vec::new();
         for outcome in outcomes {
-            let place = *places.entry((outcome.client, &outcome.version)).or_insert_with(|| {
+            let index = *indices.entry((outcome.client, &outcome.version)).or_insert_with(|| {
                 let (client, version) = (outcome.client, outcome.version.clone());
                 summaries.push(Self { client, version, calls: 0, passed: 0, failed: 0 });
                 summaries.len() - 1
             });
             let passed = outcome.checks.iter().filter(|check| check.passed).count();
-            summaries[place].calls += outcome.calls;
-            summaries[place].passed += passed;
-            summaries[place].failed += outcome.checks.len() - passed;
+            summaries[index].calls += outcome.calls;
+            summaries[index].passed += passed;
+            summaries[index].failed += outcome.checks.len() - passed;
         }
         summaries
     }

@@ -57,7 +57,7 @@ pub(super) struct Player {
     /// The results of its checks.
     pub checks: Vec<Check>,
     /// How many of `checks` have been printed.
-    pub told: usize,
+    pub printed_checks: usize,
     folder: PathBuf,
     running: Option<Running>,
     /// Calls to an xDS server, for as long as it is tested.
@@ -117,7 +117,7 @@ impl Player {
             Kind::Caller(_) | Kind::Server(_) => String::new(),
         };
         let tally = Tally::default();
-        Ok(Self { subject, version, tally, checks: Vec::new(), told: 0, folder, running: None, calls: None })
+        Ok(Self { subject, version, tally, checks: Vec::new(), printed_checks: 0, folder, running: None, calls: None })
     }
 
     /// Starts the subject with `connection`. Its calls are added to the player's tally.
@@ -339,8 +339,8 @@ pub(super) fn call_over(
 async fn envoy_version(folder: &Path) -> anyhow::Result<String> {
     let output = Command::new(folder.join(envoy::PROGRAM)).arg("--version").output().await;
     let output = output.context("cannot run Envoy")?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    let version = said.rsplit_once(' ').and_then(|(_, build)| build.split('/').nth(1));
-    let version = version.with_context(|| format!("Envoy printed no version: {said}"))?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let version = text.rsplit_once(' ').and_then(|(_, build)| build.split('/').nth(1));
+    let version = version.with_context(|| format!("Envoy printed no version: {text}"))?;
     Ok(version.to_owned())
 }

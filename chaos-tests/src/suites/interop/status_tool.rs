@@ -57,7 +57,7 @@ pub(super) async fn fetch(tool: &Path, server: SocketAddr, certs: &Path) -> anyh
 }
 
 /// Returns whether `node` is listed with resources that are all synced and decodable, and a description.
-pub(super) fn judge(shown: &[Shown], node: &str) -> (bool, String) {
+pub(super) fn evaluate(shown: &[Shown], node: &str) -> (bool, String) {
     let Some(client) = shown.iter().find(|client| client.node.id == node) else {
         return (false, format!("the client is not among the {} listed", shown.len()));
     };
@@ -80,12 +80,12 @@ mod tests {
     }
 
     #[test]
-    fn a_client_without_resources_or_with_a_refused_or_unread_one_is_not_well() {
+    fn a_client_without_resources_or_with_a_nacked_or_undecodable_one_fails() {
         let good = r#"{"name": "x", "configStatus": "SYNCED", "xdsConfig": {"@type": "t"}}"#;
-        assert!(judge(&shown(good), "a").0);
-        assert!(!judge(&shown(good), "b").0);
-        assert!(!judge(&shown(""), "a").0);
-        assert!(!judge(&shown(&good.replace("SYNCED", "ERROR")), "a").0);
-        assert!(!judge(&shown(&good.replace(r#""@type": "t""#, r#""@error": "unknown""#)), "a").0);
+        assert!(evaluate(&shown(good), "a").0);
+        assert!(!evaluate(&shown(good), "b").0);
+        assert!(!evaluate(&shown(""), "a").0);
+        assert!(!evaluate(&shown(&good.replace("SYNCED", "ERROR")), "a").0);
+        assert!(!evaluate(&shown(&good.replace(r#""@type": "t""#, r#""@error": "unknown""#)), "a").0);
     }
 }

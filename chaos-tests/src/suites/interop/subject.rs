@@ -188,7 +188,7 @@ mod tests {
     fn the_documented_security_is_that_of_the_subjects() {
         let page = include_str!("../../../../docs/clients.md");
         let (_, table) = page.split_once("| client | mTLS | TLS | plain text |").expect("the table's head");
-        let mut told = 0;
+        let mut documented = 0;
         for row in table.lines().skip(2).take_while(|line| line.starts_with('|')) {
             let cells: Vec<&str> = row.split('|').map(str::trim).collect();
             let [_, who, cells @ .., _] = cells.as_slice() else { panic!("{row}") };
@@ -204,8 +204,8 @@ mod tests {
             };
             let subjects: Vec<&Subject> = ALL.iter().filter(is_of_row).collect();
             assert!(!subjects.is_empty() && subjects.iter().all(|subject| subject.security == works), "{row}");
-            told += subjects.len();
+            documented += subjects.len();
         }
-        assert_eq!(told, ALL.len(), "each subject has one row");
+        assert_eq!(documented, ALL.len(), "each subject has one row");
     }
 }

@@ -42,7 +42,7 @@ pub(super) fn checks() -> Vec<Check> {
     vec![
         Check::new("access: commands read and write through a port-forward", by_port_forward),
         Check::new("access: `portolan dashboard` serves the page and its data through a port-forward", dashboard),
-        Check::new("access: errors in reaching a control plane name the cause and the fix", kept_away),
+        Check::new("access: errors in reaching a control plane name the cause and the fix", unreachable_plane),
         Check::new("access: a command tries the next replica when a node is gone", next_replica),
         Check::new("access: `portolan check` reports the cluster's state before and after installation", checked),
     ]
@@ -204,7 +204,7 @@ async fn dashboard(lab: Lab) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn kept_away(lab: Lab) -> anyhow::Result<()> {
+async fn unreachable_plane(lab: Lab) -> anyhow::Result<()> {
     let site = Site::new(&lab).await?;
     let kubeconfig = site.kubeconfig();
     let status = async |more: &[&str]| lab.portolan(&[&["status", "--kubeconfig", &kubeconfig], more].concat()).await;
@@ -218,8 +218,8 @@ async fn kept_away(lab: Lab) -> anyhow::Result<()> {
     site.pod("portolan-1", true).await?;
     let broke = "the port-forward broke: error forwarding port 7480 to pod portolan-1";
     status(&["--pod", "portolan-1"]).await?.failed_with(1, broke)?;
-    let nobody = site.server.kubeconfig_of(Some("nobody"), site.server.address())?.display().to_string();
-    let refused = lab.portolan(&["status", "--kubeconfig", &nobody]).await?;
+    let unauthorized = site.server.kubeconfig_of(Some("nobody"), site.server.address())?.display().to_string();
+    let refused = lab.portolan(&["status", "--kubeconfig", &unauthorized]).await?;
     refused.failed_with(1, "cannot list the pods of the namespace `portolan`")?;
     // A user who may list Pods but not port-forward gets an error that names the missing permission, which suffices.
     let allow = async |name: &str, resource: &str, verbs: &[&str]| {
@@ -232,13 +232,13 @@ async fn kept_away(lab: Lab) -> anyhow::Result<()> {
     };
     allow("list", "pods", &["list"]).await?;
     eventually("the first Role takes effect", READY_WITHIN, || async {
-        let refused = lab.portolan(&["status", "--kubeconfig", &nobody]).await?;
+        let refused = lab.portolan(&["status", "--kubeconfig", &unauthorized]).await?;
         refused.failed_with(1, "this needs permission to get and create pods/portforward").map(Some)
     })
     .await?;
     allow("forward", "pods/portforward", &["get", "create"]).await?;
     eventually("the second Role is sufficient", READY_WITHIN, || async {
-        lab.portolan(&["status", "--kubeconfig", &nobody]).await?.done().map(|_| Some(()))
+        lab.portolan(&["status", "--kubeconfig", &unauthorized]).await?.done().map(|_| Some(()))
     })
     .await
 }
@@ -258,10 +258,10 @@ async fn next_replica(lab: Lab) -> anyhow::Result<()> {
         // Its name sorts before portolan-0.
         let pod = format!("a-{node}");
         site.pod_on(node, &pod, true).await?;
-        let said = status(&["--pod", &pod]).await?;
-        said.failed_with(1, &format!("the API server cannot forward to {pod} on {node}: "))?;
-        said.failed_with(1, cause)?;
-        ensure!(!said.err.contains("Status {") && !said.err.contains("permission"), "{}", said.err);
+        let output = status(&["--pod", &pod]).await?;
+        output.failed_with(1, &format!("the API server cannot forward to {pod} on {node}: "))?;
+        output.failed_with(1, cause)?;
+        ensure!(!output.err.contains("Status {") && !output.err.contains("permission"), "{}", output.err);
     }
     status(&[]).await?.done().map(drop)
 }
@@ -272,7 +272,7 @@ async fn checked(lab: Lab) -> anyhow::Result<()> {
     let version = k8s_version(&site.client).await?;
     let there = ["--kubeconfig", &kubeconfig, "--topology", "topology.yaml", "--cluster", "east-a"];
     let check = async |more: &[&str]| lab.portolan(&[&["check"], &there[..], more].concat()).await;
-    let hash = |said: &str| said.split_once("test ").map(|(_, rest)| rest[..4].to_owned()).unwrap_or_default();
+    let hash = |output: &str| output.split_once("test ").map(|(_, rest)| rest[..4].to_owned()).unwrap_or_default();
     let pre = check(&["--pre"]).await?;
     ensure!(pre.status == 0, "--pre ended with {}: {}{}", pre.status, pre.out, pre.err);
     let missing = "serviceexports.multicluster.x-k8s.io, serviceimports.multicluster.x-k8s.io";
@@ -324,8 +324,8 @@ async fn checked(lab: Lab) -> anyhow::Result<()> {
         defined.failed_with(1, "! policy         TrafficPolicies and Drains in Kubernetes have no effect: ").map(Some)
     })
     .await?;
-    let nobody = site.server.kubeconfig_of(Some("nobody"), site.server.address())?.display().to_string();
-    let forbidden = lab.portolan(&["check", "--pre", "--kubeconfig", &nobody]).await?;
+    let unauthorized = site.server.kubeconfig_of(Some("nobody"), site.server.address())?.display().to_string();
+    let forbidden = lab.portolan(&["check", "--pre", "--kubeconfig", &unauthorized]).await?;
     forbidden.failed_with(1, "✗ permissions    you may not create customresourcedefinitions.apiextensions.k8s.io, ")?;
     forbidden.failed_with(1, "! zones          cannot list nodes: ")?;
     forbidden.failed_with(1, "! storage        cannot list StorageClasses: ")

@@ -14,7 +14,7 @@ use crate::runner::process::{Launch, Process};
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
 /// How long a control plane may take to see changes after [`ApiServer::restart`]. It backs off during the outage.
-pub(super) const HEARD_AGAIN: Duration = Duration::from_secs(60);
+pub(super) const RECONNECTS_WITHIN: Duration = Duration::from_secs(60);
 
 /// A running API server. It exits when this value is dropped or the runner exits.
 #[derive(Debug)]
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ready_line_says_where_the_server_is() {
+    fn a_ready_line_has_the_server_address() {
         let at =
             At::parse("READY kubeconfig=/x/kubeconfig server=https://127.0.0.1:1 admin=http://127.0.0.1:2").unwrap();
         assert_eq!((at.kubeconfig.as_path(), at.server.port(), at.admin.port()), (Path::new("/x/kubeconfig"), 1, 2));

@@ -25,7 +25,7 @@ const OLDER_COLUMN: &str = "State";
 pub(super) fn checks() -> Vec<Check> {
     vec![
         Check::new("chart: passes `helm lint` and matches deploy/helm/golden", renders),
-        Check::new("chart: invalid values are rejected with a fix", refuses),
+        Check::new("chart: invalid values are rejected with a fix", invalid_values),
         Check::new("chart: installs with Helm, and a topology change restarts no Pod", installs),
         Check::new(
             "chart: installs with every option; an upgrade updates the CRDs, and an uninstall keeps them",
@@ -107,7 +107,7 @@ async fn renders(lab: Lab) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn refuses(lab: Lab) -> anyhow::Result<()> {
+async fn invalid_values(lab: Lab) -> anyhow::Result<()> {
     let chart = deploy("helm/portolan");
     let values = least(&deploy(LEAST[1]));
     let values: Vec<&str> = values.iter().map(String::as_str).collect();

@@ -71,13 +71,13 @@ impl Envoy {
         let channel = tonic::transport::Endpoint::from_shared(format!("http://{xds}"))?.connect().await?;
         let mut client = AggregatedDiscoveryServiceClient::new(channel);
         let (requests, stream) = mpsc::unbounded();
-        let says = |gateway: &str| ProtoValue { kind: Some(ValueKind::StringValue(gateway.to_owned())) };
-        let says = gateway.map(|gateway| ("portolan.dev/gateway".to_owned(), says(gateway)));
+        let text = |gateway: &str| ProtoValue { kind: Some(ValueKind::StringValue(gateway.to_owned())) };
+        let field = gateway.map(|gateway| ("portolan.dev/gateway".to_owned(), text(gateway)));
         let node = Node {
             id: "edge-1".to_owned(),
             cluster: "one".to_owned(),
             locality: Some(Locality { region: "here".into(), zone: "here-a".into(), sub_zone: "one".into() }),
-            metadata: Some(Struct { fields: says.into_iter().collect() }),
+            metadata: Some(Struct { fields: field.into_iter().collect() }),
             ..Node::default()
         };
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
@@ -157,7 +157,7 @@ async fn put_secret(lab: &Lab, kubeconfig: &Path, (chain, key): &(String, String
 }
 
 /// The condition `kind` of a list, as `STATUS REASON observed GENERATION`.
-fn said(conditions: &Value, kind: &str) -> String {
+fn condition_text(conditions: &Value, kind: &str) -> String {
     let found = conditions.as_array().and_then(|all| all.iter().find(|condition| condition["type"] == kind));
     found.map_or_else(String::new, |condition| {
         let text = |field: &str| condition[field].as_str().unwrap_or_default();
@@ -197,7 +197,7 @@ impl Objects {
     }
 
     /// Waits until `read` returns `wanted` for the object's status.
-    async fn says(
+    async fn until_status(
         &self,
         api: &Api<DynamicObject>,
         name: &str,
@@ -260,20 +260,20 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
     .await?;
 
     // The status of the objects.
-    let of_class = |status: &Value| vec![said(&status["conditions"], "Accepted")];
-    objects.says(&objects.classes, "edges", of_class, &["True Accepted observed 1"]).await?;
+    let of_class = |status: &Value| vec![condition_text(&status["conditions"], "Accepted")];
+    objects.until_status(&objects.classes, "edges", of_class, &["True Accepted observed 1"]).await?;
     let of_gateway = |status: &Value| {
         let listeners = status["listeners"].as_array().cloned().unwrap_or_default();
         let attached = listeners.iter().map(|it| format!("{} {}", it["name"], it["attachedRoutes"]));
-        let whole = ["Accepted", "Programmed"].map(|kind| said(&status["conditions"], kind));
+        let whole = ["Accepted", "Programmed"].map(|kind| condition_text(&status["conditions"], kind));
         whole.into_iter().chain(attached).collect()
     };
-    let well = ["True Accepted observed 1", "True Programmed observed 1", "\"web\" 2", "\"secure\" 2"];
-    objects.says(&objects.gateways, "edge", of_gateway, &well).await?;
+    let healthy = ["True Accepted observed 1", "True Programmed observed 1", "\"web\" 2", "\"secure\" 2"];
+    objects.until_status(&objects.gateways, "edge", of_gateway, &healthy).await?;
     let good = ["True Accepted observed 1", "True ResolvedRefs observed 1"];
-    objects.says(&objects.routes, "web", of_route, &good).await?;
+    objects.until_status(&objects.routes, "web", of_route, &good).await?;
     let missing = ["True Accepted observed 1", "False BackendNotFound observed 1"];
-    objects.says(&objects.routes, "lost", of_route, &missing).await?;
+    objects.until_status(&objects.routes, "lost", of_route, &missing).await?;
     let status = plane.status_text().await?;
     let line = "HTTPRoute shop/lost: ResolvedRefs no, BackendNotFound: Service shop/nowhere with port 80 not found";
     ensure!(status.contains(line), "status does not contain `{line}`:\n{status}");
@@ -285,7 +285,7 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
         Ok((contains(&routes, b"lane") && contains(&routes, b"a.shop.svc.cluster.local:80")).then_some(()))
     })
     .await?;
-    objects.says(&objects.grpc_routes, "canary", of_route, &good).await?;
+    objects.until_status(&objects.grpc_routes, "canary", of_route, &good).await?;
 
     // Another controller's status entry is preserved, and unchanged objects are not rewritten.
     let parents = objects.routes.get("lost").await?.data["status"]["parents"].clone();
@@ -301,7 +301,7 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
     let of_web = objects.routes.get("web").await?.metadata.resource_version;
     objects.route("lost", "/lost", "a", 80).await?;
     let found = ["True Accepted observed 2", "True ResolvedRefs observed 2"];
-    objects.says(&objects.routes, "lost", of_route, &found).await?;
+    objects.until_status(&objects.routes, "lost", of_route, &found).await?;
     let parents = objects.routes.get("lost").await?.data["status"]["parents"].clone();
     let kept = parents.as_array().is_some_and(|all| all.contains(&other));
     ensure!(kept, "another controller's entry is gone: {parents}");
@@ -313,7 +313,7 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
     let mut calls = canary("shop");
     (calls["parentRefs"], calls["hostnames"]) = (json!([{"name": "edge"}]), json!(["calls.test"]));
     objects.put(&objects.grpc_routes, "GRPCRoute", "calls", calls).await?;
-    objects.says(&objects.grpc_routes, "calls", of_route, &good).await?;
+    objects.until_status(&objects.grpc_routes, "calls", of_route, &good).await?;
     eventually("a GRPCRoute of the Gateway reaches the Envoy", SOON, || async {
         Ok(contains(&envoy.has(ROUTES, "shop/edge/8080").unwrap_or_default(), b"calls.test").then_some(()))
     })
@@ -344,7 +344,7 @@ fn of_route(status: &Value) -> Vec<String> {
     let parents = status["parents"].as_array().cloned().unwrap_or_default();
     let ours = parents.iter().find(|parent| parent["controllerName"] == "portolan.dev/gateway");
     let conditions = ours.map_or(Value::Null, |parent| parent["conditions"].clone());
-    ["Accepted", "ResolvedRefs"].map(|kind| said(&conditions, kind)).to_vec()
+    ["Accepted", "ResolvedRefs"].map(|kind| condition_text(&conditions, kind)).to_vec()
 }
 
 async fn of_services(lab: Lab) -> anyhow::Result<()> {
@@ -377,9 +377,9 @@ async fn of_services(lab: Lab) -> anyhow::Result<()> {
     })
     .await?;
     let good = ["True Accepted observed 1", "True ResolvedRefs observed 1"];
-    objects.says(&objects.grpc_routes, "canary", of_route, &good).await?;
+    objects.until_status(&objects.grpc_routes, "canary", of_route, &good).await?;
     let refused = ["False UnsupportedValue observed 1", "True ResolvedRefs observed 1"];
-    objects.says(&objects.grpc_routes, "consumer", of_route, &refused).await?;
+    objects.until_status(&objects.grpc_routes, "consumer", of_route, &refused).await?;
     let status = plane.status_text().await?;
     let line = "! GRPCRoute shop/consumer: Accepted no, UnsupportedValue: a route for the Service till/a must be in";
     ensure!(status.contains(line), "status does not contain `{line}`:\n{status}");
@@ -399,7 +399,7 @@ async fn of_services(lab: Lab) -> anyhow::Result<()> {
     split["rules"][0]["backendRefs"] =
         json!([{"name": "a", "port": 80, "weight": 90}, {"name": "b", "port": 80, "weight": 10}]);
     objects.put(&objects.routes, "HTTPRoute", "split", split).await?;
-    objects.says(&objects.routes, "split", of_route, &good).await?;
+    objects.until_status(&objects.routes, "split", of_route, &good).await?;
     eventually("the client gets an HTTPRoute's weights", SOON, || async {
         let routes = RouteConfiguration::decode(&*client.has(ROUTES, "a.shop:80").unwrap_or_default())?;
         ensure!(first_split(&routes) == Some(vec![90, 10]), "it has {routes:?}");
@@ -452,16 +452,18 @@ async fn selector_and_backend_tls(lab: Lab) -> anyhow::Result<()> {
         .await
     };
     let (accepted, resolved) = ("True Accepted observed 1", "True ResolvedRefs observed 1");
-    objects.says(&objects.routes, "web", of_route, &["False NotAllowedByListeners observed 1", resolved]).await?;
+    objects
+        .until_status(&objects.routes, "web", of_route, &["False NotAllowedByListeners observed 1", resolved])
+        .await?;
     lab.kubectl(&kubeconfig, &["label", "namespace", "shop", "tier=public"]).await?.done()?;
-    objects.says(&objects.routes, "web", of_route, &[accepted, resolved]).await?;
+    objects.until_status(&objects.routes, "web", of_route, &[accepted, resolved]).await?;
     calls_backend(true).await?;
 
     let policies = Api::namespaced_with(admin, "shop", &resource("BackendTLSPolicy", "backendtlspolicies"));
     let policy = json!({"targetRefs": [{"group": "", "kind": "Service", "name": "a"}],
         "validation": {"hostname": "a.test", "wellKnownCACertificates": "System"}});
     objects.put(&policies, "BackendTLSPolicy", "tls", policy).await?;
-    objects.says(&objects.routes, "web", of_route, &[accepted, "False UnsupportedProtocol observed 1"]).await?;
+    objects.until_status(&objects.routes, "web", of_route, &[accepted, "False UnsupportedProtocol observed 1"]).await?;
     calls_backend(false).await?;
     let status = plane.status_text().await?;
     for line in ["BackendTLSPolicy shop/tls requires TLS", "a.shop: `internalTrafficPolicy: Local` does not apply"] {

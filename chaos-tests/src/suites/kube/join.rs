@@ -45,10 +45,10 @@ async fn drafts(lab: Lab) -> anyhow::Result<()> {
     }
     std::fs::write(lab.folder.join("both"), serde_json::to_vec(&merged)?)?;
     let init = ["topology", "init", "--kubeconfig", "both", "--context", "kind-east", "--context", "kind-west"];
-    let said = lab.portolan(&init).await?;
-    ensure!(said.err.contains("warning: kind-west: replace west.invalid with "), "no warning: {}", said.err);
+    let output = lab.portolan(&init).await?;
+    ensure!(output.err.contains("warning: kind-west: replace west.invalid with "), "no warning: {}", output.err);
     let file = lab.folder.join("topology.yaml").display().to_string();
-    std::fs::write(&file, said.done()?)?;
+    std::fs::write(&file, output.done()?)?;
     let order = lab.portolan(&["topology", "check", &file]).await?.done()?;
     ensure!(["e1", "e2", "w1"].iter().all(|zone| order.contains(zone)), "zones are missing: {order}");
     chart::put_with(&lab, west.kubeconfig(), "install", &file, &["cluster=west"]).await?;

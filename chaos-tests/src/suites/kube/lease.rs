@@ -24,8 +24,8 @@ fn claim(client: &Client, identity: &str) -> Lease {
 }
 
 async fn until(lease: &Lease, what: &str, holds: impl Fn(&Standing) -> bool) -> anyhow::Result<Standing> {
-    let mut standing = lease.standing();
-    let found = timeout(Duration::from_secs(30), standing.wait_for(|standing| holds(standing))).await;
+    let mut status = lease.standing();
+    let found = timeout(Duration::from_secs(30), status.wait_for(|status| holds(status))).await;
     let found = found.with_context(|| {
         format!("condition not met within 30 s: {what}; the state is {:?}", lease.standing().borrow())
     })?;
@@ -36,13 +36,13 @@ async fn given_up(lab: Lab) -> anyhow::Result<()> {
     let server = lab.api_server("one").await?;
     let client = server.client().await?;
     let (one, two) = (claim(&client, "one"), claim(&client, "two"));
-    let standing = until(&one, "a holder", |standing| standing.holder.is_some()).await?;
-    let (first, second) = if standing.mine { (one, two) } else { (two, one) };
-    until(&first, "the first holds it", |standing| standing.mine).await?;
-    let seen = until(&second, "the second sees it", |standing| standing.holder.is_some()).await?;
+    let status = until(&one, "a holder", |status| status.holder.is_some()).await?;
+    let (first, second) = if status.mine { (one, two) } else { (two, one) };
+    until(&first, "the first holds it", |status| status.mine).await?;
+    let seen = until(&second, "the second sees it", |status| status.holder.is_some()).await?;
     ensure!(!seen.mine, "both hold it");
     first.release().await;
-    let taken = until(&second, "the second holds it", |standing| standing.mine).await?;
+    let taken = until(&second, "the second holds it", |status| status.mine).await?;
     ensure!(taken.transitions > seen.transitions, "{seen:?} then {taken:?}");
     let lease = Api::<api::Lease>::namespaced(client, "default").get("portolan").await?;
     let spec = lease.spec.context("a Lease without a spec")?;
@@ -59,13 +59,13 @@ async fn run_out(lab: Lab) -> anyhow::Result<()> {
     let server = lab.api_server("one").await?;
     let client = server.client().await?;
     let first = claim(&client, "one");
-    until(&first, "the first holds it", |standing| standing.mine).await?;
+    until(&first, "the first holds it", |status| status.mine).await?;
     let second = claim(&client, "two");
-    until(&second, "the second sees it", |standing| standing.holder.is_some()).await?;
+    until(&second, "the second sees it", |status| status.holder.is_some()).await?;
     // Drop the holder without releasing the Lease, as if its process were killed.
     drop(first);
     let ended = Instant::now();
-    until(&second, "the second holds it", |standing| standing.mine).await?;
+    until(&second, "the second holds it", |status| status.mine).await?;
     let Timing { duration, interval, .. } = Timing::default();
     let took = ended.elapsed();
     // Its last renewal may be an interval old.

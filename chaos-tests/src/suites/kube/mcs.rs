@@ -11,7 +11,7 @@ use kube::Api;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
-use super::apiserver::HEARD_AGAIN;
+use super::apiserver::RECONNECTS_WITHIN;
 use super::objects::Writer;
 use super::pair::{Site, WITHIN, two, without_west};
 use super::suite::{Check, Lab, eventually};
@@ -34,7 +34,7 @@ pub(super) fn checks() -> Vec<Check> {
         Check::new("mcs: a cluster that exports all Services has all of them imported", everything),
         Check::new("mcs: the older of two conflicting exports wins, and both report the conflict", conflict),
         Check::new("mcs: without the CRDs, a namespace label exports Services", labelled),
-        Check::new("mcs: another controller's import is not modified until it is deleted", somebody_else_s),
+        Check::new("mcs: another controller's import is not modified until it is deleted", foreign_import),
         Check::lasting(
             "mcs: a stale cluster keeps its slices; a dead one loses them but keeps its import",
             Duration::from_secs(240),
@@ -87,7 +87,7 @@ async fn imported(lab: Lab) -> anyhow::Result<()> {
     let shop = Writer::new(west.client.clone(), "shop").await?;
     shop.service("cart", json!({"ports": [{"port": 80}]}), json!({})).await?;
     west.export_of("cart").await?;
-    eventually("an export that is new after the restart is imported", HEARD_AGAIN, || async {
+    eventually("an export that is new after the restart is imported", RECONNECTS_WITHIN, || async {
         // The status is written after the pass that created the import, so that pass's deletions are done too.
         let import = east.imports().get("cart").await?.data;
         Ok((import["status"]["clusters"] == json!([{"cluster": "west"}])).then_some(()))
@@ -131,11 +131,12 @@ async fn conflict(lab: Lab) -> anyhow::Result<()> {
             let is = |kind: &str, status: &str, reason: &str| {
                 conditions.iter().any(|it| it["type"] == kind && it["status"] == status && it["reason"] == reason)
             };
-            let says = |it: &Value| it["message"].as_str().unwrap_or_default().contains("the export of cluster east");
-            let told = is("Valid", "True", "Valid")
+            let names_east =
+                |it: &Value| it["message"].as_str().unwrap_or_default().contains("the export of cluster east");
+            let matches = is("Valid", "True", "Valid")
                 && is("Ready", "True", "Exported")
                 && is("Conflict", "True", "PortConflict");
-            Ok((told && conditions.iter().any(says)).then_some(()))
+            Ok((matches && conditions.iter().any(names_east)).then_some(()))
         })
         .await?;
     }
@@ -149,13 +150,13 @@ async fn labelled(lab: Lab) -> anyhow::Result<()> {
     namespaces.patch("shop", &PatchParams::default(), &Patch::Merge(label)).await?;
     eventually("east has west's endpoint", WITHIN, || async {
         let known = east.plane()?.ask(&["services"]).await?;
-        let told = |it: &Value| it["service"] == "checkout.shop" && it["clusters"]["west"]["ready"] == 1;
-        Ok(known["services"].as_array().is_some_and(|all| all.iter().any(told)).then_some(()))
+        let is_published = |it: &Value| it["service"] == "checkout.shop" && it["clusters"]["west"]["ready"] == 1;
+        Ok(known["services"].as_array().is_some_and(|all| all.iter().any(is_published)).then_some(()))
     })
     .await
 }
 
-async fn somebody_else_s(lab: Lab) -> anyhow::Result<()> {
+async fn foreign_import(lab: Lab) -> anyhow::Result<()> {
     let [east, west] = two(&lab, [80, 80], &DECLARED).await?;
     let theirs = json!({"apiVersion": "multicluster.x-k8s.io/v1alpha1", "kind": "ServiceImport",
         "metadata": {"name": "checkout"}, "spec": {"type": "Headless", "ports": [{"port": 80}]}});
@@ -164,11 +165,11 @@ async fn somebody_else_s(lab: Lab) -> anyhow::Result<()> {
     let events: Api<Event> = Api::namespaced(east.client.clone(), "shop");
     eventually("the conflict is reported", WITHIN, || async {
         let events = events.list(&ListParams::default()).await?.items;
-        let said = events.iter().any(|event| {
+        let reported = events.iter().any(|event| {
             event.reason.as_deref() == Some("NotOurs")
                 && event.regarding.as_ref().is_some_and(|about| about.uid == theirs.metadata.uid)
         });
-        Ok(said.then_some(()))
+        Ok(reported.then_some(()))
     })
     .await?;
     east.has(&[]).await?;

@@ -206,7 +206,7 @@ impl Site {
     }
 
     /// Waits until an object in east has `condition` for its current generation.
-    async fn says(&self, namespace: &str, object: &str, condition: &str) -> anyhow::Result<()> {
+    async fn until_condition(&self, namespace: &str, object: &str, condition: &str) -> anyhow::Result<()> {
         let (condition, within) = (format!("--for=condition={condition}"), format!("--timeout={}s", SOON.as_secs()));
         let wait = ["wait", "-n", namespace, object, &condition, &within];
         self.lab.kubectl(self.east.kubeconfig(), &wait).await?.done()?;
@@ -224,7 +224,7 @@ impl Site {
             Ok(kept.to_string().contains(&wanted).then_some(()))
         })
         .await?;
-        self.says("default", "trafficpolicies.portolan.dev/checkout", "Programmed").await
+        self.until_condition("default", "trafficpolicies.portolan.dev/checkout", "Programmed").await
     }
 
     /// Applies a ServiceExport in east, and waits until its status is `Valid`.
@@ -235,7 +235,7 @@ impl Site {
         fs::write(&file, export.to_string()).context("cannot write an export")?;
         let file = file.display().to_string();
         self.lab.kubectl(self.east.kubeconfig(), &["apply", "-f", &file]).await?.done()?;
-        self.says("portolan", "serviceexports.multicluster.x-k8s.io/portolan", "Valid").await
+        self.until_condition("portolan", "serviceexports.multicluster.x-k8s.io/portolan", "Valid").await
     }
 
     /// Waits until east's imported EndpointSlices have the addresses of west's Pods.
@@ -309,15 +309,15 @@ async fn rendered(folder: &Path, east: &ApiServer, node: usize) -> anyhow::Resul
         };
         environment.push((variable.name, value));
     }
-    let place = |path: &str| folder.join(path).display().to_string();
-    let mut places = vec![
-        ("/etc/portolan/topology/topology.yaml".to_owned(), place("topology.yaml")),
-        ("/etc/portolan/tls/tls.crt".to_owned(), place("certs/east.pem")),
-        ("/etc/portolan/tls/tls.key".to_owned(), place("certs/east-key.pem")),
-        ("/etc/portolan/tls/ca.crt".to_owned(), place("certs/ca.pem")),
-        ("/var/lib/portolan".to_owned(), place(NODES[node])),
+    let local = |path: &str| folder.join(path).display().to_string();
+    let mut paths = vec![
+        ("/etc/portolan/topology/topology.yaml".to_owned(), local("topology.yaml")),
+        ("/etc/portolan/tls/tls.crt".to_owned(), local("certs/east.pem")),
+        ("/etc/portolan/tls/tls.key".to_owned(), local("certs/east-key.pem")),
+        ("/etc/portolan/tls/ca.crt".to_owned(), local("certs/ca.pem")),
+        ("/var/lib/portolan".to_owned(), local(NODES[node])),
     ];
-    places.extend(NODES.iter().enumerate().map(|(at, name)| {
+    paths.extend(NODES.iter().enumerate().map(|(at, name)| {
         let pod = format!("={name}.portolan-nodes.portolan.svc:");
         (pod, format!("={}:", host(at)))
     }));
@@ -325,7 +325,7 @@ async fn rendered(folder: &Path, east: &ApiServer, node: usize) -> anyhow::Resul
         for (name, value) in &environment {
             argument = argument.replace(&format!("$({name})"), value);
         }
-        places.iter().fold(argument, |argument, (from, to)| argument.replace(from, to))
+        paths.iter().fold(argument, |argument, (from, to)| argument.replace(from, to))
     };
     let arguments: Vec<String> = container.args.unwrap_or_default().into_iter().map(argument).collect();
     let left = arguments.iter().find(|argument| ["$(", "/etc/portolan", ".svc"].iter().any(|it| argument.contains(it)));

@@ -13,7 +13,7 @@ use super::suite::{Check, Lab, eventually};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
-        Check::new("policy: the API server rejects invalid objects with a reason", refuses),
+        Check::new("policy: the API server rejects invalid objects with a reason", invalid_objects),
         Check::new("policy: the API server stores every field of an object", keeps),
     ]
 }
@@ -50,7 +50,7 @@ pub(super) fn object(kind: &str, name: &str, spec: &Value) -> anyhow::Result<Dyn
     Ok(serde_json::from_value(object)?)
 }
 
-async fn refuses(lab: Lab) -> anyhow::Result<()> {
+async fn invalid_objects(lab: Lab) -> anyhow::Result<()> {
     let server = lab.api_server("one").await?;
     let client = server.client().await?;
     install(&client).await?;
@@ -65,7 +65,7 @@ async fn refuses(lab: Lab) -> anyhow::Result<()> {
         ("TrafficPolicy", spec)
     };
     let weights = json!([{"region": "a", "weight": 0}]);
-    for ((kind, spec), said) in [
+    for ((kind, spec), reason) in [
         (drain(json!({"scope": {"zone": "a"}})), "exactly one of `region`, `cluster` and `zone`"),
         (drain(json!({"reason": "  "})), "the reason is empty"),
         (drain(json!({"percent": 101})), "less than or equal to 100"),
@@ -96,8 +96,8 @@ async fn refuses(lab: Lab) -> anyhow::Result<()> {
         match sent {
             Err(kube::Error::Api(status)) if status.code == 422 => {
                 ensure!(
-                    status.message.contains(said),
-                    "{spec} is rejected with `{}`, expected `{said}`",
+                    status.message.contains(reason),
+                    "{spec} is rejected with `{}`, expected `{reason}`",
                     status.message
                 );
             }

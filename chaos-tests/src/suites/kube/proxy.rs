@@ -47,7 +47,7 @@ pub(super) struct Proxy {
 struct Faults {
     client: ClientSlot,
     watches: watch::Sender<Watches>,
-    told: AtomicUsize,
+    injected: AtomicUsize,
     refuse: AtomicUsize,
     expire: AtomicUsize,
     silent: AtomicBool,
@@ -76,7 +76,7 @@ impl Proxy {
         let faults = Arc::new(Faults {
             client: ClientSlot(client),
             watches: watch::Sender::default(),
-            told: AtomicUsize::default(),
+            injected: AtomicUsize::default(),
             refuse: AtomicUsize::default(),
             expire: AtomicUsize::default(),
             silent: AtomicBool::default(),
@@ -107,17 +107,17 @@ impl Proxy {
 
     /// Makes the open watches hang without closing them.
     pub(super) fn hang(&self) {
-        self.faults.tell(Watches::Hang);
+        self.faults.inject(Watches::Hang);
     }
 
     /// Cuts each open watch in the middle of its next chunk.
     pub(super) fn truncate(&self) {
-        self.faults.tell(Watches::Truncate);
+        self.faults.inject(Watches::Truncate);
     }
 
     /// Sends 410 Gone to each open watch.
     pub(super) fn forget(&self) {
-        self.faults.tell(Watches::Gone);
+        self.faults.inject(Watches::Gone);
     }
 
     /// How many watches have been opened.
@@ -159,8 +159,8 @@ impl Proxy {
 }
 
 impl Faults {
-    fn tell(&self, fault: fn(usize) -> Watches) {
-        self.watches.send_replace(fault(self.told.fetch_add(1, Ordering::SeqCst) + 1));
+    fn inject(&self, fault: fn(usize) -> Watches) {
+        self.watches.send_replace(fault(self.injected.fetch_add(1, Ordering::SeqCst) + 1));
     }
 }
 
@@ -244,8 +244,8 @@ fn watched(chunks: Chunks, mut faults: watch::Receiver<Watches>) -> Chunks {
             },
             (false, Watches::Hang(_)) => std::future::pending().await,
             (false, Watches::Gone(_)) => {
-                let told = Bytes::from_static(GONE.as_bytes());
-                return Some((stream::iter([Ok(told)]).boxed(), None));
+                let event = Bytes::from_static(GONE.as_bytes());
+                return Some((stream::iter([Ok(event)]).boxed(), None));
             }
             (false, Watches::Truncate(_)) => {
                 let chunk = match chunk {

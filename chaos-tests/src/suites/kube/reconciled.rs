@@ -10,8 +10,8 @@ use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::apiserver::{ApiServer, HEARD_AGAIN};
-use super::commands::Said;
+use super::apiserver::{ApiServer, RECONNECTS_WITHIN};
+use super::commands::CommandOutput;
 use super::objects::{Writer, endpoint};
 use super::plane::{Plane, Serve};
 use super::policy::{install, object, objects};
@@ -67,10 +67,10 @@ impl Site {
     }
 
     /// Waits until an object has the conditions `wanted`. Returns its status and resource version.
-    async fn says(&self, kind: &str, name: &str, wanted: &[Condition]) -> anyhow::Result<(Value, String)> {
+    async fn until_conditions(&self, kind: &str, name: &str, wanted: &[Condition]) -> anyhow::Result<(Value, String)> {
         let seen = Mutex::new(Value::Null);
         let what = format!("{kind} {name} reports {wanted:?}");
-        let said = eventually(&what, SOON, || async {
+        let reached = eventually(&what, SOON, || async {
             let object = objects(&self.client, kind).get(name).await?;
             let status = object.data["status"].clone();
             *seen.lock() = status.clone();
@@ -81,12 +81,13 @@ impl Site {
             let version = object.metadata.resource_version.unwrap_or_default();
             Ok(wanted.iter().all(has).then_some((status, version)))
         });
-        said.await
+        reached
+            .await
             .with_context(|| format!("it reports {}; last lines of the log:\n{}", seen.lock(), self.plane.log_end()))
     }
 
     /// Runs `portolan policy COMMAND`.
-    async fn policy(&self, command: &[&str]) -> anyhow::Result<Said> {
+    async fn policy(&self, command: &[&str]) -> anyhow::Result<CommandOutput> {
         let admin = self.plane.admin().to_string();
         self.lab.portolan(&[&["policy"][..], command, &["--address", &admin]].concat()).await
     }
@@ -109,7 +110,7 @@ const PROGRAMMED: [Condition; 2] = [("Accepted", "True", "Accepted"), ("Programm
 async fn taken(lab: Lab) -> anyhow::Result<()> {
     let mut site = Site::new(lab, true).await?;
     site.create("TrafficPolicy", "checkout", &timeout("2s")).await?;
-    let (status, version) = site.says("TrafficPolicy", "checkout", &PROGRAMMED).await?;
+    let (status, version) = site.until_conditions("TrafficPolicy", "checkout", &PROGRAMMED).await?;
     ensure!(status["conditions"][0]["observedGeneration"] == 1 && status["revision"].is_u64(), "{status}");
     let kept = site.plane.ask(&["policy", "get", KEY]).await?;
     ensure!(kept.to_string().contains(r#""timeout":"2s""#), "policy has {kept}");
@@ -125,10 +126,10 @@ async fn taken(lab: Lab) -> anyhow::Result<()> {
 
     // An object that passes the CRD schema but fails policy validation gets a condition and an Event.
     site.create("Drain", "lost", &json!({"scope": {"region": "nowhere"}, "reason": "a check"})).await?;
-    site.says("Drain", "lost", &[("Accepted", "False", "Invalid")]).await?;
+    site.until_conditions("Drain", "lost", &[("Accepted", "False", "Invalid")]).await?;
     eventually("`kubectl describe` has an Event for the Drain's owner", SOON, || async {
-        let told = site.lab.kubectl(site.server.kubeconfig(), &["describe", "drains", "lost"]).await?.done()?;
-        Ok(told.contains("NotAccepted").then_some(()))
+        let described = site.lab.kubectl(site.server.kubeconfig(), &["describe", "drains", "lost"]).await?.done()?;
+        Ok(described.contains("NotAccepted").then_some(()))
     })
     .await?;
 
@@ -139,14 +140,14 @@ async fn taken(lab: Lab) -> anyhow::Result<()> {
         let spec = json!({"targetRefs": [{"group": "", "kind": "Service", "name": name}], "timeout": "1s"});
         site.create("TrafficPolicy", name, &spec).await?;
         let key = format!("TrafficPolicy/default/{name}");
-        eventually(&format!("{key} is in effect"), HEARD_AGAIN, || async {
+        eventually(&format!("{key} is in effect"), RECONNECTS_WITHIN, || async {
             site.plane.ask(&["policy", "get", &key]).await.map(Some)
         })
         .await?;
-        site.says("TrafficPolicy", name, &PROGRAMMED).await?;
+        site.until_conditions("TrafficPolicy", name, &PROGRAMMED).await?;
     }
     site.plane.ask(&["policy", "get", KEY]).await.context("after a restart of the API server")?;
-    let (_, later) = site.says("TrafficPolicy", "checkout", &PROGRAMMED).await?;
+    let (_, later) = site.until_conditions("TrafficPolicy", "checkout", &PROGRAMMED).await?;
     ensure!(later == version, "the status was written again: version {version} became {later}");
 
     let policies = objects(&site.client, "TrafficPolicy");
@@ -172,7 +173,8 @@ async fn owned(lab: Lab) -> anyhow::Result<()> {
     fs::write(&file, ours.to_string()).context("cannot write an object")?;
     site.policy(&["apply", "-f", &file.display().to_string()]).await?.done()?;
     site.create("TrafficPolicy", "checkout", &timeout("2s")).await?;
-    let (status, _) = site.says("TrafficPolicy", "checkout", &[("Accepted", "False", "Conflicted")]).await?;
+    let (status, _) =
+        site.until_conditions("TrafficPolicy", "checkout", &[("Accepted", "False", "Conflicted")]).await?;
     ensure!(
         status["conditions"][0]["message"].to_string().contains("release it with `portolan policy delete"),
         "the status suggests no fix: {status}"
@@ -181,7 +183,7 @@ async fn owned(lab: Lab) -> anyhow::Result<()> {
     ensure!(kept.to_string().contains(r#""timeout":"9s""#), "policy has {kept}");
     // Apply the fix that the message suggests.
     site.policy(&["delete", KEY]).await?.done()?;
-    site.says("TrafficPolicy", "checkout", &PROGRAMMED).await?;
+    site.until_conditions("TrafficPolicy", "checkout", &PROGRAMMED).await?;
     let kept = site.plane.ask(&["policy", "get", KEY]).await?;
     ensure!(kept.to_string().contains(r#""timeout":"2s""#), "policy has {kept}");
     Ok(())
@@ -197,12 +199,12 @@ async fn config(lab: Lab) -> anyhow::Result<()> {
     site.plane.shows("kubernetes.default", &["10.1.0.1:6443 ready 1 -"], SOON).await?;
     let drain = json!({"scope": {"cluster": "one"}, "reason": "a check", "over": "0s"});
     site.create("Drain", "maintenance", &drain).await?;
-    site.says("Drain", "maintenance", &[("Accepted", "False", "NotAConfigCluster")]).await?;
+    site.until_conditions("Drain", "maintenance", &[("Accepted", "False", "NotAConfigCluster")]).await?;
     let all = site.plane.ask(&["policy", "list"]).await?;
     ensure!(!all.to_string().contains("maintenance"), "policy has {all}");
     make_config(&site.lab)?;
     let drained = [PROGRAMMED[0], PROGRAMMED[1], ("Drained", "True", "Drained")];
-    let (status, _) = site.says("Drain", "maintenance", &drained).await?;
+    let (status, _) = site.until_conditions("Drain", "maintenance", &drained).await?;
     ensure!(status["phase"] == "Complete" && status["percent"] == 100, "{status}");
     Ok(())
 }
@@ -216,10 +218,10 @@ async fn later(lab: Lab) -> anyhow::Result<()> {
     })
     .await?;
     site.create("TrafficPolicy", "a-younger", &timeout("2s")).await?;
-    site.says("TrafficPolicy", "a-younger", &[("Accepted", "False", "NotAConfigCluster")]).await?;
+    site.until_conditions("TrafficPolicy", "a-younger", &[("Accepted", "False", "NotAConfigCluster")]).await?;
     make_config(&site.lab)?;
-    site.says("TrafficPolicy", "a-younger", &[("Accepted", "False", "Conflicted")]).await?;
-    site.says("TrafficPolicy", "z-older", &PROGRAMMED).await?;
+    site.until_conditions("TrafficPolicy", "a-younger", &[("Accepted", "False", "Conflicted")]).await?;
+    site.until_conditions("TrafficPolicy", "z-older", &PROGRAMMED).await?;
 
     let shop = Writer::new(site.client.clone(), "shop").await?;
     shop.service("a", json!({"ports": [{"port": 80}]}), json!({})).await?;
@@ -229,7 +231,7 @@ async fn later(lab: Lab) -> anyhow::Result<()> {
     let drain = json!({"scope": {"zone": "here-a"}, "reason": "a check"});
     let refused = [("Accepted", "False", "LeavesNothing")];
     site.create("Drain", "forgotten", &drain).await?;
-    site.says("Drain", "forgotten", &refused).await?;
+    site.until_conditions("Drain", "forgotten", &refused).await?;
     // Without a ready endpoint, a new Drain is accepted. That pass over all Drains must not accept the rejected one.
     only["conditions"] = json!({"ready": false});
     shop.slice("a-1", "a", json!([{"port": 80}]), &[only]).await?;
@@ -238,9 +240,9 @@ async fn later(lab: Lab) -> anyhow::Result<()> {
     })
     .await?;
     site.create("Drain", "new", &drain).await?;
-    site.says("Drain", "new", &PROGRAMMED).await?;
-    site.says("Drain", "forgotten", &refused).await?;
+    site.until_conditions("Drain", "new", &PROGRAMMED).await?;
+    site.until_conditions("Drain", "forgotten", &refused).await?;
     let force = Patch::Merge(json!({"spec": {"force": true}}));
     objects(&site.client, "Drain").patch("forgotten", &PatchParams::default(), &force).await?;
-    site.says("Drain", "forgotten", &PROGRAMMED).await.map(drop)
+    site.until_conditions("Drain", "forgotten", &PROGRAMMED).await.map(drop)
 }

@@ -28,7 +28,7 @@ use super::suite::{Check, Lab, eventually};
 /// The timeout for a change to be visible on a loaded machine.
 const SOON: Duration = Duration::from_secs(15);
 /// The duration of the API server outage.
-const AWAY: Duration = Duration::from_secs(60);
+const OUTAGE: Duration = Duration::from_secs(60);
 /// The timeout for shares to move. Demand is measured over seconds, and shares move in steps.
 const MOVED: Duration = Duration::from_secs(90);
 
@@ -45,7 +45,7 @@ pub(super) fn checks() -> Vec<Check> {
         Check::lasting(
             "source: endpoints survive a one-minute API server outage and 410 Gone",
             Duration::from_secs(180),
-            away,
+            outage,
         ),
         Check::lasting(
             "source: a resource that RBAC forbids is reported, and watched once it is allowed",
@@ -207,17 +207,17 @@ async fn hostile(lab: Lab) -> anyhow::Result<()> {
     {
         let uid = services.get(name).await?.metadata.uid;
         eventually(&format!("an Event about {name}"), SOON, || async {
-            let said = events.list(&ListParams::default()).await?.items;
+            let listed = events.list(&ListParams::default()).await?.items;
             let about = |event: &Event| event.regarding.as_ref().is_some_and(|about| about.uid == uid);
             let noted = |event: &Event| event.note.as_ref().is_some_and(|text| text.contains(note));
-            Ok(said.iter().any(|event| about(event) && noted(event)).then_some(()))
+            Ok(listed.iter().any(|event| about(event) && noted(event)).then_some(()))
         })
         .await?;
     }
     let note = "the topology has no zone here-z in this cluster, only here-a, here-b";
     eventually("the Node has an Event", SOON, || async {
-        let told = lab.kubectl(server.kubeconfig(), &["describe", "node", "lost"]).await?.done()?;
-        Ok(told.contains(note).then_some(()))
+        let described = lab.kubectl(server.kubeconfig(), &["describe", "node", "lost"]).await?.done()?;
+        Ok(described.contains(note).then_some(()))
     })
     .await?;
     shop.service("minus", port_80(), json!({"portolan.dev/weight": "7"})).await?;
@@ -238,8 +238,8 @@ async fn hostile(lab: Lab) -> anyhow::Result<()> {
         .await?;
         eventually("the EndpointSlice has an Event", SOON, || async {
             let describe = ["-n", "shop", "describe", "endpointslice", slice];
-            let told = lab.kubectl(server.kubeconfig(), &describe).await?.done()?;
-            Ok(told.contains("is missing or invalid").then_some(()))
+            let described = lab.kubectl(server.kubeconfig(), &describe).await?.done()?;
+            Ok(described.contains("is missing or invalid").then_some(()))
         })
         .await?;
     }
@@ -259,8 +259,8 @@ async fn restarted(lab: Lab) -> anyhow::Result<()> {
     one_service(&shop).await?;
     let serve = Serve::alone(&lab.folder, server.kubeconfig(), &[])?;
     let plane = Plane::start(&lab.folder, &serve).await?;
-    let stands = ["10.1.0.1:8080 ready 1 here-a"];
-    plane.shows("a.shop", &stands, SOON).await?;
+    let initial = ["10.1.0.1:8080 ready 1 here-a"];
+    plane.shows("a.shop", &initial, SOON).await?;
     eventually("it is on disk", SOON, || async {
         let services = std::fs::read_to_string(plane.record("services")).unwrap_or_default();
         Ok(services.contains("10.1.0.1:8080").then_some(()))
@@ -269,7 +269,7 @@ async fn restarted(lab: Lab) -> anyhow::Result<()> {
     server.kill().await?;
     plane.kill().await?;
     let plane = Plane::start_unready(&lab.folder, &serve)?;
-    plane.shows("a.shop", &stands, SOON).await?;
+    plane.shows("a.shop", &initial, SOON).await?;
     subscribed(&plane).await?;
     let status = plane.status_text().await?;
     ensure!(status.contains("serving the state saved"), "status does not report the outage:\n{status}");
@@ -285,27 +285,27 @@ async fn restarted(lab: Lab) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn away(lab: Lab) -> anyhow::Result<()> {
+async fn outage(lab: Lab) -> anyhow::Result<()> {
     let mut server = lab.api_server("one").await?;
     let shop = Writer::new(server.client().await?, "shop").await?;
     one_service(&shop).await?;
     let plane = Plane::start(&lab.folder, &Serve::alone(&lab.folder, server.kubeconfig(), &[])?).await?;
-    let stands = ["10.1.0.1:8080 ready 1 here-a"];
-    plane.shows("a.shop", &stands, SOON).await?;
+    let initial = ["10.1.0.1:8080 ready 1 here-a"];
+    plane.shows("a.shop", &initial, SOON).await?;
     let client = subscribed(&plane).await?;
     let sent = client.responses();
     server.kill().await?;
-    let told = "status shows the outage duration";
-    eventually(told, SOON, || async {
+    let what = "status shows the outage duration";
+    eventually(what, SOON, || async {
         let status = plane.status_text().await?;
         Ok(status.contains("fully or partly unreachable for").then_some(()))
     })
     .await?;
     let killed = Instant::now();
-    while killed.elapsed() < AWAY {
+    while killed.elapsed() < OUTAGE {
         ensure!(plane.is_ready().await, "the control plane became unready after {:?}", killed.elapsed());
         let seen = plane.endpoints("a.shop").await?;
-        ensure!(seen == stands, "after {:?} the endpoints are {seen:?}", killed.elapsed());
+        ensure!(seen == initial, "after {:?} the endpoints are {seen:?}", killed.elapsed());
         ensure!(client.responses() == sent, "after {:?} the client was sent something", killed.elapsed());
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
@@ -313,7 +313,7 @@ async fn away(lab: Lab) -> anyhow::Result<()> {
     // The server's watch cache is empty, so the control plane's resource versions have expired.
     let shop = Writer::new(server.client().await?, "shop").await?;
     shop.slice("a-2", "a", json!([{"port": 8080}]), &[endpoint("10.1.0.2", "here-b")]).await?;
-    plane.shows("a.shop", &[stands[0], "10.1.0.2:8080 ready 1 here-b"], Duration::from_secs(30)).await?;
+    plane.shows("a.shop", &[initial[0], "10.1.0.2:8080 ready 1 here-b"], Duration::from_secs(30)).await?;
     eventually("the client, still connected, is sent the new endpoint", SOON, || async {
         Ok(client.first("10.1.0.2"))
     })
@@ -350,7 +350,7 @@ async fn forbidden(lab: Lab) -> anyhow::Result<()> {
         json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": ["get", "create", "update"]});
     let events = json!({"apiGroups": ["events.k8s.io"], "resources": ["events"], "verbs": ["create"]});
     allow(&admin, "portolan", json!([services, slices, lease, events])).await?;
-    let said: Api<Event> = Api::namespaced(admin.clone(), "default");
+    let event_api: Api<Event> = Api::namespaced(admin.clone(), "default");
     let leases: Api<Lease> = Api::namespaced(admin.clone(), "default");
     for kind in [
         "nodes",
@@ -362,10 +362,10 @@ async fn forbidden(lab: Lab) -> anyhow::Result<()> {
         let named = format!("{kind} are forbidden: allow ");
         eventually(&format!("the Lease has an Event with `{named}`"), Duration::from_secs(40), || async {
             let uid = leases.get("portolan").await?.metadata.uid;
-            let said = said.list(&ListParams::default()).await?.items;
+            let listed = event_api.list(&ListParams::default()).await?.items;
             let about = |event: &Event| event.regarding.as_ref().is_some_and(|about| about.uid == uid);
             let noted = |event: &Event| event.note.as_ref().is_some_and(|note| note.starts_with(&named));
-            Ok(said.iter().any(|event| about(event) && noted(event)).then_some(()))
+            Ok(listed.iter().any(|event| about(event) && noted(event)).then_some(()))
         })
         .await?;
         let status = plane.status_text().await?;

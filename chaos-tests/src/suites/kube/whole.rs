@@ -87,16 +87,16 @@ async fn lives_through(lab: Lab) -> anyhow::Result<()> {
     }
 
     clusters[0].pods.roll(2).await.context("the rolling restart")?;
-    nobody_failed(&clusters, "a rolling restart of east")?;
+    no_call_failed(&clusters, "a rolling restart of east")?;
 
     // While west's API server is down, its last known endpoints remain in use.
     clusters[2].server.kill().await?;
     clusters[0].pods.roll(2).await.context("the second rolling restart")?;
     answered_by(&clusters[2].client, "west-a").await.context("west without its API server")?;
-    nobody_failed(&clusters, "the loss of west's API server")?;
+    no_call_failed(&clusters, "the loss of west's API server")?;
     clusters[2].server.start_again().await?;
     clusters[2].pods.roll(2).await.context("a rolling restart of west after its API server's return")?;
-    nobody_failed(&clusters, "the return of west's API server")?;
+    no_call_failed(&clusters, "the return of west's API server")?;
 
     // Kill all of mid at once. Only the calls in flight at its backends may fail.
     clusters[1].pods.kill().await?;
@@ -164,7 +164,7 @@ async fn answered_by(client: &RustCalls, zone: &str) -> anyhow::Result<()> {
     anyhow::bail!("expected all responses from {zone}; in the last second they came from {last:?}")
 }
 
-fn nobody_failed(clusters: &[Cluster], after: &str) -> anyhow::Result<()> {
+fn no_call_failed(clusters: &[Cluster], after: &str) -> anyhow::Result<()> {
     for (cluster, (name, ..)) in clusters.iter().zip(CLUSTERS) {
         let tally = cluster.client.tally();
         ensure!(tally.failed == 0, "calls of {name} failed during {after}: {:?}", tally.errors);

@@ -19,15 +19,15 @@ impl Play<'_> {
     /// A second process of each Envoy calls its own zone, and moves to the other zone when its own loses its pods.
     pub(super) async fn ask_for_endpoints_alone(&mut self) -> anyhow::Result<()> {
         self.federation.offer_part(SERVICE, HOME)?;
-        self.federation.until_heard().await?;
+        self.federation.until_discovered().await?;
         let mut probes = BTreeMap::new();
-        for (place, player) in self.players.iter().enumerate() {
+        for (index, player) in self.players.iter().enumerate() {
             if matches!(player.subject.kind, Kind::Envoy { .. }) {
                 let mut connection =
                     self.federation.connection(node_of(player.subject), player.subject.best_security())?;
                 connection.service = Some(ServiceId::new(SERVICE, NAMESPACE)?);
                 connection.endpoints_alone = true;
-                probes.insert(place, player.probe(self.federation, connection).await?);
+                probes.insert(index, player.probe(self.federation, connection).await?);
             }
         }
         let served = self.until_probes_call(&probes, OWN_ZONE).await?;
@@ -35,19 +35,19 @@ impl Play<'_> {
         self.federation.offer_part(SERVICE, OTHER_ZONE)?;
         let moved = self.until_probes_call(&probes, OTHER_ZONE).await?;
         let streams = self.federation.clients().await?;
-        for ((place, probe), before) in probes.into_iter().zip(before) {
-            let types = types_of(&streams, &node_of(self.players[place].subject));
+        for ((index, probe), before) in probes.into_iter().zip(before) {
+            let types = types_of(&streams, &node_of(self.players[index].subject));
             let since = probe.tally().total().since(&before);
-            let detail = match (served[place], moved[place]) {
+            let detail = match (served[index], moved[index]) {
                 (None, _) => format!("its own zone does not answer all calls; {before}"),
                 (_, None) => format!("calls did not move; {since}"),
                 (_, Some(took)) => format!("subscribes to {types}; in the other zone after {}, {since}", seconds(took)),
             };
-            let passed = served[place].is_some() && in_time(moved[place]) && since.failures() == 0 && types == "EDS";
-            self.players[place].found("follows endpoints with EDS only", passed, detail);
+            let passed = served[index].is_some() && in_time(moved[index]) && since.failures() == 0 && types == "EDS";
+            self.players[index].found("follows endpoints with EDS only", passed, detail);
             probe.stop().await?;
         }
-        self.tell();
+        self.print_new_checks();
         self.federation.withdraw_part(SERVICE)
     }
 
@@ -57,11 +57,11 @@ impl Play<'_> {
         probes: &BTreeMap<usize, Running>,
         backends: &str,
     ) -> anyhow::Result<Vec<Option<Duration>>> {
-        let calls = |place: usize| {
-            let now = probes.get(&place).map(|probe| probe.tally().recent(NOW));
+        let calls = |index: usize| {
+            let now = probes.get(&index).map(|probe| probe.tally().recent(NOW));
             now.is_none_or(|now| now.failures() == 0 && now.percent_from(backends) >= 100.0)
         };
-        self.until_looked(WITHIN, async |play| Ok((0..play.players.len()).map(calls).collect())).await
+        self.poll_players(WITHIN, async |play| Ok((0..play.players.len()).map(calls).collect())).await
     }
 }
 

@@ -11,10 +11,10 @@ impl Play<'_> {
     /// Temporarily adds a faulty backend to each client's zone, and tests one policy feature at a time against it.
     pub(super) async fn obey_policies(&mut self) -> anyhow::Result<()> {
         let (mut backends, mut pods) = (BTreeMap::new(), BTreeMap::new());
-        for (place, player) in self.players.iter().enumerate().filter(|(_, player)| !player.subject.is_server()) {
+        for (index, player) in self.players.iter().enumerate().filter(|(_, player)| !player.subject.is_server()) {
             let host = self.federation.addresses.host();
             let address = self.federation.addresses.port(host, None)?;
-            backends.insert(place, Faulty::start(address)?);
+            backends.insert(index, Faulty::start(address)?);
             pods.insert(player.subject.service()?, address);
         }
         self.start_slowly(pods).await?;
@@ -37,39 +37,39 @@ impl Play<'_> {
         self.until_since(&taken_at, FOLLOWS_WITHIN, |since| since.answers() >= FEW_CALLS).await?;
         let before = self.mark();
         let mut tried = Vec::new();
-        for (place, backend) in backends {
-            if !trial.unless.iter().any(|lack| self.players[*place].subject.lacks(*lack)) {
+        for (index, backend) in backends {
+            if !trial.unless.iter().any(|lack| self.players[*index].subject.lacks(*lack)) {
                 backend.set(Some(trial.fault));
-                tried.push((*place, backend));
+                tried.push((*index, backend));
             }
         }
         // For each player, the first observation that passed, or else the latest.
         let mut seen: BTreeMap<usize, Effect> = BTreeMap::new();
         let held = self
-            .until_looked(FOLLOWS_WITHIN, async |play| {
-                for &(place, backend) in &tried {
-                    if seen.get(&place).is_some_and(trial.holds) {
+            .poll_players(FOLLOWS_WITHIN, async |play| {
+                for &(index, backend) in &tried {
+                    if seen.get(&index).is_some_and(trial.holds) {
                         continue;
                     }
-                    let tally = &play.players[place].tally;
-                    let (since, now) = (tally.total().since(&before[place]), tally.recent(NOW));
-                    seen.insert(place, Effect { since, now, hit: backend.hit(), open: backend.open() });
+                    let tally = &play.players[index].tally;
+                    let (since, now) = (tally.total().since(&before[index]), tally.recent(NOW));
+                    seen.insert(index, Effect { since, now, hit: backend.hit(), open: backend.open() });
                 }
-                Ok((0..play.players.len()).map(|place| seen.get(&place).is_none_or(trial.holds)).collect())
+                Ok((0..play.players.len()).map(|index| seen.get(&index).is_none_or(trial.holds)).collect())
             })
             .await?;
         backends.values().for_each(|backend| backend.set(None));
-        for (place, Effect { since, hit, open, .. }) in seen {
-            let when = match (held[place], taken[place]) {
+        for (index, Effect { since, hit, open, .. }) in seen {
+            let when = match (held[index], taken[index]) {
                 (Some(took), _) => format!("after {}", seconds(took)),
                 (None, Some(_)) => format!("not within {}", seconds(FOLLOWS_WITHIN)),
                 (None, None) => "`portolan clients` does not show it SYNCED".to_owned(),
             };
             let calls = first_words(&since.to_string());
             let detail = format!("{when}; the fault hit {hit} calls, {open} are in flight to it; {calls}");
-            self.players[place].found(trial.check, held[place].is_some(), detail);
+            self.players[index].found(trial.check, held[index].is_some(), detail);
         }
-        self.tell();
+        self.print_new_checks();
         Ok(())
     }
 }

@@ -36,13 +36,13 @@ impl Play<'_> {
         let called = self.until_clients(|now| now.percent_from(&new) > 0.0).await?;
         let before = self.mark();
         let enough = self.until_since(&before, WITHIN * 2, |since| since.answers() >= SHARE_CALLS).await?;
-        for (place, player) in self.players.iter_mut().enumerate().filter(|(_, player)| !player.subject.is_server()) {
-            let since = player.tally.total().since(&before[place]);
+        for (index, player) in self.players.iter_mut().enumerate().filter(|(_, player)| !player.subject.is_server()) {
+            let since = player.tally.total().since(&before[index]);
             // The zone's weight is 1.1 pods of 3.1. By pod count, it would get half of the calls.
             let zone = since.percent_from(OWN_ZONE);
-            let held = called[place].is_some_and(|called| called >= HOLD);
-            let passed = held && enough[place] && (zone - 35.5).abs() <= 4.0 && since.failures() == 0;
-            let detail = match called[place] {
+            let held = called[index].is_some_and(|called| called >= HOLD);
+            let passed = held && enough[index] && (zone - 35.5).abs() <= 4.0 && since.failures() == 0;
+            let detail = match called[index] {
                 Some(called) => {
                     format!(
                         "called after {} of at least {hold} s, then {zone:.1}% to its zone; {since}",
@@ -55,7 +55,7 @@ impl Play<'_> {
         }
         self.federation.apply("{failback: {ramp: 1s, holdDown: 1s}}").await?;
         self.until_clients(|now| now.percent_from(OWN_ZONE) >= 95.0).await?;
-        self.tell();
+        self.print_new_checks();
         Ok(())
     }
 
@@ -68,25 +68,26 @@ impl Play<'_> {
         ] {
             let before = self.mark();
             self.federation.set(OWN_ZONE, gone)?;
-            let away = self.until_clients(|now| now.percent_from(OWN_ZONE) == 0.0).await?;
+            let moved = self.until_clients(|now| now.percent_from(OWN_ZONE) == 0.0).await?;
             self.federation.set(OWN_ZONE, Some(Readiness::Ready))?;
             let back = self.until_clients(|now| now.percent_from(OWN_ZONE) >= 95.0).await?;
-            for (((player, before), away), back) in self.players.iter_mut().zip(before).zip(away).zip(back) {
+            for (((player, before), moved), back) in self.players.iter_mut().zip(before).zip(moved).zip(back) {
                 if player.subject.is_server() {
                     continue;
                 }
                 let since = player.tally.total().since(&before);
-                let (passed, detail) = match (away, back) {
-                    (Some(away), Some(back)) => {
-                        let times = format!("failed over after {}, failed back after {}", seconds(away), seconds(back));
-                        (away < FOLLOWS_WITHIN && since.failures() == 0, format!("{times}, {since}"))
+                let (passed, detail) = match (moved, back) {
+                    (Some(moved), Some(back)) => {
+                        let times =
+                            format!("failed over after {}, failed back after {}", seconds(moved), seconds(back));
+                        (moved < FOLLOWS_WITHIN && since.failures() == 0, format!("{times}, {since}"))
                     }
                     (None, _) => (false, format!("calls did not fail over; {since}")),
                     (_, None) => (false, format!("calls did not fail back; {since}")),
                 };
                 player.found(check, passed, detail);
             }
-            self.tell();
+            self.print_new_checks();
         }
         Ok(())
     }
@@ -114,7 +115,7 @@ impl Play<'_> {
     pub(super) async fn call_what_does_not_exist(&mut self) -> anyhow::Result<()> {
         self.restart_clients(Some(&ServiceId::new(NOTHING, NAMESPACE)?)).await?;
         let mut refused = vec![None; self.players.len()];
-        self.until_looked(2 * WITHIN, async |play| {
+        self.poll_players(2 * WITHIN, async |play| {
             for (player, refused) in play.players.iter().zip(&mut refused) {
                 let now = player.tally.recent(NOW);
                 let unavailable = |error: &String| error.to_uppercase().starts_with("UNAVAILABLE");
@@ -157,18 +158,18 @@ impl Play<'_> {
         let errors: Vec<String> = self.players.iter().map(|player| player.tally.recent(NOW).errors()).collect();
         change(self.federation, false)?;
         let back = self.until_clients(|now| now.failures() == 0 && now.percent_from(OWN_ZONE) >= 95.0).await?;
-        for (place, player) in self.players.iter_mut().enumerate().filter(|(_, player)| !player.subject.is_server()) {
-            let detail = match (stopped[place], back[place]) {
+        for (index, player) in self.players.iter_mut().enumerate().filter(|(_, player)| !player.subject.is_server()) {
+            let detail = match (stopped[index], back[index]) {
                 (Some(stopped), Some(back)) => {
-                    let error = first_words(&errors[place]);
+                    let error = first_words(&errors[index]);
                     format!("fails after {} ({error}), back after {}", seconds(stopped), seconds(back))
                 }
                 (None, _) => "calls still succeed".to_owned(),
                 (_, None) => format!("calls did not fail back: {}", player.tally.recent(NOW).errors()),
             };
-            player.found(check, in_time(stopped[place]) && back[place].is_some(), detail);
+            player.found(check, in_time(stopped[index]) && back[index].is_some(), detail);
         }
-        self.tell();
+        self.print_new_checks();
         Ok(())
     }
 }

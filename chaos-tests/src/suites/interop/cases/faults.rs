@@ -41,7 +41,7 @@ impl Play<'_> {
             let passed = synced.is_some() && in_time(followed) && since.failures() == 0;
             player.found("resynchronizes with a restarted control plane", passed, detail);
         }
-        self.tell();
+        self.print_new_checks();
         Ok(())
     }
 
@@ -84,16 +84,16 @@ impl Play<'_> {
         let serve = self.until(WITHIN, |player| player.tally.recent(NOW).answers() > 20).await?;
         self.federation.set(OWN_ZONE, Some(Readiness::Ready))?;
         self.until_clients(|now| now.percent_from(OWN_ZONE) >= 95.0).await?;
-        for (place, player) in self.players.iter_mut().enumerate() {
-            let since = player.tally.total().since(&before[place]);
+        for (index, player) in self.players.iter_mut().enumerate() {
+            let since = player.tally.total().since(&before[index]);
             let server = player.subject.is_server();
-            let reason = reasons[place].clone().unwrap_or_else(|| "`portolan clients` shows no NACK".to_owned());
-            player.found("NACKs an invalid response", refused[place].is_some() && reasons[place].is_some(), reason);
-            let back = if server { serve[place] } else { recovered[place] };
+            let reason = reasons[index].clone().unwrap_or_else(|| "`portolan clients` shows no NACK".to_owned());
+            player.found("NACKs an invalid response", refused[index].is_some() && reasons[index].is_some(), reason);
+            let back = if server { serve[index] } else { recovered[index] };
             // A server gets its Listener on its next stream, and its own backoff decides when that opens.
             let followed = if server { back.is_some() } else { in_time(back) && since.failures() == 0 };
-            let passed = followed && synced[place].is_some();
-            let detail = match (back, synced[place]) {
+            let passed = followed && synced[index].is_some();
+            let detail = match (back, synced[index]) {
                 (Some(took), Some(_)) => {
                     format!("SYNCED, and calls follow after {}; {since}", seconds(took))
                 }
@@ -102,7 +102,7 @@ impl Play<'_> {
             };
             player.found("ACKs the next valid response", passed, detail);
         }
-        self.tell();
+        self.print_new_checks();
         Ok(())
     }
 
@@ -156,7 +156,7 @@ impl Play<'_> {
             let passed = in_time(moved) && served && (west - 70.0).abs() <= 6.0;
             player.found("fails over 70/30 when its region is lost", passed, detail);
         }
-        self.tell();
+        self.print_new_checks();
         Ok(())
     }
 

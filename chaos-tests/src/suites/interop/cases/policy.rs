@@ -27,21 +27,21 @@ impl Play<'_> {
     pub(super) async fn take_every_policy(&mut self) -> anyhow::Result<()> {
         let before = self.mark();
         let mut missed = vec![Vec::new(); self.players.len()];
-        for (place, strategy) in Strategy::ALL.into_iter().enumerate() {
+        for (offset, strategy) in Strategy::ALL.into_iter().enumerate() {
             // A different timeout changes the routes, so every client gets an update, whichever balancer it is sent.
-            let taken = self.give_policy(&policies::everything(strategy, TIMEOUT + place)).await?;
+            let taken = self.give_policy(&policies::everything(strategy, TIMEOUT + offset)).await?;
             let taken_at = self.mark();
             let called = self.until_since(&taken_at, FOLLOWS_WITHIN, |since| since.answers() >= FEW_CALLS).await?;
             let seen = self.federation.clients().await?;
-            for (place, player) in self.players.iter().enumerate() {
+            for (index, player) in self.players.iter().enumerate() {
                 let node = player.subject.slug();
                 let why = match seen.iter().filter(|seen| seen.node == node).find_map(Seen::nack) {
                     Some(refusal) => first_words(refusal),
-                    None if taken[place].is_none() => "`portolan clients` does not show it SYNCED".to_owned(),
-                    None if !called[place] => "calls do not succeed".to_owned(),
+                    None if taken[index].is_none() => "`portolan clients` does not show it SYNCED".to_owned(),
+                    None if !called[index] => "calls do not succeed".to_owned(),
                     None => continue,
                 };
-                missed[place].push(format!("{}: {why}", strategy.as_str()));
+                missed[index].push(format!("{}: {why}", strategy.as_str()));
             }
         }
         self.federation.apply(FAILBACK).await?;
@@ -62,7 +62,7 @@ impl Play<'_> {
                 detail,
             );
         }
-        self.tell();
+        self.print_new_checks();
         Ok(())
     }
 }

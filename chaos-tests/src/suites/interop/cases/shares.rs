@@ -47,38 +47,38 @@ impl Play<'_> {
         self.read_load_reports().await?;
         self.federation.apply(&format!("{{{failback}}}")).await?;
         self.until_clients(|now| now.percent_from(OWN_ZONE) >= 95.0).await?;
-        self.tell();
+        self.print_new_checks();
         Ok(())
     }
 
     /// One of the two pods in the clients' zone becomes unready. With 140% overprovisioning, the other takes 70% and
     /// the next zone the rest. gRPC does not spill by itself, and Envoy must not spill a second time.
     pub(super) async fn fail_over_in_part(&mut self) -> anyhow::Result<()> {
-        let [stays, goes] = [0, 1].map(|pod| format!("{OWN_ZONE}-{pod}"));
+        let [remaining, failing] = [0, 1].map(|pod| format!("{OWN_ZONE}-{pod}"));
         let whole = self.mark();
-        self.federation.set(&goes, Some(Readiness::Unready))?;
+        self.federation.set(&failing, Some(Readiness::Unready))?;
         let spilled =
-            self.until_clients(|now| now.percent_from(&goes) == 0.0 && now.percent_from(OTHER_ZONE) > 0.0).await?;
+            self.until_clients(|now| now.percent_from(&failing) == 0.0 && now.percent_from(OTHER_ZONE) > 0.0).await?;
         let before = self.mark();
         let enough = self.until_since(&before, WITHIN, |since| since.answers() >= SPILL_CALLS).await?;
         let after = self.mark();
-        self.federation.set(&goes, Some(Readiness::Ready))?;
+        self.federation.set(&failing, Some(Readiness::Ready))?;
         let back =
-            self.until_clients(|now| now.percent_from(&goes) > 0.0 && now.percent_from(OWN_ZONE) >= 95.0).await?;
-        for (place, player) in self.players.iter_mut().enumerate().filter(|(_, player)| !player.subject.is_server()) {
-            let (split, all) = (after[place].since(&before[place]), player.tally.total().since(&whole[place]));
-            let (own, other) = (split.percent_from(&stays), split.percent_from(OTHER_ZONE));
-            let times = match (spilled[place], back[place]) {
+            self.until_clients(|now| now.percent_from(&failing) > 0.0 && now.percent_from(OWN_ZONE) >= 95.0).await?;
+        for (index, player) in self.players.iter_mut().enumerate().filter(|(_, player)| !player.subject.is_server()) {
+            let (split, all) = (after[index].since(&before[index]), player.tally.total().since(&whole[index]));
+            let (own, other) = (split.percent_from(&remaining), split.percent_from(OTHER_ZONE));
+            let times = match (spilled[index], back[index]) {
                 (Some(spilled), Some(back)) => format!("after {}, back after {}", seconds(spilled), seconds(back)),
                 (None, _) => "calls did not spill over".to_owned(),
                 (_, None) => "calls did not fail back".to_owned(),
             };
-            let as_planned = enough[place] && (own - 70.0).abs() <= 6.0 && (other - 30.0).abs() <= 6.0;
-            let passed = as_planned && in_time(spilled[place]) && back[place].is_some() && all.failures() == 0;
+            let as_planned = enough[index] && (own - 70.0).abs() <= 6.0 && (other - 30.0).abs() <= 6.0;
+            let passed = as_planned && in_time(spilled[index]) && back[index].is_some() && all.failures() == 0;
             let detail = format!("{own:.1}/{other:.1} over {} calls; {times}; {all}", split.answers());
             player.found("spills 70/30 when half its zone is unready, within 6 points", passed, detail);
         }
-        self.tell();
+        self.print_new_checks();
         Ok(())
     }
 
@@ -86,7 +86,7 @@ impl Play<'_> {
     async fn read_load_reports(&mut self) -> anyhow::Result<()> {
         let mut found = Vec::new();
         let held = self
-            .until_looked(WITHIN, async |play| {
+            .poll_players(WITHIN, async |play| {
                 found.clear();
                 let (before, began) = (play.mark(), Instant::now());
                 play.until_since(&before, WITHIN, |since| since.answers() >= REPORTED_CALLS).await?;
@@ -101,7 +101,7 @@ impl Play<'_> {
                         found.push((true, String::new()));
                     } else {
                         let reported = play.federation.loads(&player.subject.service()?).await?;
-                        found.push(load_reports::judge(&reported, &called, player.subject));
+                        found.push(load_reports::evaluate(&reported, &called, player.subject));
                     }
                 }
                 Ok(found.iter().map(|(held, _)| *held).collect())
@@ -118,21 +118,21 @@ impl Play<'_> {
     /// Runs additional Envoys, one for each ADS variant, as gateways of the clients' cluster.
     pub(super) async fn serve_gateways(&mut self) -> anyhow::Result<()> {
         let mut envoys = Vec::new();
-        for (place, player) in self.players.iter().enumerate() {
+        for (index, player) in self.players.iter().enumerate() {
             if let Kind::Envoy { delta } = player.subject.kind {
-                envoys.push((place, delta));
+                envoys.push((index, delta));
             }
         }
         let Some((first, _)) = envoys.first() else { return Ok(()) };
         let (folder, service) = (self.players[*first].folder().to_owned(), self.players[*first].subject.service()?);
         let variants: Vec<bool> = envoys.iter().map(|(_, delta)| *delta).collect();
         let found = gateway::play(self.federation, &folder, &variants, &service).await?;
-        for ((place, _), checks) in envoys.into_iter().zip(found) {
-            self.players[place].checks.extend(checks);
+        for ((index, _), checks) in envoys.into_iter().zip(found) {
+            self.players[index].checks.extend(checks);
         }
         // The gateway cases restart the control plane, so wait for the clients to reconnect.
         self.until_seen(WITHIN, |_, seen| seen.is_synced()).await?;
-        self.tell();
+        self.print_new_checks();
         Ok(())
     }
 
@@ -155,16 +155,16 @@ impl Play<'_> {
             self.players.iter().zip(&before).map(|(player, before)| player.tally.total().since(before)).collect();
         routes::remove(self.federation)?;
         let went = self.until_clients(|now| now.percent_from(OWN_ZONE) >= 95.0).await?;
-        for (place, player) in self.players.iter_mut().enumerate().filter(|(_, player)| !player.subject.is_server()) {
-            let since = &steered[place];
+        for (index, player) in self.players.iter_mut().enumerate().filter(|(_, player)| !player.subject.is_server()) {
+            let since = &steered[index];
             let [blue, steady, fresh] =
                 [routes::BLUE, routes::STEADY, routes::FRESH].map(|prefix| since.percent_from(prefix));
             let detail = format!("{blue:.1}% by the header, {steady:.1}/{fresh:.1} of the others, {since}");
             let split = (100.0 * fresh / (steady + fresh).max(1.0) - 20.0).abs() <= 4.0;
-            let held = came[place].is_some() && enough[place] && (blue - 50.0).abs() <= 1.0 && split;
+            let held = came[index].is_some() && enough[index] && (blue - 50.0).abs() <= 1.0 && split;
             player.found("follows a GRPCRoute's header match and 80/20 split, within 4 points", held, detail);
-            let all = player.tally.total().since(&whole[place]);
-            let detail = match (came[place], went[place]) {
+            let all = player.tally.total().since(&whole[index]);
+            let detail = match (came[index], went[index]) {
                 (Some(came), Some(went)) => {
                     format!("applied after {}, removed after {}, {all}", seconds(came), seconds(went))
                 }
@@ -172,10 +172,10 @@ impl Play<'_> {
                 (_, None) => format!("calls still follow the deleted route; {all}"),
             };
             let clean = routes::clean(player.subject, &all);
-            let passed = came[place].is_some() && went[place].is_some() && clean;
+            let passed = came[index].is_some() && went[index].is_some() && clean;
             player.found("follows the creation and deletion of a GRPCRoute", passed, detail);
         }
-        self.tell();
+        self.print_new_checks();
         Ok(())
     }
 }

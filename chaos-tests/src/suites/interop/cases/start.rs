@@ -59,7 +59,7 @@ impl Play<'_> {
             let reported = if player.version.is_empty() { "no version" } else { &player.version };
             player.found("reports the installed version", passed, format!("it reports {reported}"));
         }
-        self.tell();
+        self.print_new_checks();
         Ok(())
     }
 
@@ -86,26 +86,26 @@ impl Play<'_> {
                 let connection = self.federation.connection(node.clone(), security)?;
                 probes.push((node, player.probe(self.federation, connection).await?));
             }
-            let expected = |place: usize, players: &[Player]| players[place].subject.security.contains(&security);
+            let expected = |index: usize, players: &[Player]| players[index].subject.security.contains(&security);
             // Wait for the modes that are expected to work, and observe the others for at least `WATCHED`.
             let kinds: Vec<_> = self.players.iter().map(|player| player.subject.kind).collect();
             let began = Instant::now();
-            let settled = |play: &Self, place: usize| {
-                let given_up = !expected(place, &play.players) && began.elapsed() >= WATCHED;
-                given_up || probes[place].1.works(kinds[place])
+            let settled = |play: &Self, index: usize| {
+                let given_up = !expected(index, &play.players) && began.elapsed() >= WATCHED;
+                given_up || probes[index].1.works(kinds[index])
             };
-            self.until_looked(2 * WITHIN, async |play| {
-                Ok((0..kinds.len()).map(|place| settled(play, place)).collect())
+            self.poll_players(2 * WITHIN, async |play| {
+                Ok((0..kinds.len()).map(|index| settled(play, index)).collect())
             })
             .await?;
             let seen = self.federation.clients().await?;
-            for (place, (node, probe)) in probes.into_iter().enumerate() {
+            for (index, (node, probe)) in probes.into_iter().enumerate() {
                 let identity = seen.iter().filter(|seen| seen.node == node).find_map(|seen| seen.identity.clone());
                 // mTLS counts only if the control plane saw the client's certificate.
-                if probe.works(kinds[place]) && (security != Security::Mtls || identity.is_some()) {
-                    works[place].push(security);
-                } else if expected(place, &self.players) {
-                    errors[place] = format!("; {security}: {}", probe.errors());
+                if probe.works(kinds[index]) && (security != Security::Mtls || identity.is_some()) {
+                    works[index].push(security);
+                } else if expected(index, &self.players) {
+                    errors[index] = format!("; {security}: {}", probe.errors());
                 }
                 probe.stop().await?;
             }
@@ -123,15 +123,15 @@ impl Play<'_> {
             let detail = format!("works: {}; documented: {}{errors}", names(&works), names(player.subject.security));
             player.found("security is as documented", held, detail);
         }
-        self.tell();
+        self.print_new_checks();
         Ok(())
     }
 
     /// A second process of each gRPC client that supports authorities resolves its service through `xdstp` names. They
     /// run one at a time, because together with the running clients they would compete for CPU.
     pub(super) async fn name_an_authority(&mut self) -> anyhow::Result<()> {
-        for place in 0..self.players.len() {
-            let player = &self.players[place];
+        for index in 0..self.players.len() {
+            let player = &self.players[index];
             if !matches!(player.subject.kind, Kind::Caller(_)) || player.subject.lacks(Lack::Authorities) {
                 continue;
             }
@@ -139,16 +139,16 @@ impl Play<'_> {
             let mut connection = self.federation.connection(node, player.subject.best_security())?;
             connection.names = Names::OfAuthority;
             let probe = player.probe(self.federation, connection).await?;
-            let works = |of: usize| of != place || probe.answers() >= FEW_CALLS;
-            let took = self.until_looked(WITHIN, async |play| Ok((0..play.players.len()).map(works).collect())).await?;
-            let detail = match took[place] {
+            let works = |of: usize| of != index || probe.answers() >= FEW_CALLS;
+            let took = self.poll_players(WITHIN, async |play| Ok((0..play.players.len()).map(works).collect())).await?;
+            let detail = match took[index] {
                 Some(took) => format!("{FEW_CALLS} calls succeeded within {}", seconds(took)),
                 None => format!("calls fail: {}", probe.errors()),
             };
-            self.players[place].found("resolves an xdstp name with an authority", took[place].is_some(), detail);
+            self.players[index].found("resolves an xdstp name with an authority", took[index].is_some(), detail);
             probe.stop().await?;
         }
-        self.tell();
+        self.print_new_checks();
         Ok(())
     }
 }

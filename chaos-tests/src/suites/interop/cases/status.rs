@@ -14,23 +14,23 @@ impl Play<'_> {
         let mut found = Vec::new();
         // Poll, because the latest response may not have been ACKed yet.
         let held = self
-            .until_looked(WITHIN, async |play| {
+            .poll_players(WITHIN, async |play| {
                 let shown = match grpcurl {
                     Ok(tool) => status_tool::fetch(tool, server, &certs).await.map_err(|error| format!("{error:#}")),
                     Err(why) => Err(format!("cannot install grpcurl: {why}")),
                 };
-                let judge = |player: &Player| match &shown {
-                    Ok(shown) => status_tool::judge(shown, &player.subject.slug()),
+                let evaluate = |player: &Player| match &shown {
+                    Ok(shown) => status_tool::evaluate(shown, &player.subject.slug()),
                     Err(why) => (false, why.clone()),
                 };
-                found = play.players.iter().map(judge).collect();
-                Ok(found.iter().map(|(well, _)| *well).collect())
+                found = play.players.iter().map(evaluate).collect();
+                Ok(found.iter().map(|(passed, _)| *passed).collect())
             })
             .await?;
         for ((player, (_, detail)), held) in self.players.iter_mut().zip(found).zip(held) {
             player.found("grpcurl shows its status through CSDS", held.is_some(), detail);
         }
-        self.tell();
+        self.print_new_checks();
         Ok(())
     }
 }

@@ -20,7 +20,7 @@ impl Play<'_> {
 
     /// Polls until `look` has returned true for every player, or `within` has passed. Returns how long each player
     /// took. Players whose process has exited are not waited for.
-    pub(super) async fn until_looked(
+    pub(super) async fn poll_players(
         &mut self,
         within: Duration,
         mut look: impl AsyncFnMut(&mut Self) -> anyhow::Result<Vec<bool>>,
@@ -47,7 +47,7 @@ impl Play<'_> {
         within: Duration,
         holds: impl Fn(&Player) -> bool,
     ) -> anyhow::Result<Vec<Option<Duration>>> {
-        self.until_looked(within, async |play| Ok(play.players.iter().map(&holds).collect())).await
+        self.poll_players(within, async |play| Ok(play.players.iter().map(&holds).collect())).await
     }
 
     /// Waits until `holds` is true for each client's recent calls. xDS servers are skipped.
@@ -73,7 +73,7 @@ impl Play<'_> {
             player.subject.is_server() || holds(&player.tally.total().since(before))
         };
         let look = async |play: &mut Self| Ok(play.players.iter().zip(before).map(holds).collect());
-        Ok(self.until_looked(within, look).await?.iter().map(Option::is_some).collect())
+        Ok(self.poll_players(within, look).await?.iter().map(Option::is_some).collect())
     }
 
     /// Waits until `holds` is true for each player's stream, as `portolan clients` shows it.
@@ -82,7 +82,7 @@ impl Play<'_> {
         within: Duration,
         holds: impl Fn(&Player, &Seen) -> bool,
     ) -> anyhow::Result<Vec<Option<Duration>>> {
-        self.until_looked(within, async |play| {
+        self.poll_players(within, async |play| {
             let seen = play.federation.clients().await?;
             let of = |player: &Player| {
                 let node = player.subject.slug();

@@ -44,7 +44,7 @@ pub(super) async fn publish(
         federation.offer_part(service, backends)?;
     }
     // A route fails the share of requests for a service that is not known yet.
-    federation.until_heard().await?;
+    federation.until_discovered().await?;
     let web = web_server("hello", federation.home()?.metrics);
     let edges: String = gateways.iter().map(gateway).collect();
     let hello = route("HTTPRoute", "hello", "{name: hello, port: 80}", gateways);
