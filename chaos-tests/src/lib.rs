@@ -15,12 +15,16 @@ mod batch;
 mod caller;
 pub mod cli;
 mod clients;
+mod compat;
 mod echo;
 #[cfg(test)]
 mod fixtures;
 mod lifeline;
+mod logs;
 pub mod measure;
+mod method;
 mod namespace;
+mod poll;
 mod program;
 pub mod report;
 pub mod runner;
@@ -31,6 +35,7 @@ mod sockets;
 mod suites;
 pub mod terminal;
 pub mod verdict;
+mod wording;
 
 pub use runner::load;
 #[cfg(feature = "suites")]

@@ -20,6 +20,7 @@ use super::process::{Killed, Launch, Process};
 use super::site::{Site, place};
 use crate::backend::LISTENING;
 use crate::lifeline::FINISH;
+use crate::poll::Poller;
 use crate::scenario::{Experiment, Part, Target};
 use crate::sockets;
 
@@ -101,23 +102,22 @@ impl Fleet {
             let replicas: Vec<_> =
                 self.site.control_planes.iter().filter(|other| other.cluster == site.cluster).collect();
             let launch = self.portolan.serve_replica(site, &replicas, &self.paths);
-            let launch = Network::place(self.network.as_deref(), site.xds.ip(), launch)?;
+            let launch = Network::on_host(self.network.as_deref(), site.xds.ip(), launch)?;
             self.planes[*plane] = Some(launch.start()?);
         }
         Ok(())
     }
 
     async fn planes_ready(&mut self, planes: &[usize]) -> anyhow::Result<()> {
-        let deadline = Instant::now() + READY_WITHIN;
+        let poller = Poller::new(READY_WITHIN, ASK_EVERY);
         for plane in planes {
             let metrics = self.site.control_planes[*plane].metrics;
             let Some(process) = &mut self.planes[*plane] else { continue };
             while !matches!(sockets::http_status(metrics, "GET", "/readyz").await, Ok(200)) {
                 process.check()?;
-                if Instant::now() > deadline {
+                if !poller.again().await {
                     return Err(process.not_ready(READY_WITHIN).into());
                 }
-                tokio::time::sleep(ASK_EVERY).await;
             }
         }
         Ok(())
@@ -133,7 +133,7 @@ impl Fleet {
 
     async fn start_backend(&self, backend: usize) -> anyhow::Result<Process> {
         let host = self.site.backends[backend].address.ip();
-        let launch = Network::place(self.network.as_deref(), host, self.backend_launch(backend))?;
+        let launch = Network::on_host(self.network.as_deref(), host, self.backend_launch(backend))?;
         let (process, _, mut lines) = launch.start_reading_after(|line| line == LISTENING, READY_WITHIN).await?;
         let arrivals = Arc::clone(&self.arrivals);
         tokio::spawn(async move {

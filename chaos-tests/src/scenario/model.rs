@@ -1,4 +1,6 @@
-//! A validated scenario, with every role resolved to a name.
+//! The public types of a validated scenario, with every role resolved to a name.
+//!
+//! They cannot gain fields or variants without breaking callers. New ones go into [`Experiment`](super::Experiment).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,9 +8,7 @@ use std::time::Duration;
 
 use portolan_topology::names::{ClusterName, Locality, RegionName, ServiceId};
 use portolan_topology::policy::Scope;
-use portolan_topology::topology::Topology;
 
-use super::Experiment;
 use crate::measure::Window;
 
 /// A scenario for one topology.
@@ -248,43 +248,6 @@ pub enum Wanted {
     },
 }
 
-impl Scenario {
-    /// The window of an expectation, from the scheduled times of the steps.
-    #[must_use]
-    pub fn planned(&self, between: &Between) -> Window {
-        Experiment::from(self).planned(between)
-    }
-
-    /// Every zone of every cluster in `within`, or in the whole topology if it is `None`, in topology order.
-    #[must_use]
-    pub fn localities(topology: &Topology, within: Option<&Scope>) -> Vec<Locality> {
-        let all = topology.clusters().flat_map(|cluster| {
-            cluster.zones.iter().map(|zone| Locality {
-                region: cluster.region.clone(),
-                zone: Some(zone.clone()),
-                cluster: cluster.name.clone(),
-            })
-        });
-        all.filter(|locality| within.is_none_or(|scope| scope.contains(locality))).collect()
-    }
-
-    /// Whether the scenario writes policy, and so needs the Raft group.
-    #[must_use]
-    pub fn writes_policy(&self) -> bool {
-        let by_step = self.steps.iter().any(|step| {
-            matches!(step.action, Action::Drain { .. } | Action::Undrain { .. } | Action::Policy { .. })
-                || matches!(step.action, Action::Kill { target: Target::Leader, .. })
-        });
-        by_step || !self.policies.is_empty() || self.probes_writes()
-    }
-
-    /// Whether the runner writes policy throughout the run to measure write availability.
-    #[must_use]
-    pub fn probes_writes(&self) -> bool {
-        Experiment::from(self).probes_writes()
-    }
-}
-
 impl Target {
     /// Whether a process in `locality` is selected. The leader is not selected by its locality.
     pub(crate) fn contains(&self, locality: &Locality) -> bool {
@@ -300,7 +263,7 @@ impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::All => f.write_str("all"),
-            Self::Scope(scope) => f.write_str(&spoken(scope)),
+            Self::Scope(scope) => f.write_str(&describe(scope)),
             Self::Leader => f.write_str("the policy leader"),
         }
     }
@@ -318,9 +281,9 @@ impl fmt::Display for Action {
                 }
             }
             Self::Restart { target } => write!(f, "restart {target}"),
-            Self::Degrade { scope, percent } => write!(f, "degrade {} by {percent}%", spoken(scope)),
-            Self::Drain { scope, .. } => write!(f, "drain {}", spoken(scope)),
-            Self::Undrain { scope } => write!(f, "undrain {}", spoken(scope)),
+            Self::Degrade { scope, percent } => write!(f, "degrade {} by {percent}%", describe(scope)),
+            Self::Drain { scope, .. } => write!(f, "drain {}", describe(scope)),
+            Self::Undrain { scope } => write!(f, "undrain {}", describe(scope)),
             Self::Policy { .. } => f.write_str("apply a policy"),
             Self::Scale { service, per_zone } => write!(f, "scale {service} to {per_zone} a zone"),
         }
@@ -328,6 +291,6 @@ impl fmt::Display for Action {
 }
 
 /// Formats a scope for display: `region us-east`.
-pub(super) fn spoken(scope: &Scope) -> String {
+pub(super) fn describe(scope: &Scope) -> String {
     scope.to_string().replace('=', " ")
 }

@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use tokio::time::Instant;
 
+use crate::logs::tail;
+use crate::poll::Poller;
 use crate::runner::folder::RunFolder;
-use crate::runner::process::tail;
 use crate::terminal::{Terminal, Tone};
 
 /// The default timeout of a check.
@@ -119,17 +120,20 @@ pub(super) async fn eventually<T, F>(what: &str, within: Duration, mut look: imp
 where
     F: Future<Output = anyhow::Result<Option<T>>>,
 {
-    let deadline = Instant::now() + within;
+    let poller = Poller::new(within, LOOK_EVERY);
     loop {
-        let seen = look().await;
-        match seen {
+        let error = match look().await {
             Ok(Some(found)) => return Ok(found),
-            Ok(None) if Instant::now() < deadline => {}
-            Err(_) if Instant::now() < deadline => {}
-            Ok(None) => bail!("condition not met within {} s: {what}", within.as_secs()),
-            Err(error) => return Err(error.context(format!("condition not met within {} s: {what}", within.as_secs()))),
+            Ok(None) => None,
+            Err(error) => Some(error),
+        };
+        if !poller.again().await {
+            let message = format!("condition not met within {} s: {what}", within.as_secs());
+            return Err(match error {
+                Some(error) => error.context(message),
+                None => anyhow!(message),
+            });
         }
-        tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
@@ -145,7 +149,7 @@ mod tests {
         for (file, text) in files {
             std::fs::write(folder.path().join(file), text).unwrap();
         }
-        let told = "\nlast lines of north/apiserver.log:\nit listens\nlast lines of one.log:\nit waits";
-        assert_eq!(logs(folder.path()), told);
+        let expected = "\nlast lines of north/apiserver.log:\nit listens\nlast lines of one.log:\nit waits";
+        assert_eq!(logs(folder.path()), expected);
     }
 }

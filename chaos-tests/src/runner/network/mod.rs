@@ -26,9 +26,10 @@ use tokio_util::sync::DropGuard;
 pub(crate) use links::{Links, Pairs, Rule};
 
 use super::portolan::RunPaths;
-use super::process::{Launch, Process, tail};
+use super::process::{Launch, Process};
 use crate::backend::LISTENING;
-use crate::verdict::spoken;
+use crate::logs::tail;
+use crate::wording::spoken;
 
 /// The prefix of the runner's veth devices.
 const DEVICE: &str = "chaos";
@@ -129,7 +130,7 @@ impl Network {
     }
 
     /// Changes `launch` to run on the host with this address, if the run has a network.
-    pub(crate) fn place(network: Option<&Self>, address: IpAddr, mut launch: Launch) -> anyhow::Result<Launch> {
+    pub(crate) fn on_host(network: Option<&Self>, address: IpAddr, mut launch: Launch) -> anyhow::Result<Launch> {
         let Some(network) = network else { return Ok(launch) };
         let pid = network.hosts.get(&address).and_then(Process::id).with_context(|| format!("no host {address}"))?;
         let program = std::mem::replace(&mut launch.program, "nsenter".into());

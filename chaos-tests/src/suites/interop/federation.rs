@@ -20,13 +20,14 @@ use super::bootstrap::{Connection, Names};
 use super::security::Security;
 use super::subject::{NAMESPACE, Subject};
 use super::{faulty, policies};
+use crate::poll::Poller;
 use crate::runner::addresses::Addresses;
 use crate::runner::fleet::Fleet;
 use crate::runner::manifests::{self, Pod, Readiness};
 use crate::runner::policy::PolicyWriter;
 use crate::runner::portolan::Portolan;
 use crate::runner::{BackendSite, ControlPlaneSite, RunPaths, Site};
-use crate::scenario::{Scenario, Service, Target};
+use crate::scenario::{Experiment, ServiceSpec, Target};
 
 /// The services' port.
 pub(super) const PORT: u16 = 8080;
@@ -36,7 +37,7 @@ const HOME: &str = "use1";
 /// How long the Raft group may take to form.
 const POLICY_WITHIN: Duration = Duration::from_secs(40);
 /// How long the clients' control plane may take to learn of a remote service, and the polling interval.
-const HEARD_WITHIN: Duration = Duration::from_secs(30);
+const DISCOVERED_WITHIN: Duration = Duration::from_secs(30);
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
 /// The control planes, backends and manifests.
@@ -118,27 +119,13 @@ impl Federation {
     /// Prepares the federation for `subjects` in `folder`, without starting any process.
     pub(super) async fn new(folder: &Path, subjects: &[&'static Subject], seed: u64) -> anyhow::Result<Self> {
         let (topology, _) = Topology::parse("chaos-tests/interop/topology.yaml", TOPOLOGY)?;
-        let echo = Service {
-            id: ServiceId::new("echo", NAMESPACE)?,
-            port: PORT,
-            backends_per_zone: 2,
-            latency: Duration::ZERO,
-            within: None,
-            calls: None,
-        };
-        let scenario = Arc::new(Scenario {
-            name: "interop".to_owned(),
-            services: vec![echo],
-            clients: Vec::new(),
-            policies: Vec::new(),
-            block_peers: false,
+        let scenario = Arc::new(Experiment {
+            services: vec![ServiceSpec::new(ServiceId::new("echo", NAMESPACE)?, PORT, 2)],
             detect: Duration::from_secs(2),
-            steps: Vec::new(),
-            duration: Duration::ZERO,
-            expectations: Vec::new(),
+            ..Experiment::empty("interop")
         });
         let mut addresses = Addresses::new(seed);
-        let mut site = Site::new(&scenario, &topology, &mut addresses).context("cannot find free addresses")?;
+        let mut site = Site::of(&scenario, &topology, &mut addresses).context("cannot find free addresses")?;
         for plane in &mut site.control_planes {
             plane.plaintext = Some(addresses.port(plane.xds.ip(), None)?);
         }
@@ -158,13 +145,7 @@ impl Federation {
         }
         let readiness = site.backends.iter().map(|backend| (backend.name.clone(), Some(Readiness::Ready))).collect();
         Ok(Self {
-            fleet: Fleet::new(
-                Arc::clone(&site),
-                Arc::new(scenario.as_ref().into()),
-                portolan.clone(),
-                paths.clone(),
-                None,
-            ),
+            fleet: Fleet::new(Arc::clone(&site), scenario, portolan.clone(), paths.clone(), None),
             policy: PolicyWriter { site: Arc::clone(&site), portolan: portolan.clone(), paths: paths.clone() },
             addresses,
             paths,
@@ -237,14 +218,13 @@ impl Federation {
     }
 
     /// Waits until the clients' control plane knows every service that [`Self::offer_part`] created.
-    pub(super) async fn until_heard(&self) -> anyhow::Result<()> {
-        let deadline = Instant::now() + HEARD_WITHIN;
+    pub(super) async fn until_discovered(&self) -> anyhow::Result<()> {
+        let poller = Poller::new(DISCOVERED_WITHIN, ASK_EVERY);
         loop {
             let known = self.ask::<Services>(&["services"]).await?.services;
             let is_missing = |part: &&ServiceId| known.iter().all(|it| it.service != **part);
             let Some(missing) = self.parts.keys().find(is_missing) else { return Ok(()) };
-            anyhow::ensure!(Instant::now() < deadline, "the clients' control plane has not discovered {missing}");
-            tokio::time::sleep(ASK_EVERY).await;
+            anyhow::ensure!(poller.again().await, "the clients' control plane has not discovered {missing}");
         }
     }
 
@@ -298,8 +278,8 @@ impl Federation {
     async fn ask<T: DeserializeOwned>(&self, command: &[&str]) -> anyhow::Result<T> {
         let address = self.home()?.admin.to_string();
         let home = ["-o", "json", "--address", &address];
-        let said = self.portolan.run(&[command, &home[..]].concat()).await?;
-        serde_json::from_str(&said).with_context(|| format!("`portolan {}`", command.join(" ")))
+        let output = self.portolan.run(&[command, &home[..]].concat()).await?;
+        serde_json::from_str(&output).with_context(|| format!("`portolan {}`", command.join(" ")))
     }
 
     /// The settings with which `node` connects to the clients' control plane.

@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use super::{NOW, Play, WITHIN};
+use crate::poll::Poller;
 use crate::suites::interop::federation::Seen;
 use crate::suites::interop::player::Player;
 use crate::suites::interop::tally::Counts;
@@ -21,25 +20,24 @@ impl Play<'_> {
 
     /// Polls until `look` has returned true for every player, or `within` has passed. Returns how long each player
     /// took. Players whose process has exited are not waited for.
-    pub(super) async fn until_looked(
+    pub(super) async fn poll_players(
         &mut self,
         within: Duration,
         mut look: impl AsyncFnMut(&mut Self) -> anyhow::Result<Vec<bool>>,
     ) -> anyhow::Result<Vec<Option<Duration>>> {
-        let began = Instant::now();
+        let poller = Poller::new(within, LOOK_EVERY);
         let mut took = vec![None; self.players.len()];
         loop {
             for (took, holds) in took.iter_mut().zip(look(self).await?) {
                 if took.is_none() && holds {
-                    *took = Some(began.elapsed());
+                    *took = Some(poller.elapsed());
                 }
             }
             let running: Vec<bool> = self.players.iter_mut().map(Player::runs).collect();
             let settled = took.iter().zip(running).all(|(took, runs)| took.is_some() || !runs);
-            if settled || began.elapsed() > within {
+            if settled || !poller.again().await {
                 return Ok(took);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 
@@ -49,7 +47,7 @@ impl Play<'_> {
         within: Duration,
         holds: impl Fn(&Player) -> bool,
     ) -> anyhow::Result<Vec<Option<Duration>>> {
-        self.until_looked(within, async |play| Ok(play.players.iter().map(&holds).collect())).await
+        self.poll_players(within, async |play| Ok(play.players.iter().map(&holds).collect())).await
     }
 
     /// Waits until `holds` is true for each client's recent calls. xDS servers are skipped.
@@ -75,7 +73,7 @@ impl Play<'_> {
             player.subject.is_server() || holds(&player.tally.total().since(before))
         };
         let look = async |play: &mut Self| Ok(play.players.iter().zip(before).map(holds).collect());
-        Ok(self.until_looked(within, look).await?.iter().map(Option::is_some).collect())
+        Ok(self.poll_players(within, look).await?.iter().map(Option::is_some).collect())
     }
 
     /// Waits until `holds` is true for each player's stream, as `portolan clients` shows it.
@@ -84,7 +82,7 @@ impl Play<'_> {
         within: Duration,
         holds: impl Fn(&Player, &Seen) -> bool,
     ) -> anyhow::Result<Vec<Option<Duration>>> {
-        self.until_looked(within, async |play| {
+        self.poll_players(within, async |play| {
             let seen = play.federation.clients().await?;
             let of = |player: &Player| {
                 let node = player.subject.slug();
