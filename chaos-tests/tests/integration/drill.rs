@@ -1,5 +1,4 @@
 //! `portolan drill` against real control planes, backends and clients, which a scenario keeps running.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 use std::path::PathBuf;
 use std::process::Stdio;

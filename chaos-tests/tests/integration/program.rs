@@ -1,6 +1,5 @@
 //! The binary as users and the runner start it: exit statuses, messages, and child processes that never outlive the
 //! runner.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};

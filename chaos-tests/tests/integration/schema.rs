@@ -1,6 +1,6 @@
 //! Checks the scenario schema against the parser, the built-in scenarios and the reference page.
 
-#[path = "../../schemas/support.rs"]
+#[path = "../../../schemas/support.rs"]
 mod support;
 
 use portolan_chaos::scenario::{Experiment, builtin};

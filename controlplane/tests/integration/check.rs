@@ -1,10 +1,5 @@
 //! The `portolan check` command, against two control planes on loopback.
 
-#![expect(clippy::unwrap_used, reason = "what a test cannot set up fails it")]
-
-#[expect(dead_code, reason = "nobody asks over xDS here")]
-mod common;
-
 use std::process::Stdio;
 use std::sync::Arc;
 
@@ -13,7 +8,7 @@ use portolan_federation::certs;
 use portolan_federation::model::Remote;
 use portolan_federation::policy::Standing;
 
-use common::{LIMIT, Site};
+use crate::common::{LIMIT, Site};
 
 /// Runs `portolan check`, and returns its exit status and output.
 async fn check(site: &Site, arguments: &[&str]) -> (i32, String) {

@@ -1,14 +1,9 @@
 //! `portolan events` and the latency metrics, on a control plane with the real planner, sockets and command line.
-#![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
-
-#[allow(dead_code, reason = "other test binaries use the rest of this module")]
-mod common;
 
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::{AdsClient, LIMIT, Site, get, get_json};
 use portolan_controlplane::Running;
 use portolan_controlplane::catalog::served::{Catalog as _, NameScope, PortRef, Query, Served};
 use portolan_federation::disk::{Disk, MemoryDisk};
@@ -18,12 +13,14 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
+use crate::common::{AdsClient, LIMIT, Site, get, get_json};
+
 const BOTH: [(&str, &str, bool); 2] = [("e1", "127.0.0.2", true), ("e2", "127.0.0.3", true)];
 const ONE: [(&str, &str, bool); 2] = [("e1", "127.0.0.2", false), BOTH[1]];
 
 /// Starts `east-a`, the only voter.
 async fn start(site: &mut Site, disk: &MemoryDisk) -> Running {
-    let running = common::start(site.config("east-a"), Arc::new(disk.clone())).await.unwrap();
+    let running = crate::common::start(site.config("east-a"), Arc::new(disk.clone())).await.unwrap();
     timeout(LIMIT, running.readiness().wait()).await.unwrap();
     running
 }

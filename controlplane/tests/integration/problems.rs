@@ -1,10 +1,5 @@
 //! Configuration errors as `status`, `check`, the dashboard and the metrics report them, with real loopback sockets.
 
-#![expect(clippy::unwrap_used, reason = "what a test cannot set up fails it")]
-
-#[expect(dead_code, reason = "no ordinary xDS client is needed here")]
-mod common;
-
 use std::num::NonZeroU32;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -24,7 +19,7 @@ use portolan_topology::topology::Topology;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
-use common::{LIMIT, Site, get, get_json};
+use crate::common::{LIMIT, Site, get, get_json};
 
 const POLL: Duration = Duration::from_millis(50);
 

@@ -1,13 +1,8 @@
 //! Whole control planes, from manifests to xDS responses, and how clients are configured with their locality.
 
-#![expect(clippy::unwrap_used, reason = "what a test cannot set up fails it")]
-
-mod common;
-
 use std::process::Stdio;
 use std::sync::Arc;
 
-use common::{AdsClient, LIMIT, Site, get, get_json, spoil, start};
 use portolan_client::Channel;
 use portolan_client::xds::bootstrap::{Bootstrap, Origin};
 use portolan_controlplane::Running;
@@ -17,6 +12,8 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
+
+use crate::common::{AdsClient, LIMIT, Site, get, get_json, spoil, start};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_gets_what_the_manifests_say_and_explain_says_the_same() {

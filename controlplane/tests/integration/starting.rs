@@ -1,20 +1,17 @@
 //! Starting pods, on control planes with the real source, data directory and sockets.
-#![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
-
-#[allow(dead_code, reason = "other test binaries use the rest of this module")]
-mod common;
 
 use std::sync::Arc;
 
-use common::{AdsClient, LIMIT, Site};
 use portolan_controlplane::Running;
 use portolan_federation::disk::MemoryDisk;
+
+use crate::common::{AdsClient, LIMIT, Site};
 
 const OLD: [(&str, &str, bool); 2] = [("e1", "127.0.0.2", true), ("e2", "127.0.1.1", true)];
 const STARTING: [(&str, &str, bool); 2] = [("e1", "127.0.0.3", false), ("e1", "127.0.0.4", false)];
 
 async fn start_east(site: &mut Site, disk: &MemoryDisk) -> Running {
-    let running = common::start(site.config("east-a"), Arc::new(disk.clone())).await.unwrap();
+    let running = crate::common::start(site.config("east-a"), Arc::new(disk.clone())).await.unwrap();
     tokio::time::timeout(LIMIT, running.readiness().wait()).await.unwrap();
     running
 }

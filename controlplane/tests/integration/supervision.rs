@@ -1,10 +1,5 @@
 //! A failed core task stops the control plane, a stalled one fails `/livez`, and faults outside the process do neither.
 
-#![expect(clippy::unwrap_used, reason = "what a test cannot set up fails it")]
-
-#[expect(dead_code, reason = "shared with other tests")]
-mod common;
-
 use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
@@ -13,7 +8,6 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use common::{AdsClient, LIMIT, Site, get, start};
 use parking_lot::{Mutex, RwLock};
 use portolan_controlplane::catalog::served::{Catalog as _, NameScope, PortRef, Query};
 use portolan_controlplane::config::{Config, SourceFrom};
@@ -25,6 +19,8 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+
+use crate::common::{AdsClient, LIMIT, Site, get, start};
 
 /// Opens real ports, except that accepting on the port [`BROKEN`] panics.
 struct BrokenNet;
@@ -110,8 +106,20 @@ impl io::Write for TrappedLog {
     }
 }
 
+/// Runs itself in a child process: its log subscriber is global and would panic in other tests, and `serve` installs
+/// signal handlers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn serve_logs_a_failure_and_exits_with_status_1() {
+    const IN_CHILD: &str = "PORTOLAN_TEST_IN_CHILD";
+    if std::env::var_os(IN_CHILD).is_none() {
+        let mut child = tokio::process::Command::new(std::env::current_exe().unwrap());
+        child.args(["--exact", "supervision::serve_logs_a_failure_and_exits_with_status_1"]).env(IN_CHILD, "1");
+        let output = child.output().await.unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        // A name that matches no test also exits with status 0.
+        assert!(output.status.success() && text.contains(" 1 passed;"), "{text}");
+        return;
+    }
     tracing_subscriber::fmt().with_ansi(false).with_writer(|| TrappedLog).init();
     let site = Site::new().await;
     let path = |name| site.path(name).display().to_string();

@@ -1,9 +1,4 @@
-//! `portolan what-if` against two control planes on loopback. chaos-tests/tests/drill.rs has it with real load.
-#![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
-#![allow(unreachable_pub, reason = "a test binary exports nothing")]
-
-#[allow(dead_code, reason = "other test binaries use the rest of this module")]
-mod common;
+//! `portolan what-if` against two control planes on loopback. The chaos crate's `drill` tests add real load.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +11,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
-use self::common::{LIMIT, Site, get, get_json};
+use crate::common::{LIMIT, Site, get, get_json};
 
 const POLICY: &str = "\
 apiVersion: portolan.dev/v1alpha1

@@ -1,5 +1,4 @@
 //! Several federations in one process, over real sockets on loopback.
-#![allow(dead_code, unreachable_pub, reason = "a module of tests, each of which uses a part")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

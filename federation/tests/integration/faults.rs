@@ -1,7 +1,4 @@
 //! Local faults: a task that panics, a disk that hangs, and a disk that is full.
-#![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
-
-mod common;
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use common::{Ground, Member, cluster, local, ready_of, service};
 use parking_lot::Mutex;
 use portolan_federation::disk::{Disk, MemoryDisk, Store};
 use portolan_federation::fleet::POLICY_RESTORE;
@@ -22,6 +18,8 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+
+use crate::common::{Ground, Member, cluster, local, ready_of, service};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -1,13 +1,9 @@
 //! Whole federations, two or three in one process.
-#![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
-
-mod common;
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::{Ground, cluster, local, ready_of, service, zone};
 use portolan_federation::disk::{Disk, MemoryDisk, Store};
 use portolan_federation::identity::SpiffeId;
 use portolan_federation::model::Local;
@@ -21,6 +17,8 @@ use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+
+use crate::common::{Ground, cluster, local, ready_of, service, zone};
 
 #[tokio::test]
 async fn two_control_planes_hear_each_other() {

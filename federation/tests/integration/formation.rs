@@ -2,14 +2,10 @@
 //!
 //! `PORTOLAN_TEST_STARTS` sets the number of groups to start. Several run at once, so that threads are descheduled at
 //! awkward moments.
-#![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
-
-mod common;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::{cluster, topology};
 use futures::{StreamExt, future, stream};
 use portolan_federation::disk::MemoryDisk;
 use portolan_federation::net::{Net, TokioNet};
@@ -22,6 +18,8 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+
+use crate::common::{cluster, topology};
 
 const VOTERS: [&str; 3] = ["a", "b", "c"];
 /// A group takes about 15 file descriptors, and 1,024 is a common limit.

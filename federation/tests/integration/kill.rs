@@ -1,5 +1,4 @@
 //! `kill -9` at any moment loses no acknowledged write. A child process writes policy to sled, and is killed.
-#![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
 
 use std::collections::BTreeMap;
 use std::env;
@@ -104,7 +103,7 @@ async fn kill_9_loses_nothing_acknowledged() {
     let mut acknowledged: Vec<u64> = Vec::new();
     for writes in ROUNDS {
         let mut child = Process::new(env::current_exe().unwrap())
-            .args(["--exact", "child", "--nocapture"])
+            .args(["--exact", "kill::child", "--nocapture"])
             .env(DATA_DIR, dir.path())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())

@@ -1,12 +1,8 @@
 //! Endpoint lists between clusters, and the failure detection that depends on them.
-#![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
-
-mod common;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use common::{Ground, Member, checkout_at, cluster, local, ready_of, service};
 use portolan_federation::disk::{DirDisk, Disk, MemoryDisk};
 use portolan_federation::model::{Local, Remote};
 use portolan_federation::net::{Net, TokioNet};
@@ -14,6 +10,8 @@ use portolan_topology::names::{ClusterName, ServicePort};
 use portolan_topology::service::Health;
 use portolan_topology::view::Liveness;
 use tokio::sync::watch;
+
+use crate::common::{Ground, Member, checkout_at, cluster, local, ready_of, service};
 
 const LIST: &str = "lists/a/checkout.shop-8080";
 

@@ -1,6 +1,6 @@
 //! Checks the topology and policy schemas against the parsers, the example files and the reference pages.
 
-#[path = "../../schemas/support.rs"]
+#[path = "../../../schemas/support.rs"]
 mod support;
 
 use portolan_topology::diagnostic::Diagnostics;

@@ -1,8 +1,5 @@
 //! The `portolan` binary: messages and exit statuses for incorrect usage, and a control plane as a process.
 
-#![expect(clippy::unwrap_used, reason = "what a test cannot set up fails it")]
-
-#[path = "cli/security.rs"]
 mod security;
 
 use std::io::{BufRead, BufReader};

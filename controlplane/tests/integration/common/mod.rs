@@ -1,5 +1,7 @@
 //! Whole control planes on loopback, and a bare ADS client.
 
+pub(crate) mod net;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -27,6 +29,7 @@ use portolan_topology::topology::Topology;
 use prost::Message;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -46,6 +49,7 @@ pub(crate) struct Site {
 impl Site {
     /// Clusters `east-a` (zones `e1`, `e2`) and `west-a` (`w1`), whose peer ports are open already.
     pub(crate) async fn new() -> Self {
+        raise_file_limit();
         let folder = tempfile::tempdir().unwrap();
         let mut listeners = BTreeMap::new();
         let mut ports = Vec::new();
@@ -127,6 +131,16 @@ endpoints:
         let running = start(config, Arc::new(MemoryDisk::default())).await.unwrap();
         tokio::time::timeout(LIMIT, running.readiness().wait()).await.unwrap();
         running
+    }
+}
+
+/// On a machine with many cores, the tests that run at once can exceed the usual limit of 1,024 open files. The new
+/// limit stays low, so that `cli` can still check that `portolan serve` raises the one that it inherits.
+fn raise_file_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    let wanted = limit.maximum.unwrap_or(u64::MAX).min(4096);
+    if limit.current.is_some_and(|current| current < wanted) {
+        setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit }).unwrap();
     }
 }
 

@@ -1,4 +1,4 @@
-//! The `Net` over turmoil: every socket of the fleet is simulated.
+//! The `Net` over turmoil: every socket is simulated.
 
 use std::future::pending;
 use std::io;

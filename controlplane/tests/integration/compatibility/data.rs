@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::fixture::{Fixture, RELEASES, call, until};
 use crate::common::{AdsClient, get_json, spoil};
-use crate::fixture::{Fixture, RELEASES, call, until};
 
 /// Every object with only its stored status. The other status fields depend on the reporting control plane.
 fn stored(mut policies: Value) -> Value {

@@ -6,7 +6,7 @@ use portolan_controlplane::admin::model::{Extended, Extension, Status};
 use regex::Regex;
 use serde_json::Value;
 
-use crate::fixture::{Fixture, RELEASES, call, interface, keys, recorded, repository};
+use super::fixture::{Fixture, RELEASES, call, interface, keys, recorded, repository};
 
 #[test]
 fn commands_keep_their_flags_variables_defaults_and_values() {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use regex::Regex;
 
-use crate::fixture::{Fixture, call, interface, keys, repository};
+use super::fixture::{Fixture, call, interface, keys, repository};
 
 fn page(name: &str) -> String {
     std::fs::read_to_string(repository("docs/reference").join(name)).unwrap()

@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::client::{Assignment, Client, Told};
-use crate::world::CLUSTERS;
+use super::client::{Assignment, Client, Told};
+use super::world::CLUSTERS;
 
 /// The rate and outcomes of a caller's calls.
 #[derive(Debug, Clone, Default)]

@@ -7,9 +7,9 @@ use portolan_topology::estimate::replay::replay;
 use portolan_topology::estimate::{PathState, PathStatus};
 use serde_json::{Value, json};
 
-use crate::caller::Caller;
-use crate::nodes::{NODES, others, publisher};
-use crate::world::{Fleet, host_of};
+use super::caller::Caller;
+use super::nodes::{NODES, others, publisher};
+use super::world::{Fleet, host_of};
 
 const PORT: &str = "checkout.shop:8080";
 const EXPLAIN: &str = "/api/v1/explain/checkout.shop?from=us-1";
@@ -191,7 +191,7 @@ fn cut_links_between_control_planes_move_nothing() {
     let (seen, local) = (caller.seen(), fleet.call("a", "checkout.shop:9090"));
     fleet.pass(seconds(2));
     fleet.partition("plane-a", &["plane-b", "plane-c"]);
-    fleet.pass(crate::LONGER_THAN_STALE_AFTER);
+    fleet.pass(super::LONGER_THAN_STALE_AFTER);
     stayed_since(1, &local);
     let shares = caller.shares_since(seen, "eu");
     assert!(shares.iter().all(|share| (share - 0.7).abs() < 0.05), "{shares:?}");
@@ -202,7 +202,7 @@ fn calls_leave_sick_pods_for_clusters_whose_control_planes_are_stale() {
     for unreachable in [false, true] {
         let (mut fleet, caller) = healthy(44);
         fleet.partition("plane-a", &["plane-b", "plane-c"]);
-        fleet.pass(crate::LONGER_THAN_STALE_AFTER);
+        fleet.pass(super::LONGER_THAN_STALE_AFTER);
         if unreachable {
             lose_pods(&fleet, &["a"], &caller);
         } else {

@@ -4,14 +4,11 @@
 //! Seeds control turmoil and Portolan's own generators. They do not control openraft's election timeouts, TLS keys,
 //! hash map order, tokio's `select!`, or `spawn_blocking` (flushes, records), which uses real threads that simulated
 //! time waits for. A seed therefore does not fix the order of all events, and assertions must hold in every order.
-#![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
-#![allow(unreachable_pub, reason = "modules of a test")]
 
 mod caller;
 mod client;
 mod feedback;
 mod lease;
-mod net;
 mod nodes;
 mod world;
 
@@ -19,7 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use portolan_topology::view::Liveness;
-use world::Fleet;
+
+use self::world::Fleet;
 
 /// Longer than the federation takes to mark a silent cluster as stale.
 const LONGER_THAN_STALE_AFTER: Duration = Duration::from_secs(75);

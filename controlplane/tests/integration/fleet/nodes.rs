@@ -8,8 +8,8 @@ use portolan_federation::policy::{Outcome, WriteError};
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 
-use crate::POLICY;
-use crate::world::{Fleet, host_of};
+use super::POLICY;
+use super::world::{Fleet, host_of};
 
 /// The replicas of cluster `a`. The first is its Raft member.
 pub const NODES: [&str; 3] = ["a", "a-1", "a-2"];

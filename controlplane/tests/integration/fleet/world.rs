@@ -30,10 +30,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot, watch};
 use turmoil::Sim;
 
-use crate::caller::{Caller, Calls};
-use crate::client::{Assignment, Client, Told};
-use crate::lease::SimLease;
-use crate::net::SimNet;
+use super::caller::{Caller, Calls};
+use super::client::{Assignment, Client, Told};
+use super::lease::SimLease;
+use crate::common::net::SimNet;
 
 const TOPOLOGY: &str = "
 apiVersion: portolan.dev/v1alpha1

@@ -3,7 +3,7 @@
 use portolan_federation::disk::Disk as _;
 use serde_json::json;
 
-use crate::simulation::Simulation;
+use super::simulation::Simulation;
 
 const DRAINS: &str = "/api/v1/overrides/drains";
 const A_1: &str = r#"{"scope": {"zone": "a-1"}, "restoreOver": "0s"}"#;

@@ -28,7 +28,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use turmoil::Sim;
 
-use crate::net::SimNet;
+use crate::common::net::SimNet;
 
 const TOPOLOGY: &str = "
 apiVersion: portolan.dev/v1alpha1

@@ -1,10 +1,5 @@
 //! The policy commands, against a single-voter control plane on loopback.
 
-#![expect(clippy::unwrap_used, reason = "a test's helpers fail the test")]
-
-#[expect(dead_code, reason = "shared with other tests")]
-mod common;
-#[path = "policy_commands/federation.rs"]
 mod federation;
 
 use std::net::SocketAddr;

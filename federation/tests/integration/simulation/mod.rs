@@ -1,8 +1,5 @@
 //! Three clusters in a simulated network, in simulated time: partitions and recovery.
-#![allow(clippy::unwrap_used, reason = "a failure here is the test's failure")]
 
-#[path = "../common/mod.rs"]
-mod common;
 mod exchange;
 
 use std::cell::RefCell;
@@ -15,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use common::{checkout_at, cluster, ready_of, service, topology};
 use portolan_federation::disk::MemoryDisk;
 use portolan_federation::model::{Local, Remote};
 use portolan_federation::net::{BoxStream, Listener, Net};
@@ -29,6 +25,8 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 use turmoil::net::{TcpListener, TcpStream};
+
+use crate::common::{checkout_at, cluster, ready_of, service, topology};
 
 const PEER_PORT: u16 = 7443;
 const BACKEND_PORT: u16 = 8080;

@@ -2,10 +2,11 @@
 
 use portolan_topology::feedback::CapacitySource;
 
-use crate::faults::{SLOW, failing};
-use crate::run::Run;
-use crate::world::{DT, World};
-use crate::{each_seed, expect};
+use super::each_seed;
+use super::faults::{SLOW, failing};
+use super::run::Run;
+use super::world::{DT, World};
+use crate::expect;
 
 /// No zone is overloaded 15 s from now, nor in more than 2% of the next 10 minutes, and the capacity is found.
 fn cools_down(run: &mut Run, source: CapacitySource) -> Result<(), String> {

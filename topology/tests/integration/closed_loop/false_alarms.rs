@@ -2,10 +2,11 @@
 
 use portolan_topology::feedback::Mode;
 
-use crate::faults::{SLOW, failing};
-use crate::run::Run;
-use crate::world::{Fault, World};
-use crate::{each_seed, each_seed_and, expect};
+use super::faults::{SLOW, failing};
+use super::run::Run;
+use super::world::{Fault, World};
+use super::{each_seed, each_seed_and};
+use crate::expect;
 
 const SECONDS: f64 = 600.0;
 

@@ -4,9 +4,10 @@ use portolan_topology::estimate::{Evidence, PathState};
 use portolan_topology::feedback::Mode;
 use portolan_topology::policy::{Capacity, WeightedCluster};
 
-use crate::run::Run;
-use crate::world::{DT, Fault, World};
-use crate::{each_seed, each_seed_and, expect};
+use super::run::Run;
+use super::world::{DT, Fault, World};
+use super::{each_seed, each_seed_and};
+use crate::expect;
 
 pub const DROPPED: Fault = Fault { errors: 0.0, delay: 0.0, dropped: true };
 pub const SLOW: Fault = Fault { errors: 0.0, delay: 0.19, dropped: false };

@@ -2,10 +2,11 @@
 
 use portolan_topology::estimate::{Sample, Trust};
 
-use crate::faults::{SLOW, failing};
-use crate::run::Run;
-use crate::world::{Fault, World};
-use crate::{each_seed, expect};
+use super::each_seed;
+use super::faults::{SLOW, failing};
+use super::run::Run;
+use super::world::{Fault, World};
+use crate::expect;
 
 /// Identities 0 and 1 have one stream each, and identity 2 has ten. From second 60, the first zone has `fault`, and
 /// identity 2 applies `edit` to its reports about that zone.

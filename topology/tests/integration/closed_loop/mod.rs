@@ -2,9 +2,7 @@
 //!
 //! `PORTOLAN_TEST_SEEDS=FIRST..END` chooses the seeds; docs/path-health.md has the command for the published figures.
 
-#![allow(clippy::unwrap_used, reason = "a panic in the simulation fails the test that runs it")]
 #![allow(clippy::print_stdout, reason = "the survey prints its figures")]
-#![allow(unreachable_pub, reason = "a test binary exports nothing")]
 
 mod capacity;
 mod false_alarms;

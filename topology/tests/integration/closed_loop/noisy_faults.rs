@@ -3,9 +3,10 @@
 use portolan_topology::estimate::ClientKind;
 use portolan_topology::feedback::Mode;
 
-use crate::run::Run;
-use crate::world::{DT, Fault, Method, World};
-use crate::{each_seed, expect};
+use super::each_seed;
+use super::run::Run;
+use super::world::{DT, Fault, Method, World};
+use crate::expect;
 
 fn lagging(mut world: World) -> Run {
     world.lagging = true;

@@ -3,10 +3,11 @@
 use portolan_topology::estimate::PathState;
 use portolan_topology::feedback::Mode;
 
-use crate::random::Random;
-use crate::run::Run;
-use crate::world::{Calls, DT, Method, World};
-use crate::{each_seed, expect, seeds};
+use super::random::Random;
+use super::run::Run;
+use super::world::{Calls, DT, Method, World};
+use super::{each_seed, seeds};
+use crate::expect;
 
 /// When disturbances begin.
 const START: f64 = 40.0;

@@ -3,10 +3,10 @@
 use portolan_topology::estimate::replay::{Recorder, replay};
 use portolan_topology::estimate::{PathState, PathStatus};
 
-use crate::faults::{DROPPED, SLOW, failing};
-use crate::ordinary_day::two_busy_zones;
-use crate::run::Run;
-use crate::world::Fault;
+use super::faults::{DROPPED, SLOW, failing};
+use super::ordinary_day::two_busy_zones;
+use super::run::Run;
+use super::world::Fault;
 
 /// A run whose recording starts in the middle of `fault`'s first seconds, and goes on until after it has healed.
 fn recorded(fault: Fault, budget: usize) -> (Run, String) {

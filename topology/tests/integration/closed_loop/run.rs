@@ -14,7 +14,7 @@ use portolan_topology::policy::EffectivePolicy;
 use portolan_topology::service::EndpointCounts;
 use portolan_topology::view::{LocalityFacts, ServiceView};
 
-use crate::world::{Calls, DT, World};
+use super::world::{Calls, DT, World};
 
 const PROBE_EVERY: Duration = Duration::from_secs(30);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(700);

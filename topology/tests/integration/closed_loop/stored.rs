@@ -6,7 +6,7 @@ use portolan_topology::estimate::{Estimator, PathState};
 use portolan_topology::feedback::{CapacitySource, Estimate, Limit};
 use serde_json::{Value, json};
 
-use crate::world::World;
+use super::world::World;
 
 /// Every field of `old` is in `new`, with the same type and the same length of list.
 fn has_shape_of(new: &Value, old: &Value) -> bool {

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use portolan_topology::estimate::PathState;
 
-use crate::faults::{DROPPED, failing};
-use crate::random::Random;
-use crate::run::Run;
-use crate::seeds;
-use crate::world::{DT, Fault, World};
+use super::faults::{DROPPED, failing};
+use super::random::Random;
+use super::run::Run;
+use super::seeds;
+use super::world::{DT, Fault, World};
 
 /// Two to four regions of two or three zones, and 1 to 10,000 calls a second from up to five callers in the first zone.
 fn random_world(seed: u64) -> (World, f64) {

@@ -7,7 +7,7 @@ use portolan_topology::estimate::{ClientKind, STEP, Sample, Trust};
 use portolan_topology::names::Locality;
 use portolan_topology::topology::{Cluster, ControlPlane, Link, Region, Topology, WeightedRegion};
 
-use crate::random::Random;
+use super::random::Random;
 
 /// The length of a step, in seconds.
 pub const DT: f64 = STEP.as_secs_f64();

@@ -1,0 +1,20 @@
+//! Whole control planes: in this process, as child processes, and in simulated time.
+//!
+//! All tests share one process. A test that sets the global log subscriber or signal handlers must run in a child process.
+
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+#![allow(unreachable_pub, reason = "a test binary exports nothing")]
+
+mod check;
+mod cli;
+mod common;
+mod compatibility;
+mod events;
+mod fleet;
+mod overrides;
+mod policy_commands;
+mod problems;
+mod serve;
+mod starting;
+mod supervision;
+mod what_if;
