@@ -10,7 +10,8 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_portolan-chaos");
+use crate::PROGRAM;
+
 /// The timeout of any single wait, however loaded the machine is.
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -87,13 +88,13 @@ async fn fails(child: Child, message: &str) {
     assert!(status == Some(1) && errors.contains(message), "{status:?}, without `{message}`: {errors}");
 }
 
-async fn until(holds: impl AsyncFn() -> bool) {
+async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     let polling = async {
         while !holds().await {
             sleep(Duration::from_millis(500)).await;
         }
     };
-    timeout(LIMIT, polling).await.unwrap();
+    assert!(timeout(LIMIT, polling).await.is_ok(), "timed out waiting until {what}");
 }
 
 impl Federation {
@@ -106,7 +107,7 @@ impl Federation {
         let mut runner = command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
         read_until(runner.stdout.as_mut().unwrap(), "(verified)").await;
         let federation = Self { _runner: runner, directory };
-        until(async || {
+        until("policy is writable and all demand is reported", async || {
             let services = federation.json("west-a", "what-if").await["cases"][0]["services"].take();
             let demand = services.as_array().unwrap().iter().map(|it| it["before"]["demand"].as_f64().unwrap());
             let writable = finish(federation.run("west-a", "policy list --consistent")).await.0 == Some(0);
@@ -138,7 +139,7 @@ impl Federation {
         let mut drill =
             self.run("west-a", &format!("drill region=west --service checkout.shop --steps 1 --yes {flags}"));
         read_until(drill.stderr.as_mut().unwrap(), "draining 100%").await;
-        until(async || !self.west_stays().await).await;
+        until("traffic leaves west", async || !self.west_stays().await).await;
         drill
     }
 
@@ -222,14 +223,14 @@ async fn a_killed_drill_expires_and_the_next_can_be_interrupted_or_undrained() {
     drill.kill().await.unwrap();
     let second = federation.run("east-a", "drill region=east --service checkout.shop --yes");
     fails(second, "is running a drill of region=west").await;
-    until(async || federation.west_stays().await).await;
+    until("traffic returns to west", async || federation.west_stays().await).await;
     assert_eq!(federation.policies().await[0]["status"]["phase"], "Ended");
 
     let drill = federation.drill_west("--for 1m --restore-over 0s").await;
     kill_process(Pid::from_raw(drill.id().unwrap().cast_signed()).unwrap(), Signal::INT).unwrap();
     fails(drill, "aborted: interrupted").await;
     assert_eq!(federation.policies().await, json!([]));
-    until(async || federation.west_stays().await).await;
+    until("traffic returns to west", async || federation.west_stays().await).await;
 
     let drill = federation.drill_west("--for 1m").await;
     federation.json("east-a", "undrain region=west").await;
@@ -244,5 +245,5 @@ async fn the_drain_expires_without_a_quorum() {
     let drill = federation.drill_west("--for 2m --lease 12s --restore-over 0s").await;
     fails(drill, "the drain expires within 12s; cannot delete it").await;
     assert!(federation.unmet().contains(&json!("restored")));
-    until(async || federation.west_stays().await).await;
+    until("traffic returns to west", async || federation.west_stays().await).await;
 }

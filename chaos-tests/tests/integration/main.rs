@@ -6,3 +6,5 @@ mod drill;
 mod image;
 mod program;
 mod schema;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_portolan-chaos");

@@ -24,7 +24,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
 use crate::hedges::hedged;
-use crate::support::{Backend, assignment, balancer, call, channel, connected, locality, soon};
+use crate::support::{Backend, assignment, balancer, call, channel, connected, locality, soon, until};
 use crate::wire::{post, server};
 
 /// Responds with an empty message, these trailers, and the status OK.
@@ -110,11 +110,7 @@ async fn other_calls_go_to_a_new_endpoint_beside_a_stream_of_which_only_the_head
         let held: Vec<_> = (0..10).map(|_| balancer.pick(&RequestInfo::default()).unwrap().hold()).collect();
         held.iter().any(|pick| pick.endpoint().address() == new)
     };
-    let others = async {
-        while !held_there() {
-            tokio::task::yield_now().await;
-        }
-    };
+    let others = until(held_there);
     soon("it is asked by others, too", others).await;
 }
 
@@ -151,9 +147,7 @@ async fn a_call_that_nobody_waits_for_is_neither_a_success_nor_an_error_in_load_
     let (_source, resolutions) = watch::channel(Resolution::from(reported));
     let channel = Channel::over("checkout.shop", resolutions, Options { load: load.clone(), ..Options::new(1) });
     let open = tokio::spawn(async move { call(&channel).await });
-    while backend.calls() == 0 {
-        tokio::task::yield_now().await;
-    }
+    soon("the call begins", until(|| backend.calls() > 0)).await;
     open.abort();
     assert!(open.await.unwrap_err().is_cancelled());
     let line = load.drain(|_| true).into_values().flat_map(|cluster| cluster.localities).next().unwrap();

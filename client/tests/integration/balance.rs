@@ -14,7 +14,7 @@ use portolan_client::load::LoadRecorder;
 use portolan_client::xds::model::{Assignment, Resolution};
 use tokio::sync::watch;
 
-use crate::support::{Backend, assignment, balancer, call, channel, connected, locality, shares};
+use crate::support::{Backend, assignment, balancer, call, channel, connected, locality, shares, soon, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn load_is_even() {
@@ -100,16 +100,10 @@ async fn a_new_assignment_is_taken_and_removed_endpoints_finish_what_they_have()
         let channel = channel.clone();
         async move { call(&channel).await }
     });
-    while backends[0].calls() == 0 {
-        tokio::task::yield_now().await;
-    }
+    soon("the call begins", until(|| backends[0].calls() > 0)).await;
     let next = assignment(vec![vec![locality("a", 1, &[backends[1].address])]]);
     source.send_replace(Resolution::from(next));
-    let moved = async {
-        while balancer(&channel).wanted().iter().all(|endpoint| endpoint.address() != backends[1].address) {
-            tokio::task::yield_now().await;
-        }
-    };
+    let moved = until(|| balancer(&channel).wanted().iter().any(|endpoint| endpoint.address() == backends[1].address));
     moved.await;
     assert_eq!(call(&channel).await.unwrap().address, backends[1].address);
     assert_eq!(open.await.unwrap().unwrap().address, backends[0].address);

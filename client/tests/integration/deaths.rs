@@ -13,7 +13,7 @@ use tonic::{Request, Status};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::support::{Backend, any_port, assignment, call, channel, connected, listen, locality, soon};
+use crate::support::{Backend, any_port, assignment, call, channel, connected, listen, locality, soon, until};
 
 /// The phases before and after a kill. Phase 1 is the kill itself.
 const BEFORE: u8 = 0;
@@ -58,10 +58,8 @@ impl Load {
 
 /// Waits until `calls` more calls have been made to a backend.
 async fn served(backend: &Backend, calls: u64) {
-    let until = backend.calls() + calls;
-    while backend.calls() < until {
-        tokio::task::yield_now().await;
-    }
+    let total = backend.calls() + calls;
+    soon("the backend gets the calls", until(|| backend.calls() >= total)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,7 +8,9 @@ use portolan_client::xds::model::Resolution;
 use tokio::net::{TcpListener, TcpSocket};
 use tonic::Status;
 
-use crate::support::{Backend, any_port, assignment, balancer, call, channel, connected, listen, locality, soon};
+use crate::support::{
+    Backend, any_port, assignment, balancer, call, channel, connected, listen, locality, soon, until,
+};
 
 /// Tasks that call continuously until stopped. Each returns its number of calls and its failures.
 struct Load {
@@ -57,15 +59,11 @@ async fn a_rolling_restart_of_all_endpoints_fails_no_call() {
         connected(&channel, 3).await;
         let endpoints = balancer(&channel).wanted();
         let endpoint = endpoints.iter().find(|endpoint| endpoint.address() == addresses[at]).unwrap();
-        while endpoint.in_flight() > 0 {
-            tokio::task::yield_now().await;
-        }
+        soon("the endpoint is idle", until(|| endpoint.in_flight() == 0)).await;
         backends[at].kill().await;
         backends[at] = Backend::start_at(addresses[at]).await;
         connected(&channel, 4).await;
-        while backends[at].calls() < 20 {
-            tokio::task::yield_now().await;
-        }
+        soon("the new backend gets calls", until(|| backends[at].calls() >= 20)).await;
     }
     let (calls, failed) = load.end().await;
     assert!(failed.is_empty(), "{} of {calls}: {:?}", failed.len(), failed.first());
@@ -87,11 +85,7 @@ async fn a_rolling_restart_with_new_addresses_as_pods_have_fails_no_call() {
         backends[at].leave();
         let mut old = std::mem::replace(&mut backends[at], Backend::start().await);
         source.send_replace(Resolution::from(over(&backends)));
-        let replaced = async {
-            while gone.in_flight() > 0 || backends[at].calls() < 20 {
-                tokio::task::yield_now().await;
-            }
-        };
+        let replaced = until(|| gone.in_flight() == 0 && backends[at].calls() >= 20);
         soon("the new one takes calls, and the old one has none", replaced).await;
         old.kill().await;
     }

@@ -11,7 +11,7 @@ use portolan_client::xds::model::{Assignment, Resolution};
 use portolan_client::xds::routing::{Forward, NoCluster, Route, Routing, Share};
 use tokio::sync::watch;
 
-use crate::support::{Backend, assignment, call, locality, soon};
+use crate::support::{Backend, assignment, call, locality, soon, until};
 
 fn cluster(name: &str, backend: &Backend) -> Assignment {
     Assignment { cluster: name.into(), ..assignment(vec![vec![locality("a", 1, &[backend.address])]]) }
@@ -117,13 +117,9 @@ async fn a_cluster_that_left_the_routes_finishes_what_it_has() {
         let channel = channel.clone();
         async move { call(&channel).await }
     });
-    while old.calls() == 0 {
-        tokio::task::yield_now().await;
-    }
+    soon("the call begins", until(|| old.calls() > 0)).await;
     source.send_replace(cluster("new", &new).into());
-    while channel.balancers().contains_key("old") {
-        tokio::task::yield_now().await;
-    }
+    soon("the old cluster is dropped", until(|| !channel.balancers().contains_key("old"))).await;
     assert_eq!(call(&channel).await.unwrap().address, new.address);
     assert_eq!(open.await.unwrap().unwrap().address, old.address);
     assert_eq!((old.calls(), new.calls()), (1, 1));

@@ -17,7 +17,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use tower::{Layer as _, ServiceExt as _};
 
 use crate::hedges::hedged;
-use crate::support::{Backend, assignment, balancer, call, channel, connected, locality};
+use crate::support::{Backend, assignment, balancer, call, channel, connected, locality, soon};
 
 /// The name of the test that the child process runs.
 const PROGRAM: &str = "stopped::the_process_that_is_stopped";
@@ -84,7 +84,7 @@ async fn the_layer_for_http_learns_of_a_stopped_process() {
     // A gRPC server also responds to unknown paths.
     let client = layer.layer(Client::builder(TokioExecutor::new()).http2_only(true).build_http());
     let asked = async { while get(&client).await != Some(process.address) {} };
-    tokio::time::timeout(Duration::from_secs(40), asked).await.expect("both answer");
+    soon("both answer", asked).await;
     process.signal("-STOP").await;
     // Requests to the stopped backend time out, so the balancer soon avoids it.
     let left_out = async {
@@ -93,7 +93,7 @@ async fn the_layer_for_http_learns_of_a_stopped_process() {
             in_a_row = if get(&client).await == Some(backend.address) { in_a_row + 1 } else { 0 };
         }
     };
-    tokio::time::timeout(Duration::from_secs(40), left_out).await.expect("it is left out");
+    soon("it is left out", left_out).await;
 }
 
 /// Calls until this endpoint has answered one; none may fail.

@@ -17,7 +17,7 @@ use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-use crate::support::{any_port, assignment, balancer, call, channel, connected, listen, locality, soon};
+use crate::support::{any_port, assignment, balancer, call, channel, connected, listen, locality, soon, until, within};
 
 /// A service that holds all calls until `enough` have started.
 struct Together {
@@ -106,11 +106,7 @@ fn connections(channel: &Channel) -> usize {
 
 /// Waits until the channel has at least `n` connections.
 async fn reach(channel: &Channel, n: usize) {
-    let reached = async {
-        while connections(channel) < n {
-            tokio::task::yield_now().await;
-        }
-    };
+    let reached = until(|| connections(channel) >= n);
     let done = tokio::time::timeout(Duration::from_secs(10), reached).await.is_ok();
     assert!(done, "{} of {n} connections", connections(channel));
 }
@@ -130,8 +126,7 @@ fn is_quiet(channel: &Channel) -> bool {
 async fn more_calls_than_one_connection_carries_run_at_once() {
     let server = Narrow::start(4, 20).await;
     let (channel, _source) = server.channel().await;
-    let calls = tokio::time::timeout(Duration::from_secs(10), calls(&channel, 20)).await;
-    let calls = calls.expect("all of them run, or none is answered").unwrap();
+    let calls = within(10, "all calls run at once", calls(&channel, 20)).await.unwrap();
     assert!(calls.iter().all(Result::is_ok), "{calls:?}");
     // Five connections carry the calls. Up to two more are opened in advance while the others are nearly full.
     assert!((5..=7).contains(&connections(&channel)), "{}", connections(&channel));
@@ -145,14 +140,8 @@ async fn connections_are_opened_ahead_of_the_limit() {
     // Three of the four streams are in use, so no call waits yet.
     let first = calls(&channel, 3);
     server.begun(3).await;
-    let ahead = async {
-        while connections(&channel) < 2 {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(10), ahead)
-        .await
-        .expect("another connection is there before it is needed");
+    let ahead = until(|| connections(&channel) >= 2);
+    within(10, "another connection is there before it is needed", ahead).await;
     assert!(call(&channel).await.is_ok());
     assert!(first.await.unwrap().iter().all(Result::is_ok));
 }

@@ -8,7 +8,7 @@ use portolan_client::channel::{Channel, Options, Subset};
 use portolan_client::xds::model::Resolution;
 use tokio::sync::watch;
 
-use crate::support::{Backend, assignment, balancer, call, connected, locality};
+use crate::support::{Backend, assignment, balancer, call, connected, locality, soon, until};
 
 fn wanted(channel: &Channel) -> BTreeSet<SocketAddr> {
     balancer(channel).wanted().iter().map(|endpoint| endpoint.address()).collect()
@@ -34,9 +34,7 @@ async fn only_the_subset_is_connected_and_asked_and_it_follows_changes() {
     let gone = *before.first().unwrap();
     addresses.retain(|address| *address != gone);
     source.send_replace(of(&addresses));
-    while wanted(&channel).contains(&gone) {
-        tokio::task::yield_now().await;
-    }
+    soon("the removed endpoint is dropped", until(|| !wanted(&channel).contains(&gone))).await;
     connected(&channel, 2).await;
     assert_ne!(call(&channel).await.unwrap().address, gone);
 }

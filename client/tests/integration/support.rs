@@ -177,18 +177,28 @@ pub(crate) async fn channel(routing: impl Into<Routing>, ready: usize) -> (Chann
     (channel, source)
 }
 
-/// Awaits `future`, and fails the test if that times out.
+/// Awaits `future`, and fails the test if that takes longer than `seconds`.
+pub(crate) async fn within<T>(seconds: u64, what: &str, future: impl Future<Output = T>) -> T {
+    let waited = tokio::time::timeout(Duration::from_secs(seconds), future).await;
+    waited.unwrap_or_else(|_| panic!("timed out waiting until {what}"))
+}
+
+/// [`within`] a time that suffices however loaded the machine is.
 pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    let waited = tokio::time::timeout(Duration::from_secs(40), future).await;
-    waited.unwrap_or_else(|_| panic!("it never came to this: {what}"))
+    within(40, what, future).await
+}
+
+/// Yields until `condition` holds. The caller adds the timeout.
+pub(crate) async fn until(condition: impl Fn() -> bool) {
+    while !condition() {
+        tokio::task::yield_now().await;
+    }
 }
 
 /// Waits until `n` endpoints are connected.
 pub(crate) async fn connected(channel: &Channel, n: usize) {
     let reached = async {
-        while channel.balancers().is_empty() {
-            tokio::task::yield_now().await;
-        }
+        until(|| !channel.balancers().is_empty()).await;
         let balancer = balancer(channel);
         let mut changes = balancer.changes();
         let count = || balancer.wanted().iter().filter(|endpoint| endpoint.transport().is_connected()).count();
@@ -196,7 +206,7 @@ pub(crate) async fn connected(channel: &Channel, n: usize) {
             changes.changed().await.unwrap();
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), reached).await.expect("the endpoints that live get connected");
+    within(10, &format!("{n} endpoints are connected"), reached).await;
 }
 
 /// Makes one call, and returns the endpoint that responded.

@@ -1,7 +1,6 @@
 //! TLS between the channel and a tonic server.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use portolan_client::Channel;
 use portolan_client::channel::Options;
@@ -12,7 +11,7 @@ use tokio::sync::watch;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Certificate, Identity, Server, ServerTlsConfig};
 
-use crate::support::{any_port, assignment, call, listen, locality, soon};
+use crate::support::{any_port, assignment, call, listen, locality, soon, within};
 
 struct Authority(CertifiedIssuer<'static, KeyPair>);
 
@@ -59,7 +58,7 @@ fn channel(address: SocketAddr, tls: Option<Tls>) -> (Channel, watch::Sender<Res
 /// The error message of a channel that cannot connect to the server, however often it retries.
 async fn refusal(address: SocketAddr, tls: Option<Tls>) -> String {
     let (channel, _source) = channel(address, tls);
-    let refused = tokio::time::timeout(Duration::from_secs(10), channel.ready()).await.expect("a reason is known");
+    let refused = within(10, "a reason is known", channel.ready()).await;
     refused.unwrap_err().message().to_owned()
 }
 

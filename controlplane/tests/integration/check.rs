@@ -8,15 +8,13 @@ use portolan_federation::certs;
 use portolan_federation::model::Remote;
 use portolan_federation::policy::Standing;
 
-use crate::common::{LIMIT, Site};
+use crate::common::{LIMIT, PROGRAM, Ran, Site};
 
 /// Runs `portolan check`, and returns its exit status and output.
 async fn check(site: &Site, arguments: &[&str]) -> (i32, String) {
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_portolan"));
+    let mut command = tokio::process::Command::new(PROGRAM);
     command.arg("check").args(arguments).current_dir(site.path("")).env_clear().stdin(Stdio::null());
-    let output = tokio::time::timeout(LIMIT, command.output()).await.unwrap().unwrap();
-    let said = String::from_utf8(output.stdout).unwrap() + &String::from_utf8(output.stderr).unwrap();
-    (output.status.code().unwrap(), said)
+    Ran::of(&mut command).await.combined()
 }
 
 /// Replaces this run's ports and hashes in `text` with placeholders.

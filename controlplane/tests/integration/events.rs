@@ -1,8 +1,6 @@
 //! `portolan events` and the latency metrics, on a control plane with the real planner, sockets and command line.
 
 use std::process::Stdio;
-use std::sync::Arc;
-use std::time::Duration;
 
 use portolan_controlplane::Running;
 use portolan_controlplane::catalog::served::{Catalog as _, NameScope, PortRef, Query, Served};
@@ -11,22 +9,16 @@ use portolan_topology::names::Locality;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use crate::common::{AdsClient, LIMIT, Site, get, get_json};
+use crate::common::wait::{until, until_json};
+use crate::common::{AdsClient, LIMIT, PROGRAM, Ran, Site, get, get_json};
 
 const BOTH: [(&str, &str, bool); 2] = [("e1", "127.0.0.2", true), ("e2", "127.0.0.3", true)];
 const ONE: [(&str, &str, bool); 2] = [("e1", "127.0.0.2", false), BOTH[1]];
 
-/// Starts `east-a`, the only voter.
-async fn start(site: &mut Site, disk: &MemoryDisk) -> Running {
-    let running = crate::common::start(site.config("east-a"), Arc::new(disk.clone())).await.unwrap();
-    timeout(LIMIT, running.readiness().wait()).await.unwrap();
-    running
-}
-
 fn command(running: &Running, line: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_portolan"));
+    let mut command = Command::new(PROGRAM);
     command.args(line.split(' ')).env("PORTOLAN_ADDRESS", running.addresses().admin.to_string()).env("USER", "ada");
     command.kill_on_drop(true);
     command
@@ -34,28 +26,16 @@ fn command(running: &Running, line: &str) -> Command {
 
 /// The exit status, and standard output followed by standard error.
 async fn run(running: &Running, line: &str) -> (i32, String) {
-    let output = command(running, line).output().await.unwrap();
-    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    Ran::of(&mut command(running, line)).await.combined()
 }
 
 async fn events(running: &Running, query: &str) -> Vec<Value> {
     get_json(running, &format!("/api/v1/events?{query}")).await["events"].as_array().unwrap().clone()
 }
 
-async fn until<T>(mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let polling = async {
-        loop {
-            match look().await {
-                Some(found) => return found,
-                None => sleep(Duration::from_millis(50)).await,
-            }
-        }
-    };
-    timeout(LIMIT, polling).await.unwrap()
-}
-
-async fn event(running: &Running, holds: impl Fn(&Value) -> bool) -> Value {
-    until(async || events(running, "").await.into_iter().find(&holds)).await
+async fn event(running: &Running, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    let find = |list: &Value| list["events"].as_array().unwrap().iter().find(|event| holds(event)).cloned();
+    find(&until_json(running, "/api/v1/events", what, |list| find(list).is_some()).await).unwrap()
 }
 
 async fn metric(running: &Running, name: &str) -> f64 {
@@ -74,21 +54,22 @@ fn all_moved(from: &str, to: &str, services: usize) -> Value {
 async fn a_drain_and_its_end_are_one_shift_each_and_survive_a_restart() {
     let (mut site, disk) = (Site::new().await, MemoryDisk::default());
     site.write("east-a", &BOTH);
-    let running = start(&mut site, &disk).await;
+    let running = site.start_on("east-a", &disk).await;
     let mut client = AdsClient::connect(&running, "e1", "a.shop").await;
     client.next().await;
     let drain = "drain zone=e1 --reason kernel --over 2s --restore-over 2s";
-    until(async || (run(&running, drain).await.0 == 0).then_some(())).await;
-    event(&running, |it| it["cause"] == "drain" && it["moves"] == all_moved("e1", "e2", 1)).await;
+    until(LIMIT, "the drain is accepted", async || run(&running, drain).await.0 == 0).await;
+    event(&running, "e1 is drained", |it| it["cause"] == "drain" && it["moves"] == all_moved("e1", "e2", 1)).await;
     assert_eq!(run(&running, "undrain zone=e1").await.0, 0);
-    event(&running, |it| it["cause"] == "drainEnded" && it["moves"] == all_moved("e2", "e1", 1)).await;
+    event(&running, "e1 is restored", |it| it["cause"] == "drainEnded" && it["moves"] == all_moved("e2", "e1", 1))
+        .await;
     assert_eq!(metric(&running, "portolan_policy_commit_seconds_count").await, 2.0);
     assert_eq!(metric(&running, r#"portolan_events_total{kind="shift"}"#).await, 2.0);
     running.stop().await;
 
-    let running = start(&mut site, &disk).await;
-    until(async || (run(&running, "drain zone=e2 --reason later").await.0 == 0).then_some(())).await;
-    event(&running, |it| it["message"].as_str().unwrap().contains("later")).await;
+    let running = site.start_on("east-a", &disk).await;
+    until(LIMIT, "the drain is accepted", async || run(&running, "drain zone=e2 --reason later").await.0 == 0).await;
+    event(&running, "the drain is recorded", |it| it["message"].as_str().unwrap().contains("later")).await;
     let (status, table) = run(&running, "events a.shop --since 1h").await;
     let table = regex::Regex::new(r"(?m)^.{21}| \(over \ds\)|r\d+ |, version.*").unwrap().replace_all(&table, "");
     let lines: Vec<_> = table.lines().map(str::trim).filter(|line| !line.starts_with("cluster")).collect();
@@ -121,7 +102,7 @@ async fn a_drain_and_its_end_are_one_shift_each_and_survive_a_restart() {
 async fn following_prints_shifts_nacks_and_overrides_and_only_acks_of_changes_are_timed() {
     let mut site = Site::new().await;
     site.write("east-a", &BOTH);
-    let running = start(&mut site, &MemoryDisk::default()).await;
+    let running = site.start("east-a").await;
     let mut follower = command(&running, "events a.shop --follow -o json").stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(follower.stdout.take().unwrap()).lines();
     let mut next = async |kind: &str| loop {
@@ -154,8 +135,8 @@ async fn following_prints_shifts_nacks_and_overrides_and_only_acks_of_changes_ar
 async fn bad_input_gets_a_fix() {
     let mut site = Site::new().await;
     site.write("east-a", &BOTH);
-    let running = start(&mut site, &MemoryDisk::default()).await;
-    until(async || (run(&running, "events a.shop").await.0 == 0).then_some(())).await;
+    let running = site.start("east-a").await;
+    until(LIMIT, "a.shop is known", async || run(&running, "events a.shop").await.0 == 0).await;
     for (line, status, text) in [
         ("events a.shpo", 1, "unknown service `a.shpo`; did you mean `a.shop`?"),
         ("events a.shpo --follow", 1, "did you mean `a.shop`?"),
@@ -184,7 +165,7 @@ async fn the_failover_of_a_thousand_services_is_one_small_event() {
         renamed.collect::<Vec<_>>().join("---\n")
     });
     std::fs::write(&file, std::mem::take(&mut versions[0])).unwrap();
-    let running = start(&mut site, &disk).await;
+    let running = site.start_on("east-a", &disk).await;
     let client: Locality =
         serde_json::from_value(json!({"region": "east", "zone": "e1", "cluster": "east-a"})).unwrap();
     let watch = |number| {
@@ -198,7 +179,7 @@ async fn the_failover_of_a_thousand_services_is_one_small_event() {
     }
     std::fs::write(file.with_extension("new"), &versions[1]).unwrap();
     std::fs::rename(file.with_extension("new"), &file).unwrap();
-    let shift = event(&running, |it| it["moves"] == all_moved("e1", "e2", 1000)).await;
+    let shift = event(&running, "all services fail over", |it| it["moves"] == all_moved("e1", "e2", 1000)).await;
     assert_eq!(metric(&running, r#"portolan_events_total{kind="shift"}"#).await, 1.0);
     let own = events(&running, "service=service-7.shop").await.into_iter().find(|it| it["id"] == shift["id"]).unwrap();
     assert_eq!((&own["services"], &own["moves"]), (&json!(["service-7.shop"]), &all_moved("e1", "e2", 1)));

@@ -3,7 +3,6 @@
 use std::num::NonZeroU32;
 use std::process::Stdio;
 use std::sync::Arc;
-use std::time::Duration;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
 use envoy_types::pb::envoy::service::discovery::v3::DiscoveryRequest;
@@ -19,9 +18,8 @@ use portolan_topology::topology::Topology;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
-use crate::common::{LIMIT, Site, get, get_json};
-
-const POLL: Duration = Duration::from_millis(50);
+use crate::common::wait::until_json;
+use crate::common::{LIMIT, PROGRAM, Ran, Site, get};
 
 async fn start(config: Config, options: Options) -> Running {
     let (net, disk) = (Arc::new(TokioNet), Arc::new(MemoryDisk::default()));
@@ -31,28 +29,19 @@ async fn start(config: Config, options: Options) -> Running {
     running
 }
 
-async fn portolan(running: &Running, arguments: &str) -> (bool, String) {
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_portolan"));
+async fn portolan(running: &Running, arguments: &str) -> (i32, String) {
+    let mut command = tokio::process::Command::new(PROGRAM);
     command.args(arguments.split(' ')).arg(format!("--address={}", running.addresses().admin));
-    let output = tokio::time::timeout(LIMIT, command.env_clear().stdin(Stdio::null()).output()).await.unwrap().unwrap();
-    (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    Ran::of(command.env_clear().stdin(Stdio::null())).await.combined()
 }
 
 /// Waits until the problems are of exactly these kinds.
 async fn until_problems(running: &Running, kinds: &[&str]) {
-    let mut status = serde_json::Value::Null;
-    let reached = tokio::time::timeout(LIMIT, async {
-        let mut polls = tokio::time::interval(POLL);
-        loop {
-            polls.tick().await;
-            status = get_json(running, "/api/v1/status").await;
-            let problems = status["problems"].as_array().into_iter().flatten();
-            if problems.map(|problem| problem["kind"].as_str().unwrap()).eq(kinds.iter().copied()) {
-                return;
-            }
-        }
-    });
-    assert!(reached.await.is_ok(), "expected {kinds:?}, found {}", status["problems"]);
+    until_json(running, "/api/v1/status", &format!("the problems are {kinds:?}"), |status| {
+        let problems = status["problems"].as_array().into_iter().flatten();
+        problems.map(|problem| problem["kind"].as_str().unwrap()).eq(kinds.iter().copied())
+    })
+    .await;
 }
 
 /// Waits for one problem of `kind`, and checks that every view shows it with `text`. `mark` is its symbol in `check`.
@@ -61,16 +50,11 @@ async fn is_reported(running: &Running, mark: char, kind: &str, text: &str) {
     let shows = |line: &str| line.contains(&format!(" {kind}: ")) && line.contains(text);
     let (_, status) = portolan(running, "status").await;
     assert!(status.lines().find(|line| line.starts_with('!')).is_some_and(shows), "{status}");
-    let (passed, check) = portolan(running, "check --strict").await;
-    assert!(!passed && check.lines().any(|line| line.starts_with(mark) && shows(line)), "{check}");
+    let (status, check) = portolan(running, "check --strict").await;
+    assert!(status != 0 && check.lines().any(|line| line.starts_with(mark) && shows(line)), "{check}");
     // The overview is cached briefly.
-    let shown = async {
-        let mut polls = tokio::time::interval(POLL);
-        while !get_json(running, "/api/v1/dashboard/overview").await["problems"][0].as_str().is_some_and(shows) {
-            polls.tick().await;
-        }
-    };
-    tokio::time::timeout(LIMIT, shown).await.expect("the dashboard lists it first");
+    let is_first = |overview: &serde_json::Value| overview["problems"][0].as_str().is_some_and(shows);
+    until_json(running, "/api/v1/dashboard/overview", "the dashboard lists the problem first", is_first).await;
     let (_, metrics) = get(running.addresses().metrics, "/metrics").await;
     let active = metrics.lines().filter(|line| line.starts_with("portolan_problems") && !line.ends_with(" 0.0"));
     assert_eq!(Vec::from_iter(active), [format!("portolan_problems{{kind=\"{kind}\"}} 1.0")]);
@@ -114,8 +98,8 @@ async fn a_drain_of_a_region_that_was_renamed() {
     let east = site.start("east-a").await;
     let mut standing = east.federation().policy().standing();
     tokio::time::timeout(LIMIT, standing.wait_for(|it| it.leader.is_some())).await.unwrap().unwrap();
-    let (drained, output) = portolan(&east, "drain region=west --reason test").await;
-    assert!(drained, "{output}");
+    let (status, output) = portolan(&east, "drain region=west --reason test").await;
+    assert_eq!(status, 0, "{output}");
     until_problems(&east, &[]).await;
 
     let file = site.path("topology.yaml");

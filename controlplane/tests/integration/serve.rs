@@ -13,7 +13,8 @@ use tonic::transport::server::TcpIncoming;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::common::{AdsClient, LIMIT, Site, get, get_json, spoil, start};
+use crate::common::wait::{until, until_json};
+use crate::common::{AdsClient, LIMIT, PROGRAM, Site, get, get_json, spoil, start};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_gets_what_the_manifests_say_and_explain_says_the_same() {
@@ -79,14 +80,8 @@ async fn nacked(of: &Running, cluster: &str) -> Option<u64> {
 }
 
 async fn until_nacked(of: &Running, cluster: &str, wanted: u64) {
-    let seen = async {
-        while nacked(of, cluster).await != Some(wanted) {
-            // The count arrives by gossip, and there is no event to wait for.
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
-    };
-    let seen = tokio::time::timeout(LIMIT, seen).await;
-    seen.unwrap_or_else(|_| panic!("{cluster} never has {wanted} clients that refuse"));
+    let what = format!("{wanted} clients of {cluster} NACK");
+    until(LIMIT, &what, async || nacked(of, cluster).await == Some(wanted)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -131,18 +126,10 @@ async fn bad_files_at_run_time_leave_the_last_good_state_and_show() {
     let before = client.next().await;
     spoil(&site.path("east-a").join("a.yaml"));
     spoil(&site.path("topology.yaml"));
-    let refused = async {
-        loop {
-            let status = get_json(&east, "/api/v1/status").await;
-            let files = status["source"]["errors"].as_object().unwrap().len();
-            if files == 1 && status["topology"]["error"].is_string() {
-                return status;
-            }
-            // The files are polled. This test does not depend on the interval.
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
-    };
-    let status = tokio::time::timeout(LIMIT, refused).await.unwrap();
+    let status = until_json(&east, "/api/v1/status", "both files are rejected", |status| {
+        status["source"]["errors"].as_object().unwrap().len() == 1 && status["topology"]["error"].is_string()
+    })
+    .await;
     assert_eq!(status["clusters"][0]["ready"], 1);
     let (_, metrics) = get(east.addresses().metrics, "/metrics").await;
     assert!(metrics.contains("\nportolan_source_errors 1.0\n"), "{metrics}");
@@ -226,7 +213,7 @@ async fn a_grpc_bootstrap_works_as_printed() {
     let east = site.start("east-a").await;
 
     let admin = east.addresses().admin.to_string();
-    let printed = tokio::process::Command::new(env!("CARGO_BIN_EXE_portolan"))
+    let printed = tokio::process::Command::new(PROGRAM)
         .args(["bootstrap", "grpc", "--zone", "e2", "--address", &admin])
         .env_clear()
         .stdin(Stdio::null())

@@ -1,20 +1,11 @@
 //! Starting pods, on control planes with the real source, data directory and sockets.
 
-use std::sync::Arc;
-
-use portolan_controlplane::Running;
 use portolan_federation::disk::MemoryDisk;
 
-use crate::common::{AdsClient, LIMIT, Site};
+use crate::common::{AdsClient, Site};
 
 const OLD: [(&str, &str, bool); 2] = [("e1", "127.0.0.2", true), ("e2", "127.0.1.1", true)];
 const STARTING: [(&str, &str, bool); 2] = [("e1", "127.0.0.3", false), ("e1", "127.0.0.4", false)];
-
-async fn start_east(site: &mut Site, disk: &MemoryDisk) -> Running {
-    let running = crate::common::start(site.config("east-a"), Arc::new(disk.clone())).await.unwrap();
-    tokio::time::timeout(LIMIT, running.readiness().wait()).await.unwrap();
-    running
-}
 
 fn has(address: &'static str) -> impl Fn(&[String]) -> bool {
     move |lines| lines.iter().any(|line| line.contains(address))
@@ -24,7 +15,7 @@ fn has(address: &'static str) -> impl Fn(&[String]) -> bool {
 async fn a_scale_up_moves_nothing_here_or_elsewhere_or_after_a_restart() {
     let (mut site, disk) = (Site::new().await, MemoryDisk::default());
     site.write("east-a", &OLD);
-    let (east, west) = (start_east(&mut site, &disk).await, site.start("west-a").await);
+    let (east, west) = (site.start_on("east-a", &disk).await, site.start("west-a").await);
     let mut near = AdsClient::connect(&east, "e1", "a.shop:8080").await;
     let mut far = AdsClient::connect(&west, "w1", "a.shop:8080").await;
     near.until(has("127.0.0.2")).await;
@@ -40,7 +31,7 @@ async fn a_scale_up_moves_nothing_here_or_elsewhere_or_after_a_restart() {
     west.stop().await;
     east.stop().await;
 
-    let east = start_east(&mut site, &disk).await;
+    let east = site.start_on("east-a", &disk).await;
     let mut near = AdsClient::connect(&east, "e1", "a.shop:8080").await;
     assert_eq!(near.next().await, at_home);
 

@@ -17,10 +17,14 @@ use portolan_federation::disk::{Disk, MemoryDisk, Store};
 use portolan_federation::net::{BoxStream, Listener, Net, TokioNet};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use crate::common::wait::until;
 use crate::common::{AdsClient, LIMIT, Site, get, start};
+
+/// The timeout of polling. It includes the time after which `/livez` reports a stall.
+const POLL_LIMIT: Duration = LIMIT.saturating_mul(2);
 
 /// Opens real ports, except that accepting on the port [`BROKEN`] panics.
 struct BrokenNet;
@@ -128,11 +132,11 @@ async fn serve_logs_a_failure_and_exits_with_status_1() {
     arguments.push(format!("--topology={}", path("topology.yaml")));
     arguments.extend([format!("--data-dir={}", path("data")), format!("--source=files:{}", path("east-a"))]);
     let program = std::thread::spawn(move || portolan_controlplane::cli::main(arguments));
-    until(async || site.path("data/addresses.json").exists()).await;
+    until(POLL_LIMIT, "the control plane listens", async || site.path("data/addresses.json").exists()).await;
 
     let topology = std::fs::read_to_string(path("topology.yaml")).unwrap();
     std::fs::write(path("topology.yaml"), topology.replace("e2", "e3")).unwrap();
-    until(async || program.is_finished()).await;
+    until(POLL_LIMIT, "the control plane exits", async || program.is_finished()).await;
     assert_eq!(program.join().unwrap(), std::process::ExitCode::FAILURE);
     let log = LOG.lock();
     assert!(log.contains("stopping the control plane: task `topology watcher` panicked: a bug"), "{log}");
@@ -188,15 +192,6 @@ fn held(hold: impl FnOnce(&dyn Fn()) + Send + 'static) -> mpsc::Sender<()> {
     release
 }
 
-async fn until(mut condition: impl AsyncFnMut() -> bool) {
-    let met = async {
-        while !condition().await {
-            sleep(Duration::from_millis(100)).await;
-        }
-    };
-    timeout(2 * LIMIT, met).await.unwrap();
-}
-
 async fn serves_a_change(site: &Site, client: &mut AdsClient, address: &str) {
     site.write("east-a", &[("e1", address, true)]);
     client.until(|lines| lines.iter().any(|line| line.ends_with(address))).await;
@@ -212,7 +207,7 @@ async fn a_full_disk_neither_stops_the_start_nor_stalls_updates() {
     disk.disk.write("services", b"").unwrap();
     let east = start(site.config("east-a"), disk.clone()).await.unwrap();
     let mut client = AdsClient::connect(&east, "e1", "a.shop:8080").await;
-    until(async || disk.writes.load(Ordering::Relaxed) > 0).await;
+    until(POLL_LIMIT, "a write of plans has failed", async || disk.writes.load(Ordering::Relaxed) > 0).await;
     serves_a_change(&site, &mut client, "127.10.0.2").await;
     assert_eq!(get(east.addresses().metrics, "/livez").await.0, 200);
     timeout(LIMIT, east.run_until(async {})).await.unwrap().unwrap();
@@ -243,7 +238,7 @@ async fn only_a_stalled_stage_fails_liveness() {
     });
     let writes = disk.writes.load(Ordering::Relaxed);
     serves_a_change(&disk_site, &mut client, "127.10.0.2").await;
-    until(async || disk.writes.load(Ordering::Relaxed) > writes).await;
+    until(POLL_LIMIT, "a write of plans hangs", async || disk.writes.load(Ordering::Relaxed) > writes).await;
 
     let mut kube_site = Site::new().await;
     let silent = TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
@@ -266,15 +261,15 @@ async fn only_a_stalled_stage_fails_liveness() {
     });
     site.write("east-a", &[("e1", "127.10.0.2", true)]);
     let livez = async || get(stalled.addresses().metrics, "/livez").await;
-    until(async || matches!(livez().await, (503, text) if text.contains("stalled: catalog has made no progress for ")))
-        .await;
+    let stall = "stalled: catalog has made no progress for ";
+    until(POLL_LIMIT, "/livez fails", async || matches!(livez().await, (503, text) if text.contains(stall))).await;
 
     for healthy in [&hung_disk, &no_api_server] {
         assert_eq!(get(healthy.addresses().metrics, "/livez").await, (200, "ok\n".to_owned()));
     }
     serves_a_change(&disk_site, &mut client, "127.10.0.3").await;
     drop((catalog_blocks, disk_hangs));
-    until(async || livez().await.0 == 200).await;
+    until(POLL_LIMIT, "the stall ends", async || livez().await.0 == 200).await;
     for running in [stalled, hung_disk, no_api_server] {
         timeout(LIMIT, running.run_until(async {})).await.unwrap().unwrap();
     }

@@ -1,7 +1,6 @@
 //! `portolan what-if` against two control planes on loopback. The chaos crate's `drill` tests add real load.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use portolan_controlplane::config::Options;
 use portolan_controlplane::start_with;
@@ -11,7 +10,8 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
-use crate::common::{LIMIT, Site, get, get_json};
+use crate::common::wait::until;
+use crate::common::{LIMIT, PROGRAM, Ran, Site, get, get_json};
 
 const POLICY: &str = "\
 apiVersion: portolan.dev/v1alpha1
@@ -37,17 +37,12 @@ async fn a_reader_predicts_for_the_services_of_other_clusters_and_changes_nothin
     let (disk, rng) = (Arc::new(MemoryDisk::default()), StdRng::seed_from_u64(8));
     let west = start_with(site.config("west-a"), options, Arc::new(TokioNet), disk, rng).await.unwrap();
     let run = async |line: &str| {
-        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_portolan"));
+        let mut command = tokio::process::Command::new(PROGRAM);
         command.args(line.split(' ')).current_dir(site.path("")).env("PORTOLAN_ADMIN_TOKEN_FILE", "token");
-        let output = command.env("PORTOLAN_ADDRESS", west.addresses().admin.to_string()).output().await.unwrap();
-        (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+        Ran::of(command.env("PORTOLAN_ADDRESS", west.addresses().admin.to_string())).await.combined()
     };
-    let synced = async {
-        while !run("what-if").await.1.ends_with("removed.\n  No client reports any demand: a.shop.\n") {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(LIMIT, synced).await.unwrap();
+    let synced = async || run("what-if").await.1.ends_with("removed.\n  No client reports any demand: a.shop.\n");
+    until(LIMIT, "west-a knows a.shop", synced).await;
 
     let expected = "\
 lose region=east (services: 1 no endpoints)

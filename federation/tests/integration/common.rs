@@ -1,24 +1,49 @@
 //! Several federations in one process, over real sockets on loopback.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_federation::certs;
-use portolan_federation::disk::{Disk, MemoryDisk};
+use portolan_federation::disk::{Disk, MemoryDisk, Store};
 use portolan_federation::model::{Local, Remote};
 use portolan_federation::net::{Listener, Net, TokioNet};
 use portolan_federation::nodes::Nodes;
+use portolan_federation::policy::{Command, PolicyChange};
 use portolan_federation::tls::Credentials;
 use portolan_federation::{Config, Federation, PeerPort, StartError, start};
 use portolan_topology::names::{ClusterName, NetworkName, NodeName, RegionName, ServiceId, ServicePort, ZoneName};
+use portolan_topology::policy::{Drain, DrainSpec, PolicyObject, Scope};
 use portolan_topology::service::{Endpoint, EndpointsByZone, Health, LocalService, LocalServices, Port};
 use portolan_topology::topology::{Cluster, ControlPlane, Region, Topology};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The timeout of a wait in real time, however loaded the machine is.
+pub const LIMIT: Duration = Duration::from_secs(30);
+
+/// Polls `condition` for at most `limit` on tokio's clock, which may be real or simulated.
+pub async fn until(limit: Duration, what: &str, condition: impl Fn() -> bool) {
+    let begun = Instant::now();
+    while !condition() {
+        assert!(begun.elapsed() < limit, "timed out after {limit:?}: {what}");
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Opens a free port on loopback.
+pub async fn port() -> Box<dyn Listener> {
+    TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap()
+}
+
+pub fn credentials(certificates: &Path, name: &str) -> Arc<Credentials> {
+    Arc::new(Credentials::from_files(&certs::files_of(certificates, &cluster(name))).unwrap())
+}
 
 pub fn cluster(name: &str) -> ClusterName {
     ClusterName::new(name).unwrap()
@@ -44,6 +69,10 @@ pub fn topology(ports: &[(&str, u16)]) -> Topology {
 
 pub fn service(name: &str) -> ServiceId {
     ServiceId::new(name, "shop").unwrap()
+}
+
+pub fn checkout() -> ServicePort {
+    ServicePort { service: service("checkout"), port: 8080 }
 }
 
 pub fn zone(name: &str) -> ZoneName {
@@ -98,6 +127,60 @@ pub fn ready_of(remote: &Remote, name: &str) -> Option<u8> {
     u8::try_from(zones.values().map(|fact| fact.endpoints.ready).sum::<u32>()).ok()
 }
 
+/// A write of the Drain `drain`.
+pub fn drain(region: &str, percent: u32) -> Command {
+    let spec = DrainSpec {
+        scope: Scope::Region(region.parse().unwrap()),
+        services: None,
+        percent,
+        over: Duration::ZERO,
+        restore_over: Duration::ZERO,
+        start_time: None,
+        end_time: None,
+        force: false,
+        reason: "a test".to_owned(),
+    };
+    Command {
+        change: PolicyChange::Apply(vec![PolicyObject::Drain(Drain { name: "drain".to_owned(), spec })]),
+        expected_revision: None,
+        owner: Default::default(),
+        take_over: false,
+        by: "ada".to_owned(),
+        at: jiff::Timestamp::UNIX_EPOCH,
+    }
+}
+
+/// A disk that calls a function before each write, and fails the write if that fails.
+pub struct FaultyDisk<F>(pub MemoryDisk, pub F);
+
+impl<F: Fn() -> io::Result<()> + Send + Sync + 'static> Disk for FaultyDisk<F> {
+    fn read(&self, record: &str) -> io::Result<Option<Vec<u8>>> {
+        self.0.read(record)
+    }
+
+    fn write(&self, record: &str, bytes: &[u8]) -> io::Result<()> {
+        self.1()?;
+        self.0.write(record, bytes)
+    }
+
+    fn remove(&self, record: &str) -> io::Result<()> {
+        self.0.remove(record)
+    }
+
+    fn list(&self, prefix: &str) -> io::Result<Vec<String>> {
+        self.0.list(prefix)
+    }
+
+    fn open_store(&self) -> io::Result<Arc<dyn Store>> {
+        self.0.open_store()
+    }
+}
+
+/// A disk on which every record write fails for lack of space.
+pub fn full(disk: &MemoryDisk) -> impl Disk + use<> {
+    FaultyDisk(disk.clone(), || Err(io::ErrorKind::StorageFull.into()))
+}
+
 /// One cluster's federation, with its input and output channels.
 pub struct Member {
     pub federation: Federation,
@@ -118,7 +201,7 @@ impl Member {
 
     /// Waits until the view of remote clusters satisfies `condition`.
     pub async fn until(&mut self, what: &str, condition: impl FnMut(&Arc<Remote>) -> bool) -> Arc<Remote> {
-        let reached = tokio::time::timeout(Duration::from_secs(30), self.remote.wait_for(condition)).await;
+        let reached = timeout(LIMIT, self.remote.wait_for(condition)).await;
         if let Ok(Ok(remote)) = reached.map(|remote| remote.map(|remote| remote.clone())) {
             return remote;
         }
@@ -140,7 +223,7 @@ impl Ground {
     pub async fn new(clusters: &[&str]) -> Self {
         let (mut ports, mut listeners) = (Vec::new(), BTreeMap::new());
         for name in clusters {
-            let listener = TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+            let listener = port().await;
             ports.push((*name, listener.local_addr().unwrap().port()));
             listeners.insert(cluster(name), listener);
         }
@@ -158,9 +241,7 @@ impl Ground {
     /// Waits until `name` has written `record`.
     pub async fn saved(&self, name: &str, record: &str) {
         let disk = &self.disks[&cluster(name)];
-        while disk.read(record).unwrap().is_none() {
-            tokio::task::yield_now().await;
-        }
+        until(LIMIT, &format!("{name} writes {record}"), || disk.read(record).unwrap().is_some()).await;
     }
 
     /// Starts the federation of `name`: on its open port the first time, then at the same address.
@@ -171,9 +252,7 @@ impl Ground {
 
     /// The same on another disk.
     pub async fn start_on(&mut self, name: &str, disk: Arc<dyn Disk>) -> Member {
-        let name = cluster(name);
-        let credentials = Credentials::from_files(&certs::files_of(self.certificates.path(), &name)).unwrap();
-        let credentials = Arc::new(credentials);
+        let (name, credentials) = (cluster(name), credentials(self.certificates(), name));
         self.seed += 1;
         let federation = loop {
             let port = match self.listeners.remove(&name) {

@@ -7,30 +7,19 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use portolan_federation::disk::{Disk, MemoryDisk, Store};
+use portolan_federation::disk::{Disk, MemoryDisk};
 use portolan_federation::fleet::POLICY_RESTORE;
 use portolan_federation::net::{BoxStream, Listener, Net, TokioNet};
 use portolan_federation::nodes::{Election, Nodes};
-use portolan_federation::tls::Credentials;
-use portolan_federation::{Config, Federation, PeerPort, certs, start};
-use portolan_topology::names::ServicePort;
+use portolan_federation::{Config, Federation, PeerPort, start};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use crate::common::{Ground, Member, cluster, local, ready_of, service};
-
-const PATIENCE: Duration = Duration::from_secs(30);
-
-async fn until(what: &str, condition: impl Fn() -> bool) {
-    let met = async {
-        while !condition() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(PATIENCE, met).await.expect(what);
-}
+use crate::common::{
+    FaultyDisk, Ground, LIMIT, Member, checkout, cluster, credentials, full, local, port, ready_of, until,
+};
 
 /// Starts replica `node` of cluster `a`.
 async fn replica(
@@ -45,15 +34,11 @@ async fn replica(
         cluster: cluster("a"),
         node: node.parse().unwrap(),
         topology: ground.topology.subscribe(),
-        credentials: Arc::new(Credentials::from_files(&certs::files_of(ground.certificates(), &cluster("a"))).unwrap()),
+        credentials: credentials(ground.certificates(), "a"),
         port: PeerPort::Open(port),
         nodes,
     };
     start(config, Arc::new(net), Arc::new(disk), StdRng::seed_from_u64(1)).await.unwrap()
-}
-
-async fn port() -> Box<dyn Listener> {
-    TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap()
 }
 
 /// Replicas `0` and `1`, whose peer ports are at `addresses`.
@@ -119,36 +104,6 @@ async fn a_failed_task_is_named_and_unreachable_peers_fail_nothing() {
     assert!(failure(port().await, "nothing").await.unwrap_err() <= Duration::from_millis(250));
 }
 
-/// A disk that calls a function before each write, and fails the write if that fails.
-struct FaultyDisk<F>(MemoryDisk, F);
-
-impl<F: Fn() -> io::Result<()> + Send + Sync + 'static> Disk for FaultyDisk<F> {
-    fn read(&self, record: &str) -> io::Result<Option<Vec<u8>>> {
-        self.0.read(record)
-    }
-
-    fn write(&self, record: &str, bytes: &[u8]) -> io::Result<()> {
-        self.1()?;
-        self.0.write(record, bytes)
-    }
-
-    fn remove(&self, record: &str) -> io::Result<()> {
-        self.0.remove(record)
-    }
-
-    fn list(&self, prefix: &str) -> io::Result<Vec<String>> {
-        self.0.list(prefix)
-    }
-
-    fn open_store(&self) -> io::Result<Arc<dyn Store>> {
-        self.0.open_store()
-    }
-}
-
-fn full(disk: &MemoryDisk) -> impl Disk + use<> {
-    FaultyDisk(disk.clone(), || Err(io::ErrorKind::StorageFull.into()))
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_blocked_coordinator_is_stalled_until_it_continues() {
     let mut ground = Ground::new(&["a"]).await;
@@ -160,11 +115,11 @@ async fn a_blocked_coordinator_is_stalled_until_it_continues() {
         ground.topology.send_modify(|_| {});
         let start = tokio::time::Instant::now();
         while a.federation.stalled_for() < Duration::from_secs(1) {
-            assert!(start.elapsed() < PATIENCE, "the stall does not show");
+            assert!(start.elapsed() < LIMIT, "the stall does not show");
             std::thread::park_timeout(Duration::from_millis(10));
         }
     }
-    until("the stall ends", || a.federation.stalled_for() < Duration::from_secs(1)).await;
+    until(LIMIT, "the stall ends", || a.federation.stalled_for() < Duration::from_secs(1)).await;
 }
 
 #[tokio::test]
@@ -182,12 +137,10 @@ async fn a_hung_disk_does_not_stop_the_coordinator() {
     sees(&mut a, "b", 2).await;
     sees(&mut b, "a", 1).await;
     drop(release);
-    until("the writes complete", || ["epoch", "facts/b"].iter().all(|record| stored.read(record).unwrap().is_some()))
-        .await;
-}
-
-fn checkout() -> ServicePort {
-    ServicePort { service: service("checkout"), port: 8080 }
+    until(LIMIT, "the writes complete", || {
+        ["epoch", "facts/b"].iter().all(|record| stored.read(record).unwrap().is_some())
+    })
+    .await;
 }
 
 /// Waits until `member` has the gossiped state and the endpoint list of `of`, with this many ready endpoints.
@@ -209,8 +162,10 @@ async fn replicas_restarted_on_full_disks_serve_what_they_stored_then_publish_an
     b.local.send_replace(local(&[("checkout", 1, 1)]));
     sees(&mut a, "b", 1).await;
     let stored = ground.disks[&cluster("a")].clone();
-    until("a stores b's state", || ["facts/", "lists/"].iter().all(|kind| !stored.list(kind).unwrap().is_empty()))
-        .await;
+    until(LIMIT, "a stores b's state", || {
+        ["facts/", "lists/"].iter().all(|kind| !stored.list(kind).unwrap().is_empty())
+    })
+    .await;
     drop((a, b));
 
     let ports = [port().await, port().await];
@@ -233,11 +188,11 @@ async fn replicas_restarted_on_full_disks_serve_what_they_stored_then_publish_an
     sees(&mut b, "a", 3).await;
     for replica in &mut replicas {
         sees(replica, "b", 2).await;
-        let caught_up = tokio::time::timeout(std::time::Duration::from_secs(60), replica.federation.caught_up());
+        let caught_up = timeout(Duration::from_secs(60), replica.federation.caught_up());
         caught_up.await.expect("the replica never becomes ready");
     }
     for member in replicas.iter().chain([&b]) {
         let fleet = member.federation.fleet();
-        until("every replica knows every build", || fleet.borrow().lacking(POLICY_RESTORE).is_empty()).await;
+        until(LIMIT, "every replica knows every build", || fleet.borrow().lacking(POLICY_RESTORE).is_empty()).await;
     }
 }

@@ -1,16 +1,14 @@
 //! Whole federations, two or three in one process.
 
-use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
-use portolan_federation::disk::{Disk, MemoryDisk, Store};
+use portolan_federation::disk::{Disk, MemoryDisk};
 use portolan_federation::identity::SpiffeId;
 use portolan_federation::model::Local;
 use portolan_federation::net::{Net, TokioNet};
 use portolan_federation::nodes::Nodes;
-use portolan_federation::tls::{Credentials, KEEPALIVE, dial};
-use portolan_federation::{Config, PeerPort, certs, start};
+use portolan_federation::tls::{KEEPALIVE, dial};
+use portolan_federation::{Config, PeerPort, start};
 use portolan_topology::names::NodeName;
 use portolan_topology::service::Port;
 use portolan_topology::topology::Topology;
@@ -18,7 +16,7 @@ use portolan_topology::view::Liveness;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::common::{Ground, cluster, local, ready_of, service, zone};
+use crate::common::{Ground, LIMIT, cluster, credentials, full, local, port, ready_of, service, until, zone};
 
 #[tokio::test]
 async fn two_control_planes_hear_each_other() {
@@ -113,36 +111,11 @@ async fn a_publisher_with_a_wiped_disk_is_not_taken_for_an_old_one() {
     assert!(remote.clusters[&cluster("a")].version.0 > 3, "{:?}", remote.clusters[&cluster("a")].version);
 }
 
-/// A disk on which every record write fails for lack of space.
-struct FullDisk(MemoryDisk);
-
-impl Disk for FullDisk {
-    fn read(&self, record: &str) -> io::Result<Option<Vec<u8>>> {
-        self.0.read(record)
-    }
-
-    fn write(&self, _: &str, _: &[u8]) -> io::Result<()> {
-        Err(io::ErrorKind::StorageFull.into())
-    }
-
-    fn remove(&self, record: &str) -> io::Result<()> {
-        self.0.remove(record)
-    }
-
-    fn list(&self, prefix: &str) -> io::Result<Vec<String>> {
-        self.0.list(prefix)
-    }
-
-    fn open_store(&self) -> io::Result<Arc<dyn Store>> {
-        self.0.open_store()
-    }
-}
-
 #[tokio::test]
 async fn a_publisher_with_a_full_disk_is_heard_and_so_is_its_next_life() {
     let mut ground = Ground::new(&["a", "b"]).await;
     let mut b = ground.start("b").await;
-    let disk = Arc::new(FullDisk(MemoryDisk::default()));
+    let disk = Arc::new(full(&MemoryDisk::default()));
     for ready in 1..=3 {
         let a = ground.start_on("a", disk.clone()).await;
         a.local.send_replace(local(&[("checkout", 3, ready)]));
@@ -151,33 +124,23 @@ async fn a_publisher_with_a_full_disk_is_heard_and_so_is_its_next_life() {
     assert_eq!(disk.read("epoch").unwrap(), None);
 }
 
-/// Waits until `condition` holds.
-async fn until(condition: impl Fn() -> bool) {
-    let held = async {
-        while !condition() {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(30), held).await.unwrap();
-}
-
 #[tokio::test]
 async fn a_cluster_that_reaches_us_and_does_not_answer_is_known_for_that() {
     let mut ground = Ground::new(&["a", "b"]).await;
     let right = ground.topology.borrow().clone();
     let mut wrong = Topology::clone(&right);
-    let closed = TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap().local_addr().unwrap();
+    let closed = port().await.local_addr().unwrap();
     wrong.regions[1].clusters[0].control_plane.port = closed.port();
     ground.topology.send_replace(Arc::new(wrong));
     let mut a = ground.start("a").await;
     let _b = ground.start("b").await;
     a.until("b is heard", |remote| remote.clusters[&cluster("b")].liveness == Liveness::Fresh).await;
-    until(|| a.federation.unreachable().contains_key(&cluster("b"))).await;
+    until(LIMIT, "b is unreachable", || a.federation.unreachable().contains_key(&cluster("b"))).await;
     let unreachable = &a.federation.unreachable()[&cluster("b")];
     assert_eq!(unreachable.address, closed.to_string());
     assert!(!unreachable.why.is_empty());
     ground.topology.send_replace(right);
-    until(|| a.federation.unreachable().is_empty()).await;
+    until(LIMIT, "b is reachable", || a.federation.unreachable().is_empty()).await;
 }
 
 #[tokio::test]
@@ -186,9 +149,9 @@ async fn a_cluster_that_answers_at_last_is_not_called_in_vain_any_more() {
     // Starting and dropping b closes its port.
     drop(ground.start("b").await);
     let a = ground.start("a").await;
-    until(|| a.federation.unreachable().contains_key(&cluster("b"))).await;
+    until(LIMIT, "b is unreachable", || a.federation.unreachable().contains_key(&cluster("b"))).await;
     let _b = ground.start("b").await;
-    until(|| a.federation.unreachable().is_empty()).await;
+    until(LIMIT, "b is reachable", || a.federation.unreachable().is_empty()).await;
 }
 
 #[tokio::test]
@@ -239,9 +202,7 @@ async fn strangers_are_refused_and_peers_go_on() {
     // The server closes the connection with a reset or EOF, possibly after a TLS alert.
     let _ = plain.read_to_end(&mut answer).await;
     assert!(!answer.windows(4).any(|bytes| bytes == b"HTTP"));
-    while a.federation.refusals().counts().is_empty() {
-        tokio::task::yield_now().await;
-    }
+    until(LIMIT, "the refusal is counted", || !a.federation.refusals().counts().is_empty()).await;
     let mut b = ground.start("b").await;
     b.until("b hears a", |remote| remote.clusters[&cluster("a")].heard.is_some()).await;
 }
@@ -252,7 +213,7 @@ async fn a_peer_that_is_gone_without_a_word_keeps_no_connection() {
 
     let mut ground = Ground::new(&["a", "b"]).await;
     let a = ground.start("a").await;
-    let b = Credentials::from_files(&certs::files_of(ground.certificates(), &cluster("b"))).unwrap();
+    let b = credentials(ground.certificates(), "b");
     let config = b.client(SpiffeId::of_cluster("test", &cluster("a")).unwrap()).unwrap();
     let mut gone = dial(&TokioNet, config, &a.federation.peer_addr().to_string()).await.unwrap();
     // Send the HTTP/2 preface and empty settings, then nothing more, not even a PING ACK.
@@ -267,12 +228,11 @@ async fn a_peer_that_is_gone_without_a_word_keeps_no_connection() {
 #[tokio::test]
 async fn a_federation_that_cannot_be_is_refused_with_the_reason() {
     let ground = Ground::new(&["a", "b"]).await;
-    let files = |name| certs::files_of(ground.certificates(), &cluster(name));
     let config = |name, certificate| Config {
         cluster: cluster(name),
         node: NodeName::new("0").unwrap(),
         topology: ground.topology.subscribe(),
-        credentials: Arc::new(Credentials::from_files(&files(certificate)).unwrap()),
+        credentials: credentials(ground.certificates(), certificate),
         port: PeerPort::At(([127, 0, 0, 1], 0).into()),
         nodes: Nodes::alone(),
     };
@@ -284,7 +244,7 @@ async fn a_federation_that_cannot_be_is_refused_with_the_reason() {
     assert!(error.contains("`nowhere`") && error.contains("a, b"), "{error}");
     let error = refused(config("a", "b")).await;
     assert!(error.contains("cluster/b") && error.contains("cluster/a") && error.contains("b.pem"), "{error}");
-    let taken = TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+    let taken = port().await;
     let port = PeerPort::At(taken.local_addr().unwrap());
     let error = refused(Config { port, ..config("a", "a") }).await;
     assert!(error.contains("--peer-addr") && error.contains("in use"), "{error}");

@@ -8,48 +8,25 @@ use std::time::Duration;
 
 use futures::{StreamExt, future, stream};
 use portolan_federation::disk::MemoryDisk;
-use portolan_federation::net::{Net, TokioNet};
+use portolan_federation::net::TokioNet;
 use portolan_federation::nodes::Nodes;
-use portolan_federation::policy::{Command, Outcome, PolicyChange};
+use portolan_federation::policy::Outcome;
 use portolan_federation::tls::Credentials;
 use portolan_federation::{Config, PeerPort, certs, start};
-use portolan_topology::policy::{Drain, DrainSpec, PolicyObject, Scope};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::common::{cluster, topology};
+use crate::common::{cluster, credentials, drain, port, topology};
 
 const VOTERS: [&str; 3] = ["a", "b", "c"];
 /// A group takes about 15 file descriptors, and 1,024 is a common limit.
 const AT_ONCE: usize = 24;
 
-fn command() -> Command {
-    let spec = DrainSpec {
-        scope: Scope::Region("r-a".parse().unwrap()),
-        services: None,
-        percent: 10,
-        over: Duration::ZERO,
-        restore_over: Duration::ZERO,
-        start_time: None,
-        end_time: None,
-        force: false,
-        reason: "a test".to_owned(),
-    };
-    Command {
-        change: PolicyChange::Apply(vec![PolicyObject::Drain(Drain { name: "drain".to_owned(), spec })]),
-        expected_revision: None,
-        owner: Default::default(),
-        take_over: false,
-        by: "test".to_owned(),
-        at: jiff::Timestamp::UNIX_EPOCH,
-    }
-}
-
 /// Starts one group, and waits until all its voters have applied a write.
 async fn form(seed: u64, credentials: [Arc<Credentials>; 3]) -> Result<(), String> {
-    let listeners = future::try_join_all(VOTERS.map(|_| TokioNet.listen(([127, 0, 0, 1], 0).into()))).await.unwrap();
+    let listeners = future::join_all(VOTERS.map(|_| port())).await;
     let ports = listeners.iter().map(|listener| listener.local_addr().unwrap().port());
     let topology = watch::Sender::new(Arc::new(topology(&VOTERS.into_iter().zip(ports).collect::<Vec<_>>())));
     let starts = listeners.into_iter().zip(credentials).enumerate().map(|(number, (listener, credentials))| {
@@ -71,7 +48,7 @@ async fn form(seed: u64, credentials: [Arc<Credentials>; 3]) -> Result<(), Strin
         // Writes are refused until the group has a leader.
         while !matches!(last, Some(Ok(Outcome::Applied { .. } | Outcome::Unchanged { .. }))) {
             sleep(Duration::from_millis(100)).await;
-            last = Some(voters[0].policy().write(command()).await);
+            last = Some(voters[0].policy().write(drain("r-a", 10)).await);
         }
         for voter in &voters {
             voter.policy().set().wait_for(|set| set.revision > 0).await.unwrap();
@@ -88,8 +65,7 @@ async fn voters_that_start_together_accept_a_write() {
     let starts = std::env::var("PORTOLAN_TEST_STARTS").map_or(8, |starts| starts.parse().unwrap());
     let folder = tempfile::tempdir().unwrap();
     certs::dev(folder.path(), &topology(&VOTERS.map(|name| (name, 1))), &[], jiff::Timestamp::now()).unwrap();
-    let credentials =
-        VOTERS.map(|name| Arc::new(Credentials::from_files(&certs::files_of(folder.path(), &cluster(name))).unwrap()));
+    let credentials = VOTERS.map(|name| credentials(folder.path(), name));
     let groups = stream::iter(0..starts).map(|seed| form(seed, credentials.clone())).buffer_unordered(AT_ONCE);
     let failures: Vec<_> = groups.filter_map(async |formed| formed.err()).collect().await;
     assert!(failures.is_empty(), "{} of {starts} groups failed:\n{}", failures.len(), failures.join("\n"));

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::env;
 use std::io::{self, BufRead, BufReader, Write as _};
 use std::path::Path;
-use std::process::{Command as Process, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use jiff::Timestamp;
 use portolan_federation::disk::DirDisk;
-use portolan_federation::policy::{Command, Config, Courier, Outcome, PolicyChange, Seat};
+use portolan_federation::policy::{Config, Courier, Outcome, Seat};
 use portolan_topology::names::{ClusterName, NetworkName, RegionName};
-use portolan_topology::policy::{Drain, DrainSpec, PolicyObject, Scope};
 use portolan_topology::topology::{Cluster, ControlPlane, DEFAULT_PEER_PORT, Region, Topology};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
+
+use crate::common::drain;
 
 /// Set only in the child: the data directory that it writes to.
 const DATA_DIR: &str = "PORTOLAN_TEST_KILL_DATA_DIR";
@@ -62,35 +62,13 @@ async fn open(dir: &Path) -> Seat {
     Seat::start(config, &disk, Arc::new(Nobody), &mut rng).await.unwrap()
 }
 
-fn command(number: u32) -> Command {
-    let spec = DrainSpec {
-        scope: Scope::Region("here".parse().unwrap()),
-        services: None,
-        percent: 1 + number % 100,
-        over: Duration::ZERO,
-        restore_over: Duration::ZERO,
-        start_time: None,
-        end_time: None,
-        force: false,
-        reason: "a test".to_owned(),
-    };
-    Command {
-        change: PolicyChange::Apply(vec![PolicyObject::Drain(Drain { name: "drain".to_owned(), spec })]),
-        expected_revision: None,
-        owner: Default::default(),
-        take_over: false,
-        by: "ada".to_owned(),
-        at: Timestamp::UNIX_EPOCH,
-    }
-}
-
 /// The child process's entry point, not a real test. It does nothing unless [`DATA_DIR`] is set.
 #[tokio::test]
 async fn child() {
     let Some(dir) = env::var_os(DATA_DIR) else { return };
     let policy = open(Path::new(&dir)).await;
     for number in 0.. {
-        if let Outcome::Applied { revision } = policy.write(command(number)).await.unwrap() {
+        if let Outcome::Applied { revision } = policy.write(drain("here", 1 + number % 100)).await.unwrap() {
             // Bypass the test harness, which captures output until the test ends.
             writeln!(io::stderr(), "acknowledged {revision}").unwrap();
         }
@@ -102,7 +80,7 @@ async fn kill_9_loses_nothing_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
     let mut acknowledged: Vec<u64> = Vec::new();
     for writes in ROUNDS {
-        let mut child = Process::new(env::current_exe().unwrap())
+        let mut child = Command::new(env::current_exe().unwrap())
             .args(["--exact", "kill::child", "--nocapture"])
             .env(DATA_DIR, dir.path())
             .stdout(Stdio::null())

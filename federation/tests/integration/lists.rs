@@ -5,19 +5,14 @@ use std::sync::Arc;
 
 use portolan_federation::disk::{DirDisk, Disk, MemoryDisk};
 use portolan_federation::model::{Local, Remote};
-use portolan_federation::net::{Net, TokioNet};
 use portolan_topology::names::{ClusterName, ServicePort};
 use portolan_topology::service::Health;
 use portolan_topology::view::Liveness;
 use tokio::sync::watch;
 
-use crate::common::{Ground, Member, checkout_at, cluster, local, ready_of, service};
+use crate::common::{Ground, Member, checkout, checkout_at, cluster, local, port, ready_of, service};
 
 const LIST: &str = "lists/a/checkout.shop-8080";
-
-fn checkout() -> ServicePort {
-    ServicePort { service: service("checkout"), port: 8080 }
-}
 
 fn key(name: &str) -> (ClusterName, ServicePort) {
     (cluster(name), checkout())
@@ -188,7 +183,7 @@ async fn a_silent_cluster_whose_endpoints_refuse_has_failed() {
     let a = ground.start("a").await;
     let mut b = ground.start("b").await;
     want(&b);
-    let closed = TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap().local_addr().unwrap();
+    let closed = port().await.local_addr().unwrap();
     a.local.send_replace(checkout_at(&[closed]));
     b.until("the list", |remote| hosts(remote) == (1, 0)).await;
     drop(a);
@@ -206,7 +201,7 @@ async fn a_silent_cluster_that_accepts_connections_and_leaves_calls_open_has_fai
     let mut b = ground.start("b").await;
     want(&b);
     // The kernel accepts connections, but no server handles them.
-    let open = TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+    let open = port().await;
     a.local.send_replace(checkout_at(&[open.local_addr().unwrap()]));
     b.until("the list", |remote| hosts(remote) == (1, 0)).await;
     let (hanging, heeded) = watch::channel(BTreeSet::new());

@@ -6,6 +6,8 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
+use crate::common::PROGRAM;
+
 const TOPOLOGY: &str = "\
 apiVersion: portolan.dev/v1alpha1
 kind: Topology
@@ -20,7 +22,7 @@ fn portolan(folder: &Path, arguments: &[&str]) -> Output {
 }
 
 fn command(folder: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_portolan"));
+    let mut command = Command::new(PROGRAM);
     command.current_dir(folder).args(arguments).env_clear().env("USER", "tester").stdin(Stdio::null());
     command
 }

@@ -1,9 +1,12 @@
 //! Whole control planes on loopback, and a bare ADS client.
 
 pub(crate) mod net;
+pub(crate) mod wait;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Output;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +17,9 @@ use envoy_types::pb::envoy::config::endpoint::v3::lb_endpoint::HostIdentifier;
 use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
 use envoy_types::pb::envoy::service::discovery::v3::{DiscoveryRequest, DiscoveryResponse};
 use envoy_types::pb::google::rpc::Status;
-use http_body_util::{BodyExt, Empty};
+use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use portolan_controlplane::config::{Config, SourceFrom, TopologyFrom, XdsPort};
 use portolan_controlplane::publishing::PublisherFrom;
@@ -31,12 +35,15 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
+use tokio::process::Command;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 /// The timeout of any single wait, however loaded the machine is.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_portolan");
 
 const EDS: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment";
 
@@ -127,8 +134,12 @@ endpoints:
     }
 
     pub(crate) async fn start(&mut self, cluster: &str) -> Running {
-        let config = self.config(cluster);
-        let running = start(config, Arc::new(MemoryDisk::default())).await.unwrap();
+        self.start_on(cluster, &MemoryDisk::default()).await
+    }
+
+    /// Starts a control plane on `disk`, and waits until it is ready.
+    pub(crate) async fn start_on(&mut self, cluster: &str, disk: &MemoryDisk) -> Running {
+        let running = start(self.config(cluster), Arc::new(disk.clone())).await.unwrap();
         tokio::time::timeout(LIMIT, running.readiness().wait()).await.unwrap();
         running
     }
@@ -229,16 +240,25 @@ fn line(endpoints: &envoy_types::pb::envoy::config::endpoint::v3::LocalityLbEndp
     line
 }
 
-/// `GET http://…`: the status and the body.
-pub(crate) async fn get(address: std::net::SocketAddr, path: &str) -> (u16, String) {
+async fn request(address: SocketAddr, method: &str, path: &str, body: &str) -> Response<String> {
     let stream = TokioNet.dial(&address.to_string()).await.unwrap();
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
-    let request = hyper::Request::get(path).header("host", "test").body(Empty::<Bytes>::new()).unwrap();
-    let response = sender.send_request(request).await.unwrap();
-    let status = response.status().as_u16();
-    let body = response.into_body().collect().await.unwrap().to_bytes();
-    (status, String::from_utf8(body.to_vec()).unwrap())
+    let request = Request::builder().method(method).uri(path).header("host", "test");
+    let request = request.body(Full::new(Bytes::from(body.to_owned()))).unwrap();
+    let (head, body) = sender.send_request(request).await.unwrap().into_parts();
+    Response::from_parts(head, String::from_utf8(body.collect().await.unwrap().to_bytes().to_vec()).unwrap())
+}
+
+/// One request to the admin port.
+pub(crate) async fn call(running: &Running, method: &str, path: &str, body: &str) -> Response<String> {
+    request(running.addresses().admin, method, path, body).await
+}
+
+/// `GET http://…`: the status and the body.
+pub(crate) async fn get(address: SocketAddr, path: &str) -> (u16, String) {
+    let response = request(address, "GET", path, "").await;
+    (response.status().as_u16(), response.into_body())
 }
 
 pub(crate) async fn get_json(running: &Running, path: &str) -> Value {
@@ -250,4 +270,32 @@ pub(crate) async fn get_json(running: &Running, path: &str) -> Value {
 /// Overwrites a file with invalid YAML.
 pub(crate) fn spoil(path: &Path) {
     std::fs::write(path, "kind: [").unwrap();
+}
+
+/// A command's exit status and output.
+#[derive(Debug)]
+pub(crate) struct Ran {
+    pub(crate) status: i32,
+    pub(crate) out: String,
+    pub(crate) err: String,
+}
+
+impl From<Output> for Ran {
+    fn from(output: Output) -> Self {
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        Self { status: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
+    }
+}
+
+impl Ran {
+    /// Runs `command` for at most [`LIMIT`].
+    pub(crate) async fn of(command: &mut Command) -> Self {
+        let output = tokio::time::timeout(LIMIT, command.kill_on_drop(true).output()).await;
+        output.unwrap_or_else(|_| panic!("timed out waiting for {:?}", command.as_std())).unwrap().into()
+    }
+
+    /// The exit status, and standard output followed by standard error.
+    pub(crate) fn combined(self) -> (i32, String) {
+        (self.status, self.out + &self.err)
+    }
 }

@@ -12,8 +12,9 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::fixture::{Fixture, RELEASES, call, until};
-use crate::common::{AdsClient, get_json, spoil};
+use super::fixture::{Fixture, RELEASES};
+use crate::common::wait::until_json;
+use crate::common::{AdsClient, call, get_json, spoil};
 
 /// Every object with only its stored status. The other status fields depend on the reporting control plane.
 fn stored(mut policies: Value) -> Value {
@@ -26,12 +27,12 @@ fn stored(mut policies: Value) -> Value {
 
 async fn has_the_recorded_policy(fixture: &Fixture, running: &Running) {
     let policies = stored(fixture.json("policies.json"));
-    until(async || get_json(running, "/api/v1/policies").await["revision"] == policies["revision"]).await;
+    until_json(running, "/api/v1/policies", "policy is loaded", |it| it["revision"] == policies["revision"]).await;
     assert_eq!(stored(get_json(running, "/api/v1/policies").await), policies);
     assert!(get_json(running, "/api/v1/history").await == fixture.json("history.json"), "the history differs");
     assert_eq!(get_json(running, "/api/v1/policies/Drain/zone-e2").await["status"]["phase"], "Complete");
     let group = &fixture.json("status.json")["policy"]["group"];
-    until(async || get_json(running, "/api/v1/status").await["policy"]["group"] == *group).await;
+    until_json(running, "/api/v1/status", "the group is known", |it| it["policy"]["group"] == *group).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -135,7 +136,7 @@ async fn journals_path_health_overrides_and_events_are_kept() {
     };
     let paths = without(fixture.json("status.json")["paths"].take(), "forMs");
     assert_eq!(paths[0]["state"], "degraded");
-    until(async || get_json(&running, "/api/v1/status").await["paths"][0].is_object()).await;
+    until_json(&running, "/api/v1/status", "paths are loaded", |it| it["paths"][0].is_object()).await;
     assert_eq!(without(get_json(&running, "/api/v1/status").await["paths"].take(), "forMs"), paths);
 
     let overrides = |mut answer: Value| without(answer["overrides"].take(), "expiresInSeconds");

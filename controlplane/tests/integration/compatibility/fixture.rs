@@ -5,13 +5,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
-use http_body_util::{BodyExt as _, Full};
-use hyper::body::Bytes;
-use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use portolan_controlplane::Running;
 use portolan_controlplane::config::{Config, PlaintextPort, SourceFrom, TopologyFrom, XdsPort};
 use portolan_controlplane::publishing::PublisherFrom;
@@ -26,7 +21,8 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::common::{AdsClient, LIMIT, get, get_json};
+use crate::common::wait::{until, until_json};
+use crate::common::{AdsClient, LIMIT, get};
 
 /// The folders of `tests/released/`.
 pub(crate) const RELEASES: [&str; 2] = ["0.1.0", "0.1.1"];
@@ -136,8 +132,9 @@ impl Fixture {
         let running = self.start("voter").await;
         let mut client = AdsClient::connect(&running, "e1", "a.shop:8080").await;
         client.next().await;
-        until(async || get(running.addresses().admin, "/api/v1/policies?consistent=true").await.0 == 200).await;
-        until(async || get_json(&running, "/api/v1/status").await["unreachable"].is_object()).await;
+        let leads = async || get(running.addresses().admin, "/api/v1/policies?consistent=true").await.0 == 200;
+        until(LIMIT, "the voter leads", leads).await;
+        until_json(&running, "/api/v1/status", "west-a is unreachable", |it| it["unreachable"].is_object()).await;
         (running, client)
     }
 }
@@ -163,26 +160,6 @@ impl Net for Isolated {
     async fn resolve(&self, _: &str) -> io::Result<Vec<SocketAddr>> {
         Err(io::ErrorKind::NotFound.into())
     }
-}
-
-pub(crate) async fn until(mut condition: impl AsyncFnMut() -> bool) {
-    let met = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(LIMIT, met).await.unwrap();
-}
-
-/// One request to the admin port.
-pub(crate) async fn call(running: &Running, method: &str, path: &str, body: &str) -> Response<String> {
-    let stream = TokioNet.dial(&running.addresses().admin.to_string()).await.unwrap();
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
-    tokio::spawn(connection);
-    let request = Request::builder().method(method).uri(path).header("host", "test");
-    let request = request.body(Full::new(Bytes::from(body.to_owned()))).unwrap();
-    let (head, body) = sender.send_request(request).await.unwrap().into_parts();
-    Response::from_parts(head, String::from_utf8(body.collect().await.unwrap().to_bytes().to_vec()).unwrap())
 }
 
 /// The path of every key in `value`, as `record.py` writes them.

@@ -6,13 +6,14 @@ use portolan_controlplane::admin::model::{Extended, Extension, Status};
 use regex::Regex;
 use serde_json::Value;
 
-use super::fixture::{Fixture, RELEASES, call, interface, keys, recorded, repository};
+use super::fixture::{Fixture, RELEASES, interface, keys, recorded, repository};
+use crate::common::{PROGRAM, call};
 
 #[test]
 fn commands_keep_their_flags_variables_defaults_and_values() {
     let next_flag = Regex::new(r"\n {2,6}(--?[a-zA-Z])").unwrap();
     for command in RELEASES.into_iter().flat_map(|release| interface(release).commands) {
-        let mut portolan = Command::new(env!("CARGO_BIN_EXE_portolan"));
+        let mut portolan = Command::new(PROGRAM);
         let output = portolan.args(&command.path).arg("--help").env_clear().output().unwrap();
         assert!(output.status.success(), "{:?} is gone", command.path);
         let help = String::from_utf8(output.stdout).unwrap();

@@ -5,7 +5,8 @@ use std::path::Path;
 
 use regex::Regex;
 
-use super::fixture::{Fixture, call, interface, keys, repository};
+use super::fixture::{Fixture, interface, keys, repository};
+use crate::common::call;
 
 fn page(name: &str) -> String {
     std::fs::read_to_string(repository("docs/reference").join(name)).unwrap()

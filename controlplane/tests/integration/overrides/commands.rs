@@ -1,7 +1,6 @@
 //! The commands as an operator runs them, against control planes on loopback.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use portolan_controlplane::{Running, start};
 use portolan_federation::disk::MemoryDisk;
@@ -11,7 +10,8 @@ use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::common::{LIMIT, Site, get_json};
+use crate::common::wait::until_json;
+use crate::common::{PROGRAM, Ran, Site, get_json};
 
 /// A control plane, and a shell that runs `portolan` commands against it.
 struct Operator(Running);
@@ -19,16 +19,10 @@ struct Operator(Running);
 impl Operator {
     /// Runs a command line, and returns its exit status, standard output and standard error.
     async fn run(&self, line: &str) -> (i32, String, String) {
-        let output = Command::new("sh")
-            .args(["-c", &format!(r#"portolan() {{ "$PROGRAM" "$@"; }}; {line}"#)])
-            .env("PROGRAM", env!("CARGO_BIN_EXE_portolan"))
-            .env("PORTOLAN_ADDRESS", self.0.addresses().admin.to_string())
-            .env("USER", "ada")
-            .output()
-            .await
-            .unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!(r#"portolan() {{ "$PROGRAM" "$@"; }}; {line}"#)]).env("PROGRAM", PROGRAM);
+        let ran = Ran::of(shell.env("PORTOLAN_ADDRESS", self.0.addresses().admin.to_string()).env("USER", "ada")).await;
+        (ran.status, ran.out, ran.err)
     }
 
     async fn ok(&self, line: &str) -> String {
@@ -40,15 +34,6 @@ impl Operator {
     async fn overrides(&self) -> Vec<Value> {
         get_json(&self.0, "/api/v1/overrides").await["overrides"].as_array().unwrap().clone()
     }
-
-    async fn until(&self, path: &str, holds: impl Fn(&Value) -> bool) {
-        let polling = async {
-            while !holds(&get_json(&self.0, path).await) {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        tokio::time::timeout(LIMIT, polling).await.unwrap();
-    }
 }
 
 /// `east-a`, the only voter, with `a.shop` in both of its zones. No client subscribes, so no endpoint is probed.
@@ -56,7 +41,7 @@ async fn east() -> (Site, Operator) {
     let mut site = Site::new().await;
     site.write("east-a", &[("e1", "127.0.0.2", true), ("e2", "127.0.0.3", true)]);
     let east = Operator(site.start("east-a").await);
-    east.until("/api/v1/services", |it| it["services"][0]["service"] == "a.shop").await;
+    until_json(&east.0, "/api/v1/services", "a.shop is known", |it| it["services"][0]["service"] == "a.shop").await;
     (site, east)
 }
 
@@ -67,8 +52,8 @@ async fn the_command_that_a_refused_drain_prints_works_without_a_quorum() {
     // `Site::start` uses one seed for all, which would give both clusters the same Raft member ID.
     let (disk, rng) = (Arc::new(MemoryDisk::default()), StdRng::seed_from_u64(8));
     let west = Operator(start(site.config("west-a"), Arc::new(TokioNet), disk, rng).await.unwrap());
-    west.until("/api/v1/status", |it| it["policy"]["leader"] == "east-a").await;
-    west.until("/api/v1/services", |it| it["services"][0]["service"] == "a.shop").await;
+    until_json(&west.0, "/api/v1/status", "east-a leads", |it| it["policy"]["leader"] == "east-a").await;
+    until_json(&west.0, "/api/v1/services", "a.shop is known", |it| it["services"][0]["service"] == "a.shop").await;
     east.0.stop().await;
 
     let address = west.0.addresses().admin;
@@ -127,7 +112,7 @@ async fn overrides_are_replaced_by_name_and_ended_by_service_or_all_at_once() {
     let ended: Value = serde_json::from_str(&east.ok("portolan resume capacity-estimate -o json").await).unwrap();
     assert_eq!((&ended["change"], &ended["overrides"][0]["name"]), (&json!("ended"), &expected[0]["name"]));
 
-    east.until("/api/v1/status", |it| it["policy"]["leader"] == "east-a").await;
+    until_json(&east.0, "/api/v1/status", "east-a leads", |it| it["policy"]["leader"] == "east-a").await;
     east.ok("portolan drain zone=e1 --reason both").await;
     let (status, _, warning) = east.run("portolan undrain zone=e1").await;
     assert!(status == 0 && warning.contains("warning: cluster east-a has a local drain of zone=e1"), "{warning}");

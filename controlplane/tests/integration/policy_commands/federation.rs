@@ -2,15 +2,14 @@
 
 use std::fs::{self, File};
 use std::process::Stdio;
-use std::time::Duration;
 
 use portolan_federation::disk::{DirDisk, Disk as _};
 use serde_json::Value;
 use tokio::process::{Child, Command};
-use tokio::time::{sleep, timeout};
 
-use super::{POLICY, Ran};
-use crate::common::{LIMIT, Site, get};
+use super::POLICY;
+use crate::common::wait::poll;
+use crate::common::{LIMIT, PROGRAM, Ran, Site, get};
 
 const EAST: &str = "east-a";
 const WEST: &str = "west-a";
@@ -54,7 +53,7 @@ impl Federation {
              --xds-addr=127.0.0.1:0 --admin-addr=127.0.0.1:0 --metrics-addr=127.0.0.1:0"
         );
         let _ = fs::remove_file(self.site.path(&format!("data-{cluster}/addresses.json")));
-        let mut command = Command::new(env!("CARGO_BIN_EXE_portolan"));
+        let mut command = Command::new(PROGRAM);
         command.args(flags.split(' ')).current_dir(self.site.path("")).env_clear().kill_on_drop(true);
         command.stdout(Stdio::null()).stderr(File::create(self.site.path(&format!("{cluster}.log"))).unwrap());
         self.processes.push((cluster, command.spawn().unwrap()));
@@ -75,25 +74,18 @@ impl Federation {
     }
 
     async fn until(&self, cluster: &str, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        let mut last = Value::Null;
-        let polling = async {
-            while last.is_null() || !holds(&last) {
-                sleep(Duration::from_millis(50)).await;
-                if let Some(admin) = self.admin(cluster) {
-                    last = serde_json::from_str(&get(admin.parse().unwrap(), path).await.1).unwrap_or_default();
-                }
-            }
+        let read = async || match self.admin(cluster) {
+            Some(admin) => serde_json::from_str(&get(admin.parse().unwrap(), path).await.1).unwrap_or_default(),
+            None => Value::Null,
         };
-        assert!(timeout(LIMIT, polling).await.is_ok(), "{cluster} {path}: {last}\n{}", self.log(cluster));
-        last
+        let found = poll(LIMIT, read, |value| !value.is_null() && holds(value)).await;
+        found.unwrap_or_else(|last| panic!("{cluster} {path}: {}\n{}", last.unwrap_or_default(), self.log(cluster)))
     }
 
     async fn run(&self, cluster: &str, line: &str) -> Ran {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_portolan"));
+        let mut command = Command::new(PROGRAM);
         command.args(line.split(' ')).current_dir(self.site.path(""));
-        let output = command.env("PORTOLAN_ADDRESS", self.admin(cluster).unwrap()).output().await.unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        Ran { status: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
+        Ran::of(command.env("PORTOLAN_ADDRESS", self.admin(cluster).unwrap())).await
     }
 
     async fn ok(&self, cluster: &str, line: &str) -> String {

@@ -28,6 +28,8 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::sync::watch;
 
+use crate::common::{PROGRAM, Ran};
+
 const TOPOLOGY: &str = "
 apiVersion: portolan.dev/v1alpha1
 kind: Topology
@@ -56,14 +58,6 @@ struct ControlPlane {
     _services: watch::Sender<Arc<LocalServices>>,
     _status: watch::Sender<Arc<SourceStatus>>,
     _folder: tempfile::TempDir,
-}
-
-/// A command's exit status and output.
-#[derive(Debug)]
-struct Ran {
-    status: i32,
-    out: String,
-    err: String,
 }
 
 /// `checkout.shop` with an endpoint in both zones, `cart.shop` with one in us-east-1b alone.
@@ -125,7 +119,7 @@ impl ControlPlane {
 
     /// Runs `portolan` with `words` as arguments and `input` on standard input.
     async fn run(&self, words: &[&str], input: &str) -> Ran {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_portolan"))
+        let mut child = Command::new(PROGRAM)
             .args(words)
             .env("PORTOLAN_ADDRESS", self.running.addresses().admin.to_string())
             .env("USER", "ada")
@@ -138,9 +132,7 @@ impl ControlPlane {
         // A command that reads no input may be gone before this.
         let _ = stdin.write_all(input.as_bytes()).await;
         drop(stdin);
-        let output = child.wait_with_output().await.unwrap();
-        let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-        Ran { status: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
+        child.wait_with_output().await.unwrap().into()
     }
 
     /// Asserts that a command succeeded, and returns its output.

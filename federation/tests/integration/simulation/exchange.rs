@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use portolan_federation::exchange::{Entries, Exchange, MAX_MESSAGE, Role};
 use portolan_federation::nodes::Election;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::*;
 
@@ -37,15 +37,6 @@ fn entries(all: &[(&str, &'static str)]) -> Entries {
     all.iter().map(|(key, payload)| ((*key).to_owned(), Bytes::from(*payload))).collect()
 }
 
-/// Waits for `condition`, for at most `millis` milliseconds of simulated time.
-async fn within(millis: u64, what: &str, condition: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !condition() {
-        assert!(begun.elapsed() < Duration::from_millis(millis), "{what}");
-        sleep(Duration::from_millis(10)).await;
-    }
-}
-
 /// Runs `script` with `a0`, `a1` and `b0`, once `a1` follows `a0`.
 fn simulate<F: Future<Output = ()> + 'static>(script: impl FnOnce([Replica; 3]) -> F + 'static) {
     const HOSTS: [&str; 3] = ["a0", "a1", "b0"];
@@ -63,17 +54,16 @@ fn simulate<F: Future<Output = ()> + 'static>(script: impl FnOnce([Replica; 3]) 
         .build();
     let replicas = Rc::new(RefCell::new(BTreeMap::new()));
     for (seed, host) in (0..).zip(HOSTS) {
-        let name = cluster(&host[..1]);
-        let credentials = Credentials::from_files(&certs::files_of(folder.path(), &name)).unwrap();
+        let name = &host[..1];
         let election = if host == "a1" { Election::Another(None) } else { Election::Us { until: None } };
         let election = watch::Sender::new(election);
         let all = HOSTS.iter().filter(|other| other[..1] == host[..1]);
         let all = all.map(|host| (node(host), format!("{host}:{PEER_PORT}"))).collect();
         let config = RefCell::new(Some(Config {
-            cluster: name,
+            cluster: cluster(name),
             node: node(host),
             topology: watch::channel(Arc::new(topology.clone())).1,
-            credentials: Arc::new(credentials),
+            credentials: credentials(folder.path(), name),
             port: PeerPort::At((Ipv4Addr::UNSPECIFIED, PEER_PORT).into()),
             nodes: Nodes { all, election: election.subscribe() },
         }));
@@ -90,10 +80,10 @@ fn simulate<F: Future<Output = ()> + 'static>(script: impl FnOnce([Replica; 3]) 
         });
     }
     sim.client("script", async move {
-        within(10_000, "all have started", || replicas.borrow().len() == HOSTS.len()).await;
+        until(Duration::from_secs(10), "all have started", || replicas.borrow().len() == HOSTS.len()).await;
         let [a0, a1, b0] = HOSTS.map(|host| replicas.borrow()[host].clone());
-        within(10_000, "a1 follows a0", || a1.role() == Role::Follower(node("a0"))).await;
-        within(10_000, "a0 hears a1", || a0.exchange.shared().borrow().contains(&node("a1"))).await;
+        until(Duration::from_secs(10), "a1 follows a0", || a1.role() == Role::Follower(node("a0"))).await;
+        until(Duration::from_secs(10), "a0 hears a1", || a0.exchange.shared().borrow().contains(&node("a1"))).await;
         script([a0, a1, b0]).await;
         Ok(())
     });
@@ -118,10 +108,10 @@ fn messages_reach_the_current_publisher_and_queues_are_bounded() {
         assert!(other_topic.is_empty() && at_a1.is_empty());
 
         a0.election.send_replace(Election::Another(None));
-        within(500, "a1 has no publisher", || a1.role() == Role::Unconnected).await;
+        until(Duration::from_millis(500), "a1 has no publisher", || a1.role() == Role::Unconnected).await;
         assert!(!a1.exchange.send_to_publisher(TOPIC, Bytes::new()));
         a1.election.send_replace(Election::Us { until: None });
-        within(500, "a0 follows a1", || a0.role() == Role::Follower(node("a1"))).await;
+        until(Duration::from_millis(500), "a0 follows a1", || a0.role() == Role::Follower(node("a1"))).await;
         assert!(a0.exchange.send_to_publisher(TOPIC, "later".into()));
         assert_eq!(at_a1.recv().await.unwrap().payload, "later");
     });
@@ -133,16 +123,22 @@ fn a_replica_notices_a_silent_publisher_and_gets_the_whole_state_when_it_reconne
         let first = entries(&[("kept", "1"), ("changed", "1"), ("removed", "1")]);
         a0.exchange.share(TOPIC, first.clone());
         a1.exchange.share(TOPIC, entries(&[("own", "1")]));
-        within(200, "a0's state arrives", || a1.shared_by("a0") == Some(first.clone())).await;
-        within(200, "a1's state arrives", || a0.shared_by("a1") == Some(entries(&[("own", "1")]))).await;
+        until(Duration::from_millis(200), "a0's state arrives", || a1.shared_by("a0") == Some(first.clone())).await;
+        until(Duration::from_millis(200), "a1's state arrives", || {
+            a0.shared_by("a1") == Some(entries(&[("own", "1")]))
+        })
+        .await;
 
         turmoil::partition("a0", "a1");
-        within(2100, "a1 notices", || a1.role() == Role::Unconnected && a1.shared_by("a0").is_none()).await;
+        until(Duration::from_millis(2100), "a1 notices", || {
+            a1.role() == Role::Unconnected && a1.shared_by("a0").is_none()
+        })
+        .await;
         assert_eq!(a0.role(), Role::Publisher);
         let second = entries(&[("kept", "1"), ("changed", "2")]);
         a0.exchange.share(TOPIC, second.clone());
         turmoil::repair("a0", "a1");
-        within(30_000, "a1 follows again", || a1.role() == Role::Follower(node("a0"))).await;
+        until(Duration::from_secs(30), "a1 follows again", || a1.role() == Role::Follower(node("a0"))).await;
         assert_eq!(a1.shared_by("a0"), Some(second));
     });
 }
@@ -153,14 +149,16 @@ fn the_publishers_records_reach_every_replica_of_another_cluster() {
         for records in [entries(&[("x", "1"), ("y/z", "1")]), entries(&[("x", "2")]), Entries::new()] {
             b0.exchange.gossip(TOPIC, records.clone());
             let arrived = |replica: &Replica| replica.records_of("b").unwrap_or_default() == records;
-            within(5000, "b's records arrive", || arrived(&a0) && arrived(&a1)).await;
+            until(Duration::from_secs(5), "b's records arrive", || arrived(&a0) && arrived(&a1)).await;
         }
 
         a0.exchange.gossip(TOPIC, entries(&[("of-a0", "1")]));
         a1.exchange.gossip(TOPIC, entries(&[("of-a1", "1")]));
-        within(5000, "a0's records arrive", || b0.records_of("a") == Some(entries(&[("of-a0", "1")]))).await;
+        until(Duration::from_secs(5), "a0's records arrive", || b0.records_of("a") == Some(entries(&[("of-a0", "1")])))
+            .await;
         a0.election.send_replace(Election::Another(None));
         a1.election.send_replace(Election::Us { until: None });
-        within(15_000, "a1's replace them", || b0.records_of("a") == Some(entries(&[("of-a1", "1")]))).await;
+        until(Duration::from_secs(15), "a1's replace them", || b0.records_of("a") == Some(entries(&[("of-a1", "1")])))
+            .await;
     });
 }

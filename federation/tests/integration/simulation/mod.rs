@@ -16,9 +16,8 @@ use portolan_federation::disk::MemoryDisk;
 use portolan_federation::model::{Local, Remote};
 use portolan_federation::net::{BoxStream, Listener, Net};
 use portolan_federation::nodes::Nodes;
-use portolan_federation::tls::Credentials;
 use portolan_federation::{Config, PeerPort, certs, start};
-use portolan_topology::names::{NodeName, ServicePort};
+use portolan_topology::names::NodeName;
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 use rand::SeedableRng;
@@ -26,7 +25,7 @@ use rand::rngs::StdRng;
 use tokio::sync::watch;
 use turmoil::net::{TcpListener, TcpStream};
 
-use crate::common::{checkout_at, cluster, ready_of, service, topology};
+use crate::common::{checkout, checkout_at, cluster, credentials, ready_of, topology, until};
 
 const PEER_PORT: u16 = 7443;
 const BACKEND_PORT: u16 = 8080;
@@ -85,7 +84,7 @@ async fn member(
         cluster: cluster(name),
         node: NodeName::new("0")?,
         topology: watch::channel(topology).1,
-        credentials: Arc::new(Credentials::from_files(&certs::files_of(&certificates, &cluster(name)))?),
+        credentials: credentials(&certificates, name),
         port: PeerPort::At((Ipv4Addr::UNSPECIFIED, PEER_PORT).into()),
         nodes: Nodes::alone(),
     };
@@ -93,8 +92,7 @@ async fn member(
     let federation = start(config, Arc::new(SimulatedNet), Arc::new(disk), rng).await?;
     let (local, receiver) = watch::channel(checkout_at(&[(turmoil::lookup(name), BACKEND_PORT).into()]));
     federation.publish(receiver);
-    let wanted = ServicePort { service: service("checkout"), port: 8080 };
-    federation.want(watch::channel(BTreeSet::from([wanted])).1);
+    federation.want(watch::channel(BTreeSet::from([checkout()])).1);
     members.borrow_mut().insert(name, Ends { local, remote: federation.remote() });
     let backend = TcpListener::bind((IpAddr::V4(Ipv4Addr::UNSPECIFIED), BACKEND_PORT)).await?;
     loop {
@@ -103,18 +101,9 @@ async fn member(
 }
 
 /// Waits until `name`'s view of remote clusters satisfies `condition`, in simulated time.
-async fn until(members: &Members, name: &str, what: &str, condition: impl Fn(&Remote) -> bool) {
-    let begun = tokio::time::Instant::now();
-    loop {
-        let ends = members.borrow().get(name).cloned();
-        if let Some(ends) = ends
-            && condition(&ends.remote.borrow())
-        {
-            return;
-        }
-        assert!(begun.elapsed() < Duration::from_secs(60), "{name}: {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+async fn sees(members: &Members, name: &str, what: &str, condition: impl Fn(&Remote) -> bool) {
+    let holds = || members.borrow().get(name).is_some_and(|ends| condition(&ends.remote.borrow()));
+    until(Duration::from_secs(60), &format!("{name}: {what}"), holds).await;
 }
 
 fn liveness(remote: &Remote, of: &str) -> Liveness {
@@ -163,16 +152,16 @@ fn simulate_with<const N: usize, F: Future<Output = ()> + 'static>(
 fn a_partition_drops_nothing_and_what_changed_meanwhile_comes_after() {
     simulate(|members| async move {
         for name in ["b", "c"] {
-            until(&members, name, "a's facts and list", |remote| {
+            sees(&members, name, "a's facts and list", |remote| {
                 ready_of(remote, "a") == Some(1) && remote.lists.keys().any(|(of, _)| *of == cluster("a"))
             })
             .await;
         }
         turmoil::partition("a", "b");
         turmoil::partition("a", "c");
-        until(&members, "b", "a suspected", |remote| liveness(remote, "a") != Liveness::Fresh).await;
+        sees(&members, "b", "a suspected", |remote| liveness(remote, "a") != Liveness::Fresh).await;
         // A cluster that is cut off from all others assumes that the fault is its own, and drops no remote state.
-        until(&members, "a", "b quiet as well", |remote| liveness(remote, "b") != Liveness::Fresh).await;
+        sees(&members, "a", "b quiet as well", |remote| liveness(remote, "b") != Liveness::Fresh).await;
         let (a, b) = (members.borrow()["a"].clone(), members.borrow()["b"].clone());
         assert_eq!(ready_of(&a.remote.borrow(), "b"), Some(1));
         assert_eq!(ready_of(&b.remote.borrow(), "a"), Some(1));
@@ -182,7 +171,7 @@ fn a_partition_drops_nothing_and_what_changed_meanwhile_comes_after() {
         turmoil::repair("a", "b");
         turmoil::repair("a", "c");
         for name in ["b", "c"] {
-            until(&members, name, "a back, with its change", |remote| {
+            sees(&members, name, "a back, with its change", |remote| {
                 liveness(remote, "a") == Liveness::Fresh && ready_of(remote, "a") == Some(2)
             })
             .await;
@@ -193,7 +182,7 @@ fn a_partition_drops_nothing_and_what_changed_meanwhile_comes_after() {
 #[test]
 fn gossip_goes_round_a_broken_link() {
     simulate(|members| async move {
-        until(&members, "b", "a's facts", |remote| ready_of(remote, "a") == Some(1)).await;
+        sees(&members, "b", "a's facts", |remote| ready_of(remote, "a") == Some(1)).await;
         turmoil::partition("a", "b");
         // Long enough for every stream between a and b to time out.
         tokio::time::sleep(Duration::from_secs(10)).await;
@@ -201,7 +190,7 @@ fn gossip_goes_round_a_broken_link() {
         assert_eq!(liveness(&b.remote.borrow(), "a"), Liveness::Fresh, "c tells of it");
         let backend = turmoil::lookup("a");
         a.local.send_replace(checkout_at(&[(backend, BACKEND_PORT).into(), (backend, BACKEND_PORT + 1).into()]));
-        until(&members, "b", "the change, through c", |remote| ready_of(remote, "a") == Some(2)).await;
+        sees(&members, "b", "the change, through c", |remote| ready_of(remote, "a") == Some(2)).await;
     });
 }
 
@@ -209,7 +198,7 @@ fn gossip_goes_round_a_broken_link() {
 async fn roll(members: &Members, from: &'static str, to: &str, port: u16) -> Duration {
     let (address, begun) = (SocketAddr::new(turmoil::lookup(from), port), tokio::time::Instant::now());
     members.borrow()[from].local.send_replace(checkout_at(&[address]));
-    until(members, to, "the new endpoint", |remote| {
+    sees(members, to, "the new endpoint", |remote| {
         let lists = remote.lists.iter().filter(|((of, _), _)| *of == cluster(from));
         lists.flat_map(|(_, list)| list.endpoints.values().flatten()).any(|endpoint| endpoint.address == address)
     })
@@ -220,7 +209,7 @@ async fn roll(members: &Members, from: &'static str, to: &str, port: u16) -> Dur
 #[test]
 fn endpoint_lists_go_round_a_broken_link_within_five_seconds() {
     simulate(|members| async move {
-        until(&members, "a", "b's facts", |remote| ready_of(remote, "b") == Some(1)).await;
+        sees(&members, "a", "b's facts", |remote| ready_of(remote, "b") == Some(1)).await;
         roll(&members, "b", "a", 9000).await;
         turmoil::partition("a", "b");
         let first = roll(&members, "b", "a", 9001).await;
@@ -241,7 +230,7 @@ fn endpoint_lists_follow_a_chain_of_clusters() {
         for (one, other) in [("a", "c"), ("a", "d"), ("b", "d")] {
             turmoil::partition(one, other);
         }
-        until(&members, "a", "d's facts", |remote| ready_of(remote, "d") == Some(1)).await;
+        sees(&members, "a", "d's facts", |remote| ready_of(remote, "d") == Some(1)).await;
         roll(&members, "d", "a", 9000).await;
         assert!(roll(&members, "d", "a", 9001).await < Duration::from_secs(1));
     });
