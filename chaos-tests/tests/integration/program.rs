@@ -13,21 +13,21 @@ fn chaos(arguments: &[&str]) -> Output {
     Command::new(PROGRAM).args(arguments).stdin(Stdio::null()).output().unwrap()
 }
 
-fn said(output: &Output) -> (Option<i32>, String) {
+fn status_and_stderr(output: &Output) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
 /// A child process that is killed on drop, so that a failed test does not leak it.
-struct Kept(Child);
+struct Process(Child);
 
-impl Drop for Kept {
+impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-impl Kept {
+impl Process {
     fn start(command: &mut Command) -> Self {
         Self(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap())
     }
@@ -35,13 +35,13 @@ impl Kept {
     /// Reads lines until one contains `text`.
     fn read_until(&mut self, text: &str) {
         let mut lines = BufReader::new(self.0.stdout.as_mut().unwrap()).lines();
-        assert!(lines.any(|line| line.is_ok_and(|line| line.contains(text))), "it never said `{text}`");
+        assert!(lines.any(|line| line.is_ok_and(|line| line.contains(text))), "it never printed `{text}`");
     }
 }
 
-fn backend(address: SocketAddr) -> Kept {
+fn backend(address: SocketAddr) -> Process {
     let mut command = Command::new(PROGRAM);
-    let mut backend = Kept::start(command.args(["backend", "--name=b"]).arg(format!("--listen={address}")));
+    let mut backend = Process::start(command.args(["backend", "--name=b"]).arg(format!("--listen={address}")));
     backend.read_until("listening");
     backend
 }
@@ -61,20 +61,20 @@ fn a_backend_ends_when_its_runner_does() {
 }
 
 #[test]
-fn a_backend_that_is_told_to_finish_does() {
+fn a_backend_exits_on_the_finish_command() {
     let mut backend = backend(free_address());
     backend.0.stdin.as_mut().unwrap().write_all(b"finish\n").unwrap();
     assert!(backend.0.wait().unwrap().success());
 }
 
 #[test]
-fn a_backend_says_which_address_it_cannot_have() {
+fn a_backend_reports_the_address_that_it_cannot_bind() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let mut command = Command::new(PROGRAM);
     command.args(["backend", "--name=b", &format!("--listen={address}")]);
     // Standard input stays open, so the process must exit by itself.
-    let mut refused = Kept(command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
+    let mut refused = Process(command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
     let mut message = String::new();
     refused.0.stderr.as_mut().unwrap().read_to_string(&mut message).unwrap();
     assert_eq!(refused.0.wait().unwrap().code(), Some(1));
@@ -83,10 +83,10 @@ fn a_backend_says_which_address_it_cannot_have() {
 
 #[test]
 fn another_build_is_killed_with_its_runner() {
-    let mut supervised = Kept::start(Command::new(PROGRAM).args(["supervise", "sleep", "600"]));
+    let mut supervised = Process::start(Command::new(PROGRAM).args(["supervise", "sleep", "600"]));
     drop(supervised.0.stdin.take());
-    assert_eq!(supervised.0.wait().unwrap().code(), Some(128 + 9), "as a shell says SIGKILL");
-    let (status, _) = said(&chaos(&["supervise", "/no/such/program"]));
+    assert_eq!(supervised.0.wait().unwrap().code(), Some(128 + 9), "as a shell reports SIGKILL");
+    let (status, _) = status_and_stderr(&chaos(&["supervise", "/no/such/program"]));
     assert_eq!(status, Some(1));
 }
 
@@ -98,7 +98,7 @@ fn the_program_is_portolan_too() {
 }
 
 #[test]
-fn the_list_names_every_scenario_and_says_what_it_is_about() {
+fn the_list_names_and_describes_every_scenario() {
     let list = String::from_utf8(chaos(&["list"]).stdout).unwrap();
     for builtin in portolan_chaos::scenario::builtin::all() {
         assert!(list.lines().any(|line| line.starts_with(builtin.name) && line.len() > builtin.name.len() + 20));
@@ -112,19 +112,19 @@ fn the_completion_script_has_the_subcommands_and_flags() {
 }
 
 #[test]
-fn a_wrong_command_line_is_2_and_says_what_would_be_right() {
-    let (status, message) = said(&chaos(&["run", "region-los"]));
+fn a_wrong_command_line_is_status_2_with_a_suggestion() {
+    let (status, message) = status_and_stderr(&chaos(&["run", "region-los"]));
     assert_eq!(status, Some(2));
     assert!(message.contains("did you mean `region-loss`?"), "{message}");
-    assert_eq!(said(&chaos(&["run"])).0, Some(2));
-    assert_eq!(said(&chaos(&["run", "zone-loss", "--rport", "x"])).0, Some(2));
+    assert_eq!(status_and_stderr(&chaos(&["run"])).0, Some(2));
+    assert_eq!(status_and_stderr(&chaos(&["run", "zone-loss", "--rport", "x"])).0, Some(2));
 }
 
 #[test]
 fn a_simulation_ends_with_its_figures_which_its_seed_repeats() {
     let simulate = || chaos(&["simulate", "--clusters", "5", "--changes", "20", "--seed", "3"]);
     let (first, again) = (simulate(), simulate());
-    assert_eq!(said(&first), (Some(0), String::new()));
+    assert_eq!(status_and_stderr(&first), (Some(0), String::new()));
     let table = String::from_utf8(first.stdout).unwrap();
     assert_eq!(String::from_utf8(again.stdout).unwrap(), table);
     let figures: serde_json::Value = serde_json::from_str(table.lines().last().unwrap()).unwrap();
@@ -134,13 +134,13 @@ fn a_simulation_ends_with_its_figures_which_its_seed_repeats() {
     assert!(0 < p50 && p50 <= p99 && p99 < 2_000, "{table}");
     let (all, heartbeats) = (figure("bytes_per_second_per_node"), figure("heartbeat_bytes_per_second_per_node"));
     assert!(0 < heartbeats && heartbeats < all && all < 100_000, "{table}");
-    assert_eq!(said(&chaos(&["simulate", "--clusters", "1"])).0, Some(2));
+    assert_eq!(status_and_stderr(&chaos(&["simulate", "--clusters", "1"])).0, Some(2));
 }
 
 #[test]
 fn steady_demand_is_quiet_in_a_simulation_and_health_passes_a_burst() {
     let output = chaos(&Vec::from_iter("simulate --clusters 4 --services 100 --demand 10 --rate 10".split(' ')));
-    assert_eq!(said(&output), (Some(0), String::new()));
+    assert_eq!(status_and_stderr(&output), (Some(0), String::new()));
     let table = String::from_utf8(output.stdout).unwrap();
     let figures: serde_json::Value = serde_json::from_str(table.lines().last().unwrap()).unwrap();
     let figure = |path: &str| figures.pointer(path).unwrap().as_u64().unwrap();
@@ -149,12 +149,12 @@ fn steady_demand_is_quiet_in_a_simulation_and_health_passes_a_burst() {
 }
 
 #[test]
-fn a_bad_scenario_is_1_and_shows_the_place() {
+fn a_bad_scenario_is_status_1_with_the_location() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("s.yaml");
     std::fs::write(&file, SCENARIO.replace("duration: 30s", "duratoin: 30s")).unwrap();
     std::fs::write(folder.path().join("topology.yaml"), TOPOLOGY).unwrap();
-    let (status, message) = said(&chaos(&["run", file.to_str().unwrap()]));
+    let (status, message) = status_and_stderr(&chaos(&["run", file.to_str().unwrap()]));
     assert_eq!(status, Some(1));
     assert!(message.contains("s.yaml:11:3: unknown field `duratoin`"), "{message}");
     assert!(message.contains("did you mean `duration`?"), "{message}");
@@ -163,7 +163,7 @@ fn a_bad_scenario_is_1_and_shows_the_place() {
 #[test]
 fn a_missing_file_is_named() {
     for arguments in [["run", "/no/such.yaml"].as_slice(), &["run", "zone-loss", "--topology", "/no/such.yaml"]] {
-        let (status, message) = said(&chaos(arguments));
+        let (status, message) = status_and_stderr(&chaos(arguments));
         assert_eq!(status, Some(1));
         assert!(message.contains("cannot read /no/such.yaml"), "{message}");
     }
@@ -200,10 +200,10 @@ spec:
 
 /// Starts a run of [`SCENARIO`] with its folder in `temporary`. The environment sets a control plane flag that would
 /// keep the run's control planes from starting if they inherited it.
-fn tiny_run(scenario: &Path, temporary: &Path) -> Kept {
+fn tiny_run(scenario: &Path, temporary: &Path) -> Process {
     let mut command = Command::new(PROGRAM);
     command.arg("run").arg(scenario).env("TMPDIR", temporary).env("PORTOLAN_DEV", "true");
-    Kept::start(command.current_dir(temporary))
+    Process::start(command.current_dir(temporary))
 }
 
 fn folders(temporary: &Path) -> Vec<PathBuf> {
@@ -290,7 +290,7 @@ fn several_scenarios_share_an_index_and_one_that_cannot_be_staged_fails() {
     // Without a PATH there is no `unshare`.
     let mut command = Command::new(PROGRAM);
     let output = command.args(["run", "cut.yaml", "sick.yaml"]).current_dir(&folder).env("PATH", "").output().unwrap();
-    let (status, message) = said(&output);
+    let (status, message) = status_and_stderr(&output);
     assert_eq!(status, Some(1));
     assert!(message.contains("cannot stage the network of cut") && message.contains("util-linux"), "{message}");
     let printed = String::from_utf8_lossy(&output.stdout);

@@ -56,12 +56,12 @@ impl Strategy for Begun {
 
 #[tokio::test]
 async fn an_answer_begins_with_its_first_message_not_with_its_head() {
-    let (speak, told) = watch::channel(false);
+    let (release, released) = watch::channel(false);
     let address = server(move |_, mut respond| {
-        let mut told = told.clone();
+        let mut released = released.clone();
         async move {
             let mut answer = respond.send_response(Response::new(()), false).unwrap();
-            told.wait_for(|told| *told).await.unwrap();
+            released.wait_for(|released| *released).await.unwrap();
             answer.send_data(Bytes::from_static(b"token"), false).unwrap();
             answer.send_trailers(HeaderMap::new()).unwrap();
         }
@@ -73,7 +73,7 @@ async fn an_answer_begins_with_its_first_message_not_with_its_head() {
     let mut channel = Channel::over("checkout.shop", resolutions, options);
     let mut response = post(&mut channel, tonic::body::Body::empty()).await.into_body();
     assert_eq!(begun.load(Relaxed), 0, "the head is all that came");
-    speak.send_replace(true);
+    release.send_replace(true);
     assert_eq!(response.frame().await.unwrap().unwrap().into_data().unwrap(), "token");
     assert_eq!(begun.load(Relaxed), 1);
     assert!(response.frame().await.unwrap().unwrap().is_trailers());
@@ -115,7 +115,7 @@ async fn other_calls_go_to_a_new_endpoint_beside_a_stream_of_which_only_the_head
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_endpoint_that_answers_no_call_is_avoided_by_callers_who_give_up() {
+async fn an_endpoint_that_answers_no_call_is_avoided_by_callers_that_time_out() {
     let backends = Backend::start_many(2).await;
     let (channel, _source) = channel(over(&[backends[0].address, backends[1].address]), 2).await;
     let both = async {
@@ -139,7 +139,7 @@ async fn an_endpoint_that_answers_no_call_is_avoided_by_callers_who_give_up() {
 }
 
 #[tokio::test]
-async fn a_call_that_nobody_waits_for_is_neither_a_success_nor_an_error_in_load_reports() {
+async fn an_abandoned_call_is_neither_a_success_nor_an_error_in_load_reports() {
     let backend = Backend::start().await;
     backend.behaviour.latency.store(600_000, Relaxed);
     let load = LoadRecorder::new();
@@ -155,19 +155,19 @@ async fn a_call_that_nobody_waits_for_is_neither_a_success_nor_an_error_in_load_
 }
 
 #[tokio::test]
-async fn what_trailers_say_of_load_is_reported_and_garbage_fails_no_call() {
+async fn load_in_trailers_is_reported_and_garbage_fails_no_call() {
     let report = OrcaReport { cpu_utilization: 0.5, ..OrcaReport::default() }.encode_to_vec();
     let mut good = MetadataMap::new();
     good.insert_bin("endpoint-load-metrics-bin", MetadataValue::from_bytes(&report));
     let garbage =
         |text: &str| HeaderMap::from_iter([("endpoint-load-metrics-bin".parse().unwrap(), text.parse().unwrap())]);
     // Invalid base64; an invalid message in valid base64; a utilization of NaN.
-    let mut said = vec![good.into_headers(), garbage("%%%"), garbage("/////w"), garbage("CQAAAAAAAPh/")];
-    let calls = said.len();
-    said.reverse();
-    let said = Arc::new(Mutex::new(said));
+    let mut remaining = vec![good.into_headers(), garbage("%%%"), garbage("/////w"), garbage("CQAAAAAAAPh/")];
+    let calls = remaining.len();
+    remaining.reverse();
+    let remaining = Arc::new(Mutex::new(remaining));
     let address = server(move |_, respond| {
-        let trailers = said.lock().unwrap().pop().unwrap();
+        let trailers = remaining.lock().unwrap().pop().unwrap();
         async move { answer(respond, trailers) }
     })
     .await;
@@ -184,22 +184,22 @@ async fn what_trailers_say_of_load_is_reported_and_garbage_fails_no_call() {
 }
 
 #[tokio::test]
-async fn each_attempt_tells_the_server_what_is_left_of_the_deadline() {
-    let told = Arc::new(Mutex::new(Vec::<u64>::new()));
-    let seen = Arc::clone(&told);
-    let refuses = server(move |request, mut respond| {
+async fn each_attempt_sends_the_remaining_deadline() {
+    let timeouts = Arc::new(Mutex::new(Vec::<u64>::new()));
+    let seen = Arc::clone(&timeouts);
+    let refusing = server(move |request, mut respond| {
         let timeout = request.headers()["grpc-timeout"].to_str().unwrap().strip_suffix('u').unwrap().parse().unwrap();
         seen.lock().unwrap().push(timeout);
         async move { respond.send_reset(h2::Reason::REFUSED_STREAM) }
     })
     .await;
-    let (channel, _source) = channel(over(&[refuses]), 1).await;
+    let (channel, _source) = channel(over(&[refusing]), 1).await;
     let mut request = Request::new(HealthCheckRequest::default());
     request.set_timeout(Duration::from_secs(60));
     HealthClient::new(channel).check(request).await.unwrap_err();
-    let told = told.lock().unwrap();
-    assert!(told.len() > 1 && told[0] <= 60_000_000, "{told:?}");
-    assert!(told.windows(2).all(|pair| pair[1] < pair[0]), "{told:?}");
+    let timeouts = timeouts.lock().unwrap();
+    assert!(timeouts.len() > 1 && timeouts[0] <= 60_000_000, "{timeouts:?}");
+    assert!(timeouts.windows(2).all(|pair| pair[1] < pair[0]), "{timeouts:?}");
 }
 
 #[tokio::test]
@@ -246,9 +246,9 @@ async fn details_that_are_no_base64_leave_a_call_its_status() {
 
 /// Keeps the cost and the prompt of the last request.
 #[derive(Debug)]
-struct Told(watch::Sender<(Cost, Vec<u64>)>);
+struct LastRequest(watch::Sender<(Cost, Vec<u64>)>);
 
-impl Strategy for Told {
+impl Strategy for LastRequest {
     type Node = ();
     type Table = ();
 
@@ -260,13 +260,13 @@ impl Strategy for Told {
 }
 
 #[tokio::test]
-async fn what_a_caller_says_of_cost_and_prompt_reaches_the_strategy() {
-    let (backend, told) = (Backend::start().await, watch::Sender::default());
+async fn a_calls_cost_and_prompt_reach_the_strategy() {
+    let (backend, recorded) = (Backend::start().await, watch::Sender::default());
     let (_source, resolutions) = watch::channel(Resolution::from(over(&[backend.address])));
-    let options = Options { strategies: Told(told.clone()).into(), ..Options::new(1) };
+    let options = Options { strategies: LastRequest(recorded.clone()).into(), ..Options::new(1) };
     let cost = Cost { first: 900, rest: 40 };
     let mut request = Request::new(HealthCheckRequest::default());
     request.extensions_mut().insert(RequestHints { cost, prefix: Some([7, 8].into()), ..RequestHints::default() });
     HealthClient::new(Channel::over("checkout.shop", resolutions, options)).check(request).await.unwrap();
-    assert_eq!(*told.borrow(), (cost, vec![7, 8]));
+    assert_eq!(*recorded.borrow(), (cost, vec![7, 8]));
 }

@@ -68,10 +68,10 @@ impl Dial for Silence {
 
 #[tokio::test]
 async fn no_more_calls_wait_for_an_endpoint_than_the_cluster_lets() {
-    let nobody = SocketAddr::from(([127, 0, 0, 1], 1));
+    let unreachable = SocketAddr::from(([127, 0, 0, 1], 1));
     // Calls wait for the connection until the connect timeout.
     let connect_timeout = Duration::from_secs(3600);
-    let plain = assignment(vec![vec![locality("a", 1, &[nobody])]]);
+    let plain = assignment(vec![vec![locality("a", 1, &[unreachable])]]);
     let limited = Assignment { max_pending_requests: Some(2), connect_timeout, ..plain };
     let (_source, resolutions) = watch::channel(Resolution::from(limited));
     let options = Options { dial: Arc::new(Silence), ..Options::new(3) };
@@ -111,7 +111,7 @@ async fn a_new_assignment_is_taken_and_removed_endpoints_finish_what_they_have()
 }
 
 #[tokio::test]
-async fn a_name_that_comes_to_nothing_fails_at_once_and_says_which_resource() {
+async fn an_unknown_name_fails_at_once_and_names_the_resource() {
     let (source, resolutions) = watch::channel(Resolution::Pending);
     let channel = Channel::over("checkout.shop", resolutions, Options::new(1));
     let waiting = tokio::spawn({
@@ -164,6 +164,6 @@ async fn calls_are_counted_for_load_reports() {
     let line = report.values().flat_map(|cluster| &cluster.localities).next().unwrap();
     assert_eq!((line.issued, line.succeeded, line.failed, line.in_progress), (4, 3, 1, 0));
     assert_eq!(&*line.locality.zone, "a");
-    let (well, badly) = balancer(&channel).wanted()[0].outcomes();
-    assert_eq!((well, badly), (4, 0), "NOT_FOUND is no fault of the endpoint's");
+    let (succeeded, failed) = balancer(&channel).wanted()[0].outcomes();
+    assert_eq!((succeeded, failed), (4, 0), "NOT_FOUND is no fault of the endpoint's");
 }

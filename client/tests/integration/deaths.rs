@@ -109,7 +109,7 @@ async fn a_dead_priority_fails_no_call_but_those_open_at_the_kill_and_returns_as
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_says_goodbye_costs_no_call() {
+async fn a_graceful_shutdown_fails_no_call() {
     let mut backends = Backend::start_many(2).await;
     let (a, b) = (backends[0].address, backends[1].address);
     let (channel, _source) = channel(assignment(vec![vec![locality("a", 1, &[a, b])]]), 2).await;
@@ -128,7 +128,7 @@ async fn a_server_that_says_goodbye_costs_no_call() {
 }
 
 #[tokio::test]
-async fn the_only_endpoint_restarts_and_callers_wait_for_it_or_are_told() {
+async fn the_only_endpoint_restarts_and_calls_wait_for_it_or_fail() {
     let mut backend = Backend::start().await;
     let (channel, _source) = channel(assignment(vec![vec![locality("a", 1, &[backend.address])]]), 1).await;
     backend.kill().await;
@@ -151,7 +151,7 @@ async fn the_only_endpoint_restarts_and_callers_wait_for_it_or_are_told() {
 }
 
 #[tokio::test]
-async fn who_accepts_and_says_nothing_is_never_picked() {
+async fn an_endpoint_that_accepts_but_stays_silent_is_never_picked() {
     let silent = listen(any_port()).await;
     let backend = Backend::start().await;
     let addresses = [silent.local_addr().unwrap(), backend.address];

@@ -30,14 +30,14 @@ fn by_user(assignment: Assignment) -> Routing {
     Routing::with(assignment, |forward| forward.hash = vec![HashPolicy { on, terminal: true }])
 }
 
-async fn places(channel: &Channel) -> BTreeMap<String, SocketAddr> {
-    let mut places = BTreeMap::new();
+async fn endpoints_by_user(channel: &Channel) -> BTreeMap<String, SocketAddr> {
+    let mut by_user = BTreeMap::new();
     for user in (0..60).map(|i| format!("user-{i}")) {
         let at = call_of(channel, &user, None).await;
         assert_eq!(call_of(channel, &user, None).await, at, "{user}");
-        places.insert(user, at);
+        by_user.insert(user, at);
     }
-    places
+    by_user
 }
 
 #[tokio::test]
@@ -48,14 +48,14 @@ async fn one_header_is_one_endpoint_until_that_is_gone() {
         let alive: Vec<SocketAddr> = backends.iter().map(|backend| backend.address).collect();
         let hashed = Assignment { balancing: vec![balancing], ..assignment(vec![vec![locality("a", 1, &addresses)]]) };
         let (channel, _source) = channel(by_user(hashed), alive.len()).await;
-        let before = places(&channel).await;
+        let before = endpoints_by_user(&channel).await;
         assert_eq!(before.values().collect::<BTreeSet<_>>().len(), alive.len(), "all of them have some");
         let hinted = call_of(&channel, "user-1", Some(9)).await;
         assert_eq!(call_of(&channel, "user-2", Some(9)).await, hinted, "the application's own key goes before");
         let mut gone = backends.pop().unwrap();
         gone.kill().await;
         connected(&channel, alive.len() - 1).await;
-        let after = places(&channel).await;
+        let after = endpoints_by_user(&channel).await;
         // Maglev also moves a few keys whose endpoint remains.
         let moved = after.iter().filter(|(user, at)| before[*user] != **at && before[*user] != gone.address).count();
         assert!(moved <= 6, "{moved} of 60 moved whose endpoint stayed");
@@ -63,7 +63,7 @@ async fn one_header_is_one_endpoint_until_that_is_gone() {
 }
 
 #[tokio::test]
-async fn another_strategy_has_the_same_connections_and_nobody_waits() {
+async fn a_change_of_strategy_keeps_the_connections_and_delays_no_call() {
     let backends = Backend::start_many(3).await;
     let addresses: Vec<SocketAddr> = backends.iter().map(|backend| backend.address).collect();
     // No pending requests are allowed, so a call that has to wait for a connection fails.

@@ -119,7 +119,7 @@ async fn a_servers_errors_are_counted_and_a_dead_endpoint_is_left_alone() {
 }
 
 #[tokio::test]
-async fn a_service_without_endpoints_says_so_at_once() {
+async fn a_service_without_endpoints_fails_at_once() {
     let (layer, _source) = layer(assignment(Vec::new()));
     let client = layer.layer(Client::builder(TokioExecutor::new()).build_http());
     let error = client.oneshot(get()).await.unwrap_err();
@@ -256,16 +256,16 @@ async fn one_that_does_not_answer_in_the_time_of_one_try_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn a_request_that_is_refused_is_repeated_once_for_nothing_and_then_as_the_route_says() {
+async fn a_refused_request_gets_one_transparent_retry_and_then_the_routes_retries() {
     let refused = Arc::new(AtomicU64::new(0));
-    let refuses = || {
+    let refusing = || {
         let counter = Arc::clone(&refused);
         wire::server(move |_, mut respond| {
             counter.fetch_add(1, Relaxed);
             async move { respond.send_reset(h2::Reason::REFUSED_STREAM) }
         })
     };
-    let addresses = [refuses().await, refuses().await];
+    let addresses = [refusing().await, refusing().await];
     let plain = Routing::from(assignment(vec![vec![locality("a", 1, &addresses)]]));
     let on = HttpFailures { reset: true, ..HttpFailures::default() };
     for (routing, requests) in [(plain, 2), (retried(&addresses, on, None), 3)] {

@@ -40,7 +40,7 @@ fn reported(assignment: Assignment) -> (Channel, LoadRecorder) {
 }
 
 #[tokio::test]
-async fn retries_are_told_from_first_attempts_in_load_reports() {
+async fn load_reports_distinguish_retries_from_first_attempts() {
     let backend = Backend::start().await;
     backend.behaviour.code.store(tonic::Code::Unavailable as i32, Relaxed);
     let (channel, load) = reported(assignment(vec![vec![locality("a", 1, &[backend.address])]]));
@@ -75,7 +75,7 @@ async fn without_retries_a_failure_is_the_callers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_endpoint_that_says_unavailable_at_once_attracts_nothing() {
+async fn an_endpoint_that_returns_unavailable_at_once_attracts_no_calls() {
     let (backends, assignment) = one_of_two_fails().await;
     let (channel, _source) = channel(assignment, 2).await;
     let mut failed = 0;
@@ -146,7 +146,7 @@ async fn one_that_does_not_answer_in_the_time_of_one_try_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn a_call_without_another_try_says_whom_it_waited_for() {
+async fn a_call_without_another_try_names_the_endpoint_that_timed_out() {
     let backend = Backend::start().await;
     backend.behaviour.latency.store(60_000, Relaxed);
     // Two tries, both too slow.
@@ -160,16 +160,16 @@ async fn a_call_without_another_try_says_whom_it_waited_for() {
 }
 
 #[tokio::test]
-async fn a_stream_that_is_refused_is_repeated_once_for_nothing_and_then_as_the_route_says() {
+async fn a_refused_stream_gets_one_transparent_retry_and_then_the_routes_retries() {
     let refused = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&refused);
-    let refuses = server(move |_, mut respond| {
+    let refusing = server(move |_, mut respond| {
         counter.fetch_add(1, Relaxed);
         async move { respond.send_reset(h2::Reason::REFUSED_STREAM) }
     })
     .await;
     for (retry, streams) in [(None, 2), (retries(2), 4)] {
-        let assignment = assignment(vec![vec![locality("a", 1, &[refuses])]]);
+        let assignment = assignment(vec![vec![locality("a", 1, &[refusing])]]);
         let (channel, _source) = channel(retried(assignment, retry), 1).await;
         assert_eq!(call(&channel).await.unwrap_err().code(), tonic::Code::Unavailable);
         assert_eq!(refused.swap(0, Relaxed), streams);
@@ -187,7 +187,7 @@ async fn other_codes_are_not_retried() {
 }
 
 #[tokio::test]
-async fn the_routes_timeout_ends_a_call_and_says_who_did_not_answer() {
+async fn the_routes_timeout_ends_a_call_and_names_the_endpoint() {
     let backend = Backend::start().await;
     backend.behaviour.latency.store(5000, Relaxed);
     let assignment = assignment(vec![vec![locality("a", 1, &[backend.address])]]);

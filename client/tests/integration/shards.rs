@@ -26,7 +26,7 @@ fn sharded(addresses: &[SocketAddr], eu: &[SocketAddr]) -> Assignment {
 }
 
 #[tokio::test]
-async fn a_call_that_names_a_shard_goes_to_who_has_it_and_follows_changes() {
+async fn a_call_that_names_a_shard_goes_to_its_endpoints_and_follows_changes() {
     let backends = Backend::start_many(6).await;
     let addresses: Vec<_> = backends.iter().map(|backend| backend.address).collect();
     let (channel, source) = channel(sharded(&addresses, &addresses[..2]), 6).await;

@@ -66,18 +66,18 @@ impl Attempts {
     /// The last `N` attempts: the address, locality, priority and number of each, and its reason.
     fn last<const N: usize>(&self) -> [(String, String); N] {
         let spans = self.0.lock().unwrap();
-        let said = |Fields(fields): &Fields| {
+        let describe = |Fields(fields): &Fields| {
             assert_eq!(fields["service"], "\"checkout.shop\"");
-            let place = ["address", "locality", "priority", "attempts"].map(|field| fields[field].as_str());
-            (place.join(" "), fields["reason"].clone())
+            let target = ["address", "locality", "priority", "attempts"].map(|field| fields[field].as_str());
+            (target.join(" "), fields["reason"].clone())
         };
         let last = spans.last_chunk::<N>().expect("there are so many");
-        last.each_ref().map(said)
+        last.each_ref().map(describe)
     }
 }
 
 #[tokio::test]
-async fn each_attempt_has_one_that_says_where_it_went_and_why() {
+async fn each_attempt_has_a_span_with_its_endpoint_and_reason() {
     let backends = Backend::start_many(2).await;
     backends[0].behaviour.code.store(tonic::Code::Unavailable as i32, std::sync::atomic::Ordering::Relaxed);
     let addresses = [backends[0].address, backends[1].address];
@@ -95,7 +95,7 @@ async fn each_attempt_has_one_that_says_where_it_went_and_why() {
 }
 
 #[tokio::test]
-async fn the_layer_for_http_says_the_same() {
+async fn the_layer_for_http_records_the_same_fields() {
     let backend = Backend::start().await;
     let layer = BalanceLayer::to("checkout.shop", [backend.address]);
     layer.ready().await.unwrap();

@@ -42,7 +42,7 @@ impl Process {
             .unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let address = loop {
-            let line = lines.next_line().await.unwrap().expect("the process says where it listens");
+            let line = lines.next_line().await.unwrap().expect("the process prints its address");
             if let Some((_, address)) = line.split_once(LISTENING) {
                 break address.parse().unwrap();
             }
@@ -145,5 +145,5 @@ async fn calls_with_a_second_attempt_do_not_notice_a_stopped_process() {
         let picked = hedged(&channel, 200).await.unwrap();
         second += u32::from(picked.attempts == 2);
     }
-    assert!(second > 0, "nobody asked the stopped one");
+    assert!(second > 0, "no call went to the stopped process");
 }

@@ -147,7 +147,7 @@ async fn connections_are_opened_ahead_of_the_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn their_number_is_bounded_and_who_finds_no_room_waits_for_it() {
+async fn connections_are_bounded_and_excess_calls_wait() {
     let server = Narrow::start(1, 17).await;
     let (channel, _source) = server.channel().await;
     let waiting = calls(&channel, 20);
@@ -162,7 +162,7 @@ async fn their_number_is_bounded_and_who_finds_no_room_waits_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_says_goodbye_on_all_of_them_finishes_what_it_has() {
+async fn a_server_that_sends_goaway_on_all_connections_finishes_its_calls() {
     let mut server = Narrow::start(4, usize::MAX).await;
     let (channel, _source) = server.channel().await;
     let open = calls(&channel, 20);
@@ -197,7 +197,7 @@ async fn what_is_not_needed_for_a_while_is_closed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_for_a_stream_is_a_pending_request_and_has_the_time_of_one_try() {
+async fn a_call_that_waits_for_a_stream_is_pending_and_has_the_per_try_timeout() {
     let server = Narrow::start(1, usize::MAX).await;
     let mut narrow = assignment(vec![vec![locality("a", 1, &[server.address])]]);
     narrow.max_pending_requests = Some(16);

@@ -166,7 +166,7 @@ pub(crate) fn assignment(priorities: Vec<Vec<LocalityEndpoints>>) -> Assignment 
 
 /// The balancer of a channel to one cluster.
 pub(crate) fn balancer(channel: &Channel) -> Arc<Balancer<Slot>> {
-    channel.balancers().into_values().next().expect("the channel has heard of its cluster")
+    channel.balancers().into_values().next().expect("the channel has a cluster")
 }
 
 /// A channel over `routing` with `ready` endpoints connected, and the sender that updates its routing.
@@ -212,7 +212,7 @@ pub(crate) async fn connected(channel: &Channel, n: usize) {
 /// Makes one call, and returns the endpoint that responded.
 pub(crate) async fn call(channel: &Channel) -> Result<Picked, Status> {
     let response = HealthClient::new(channel.clone()).check(HealthCheckRequest::default()).await?;
-    Ok(response.extensions().get::<Picked>().expect("a response tells who served it").clone())
+    Ok(response.extensions().get::<Picked>().expect("a response names its endpoint").clone())
 }
 
 /// The shares of `n` calls, `at_once` of them at a time, by address. None may fail.

@@ -76,7 +76,7 @@ async fn the_services_name_or_another_is_what_the_certificate_must_name() {
 }
 
 #[tokio::test]
-async fn another_authority_and_plain_text_are_refused_and_say_why() {
+async fn another_authority_and_plain_text_are_refused_with_the_reason() {
     let (authority, stranger) = (Authority::new("servers"), Authority::new("others"));
     let address = server(&authority, "checkout.shop", None).await;
     let why = refusal(address, Some(stranger.roots())).await;
@@ -86,7 +86,7 @@ async fn another_authority_and_plain_text_are_refused_and_say_why() {
 }
 
 #[tokio::test]
-async fn a_server_that_asks_who_calls_gets_the_clients_certificate() {
+async fn a_server_that_requires_a_client_certificate_gets_it() {
     let (authority, clients) = (Authority::new("servers"), Authority::new("others"));
     let address = server(&authority, "checkout.shop", Some(&clients)).await;
     let (certificate, key) = clients.issue("client");

@@ -41,13 +41,13 @@ where
 async fn a_refused_stream_goes_to_another_endpoint_without_retries() {
     let refused = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&refused);
-    let refuses = server(move |_, mut respond| {
+    let refusing = server(move |_, mut respond| {
         counter.fetch_add(1, Relaxed);
         async move { respond.send_reset(h2::Reason::REFUSED_STREAM) }
     })
     .await;
     let backend = Backend::start().await;
-    let (channel, _source) = channel(assignment(vec![vec![locality("a", 1, &[refuses, backend.address])]]), 2).await;
+    let (channel, _source) = channel(assignment(vec![vec![locality("a", 1, &[refusing, backend.address])]]), 2).await;
     for _ in 0..30 {
         assert_eq!(call(&channel).await.unwrap().address, backend.address);
     }
@@ -137,14 +137,14 @@ async fn a_stream_of_requests_is_answered_as_it_goes() {
 #[tokio::test]
 async fn a_body_is_sent_again_whole_after_a_refusal() {
     // Reads the whole body, then refuses; the other echoes.
-    let refuses = server(|request, mut respond| async move {
+    let refusing = server(|request, mut respond| async move {
         let mut body = request.into_body();
         while let Some(Ok(_)) = body.data().await {}
         respond.send_reset(h2::Reason::REFUSED_STREAM);
     })
     .await;
     let address = server(echo).await;
-    let (mut channel, _source) = channel(assignment(vec![vec![locality("a", 1, &[refuses, address])]]), 2).await;
+    let (mut channel, _source) = channel(assignment(vec![vec![locality("a", 1, &[refusing, address])]]), 2).await;
     let mut second = 0;
     for _ in 0..20 {
         let chunk = |i: u8| Ok::<_, tonic::Status>(http_body::Frame::data(Bytes::from(vec![i; 1000])));
@@ -158,35 +158,35 @@ async fn a_body_is_sent_again_whole_after_a_refusal() {
 
 /// Sends an endless request. Returns the response body (ended if `whole`), the reset the server sees, and the channel.
 async fn answer_to_silence(whole: bool) -> (ResponseBody, UnboundedReceiver<Option<h2::Reason>>, Channel) {
-    let (tell, told) = unbounded_channel();
+    let (report, resets) = unbounded_channel();
     let address = server(move |request, mut respond| {
-        let tell = tell.clone();
+        let report = report.clone();
         async move {
             let mut answer = respond.send_response(http::Response::new(()), false).unwrap();
             if whole {
                 answer.send_trailers(http::HeaderMap::new()).unwrap();
             }
             let end = request.into_body().data().await;
-            tell.send(end.and_then(Result::err).and_then(|error| error.reason())).unwrap();
+            report.send(end.and_then(Result::err).and_then(|error| error.reason())).unwrap();
         }
     })
     .await;
     let (mut channel, _source) = channel(assignment(vec![vec![locality("a", 1, &[address])]]), 1).await;
     let silence = tokio_stream::pending::<Result<http_body::Frame<Bytes>, tonic::Status>>();
     let response = post(&mut channel, tonic::body::Body::new(StreamBody::new(silence))).await;
-    (response.into_body(), told, channel)
+    (response.into_body(), resets, channel)
 }
 
 #[tokio::test]
 async fn a_call_that_is_given_up_ends_for_its_server_though_its_request_goes_on() {
-    let (answer, mut told, _channel) = answer_to_silence(false).await;
+    let (answer, mut resets, _channel) = answer_to_silence(false).await;
     drop(answer);
-    assert_eq!(soon("the stream is reset", told.recv()).await, Some(Some(h2::Reason::CANCEL)));
+    assert_eq!(soon("the stream is reset", resets.recv()).await, Some(Some(h2::Reason::CANCEL)));
 }
 
 #[tokio::test]
 async fn so_does_one_whose_answer_is_whole() {
-    let (mut answer, mut told, _channel) = answer_to_silence(true).await;
+    let (mut answer, mut resets, _channel) = answer_to_silence(true).await;
     while answer.frame().await.is_some() {}
-    assert_eq!(soon("the stream is reset", told.recv()).await, Some(Some(h2::Reason::CANCEL)));
+    assert_eq!(soon("the stream is reset", resets.recv()).await, Some(Some(h2::Reason::CANCEL)));
 }

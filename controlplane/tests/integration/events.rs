@@ -121,7 +121,7 @@ async fn following_prints_shifts_nacks_and_overrides_and_only_acks_of_changes_ar
     assert_eq!(shift["message"], "cluster east-a lost ready endpoints");
     assert_eq!(shift["moves"], all_moved("e1", "e2", 1));
     site.write("east-a", &[BOTH[1], ("e2", "127.0.0.4", true)]);
-    client.refuse().await;
+    client.nack().await;
     assert_eq!(next("nack").await["message"], "client test NACKed EDS: I do not like it");
     // The stream's requests are handled in order, so all three answers have been counted.
     assert_eq!(metric(&running, "portolan_xds_propagation_seconds_count").await, 1.0);

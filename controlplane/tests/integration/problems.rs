@@ -96,8 +96,8 @@ async fn a_drain_of_a_region_that_was_renamed() {
     let mut site = Site::new().await;
     site.write("east-a", &[("e1", "127.0.0.1", true)]);
     let east = site.start("east-a").await;
-    let mut standing = east.federation().policy().standing();
-    tokio::time::timeout(LIMIT, standing.wait_for(|it| it.leader.is_some())).await.unwrap().unwrap();
+    let mut raft_status = east.federation().policy().standing();
+    tokio::time::timeout(LIMIT, raft_status.wait_for(|it| it.leader.is_some())).await.unwrap().unwrap();
     let (status, output) = portolan(&east, "drain region=west --reason test").await;
     assert_eq!(status, 0, "{output}");
     until_problems(&east, &[]).await;

@@ -17,7 +17,7 @@ use crate::common::wait::{until, until_json};
 use crate::common::{AdsClient, LIMIT, PROGRAM, Site, get, get_json, spoil, start};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_gets_what_the_manifests_say_and_explain_says_the_same() {
+async fn a_client_gets_the_endpoints_of_the_manifests_and_explain_agrees() {
     let mut site = Site::new().await;
     site.write(
         "east-a",
@@ -85,7 +85,7 @@ async fn until_nacked(of: &Running, cluster: &str, wanted: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_refuses_is_counted_wherever_status_is_asked() {
+async fn a_client_that_nacks_is_counted_in_the_status_of_every_cluster() {
     let mut site = Site::new().await;
     site.write("east-a", &[("e1", "127.10.0.1", true)]);
     let east = site.start("east-a").await;
@@ -96,7 +96,7 @@ async fn a_client_that_refuses_is_counted_wherever_status_is_asked() {
     content.next().await;
     until_nacked(&west, "east-a", 0).await;
     site.write("east-a", &[("e1", "127.10.0.2", true)]);
-    client.refuse().await;
+    client.nack().await;
     content.next().await;
     until_nacked(&west, "east-a", 1).await;
     until_nacked(&east, "east-a", 1).await;
@@ -109,7 +109,7 @@ async fn a_client_that_refuses_is_counted_wherever_status_is_asked() {
     until_nacked(&west, "east-a", 0).await;
     // So does disconnecting.
     site.write("east-a", &[("e1", "127.10.0.4", true)]);
-    client.refuse().await;
+    client.nack().await;
     until_nacked(&west, "east-a", 1).await;
     drop(client);
     until_nacked(&west, "east-a", 0).await;
@@ -168,7 +168,7 @@ async fn a_port_in_use_ends_the_start_with_its_flag() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn questions_that_mean_nothing_are_answered_with_a_mend() {
+async fn invalid_queries_are_answered_with_a_fix() {
     let mut site = Site::new().await;
     site.write("east-a", &[("e1", "127.10.0.1", true)]);
     let east = site.start("east-a").await;

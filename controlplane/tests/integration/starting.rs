@@ -23,17 +23,17 @@ async fn a_scale_up_moves_nothing_here_or_elsewhere_or_after_a_restart() {
 
     // The new ready pod in the other zone shows that the change has arrived.
     site.write("east-a", &[&OLD[..], &STARTING, &[("e2", "127.0.1.2", true)]].concat());
-    let at_home = ["0 e1/east-a 10000 127.0.0.2", "1 e2/east-a 10000 127.0.1.1 127.0.1.2"];
-    assert_eq!(near.until(has("127.0.1.2")).await, at_home);
-    let abroad = far.until(has("127.0.1.2")).await;
-    assert!(abroad.iter().all(|line| line.starts_with("0 ") && !line.contains('!')), "{abroad:?}");
+    let local = ["0 e1/east-a 10000 127.0.0.2", "1 e2/east-a 10000 127.0.1.1 127.0.1.2"];
+    assert_eq!(near.until(has("127.0.1.2")).await, local);
+    let remote = far.until(has("127.0.1.2")).await;
+    assert!(remote.iter().all(|line| line.starts_with("0 ") && !line.contains('!')), "{remote:?}");
     drop((near, far));
     west.stop().await;
     east.stop().await;
 
     let east = site.start_on("east-a", &disk).await;
     let mut near = AdsClient::connect(&east, "e1", "a.shop:8080").await;
-    assert_eq!(near.next().await, at_home);
+    assert_eq!(near.next().await, local);
 
     // The old pod is replaced by one more that does not start.
     site.write("east-a", &[&OLD[1..], &STARTING, &[("e1", "127.0.0.5", false)]].concat());

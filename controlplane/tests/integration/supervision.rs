@@ -251,9 +251,9 @@ async fn only_a_stalled_stage_fails_liveness() {
     let mut site = Site::new().await;
     site.write("east-a", &[("e1", "127.10.0.1", true)]);
     let stalled = site.start("east-a").await;
-    let place = serde_json::json!({"region": "east", "zone": "e1", "cluster": "east-a"});
-    let (service, place) = ("a.shop".parse().unwrap(), serde_json::from_value(place).unwrap());
-    let query = Query { service, port: PortRef::First, scope: NameScope::Federation, client: place };
+    let locality = serde_json::json!({"region": "east", "zone": "e1", "cluster": "east-a"});
+    let (service, locality) = ("a.shop".parse().unwrap(), serde_json::from_value(locality).unwrap());
+    let query = Query { service, port: PortRef::First, scope: NameScope::Federation, client: locality };
     let answer = stalled.catalog().watch(query);
     let catalog_blocks = held(move |wait| {
         let _answer = answer.borrow();

@@ -124,7 +124,7 @@ pub fn checkout_at(addresses: &[SocketAddr]) -> Arc<Local> {
 /// How many endpoints of `checkout` are ready in a cluster, according to its gossiped state.
 pub fn ready_of(remote: &Remote, name: &str) -> Option<u8> {
     let zones = &remote.clusters[&cluster(name)].services.get(&service("checkout"))?.zones;
-    u8::try_from(zones.values().map(|fact| fact.endpoints.ready).sum::<u32>()).ok()
+    u8::try_from(zones.values().map(|zone| zone.endpoints.ready).sum::<u32>()).ok()
 }
 
 /// A write of the Drain `drain`.

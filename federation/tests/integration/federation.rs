@@ -19,7 +19,7 @@ use rand::rngs::StdRng;
 use crate::common::{Ground, LIMIT, cluster, credentials, full, local, port, ready_of, service, until, zone};
 
 #[tokio::test]
-async fn two_control_planes_hear_each_other() {
+async fn two_control_planes_receive_each_others_gossip() {
     let mut ground = Ground::new(&["a", "b"]).await;
     let mut a = ground.start("a").await;
     let mut b = ground.start("b").await;
@@ -28,13 +28,13 @@ async fn two_control_planes_hear_each_other() {
 }
 
 #[tokio::test]
-async fn facts_reach_the_others_and_removals_too() {
+async fn gossiped_state_and_removals_reach_the_others() {
     let mut ground = Ground::new(&["a", "b", "c"]).await;
     let a = ground.start("a").await;
     let mut others = [ground.start("b").await, ground.start("c").await];
     a.local.send_replace(local(&[("checkout", 3, 2), ("cart", 1, 1)]));
     for other in &mut others {
-        let remote = other.until("all of a's facts", |remote| remote.clusters[&cluster("a")].complete).await;
+        let remote = other.until("all of a's state", |remote| remote.clusters[&cluster("a")].complete).await;
         let a = &remote.clusters[&cluster("a")];
         assert_eq!(a.liveness, Liveness::Fresh);
         assert_eq!(a.topology_hash, Some(7));
@@ -57,12 +57,12 @@ async fn facts_reach_the_others_and_removals_too() {
 }
 
 #[tokio::test]
-async fn a_restart_serves_what_was_known_before_anyone_was_heard() {
+async fn a_restart_serves_the_stored_state_before_any_gossip_arrives() {
     let mut ground = Ground::new(&["a", "b"]).await;
     let a = ground.start("a").await;
     let mut b = ground.start("b").await;
     a.local.send_replace(local(&[("checkout", 2, 2)]));
-    b.until("a's facts", |remote| remote.clusters[&cluster("a")].complete).await;
+    b.until("a's state", |remote| remote.clusters[&cluster("a")].complete).await;
     ground.saved("b", "facts/a").await;
     drop(a);
     drop(b);
@@ -80,7 +80,7 @@ async fn a_restarted_publisher_goes_on_with_a_higher_epoch() {
     let a = ground.start("a").await;
     let mut b = ground.start("b").await;
     a.local.send_replace(local(&[("checkout", 2, 2), ("cart", 1, 1)]));
-    let before = b.until("a's facts", |remote| remote.clusters[&cluster("a")].complete).await;
+    let before = b.until("a's state", |remote| remote.clusters[&cluster("a")].complete).await;
     drop(a);
     let a = ground.start("a").await;
     a.local.send_replace(local(&[("checkout", 1, 1)]));
@@ -102,24 +102,24 @@ async fn a_publisher_with_a_wiped_disk_is_not_taken_for_an_old_one() {
     for ready in 1..=3 {
         let a = ground.start("a").await;
         a.local.send_replace(local(&[("checkout", 3, ready)]));
-        b.until("a's facts", |remote| ready_of(remote, "a") == Some(ready)).await;
+        b.until("a's state", |remote| ready_of(remote, "a") == Some(ready)).await;
     }
     ground.disks.insert(cluster("a"), MemoryDisk::default());
     let a = ground.start("a").await;
     a.local.send_replace(local(&[("checkout", 9, 9)]));
-    let remote = b.until("what the wiped one says", |remote| ready_of(remote, "a") == Some(9)).await;
+    let remote = b.until("the wiped replica's state", |remote| ready_of(remote, "a") == Some(9)).await;
     assert!(remote.clusters[&cluster("a")].version.0 > 3, "{:?}", remote.clusters[&cluster("a")].version);
 }
 
 #[tokio::test]
-async fn a_publisher_with_a_full_disk_is_heard_and_so_is_its_next_life() {
+async fn a_publisher_with_a_full_disk_publishes_across_restarts() {
     let mut ground = Ground::new(&["a", "b"]).await;
     let mut b = ground.start("b").await;
     let disk = Arc::new(full(&MemoryDisk::default()));
     for ready in 1..=3 {
         let a = ground.start_on("a", disk.clone()).await;
         a.local.send_replace(local(&[("checkout", 3, ready)]));
-        b.until("what a says", |remote| ready_of(remote, "a") == Some(ready)).await;
+        b.until("a's update", |remote| ready_of(remote, "a") == Some(ready)).await;
     }
     assert_eq!(disk.read("epoch").unwrap(), None);
 }
@@ -160,14 +160,14 @@ async fn a_silent_peer_is_suspected_and_not_dropped() {
     let a = ground.start("a").await;
     let mut b = ground.start("b").await;
     a.local.send_replace(local(&[("checkout", 2, 2)]));
-    b.until("a's facts", |remote| remote.clusters[&cluster("a")].complete).await;
+    b.until("a's state", |remote| remote.clusters[&cluster("a")].complete).await;
     drop(a);
     let remote = b.until("a suspected", |remote| remote.clusters[&cluster("a")].liveness == Liveness::Suspect).await;
     assert_eq!(ready_of(&remote, "a"), Some(2));
 }
 
 #[tokio::test]
-async fn a_cluster_that_says_it_failed_is_failed() {
+async fn a_cluster_that_reports_its_own_failure_is_failed() {
     let mut ground = Ground::new(&["a", "b"]).await;
     let a = ground.start("a").await;
     let mut b = ground.start("b").await;
@@ -179,13 +179,13 @@ async fn a_cluster_that_says_it_failed_is_failed() {
 }
 
 #[tokio::test]
-async fn the_others_know_how_many_clients_of_a_cluster_refuse() {
+async fn the_others_know_how_many_clients_of_a_cluster_nack() {
     let mut ground = Ground::new(&["a", "b"]).await;
     let a = ground.start("a").await;
     let mut b = ground.start("b").await;
     for nacked in [0, 2, 0] {
         a.local.send_replace(Arc::new(Local { nacked, ..(*local(&[("checkout", 1, 1)])).clone() }));
-        b.until("what a says", |remote| remote.clusters[&cluster("a")].nacked == Some(nacked)).await;
+        b.until("a's update", |remote| remote.clusters[&cluster("a")].nacked == Some(nacked)).await;
         assert_eq!(a.federation.nacked(), nacked);
     }
 }

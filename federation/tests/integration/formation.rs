@@ -55,9 +55,9 @@ async fn form(seed: u64, credentials: [Arc<Credentials>; 3]) -> Result<(), Strin
         }
     })
     .await;
-    let standings: Vec<_> = voters.iter().map(|voter| voter.policy().standing().borrow().clone()).collect();
+    let statuses: Vec<_> = voters.iter().map(|voter| voter.policy().standing().borrow().clone()).collect();
     future::join_all(voters.iter().map(|voter| voter.policy().stop())).await;
-    written.map_err(|_| format!("group {seed}: last write: {last:?}; voters: {standings:?}"))
+    written.map_err(|_| format!("group {seed}: last write: {last:?}; voters: {statuses:?}"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 8)]

@@ -25,10 +25,10 @@ const DATA_DIR: &str = "PORTOLAN_TEST_KILL_DATA_DIR";
 /// The number of acknowledged writes after which each round kills the child.
 const ROUNDS: [usize; 4] = [1, 7, 3, 20];
 
-struct Nobody;
+struct NoPeers;
 
 #[async_trait]
-impl Courier for Nobody {
+impl Courier for NoPeers {
     async fn call(&self, _: &ClusterName, _: Vec<u8>, _: Duration) -> io::Result<Vec<u8>> {
         Err(io::ErrorKind::NotConnected.into())
     }
@@ -59,7 +59,7 @@ async fn open(dir: &Path) -> Seat {
     let cluster = ClusterName::new("one").unwrap();
     let config = Config { cluster, topology, heartbeat_floor: Duration::from_millis(50) };
     let mut rng = StdRng::seed_from_u64(1);
-    Seat::start(config, &disk, Arc::new(Nobody), &mut rng).await.unwrap()
+    Seat::start(config, &disk, Arc::new(NoPeers), &mut rng).await.unwrap()
 }
 
 /// The child process's entry point, not a real test. It does nothing unless [`DATA_DIR`] is set.

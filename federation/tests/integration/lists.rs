@@ -37,7 +37,7 @@ async fn a_list_comes_when_it_is_wanted_and_follows() {
     let mut b = ground.start("b").await;
     let published = local(&[("checkout", 5, 4), ("cart", 1, 1)]);
     a.local.send_replace(published.clone());
-    let remote = b.until("a's facts", |remote| remote.clusters[&cluster("a")].complete).await;
+    let remote = b.until("a's state", |remote| remote.clusters[&cluster("a")].complete).await;
     assert!(remote.lists.is_empty(), "nothing is wanted yet");
     want(&b);
     let remote = b.until("the list", |remote| hosts(remote) == (4, 1)).await;
@@ -78,7 +78,7 @@ async fn an_unsynced_source_takes_nothing_from_the_others() {
     assert_eq!(hosts(&remote), (4, 0));
     assert_eq!(remote.clusters[&cluster("a")].services, before.clusters[&cluster("a")].services);
     a.local.send_replace(local(&[("checkout", 3, 3)]));
-    b.until("what the new one says", |remote| hosts(remote) == (3, 0)).await;
+    b.until("the new replica's list", |remote| hosts(remote) == (3, 0)).await;
 }
 
 #[tokio::test]
@@ -119,13 +119,13 @@ async fn a_cluster_that_is_removed_and_rebuilt_replaces_its_stored_lists() {
     ground.topology.send_modify(|topology| drop(Arc::make_mut(topology).regions.remove(0)));
     let mut b = ground.start("b").await;
     let disk = ground.disks[&cluster("b")].clone();
-    let old_facts = disk.read("facts/a").unwrap();
+    let old_state = disk.read("facts/a").unwrap();
     ground.topology.send_replace(both);
     let a = ground.start_on("a", Arc::new(MemoryDisk::default())).await;
     a.local.send_replace(local(&[("checkout", 2, 2)]));
-    b.until("the new facts", |remote| remote.clusters.contains_key(&cluster("a")) && ready_of(remote, "a") == Some(2))
+    b.until("the new state", |remote| remote.clusters.contains_key(&cluster("a")) && ready_of(remote, "a") == Some(2))
         .await;
-    while disk.read("facts/a").unwrap() == old_facts {
+    while disk.read("facts/a").unwrap() == old_state {
         tokio::task::yield_now().await;
     }
     drop(b);
@@ -135,7 +135,7 @@ async fn a_cluster_that_is_removed_and_rebuilt_replaces_its_stored_lists() {
 }
 
 #[tokio::test]
-async fn a_rebuilt_cluster_replaces_stored_lists_that_outlived_its_facts() {
+async fn a_rebuilt_cluster_replaces_stored_lists_that_outlived_its_gossiped_state() {
     let mut ground = stored_after_restarts().await;
     ground.disks[&cluster("b")].remove("facts/a").unwrap();
     let (a, mut b) = (ground.start_on("a", Arc::new(MemoryDisk::default())).await, ground.start("b").await);
@@ -204,8 +204,8 @@ async fn a_silent_cluster_that_accepts_connections_and_leaves_calls_open_has_fai
     let open = port().await;
     a.local.send_replace(checkout_at(&[open.local_addr().unwrap()]));
     b.until("the list", |remote| hosts(remote) == (1, 0)).await;
-    let (hanging, heeded) = watch::channel(BTreeSet::new());
-    b.federation.heed(heeded);
+    let (hanging, reports) = watch::channel(BTreeSet::new());
+    b.federation.heed(reports);
     drop(a);
     b.until("a suspected", |remote| remote.clusters[&cluster("a")].liveness == Liveness::Suspect).await;
     hanging.send_replace(BTreeSet::from([cluster("a")]));

@@ -54,15 +54,15 @@ fn serve<'a>(more: &[&'a str]) -> Vec<&'a str> {
 #[track_caller]
 fn fails(folder: &Path, arguments: &[&str], status: i32, message: &str) {
     let output = portolan(folder, arguments);
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(status), "{arguments:?}: {said}");
-    assert!(said.contains(message), "{arguments:?}: {said}");
-    assert!(!said.contains("panicked") && !said.contains("backtrace"), "{said}");
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(status), "{arguments:?}: {stderr}");
+    assert!(stderr.contains(message), "{arguments:?}: {stderr}");
+    assert!(!stderr.contains("panicked") && !stderr.contains("backtrace"), "{stderr}");
     assert_eq!(String::from_utf8(output.stdout).unwrap(), "", "{arguments:?}");
 }
 
 #[test]
-fn wrong_usage_is_status_2_with_the_mend() {
+fn wrong_usage_is_status_2_with_the_fix() {
     let folder = folder();
     let at = folder.path();
     for (more, message) in [
@@ -103,14 +103,14 @@ fn wrong_usage_is_status_2_with_the_mend() {
 }
 
 #[test]
-fn a_flag_says_which_control_plane_is_asked_whatever_the_variables_do() {
+fn flags_override_variables_in_selecting_the_control_plane() {
     let folder = folder();
     let asked = |flags: &[&str], variables: &[(&str, &str)], status: i32, message: &str| {
         let mut run = command(folder.path(), &[&["status"][..], flags].concat());
         let output = run.envs(variables.iter().copied()).output().unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(status), "{flags:?} {variables:?}: {said}");
-        assert!(said.contains(message), "{flags:?} {variables:?}: {said}");
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(status), "{flags:?} {variables:?}: {stderr}");
+        assert!(stderr.contains(message), "{flags:?} {variables:?}: {stderr}");
     };
     let (address, kubeconfig) = (("PORTOLAN_ADDRESS", "127.0.0.1:1"), ("PORTOLAN_KUBECONFIG", "nowhere.yaml"));
     let (context, namespace) = (("PORTOLAN_CONTEXT", "a"), ("PORTOLAN_NAMESPACE", "b"));
@@ -127,7 +127,7 @@ fn a_flag_says_which_control_plane_is_asked_whatever_the_variables_do() {
 }
 
 #[test]
-fn what_cannot_start_is_status_1_with_the_place() {
+fn a_failed_start_is_status_1_with_the_location() {
     let folder = folder();
     let at = folder.path();
     fails(
@@ -167,9 +167,9 @@ fn a_control_plane_as_a_process() {
     let addresses: serde_json::Value =
         serde_json::from_slice(&std::fs::read(at.join("data/addresses.json")).unwrap()).unwrap();
     let of = |name: &str| addresses[name].as_str().unwrap();
-    let said =
+    let expected =
         format!("ready  xds {}  peers {}  admin {}  metrics {}\n", of("xds"), of("peers"), of("admin"), of("metrics"));
-    assert_eq!(line, said);
+    assert_eq!(line, expected);
 
     let admin = of("admin");
     let ask = |arguments: &[&str]| {

@@ -200,17 +200,17 @@ impl AdsClient {
     }
 
     /// NACKs the next assignment.
-    pub(crate) async fn refuse(&mut self) {
+    pub(crate) async fn nack(&mut self) {
         let response = tokio::time::timeout(LIMIT, self.responses.message()).await.unwrap().unwrap().unwrap();
         let assignment = ClusterLoadAssignment::decode(response.resources[0].value.as_slice()).unwrap();
-        let nack = DiscoveryRequest {
+        let request = DiscoveryRequest {
             type_url: EDS.into(),
             response_nonce: response.nonce,
             resource_names: vec![assignment.cluster_name],
             error_detail: Some(Status { code: 3, message: "I do not like it".into(), details: Vec::new() }),
             ..DiscoveryRequest::default()
         };
-        self.requests.send(nack).await.unwrap();
+        self.requests.send(request).await.unwrap();
     }
 
     /// Waits for an assignment that satisfies `wanted`.

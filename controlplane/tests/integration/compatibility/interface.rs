@@ -22,13 +22,14 @@ fn commands_keep_their_flags_variables_defaults_and_values() {
         let marked = next_flag.replace_all(&help, "\0$1");
         let blocks: Vec<_> =
             marked.split('\0').map(|block| Vec::from_iter(block.split_whitespace()).join(" ") + " ").collect();
-        for (flag, facts) in command.flags {
+        for (flag, properties) in command.flags {
             let block = blocks.iter().find(|block| block.starts_with(&format!("{flag} ")));
             let block = block.unwrap_or_else(|| panic!("{:?} lost {flag}", command.path));
             let values = block.split_once("ossible values:").map_or("", |(_, values)| values);
-            for fact in facts {
-                let kept = if fact.starts_with('[') { block.contains(&fact) } else { values.contains(&fact) };
-                assert!(kept, "{:?} {flag} lost {fact}: {block}", command.path);
+            for property in properties {
+                let kept =
+                    if property.starts_with('[') { block.contains(&property) } else { values.contains(&property) };
+                assert!(kept, "{:?} {flag} lost {property}: {block}", command.path);
             }
         }
     }

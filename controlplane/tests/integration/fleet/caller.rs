@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::client::{Assignment, Client, Told};
+use super::client::{Assignment, Client, Received};
 use super::world::CLUSTERS;
 
 /// The rate and outcomes of a caller's calls.
@@ -33,24 +33,24 @@ pub struct Calls {
 /// A running caller.
 #[derive(Clone)]
 pub struct Caller {
-    pub told: Told,
+    pub received: Received,
     pub calls: Arc<Mutex<Calls>>,
 }
 
 impl Caller {
     /// The fraction of its calls that go to `region` now.
     pub fn share(&self, region: &str) -> f64 {
-        self.told.lock().last().map_or(0.0, |assignment| share(assignment, region))
+        self.received.lock().last().map_or(0.0, |assignment| share(assignment, region))
     }
 
     /// The number of assignments so far.
     pub fn seen(&self) -> usize {
-        self.told.lock().len()
+        self.received.lock().len()
     }
 
     /// The share of `region` in assignment number `seen`, counted from 1, and in each later one.
     pub fn shares_since(&self, seen: usize, region: &str) -> Vec<f64> {
-        self.told.lock()[seen - 1..].iter().map(|assignment| share(assignment, region)).collect()
+        self.received.lock()[seen - 1..].iter().map(|assignment| share(assignment, region)).collect()
     }
 
     /// Makes this fraction of the caller's calls to `region` fail.

@@ -38,7 +38,7 @@ pub struct Assignment {
 }
 
 /// Every assignment that the client received, oldest first.
-pub type Told = Arc<Mutex<Vec<Assignment>>>;
+pub type Received = Arc<Mutex<Vec<Assignment>>>;
 
 /// A client's identity, control plane and subscription.
 #[derive(Clone)]
@@ -51,9 +51,9 @@ pub struct Client {
     pub host: String,
     pub zone: &'static str,
     pub service: &'static str,
-    pub told: Told,
+    pub received: Received,
     /// Whether the client NACKs responses.
-    pub refuses: Arc<AtomicBool>,
+    pub nacks: Arc<AtomicBool>,
 }
 
 impl Client {
@@ -74,10 +74,10 @@ impl Client {
         while let Some(response) = responses.message().await? {
             for resource in &response.resources {
                 let assignment = ClusterLoadAssignment::decode(&*resource.value)?;
-                self.told.lock().push(read(&assignment));
+                self.received.lock().push(read(&assignment));
             }
             request.error_detail = None;
-            if self.refuses.load(Ordering::Relaxed) {
+            if self.nacks.load(Ordering::Relaxed) {
                 request.error_detail = Some(Status { code: 3, message: "no".to_owned(), details: Vec::new() });
             } else {
                 request.version_info = response.version_info;

@@ -8,7 +8,7 @@ use portolan_topology::estimate::{PathState, PathStatus};
 use serde_json::{Value, json};
 
 use super::caller::Caller;
-use super::nodes::{NODES, others, publisher};
+use super::replicas::{REPLICAS, others, publisher};
 use super::world::{Fleet, host_of};
 
 const PORT: &str = "checkout.shop:8080";
@@ -41,7 +41,7 @@ fn stayed_since(seen: usize, caller: &Caller) {
 }
 
 #[track_caller]
-fn stayed_away_since(seen: usize, caller: &Caller) {
+fn avoided_since(seen: usize, caller: &Caller) {
     let shares = caller.shares_since(seen, "us");
     assert!(shares.iter().all(|share| *share < 0.05), "{shares:?}");
 }
@@ -69,7 +69,7 @@ fn lose_pods(fleet: &Fleet, nodes: &[&str], caller: &Caller) {
 }
 
 #[test]
-fn failing_calls_move_the_plan_of_their_port_alone_and_status_says_why() {
+fn failing_calls_move_the_plan_of_their_port_alone_and_status_reports_why() {
     let mut fleet = Fleet::unwatched(31, &["a"]);
     let (broken, other) = (fleet.call("a", PORT), fleet.call("a", "checkout.shop:9090"));
     fleet.pass(seconds(15));
@@ -113,7 +113,7 @@ fn the_recording_of_a_troubled_port_replays_to_the_same_decisions() {
 
 #[test]
 fn status_names_a_service_whose_calls_keep_leaving_the_region() {
-    let mut fleet = Fleet::unwatched(46, &NODES);
+    let mut fleet = Fleet::unwatched(46, &REPLICAS);
     let follower = others(publisher(&fleet))[0];
     let caller = fleet.call(follower, PORT);
     let notes = |fleet: &mut Fleet, at| fleet.get(at, "/api/v1/status")["serviceNotes"]["checkout.shop"].clone();
@@ -122,7 +122,7 @@ fn status_names_a_service_whose_calls_keep_leaving_the_region() {
     fleet.pass(seconds(55));
     assert_eq!(notes(&mut fleet, follower), Value::Null);
     fleet.pass(seconds(20));
-    for node in NODES {
+    for node in REPLICAS {
         let note = "100% of calls leave the region, because calls within the region fail or are slow";
         assert_eq!(notes(&mut fleet, node), json!([note]), "{node}");
     }
@@ -139,7 +139,7 @@ fn an_unreachable_path_stays_avoided_over_a_restart() {
     fleet.restart("a");
     fleet.pass(seconds(20));
     assert!(caller.seen() > seen, "the caller has reconnected");
-    stayed_away_since(seen, &caller);
+    avoided_since(seen, &caller);
     assert_eq!(paths(&mut fleet, "a"), json!([[8080, "us-1", "unreachable"]]));
 }
 
@@ -211,7 +211,7 @@ fn calls_leave_sick_pods_for_clusters_whose_control_planes_are_stale() {
         assert!(leaves(&mut fleet, &caller) < seconds(5), "unreachable: {unreachable}");
         let seen = caller.seen();
         fleet.pass(seconds(10));
-        stayed_away_since(seen, &caller);
+        avoided_since(seen, &caller);
     }
 }
 
@@ -307,8 +307,8 @@ fn suspend_and_resume_reset_path_health_without_a_pause() {
 }
 
 #[test]
-fn suspend_and_resume_at_a_follower_reset_every_replica_even_if_the_publisher_hears_of_them_late() {
-    let mut fleet = Fleet::unwatched(47, &NODES);
+fn suspend_and_resume_at_a_follower_reset_every_replica_even_if_they_reach_the_publisher_late() {
+    let mut fleet = Fleet::unwatched(47, &REPLICAS);
     let (publisher, followers) = (publisher(&fleet), others(publisher(&fleet)));
     let caller = fleet.call(followers[1], PORT);
     let (at, siblings) = (host_of(followers[0]), [host_of(publisher), host_of(followers[1])]);
@@ -323,7 +323,7 @@ fn suspend_and_resume_at_a_follower_reset_every_replica_even_if_the_publisher_he
         fleet.repair(&at, &siblings);
         fleet.pass(seconds(if cut_off { 10 } else { 2 }));
         assert_eq!(caller.share("us"), 1.0, "cut off: {cut_off}");
-        for node in NODES {
+        for node in REPLICAS {
             assert_eq!(paths(&mut fleet, node), json!([]), "{node}, cut off: {cut_off}");
         }
     }
@@ -403,7 +403,7 @@ fn cluster_local_calls_stay_and_take_room_from_the_others() {
 
 #[test]
 fn reports_at_one_replica_move_the_clients_of_all() {
-    let mut fleet = Fleet::unwatched(40, &NODES);
+    let mut fleet = Fleet::unwatched(40, &REPLICAS);
     let followers = others(publisher(&fleet));
     let (caller, idle) = (fleet.call(followers[0], PORT), fleet.call(followers[1], PORT));
     idle.calls.lock().per_second = 0.0;
@@ -411,29 +411,29 @@ fn reports_at_one_replica_move_the_clients_of_all() {
     caller.fail("us", 1.0);
     assert!(leaves(&mut fleet, &idle) < seconds(5));
     fleet.pass(seconds(10));
-    stayed_away_since(caller.seen(), &caller);
-    for node in NODES {
+    avoided_since(caller.seen(), &caller);
+    for node in REPLICAS {
         assert_eq!(paths(&mut fleet, node), json!([[8080, "us-1", "degraded"]]), "{node}");
     }
 }
 
 #[test]
-fn a_replica_that_loses_the_publisher_with_the_pods_judges_alone_and_hands_over() {
+fn a_replica_that_loses_the_publisher_with_the_pods_evaluates_paths_alone_and_hands_over() {
     // One of the followers becomes the next publisher, and the other hands over to it.
     for follower in [0, 1] {
-        let mut fleet = Fleet::unwatched(41, &NODES);
+        let mut fleet = Fleet::unwatched(41, &REPLICAS);
         let lost = publisher(&fleet);
         let rest = others(lost);
         let caller = fleet.call(rest[follower], PORT);
         fleet.pass(seconds(15));
         fleet.lease.cut.lock().insert(lost);
         fleet.partition(&host_of(lost), &[&host_of(rest[0]), &host_of(rest[1]), "plane-b", "plane-c"]);
-        lose_pods(&fleet, &NODES, &caller);
+        lose_pods(&fleet, &REPLICAS, &caller);
         assert!(leaves(&mut fleet, &caller) < seconds(5));
         let seen = caller.seen();
         fleet.until("another replica publishes", |fleet| fleet.publishers().iter().any(|node| *node != lost));
         fleet.pass(seconds(10));
-        stayed_away_since(seen, &caller);
+        avoided_since(seen, &caller);
         for node in rest {
             assert_eq!(paths(&mut fleet, node), json!([[8080, "us-1", "unreachable"]]), "{node}");
         }

@@ -41,7 +41,7 @@ impl SimLease {
                         slot.send_replace(Standing { mine, holder: Some(holder), ..Standing::default() });
                     }
                     None if renewed.is_some_and(|at| at.elapsed() >= RENEW_LIMIT) => {
-                        slot.send_modify(|standing| standing.mine = false);
+                        slot.send_modify(|status| status.mine = false);
                     }
                     None => {}
                 }

@@ -9,7 +9,7 @@ mod caller;
 mod client;
 mod feedback;
 mod lease;
-mod nodes;
+mod replicas;
 mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,18 +33,18 @@ spec:
 ";
 
 /// The assignment's regions by priority, and the weights of the second priority in percent.
-fn ladder(fleet: &Fleet) -> (Vec<BTreeSet<String>>, BTreeMap<String, u32>) {
-    let told = fleet.last_told().unwrap();
-    let regions = told.priorities.values().map(|regions| regions.keys().cloned().collect()).collect();
-    let second = told.priorities.get(&1).cloned().unwrap_or_default();
+fn failover_order(fleet: &Fleet) -> (Vec<BTreeSet<String>>, BTreeMap<String, u32>) {
+    let received = fleet.last_received().unwrap();
+    let regions = received.priorities.values().map(|regions| regions.keys().cloned().collect()).collect();
+    let second = received.priorities.get(&1).cloned().unwrap_or_default();
     let all: u32 = second.values().sum();
     (regions, second.into_iter().map(|(region, weight)| (region, (weight * 100 + all / 2) / all)).collect())
 }
 
 /// Asserts that assignment number `seen`, counted from 1, and every later one list all endpoints as healthy.
 fn nothing_went_since(seen: usize, fleet: &Fleet) {
-    let told = fleet.told_since(seen - 1);
-    assert!(told.iter().all(|told| told.healthy == fleet.endpoints), "{told:#?}");
+    let received = fleet.received_since(seen - 1);
+    assert!(received.iter().all(|assignment| assignment.healthy == fleet.endpoints), "{received:#?}");
 }
 
 fn regions(names: &[&str]) -> BTreeSet<String> {
@@ -58,7 +58,7 @@ fn shares(of: &[(&str, u32)]) -> BTreeMap<String, u32> {
 #[test]
 fn three_regions_come_up_and_a_client_gets_the_endpoints_of_all() {
     let fleet = Fleet::settled(1);
-    let (priorities, second) = ladder(&fleet);
+    let (priorities, second) = failover_order(&fleet);
     assert_eq!(priorities, [regions(&["us"]), regions(&["ap", "eu"])]);
     assert_eq!(second, shares(&[("eu", 70), ("ap", 30)]));
 }
@@ -66,7 +66,7 @@ fn three_regions_come_up_and_a_client_gets_the_endpoints_of_all() {
 #[test]
 fn a_partition_removes_nothing_and_heals() {
     let mut fleet = Fleet::settled(2);
-    let seen = fleet.told_count();
+    let seen = fleet.received_count();
     fleet.partition("plane-a", &["plane-b", "plane-c"]);
     fleet.pass(LONGER_THAN_STALE_AFTER);
     for other in ["b", "c"] {
@@ -82,7 +82,7 @@ fn a_partition_removes_nothing_and_heals() {
 #[test]
 fn a_cluster_cut_off_from_everything_takes_itself_for_the_lost_one() {
     let mut fleet = Fleet::settled(3);
-    let seen = fleet.told_count();
+    let seen = fleet.received_count();
     let everything = ["plane-b", "backends-b", "plane-c", "backends-c"];
     fleet.partition("plane-a", &everything);
     fleet.pass(LONGER_THAN_STALE_AFTER);
@@ -99,14 +99,16 @@ fn a_policy_written_in_one_region_shifts_the_clients_of_another() {
     let mut fleet = Fleet::settled(4);
     let revision = fleet.write("c", POLICY);
     fleet.until("a has applied it", |fleet| fleet.revision("a") == Some(revision));
-    fleet.until("the client is told", |fleet| ladder(fleet).1 == shares(&[("eu", 20), ("ap", 80)]));
-    assert_eq!(ladder(&fleet).0, [regions(&["us"]), regions(&["ap", "eu"])]);
+    fleet.until("the client receives the new weights", |fleet| {
+        failover_order(fleet).1 == shares(&[("eu", 20), ("ap", 80)])
+    });
+    assert_eq!(failover_order(&fleet).0, [regions(&["us"]), regions(&["ap", "eu"])]);
 }
 
 #[test]
 fn a_crashed_control_plane_takes_no_endpoints_with_it_and_returns_with_a_higher_epoch() {
     let mut fleet = Fleet::settled(5);
-    let (seen, group) = (fleet.told_count(), fleet.standing("a").unwrap().group);
+    let (seen, group) = (fleet.received_count(), fleet.raft_status("a").unwrap().group);
     let (before, _) = fleet.remote("a", "b").unwrap().version;
     fleet.crash("b");
     fleet.until("b is suspected", |fleet| fleet.liveness("a", "b") == Some(Liveness::Suspect));
@@ -116,7 +118,7 @@ fn a_crashed_control_plane_takes_no_endpoints_with_it_and_returns_with_a_higher_
     let revision = fleet.write("c", POLICY);
     fleet.bounce("b");
     fleet.until("b is back, whole", |fleet| fleet.is_whole() && fleet.remote("a", "b").unwrap().version.0 > before);
-    assert_eq!(fleet.standing("b").unwrap().group, group, "the group is born once");
+    assert_eq!(fleet.raft_status("b").unwrap().group, group, "the group is born once");
     fleet.until("b has what it missed", |fleet| fleet.revision("b") == Some(revision));
     nothing_went_since(seen, &fleet);
 }

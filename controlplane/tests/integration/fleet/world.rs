@@ -31,7 +31,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use turmoil::Sim;
 
 use super::caller::{Caller, Calls};
-use super::client::{Assignment, Client, Told};
+use super::client::{Assignment, Client, Received};
 use super::lease::SimLease;
 use crate::common::net::SimNet;
 
@@ -87,7 +87,7 @@ struct View {
     federation: Arc<Federation>,
     remote: watch::Receiver<Arc<Remote>>,
     policy: watch::Receiver<Arc<PolicySet>>,
-    standing: watch::Receiver<Standing>,
+    raft_status: watch::Receiver<Standing>,
 }
 
 impl Plane {
@@ -127,7 +127,7 @@ impl Plane {
         let (remote, policy) = (running.federation().remote(), running.federation().policy());
         let (catalog, federation) = (running.catalog().clone(), running.federation().clone());
         *self.view.lock() =
-            Some(View { catalog, federation, remote, policy: policy.set(), standing: policy.standing() });
+            Some(View { catalog, federation, remote, policy: policy.set(), raft_status: policy.standing() });
         let mut writes = self.writes.lock().await;
         while let Some((command, answer)) = writes.recv().await {
             let _ = answer.send(policy.write(command).await);
@@ -141,9 +141,9 @@ impl Plane {
 pub struct Fleet {
     sim: Sim<'static>,
     planes: BTreeMap<&'static str, (Arc<Plane>, mpsc::UnboundedSender<Write>)>,
-    told: BTreeMap<&'static str, Told>,
+    received: BTreeMap<&'static str, Received>,
     /// Whether the clients NACK responses.
-    pub refuses: Arc<AtomicBool>,
+    pub nacks: Arc<AtomicBool>,
     /// The Lease that selects the publisher of `a`.
     pub lease: Arc<SimLease>,
     /// The endpoints of each region, as its own source lists them.
@@ -174,7 +174,7 @@ impl Fleet {
             .tcp_capacity(1024)
             .build();
         let lease = Arc::new(SimLease::default());
-        let (mut planes, mut endpoints, told) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let (mut planes, mut endpoints, received) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         for (n, (name, region, zone, backends)) in (0..).zip(CLUSTERS) {
             let host = format!("backends-{name}");
             let addresses = (0..backends).map(|n| SocketAddr::new(sim.lookup(host.as_str()), FIRST_BACKEND + n));
@@ -205,12 +205,12 @@ impl Fleet {
             endpoints.insert(region.to_owned(), addresses);
         }
         let credentials = Credentials::from_files(&certs::client_files(certificates.path())).unwrap();
-        let (credentials, refuses) = (Arc::new(credentials), Arc::new(AtomicBool::default()));
+        let (credentials, nacks) = (Arc::new(credentials), Arc::new(AtomicBool::default()));
         Self {
             sim,
             planes,
-            told,
-            refuses,
+            received,
+            nacks,
             lease,
             endpoints,
             topology,
@@ -225,7 +225,7 @@ impl Fleet {
         let (mut fleet, several) = (Self::without_clients(seed, nodes), nodes.len() > 1);
         for node in nodes {
             let client = fleet.client(node, "checkout.shop:8080");
-            fleet.told.insert(*node, client.told.clone());
+            fleet.received.insert(*node, client.received.clone());
             // With several replicas, tests may kill a client's control plane, so a broken stream is not an error.
             fleet.sim.client(client.id.clone(), async move {
                 let ended = client.run().await;
@@ -245,8 +245,8 @@ impl Fleet {
             host: host_of(at),
             zone: "us-1",
             service,
-            told: Told::default(),
-            refuses: self.refuses.clone(),
+            received: Received::default(),
+            nacks: self.nacks.clone(),
         }
     }
 
@@ -260,7 +260,7 @@ impl Fleet {
     /// Starts a client of the control plane `at` that reports 200 successful calls a second to `service`.
     pub fn call(&mut self, at: &str, service: &'static str) -> Caller {
         let (client, calls) = (self.client(at, service), Calls { per_second: 200.0, ..Calls::default() });
-        let caller = Caller { told: client.told.clone(), calls: Arc::new(Mutex::new(calls)) };
+        let caller = Caller { received: client.received.clone(), calls: Arc::new(Mutex::new(calls)) };
         self.sim.client(client.id.clone(), caller.clone().run(client));
         caller
     }
@@ -302,30 +302,30 @@ impl Fleet {
     pub fn settled_with(seed: u64, nodes: &[&'static str]) -> Self {
         let mut fleet = Self::new(seed, nodes);
         fleet.until("the fleet is whole", |fleet| {
-            let all = |told: &Told| told.lock().last().is_some_and(|told| told.healthy == fleet.endpoints);
-            fleet.is_whole() && fleet.told.values().all(all)
+            let all = |received: &Received| received.lock().last().is_some_and(|last| last.healthy == fleet.endpoints);
+            fleet.is_whole() && fleet.received.values().all(all)
         });
         fleet
     }
 
     /// Whether each cluster has the full gossiped state of all others, and all are in one Raft group with a leader.
     pub fn is_whole(&self) -> bool {
-        let standings: Vec<_> = self.planes.keys().filter_map(|name| self.standing(name)).collect();
-        let groups: BTreeSet<_> = standings.iter().map(|standing| standing.group.clone()).collect();
+        let statuses: Vec<_> = self.planes.keys().filter_map(|name| self.raft_status(name)).collect();
+        let groups: BTreeSet<_> = statuses.iter().map(|status| status.group.clone()).collect();
         let known = self.planes.iter().all(|(of, (plane, _))| {
             let mut others = CLUSTERS.iter().map(|(name, ..)| *name).filter(|name| *name != plane.cluster.as_str());
             others.all(|other| {
                 self.remote(of, other).is_some_and(|known| known.complete && known.liveness == Liveness::Fresh)
             })
         });
-        let in_group = standings.len() == self.planes.len() && groups.len() == 1 && !groups.contains(&None);
+        let in_group = statuses.len() == self.planes.len() && groups.len() == 1 && !groups.contains(&None);
         let leaders = self.planes.iter().filter(|(name, _)| {
             // Replicas share their cluster's Raft status, so count only the first replica of each cluster.
             CLUSTERS.iter().any(|(cluster, ..)| cluster == *name)
-                && self.standing(name).is_some_and(|standing| standing.role == Some(Role::Leader))
+                && self.raft_status(name).is_some_and(|status| status.role == Some(Role::Leader))
         });
         let leaders = leaders.count();
-        known && in_group && leaders == 1 && standings.iter().all(|standing| standing.role.is_some())
+        known && in_group && leaders == 1 && statuses.iter().all(|status| status.role.is_some())
     }
 
     /// What the control plane of `of` knows of `other`.
@@ -345,9 +345,9 @@ impl Fleet {
     }
 
     /// The Raft status of the control plane of `of`.
-    pub fn standing(&self, of: &str) -> Option<Standing> {
+    pub fn raft_status(&self, of: &str) -> Option<Standing> {
         let view = self.planes[of].0.view.lock().clone()?;
-        Some(view.standing.borrow().clone())
+        Some(view.raft_status.borrow().clone())
     }
 
     /// The revision of the policy that the control plane of `of` has applied.
@@ -357,23 +357,23 @@ impl Fleet {
     }
 
     /// The latest assignment that `a`'s client received.
-    pub fn last_told(&self) -> Option<Assignment> {
-        self.told["a"].lock().last().cloned()
+    pub fn last_received(&self) -> Option<Assignment> {
+        self.received["a"].lock().last().cloned()
     }
 
     /// Every assignment that `a`'s client received after the first `seen`.
-    pub fn told_since(&self, seen: usize) -> Vec<Assignment> {
-        self.told["a"].lock()[seen..].to_vec()
+    pub fn received_since(&self, seen: usize) -> Vec<Assignment> {
+        self.received["a"].lock()[seen..].to_vec()
     }
 
     /// How many assignments `a`'s client received.
-    pub fn told_count(&self) -> usize {
-        self.told_at("a").len()
+    pub fn received_count(&self) -> usize {
+        self.received_at("a").len()
     }
 
     /// Every assignment that the client of the control plane `at` received.
-    pub fn told_at(&self, at: &str) -> Vec<Assignment> {
-        self.told[at].lock().clone()
+    pub fn received_at(&self, at: &str) -> Vec<Assignment> {
+        self.received[at].lock().clone()
     }
 
     /// The replicas that consider themselves the publisher of cluster `a`.
@@ -513,10 +513,10 @@ impl Fleet {
     }
 
     fn describe(&self) -> String {
-        let mut text = format!("the client was told last: {:#?}\n", self.last_told());
+        let mut text = format!("the client last received: {:#?}\n", self.last_received());
         text.push_str(&format!("{:?} publish for a\n", self.publishers()));
         for of in self.planes.keys() {
-            text.push_str(&format!("{of}: {:?}\n", self.standing(of)));
+            text.push_str(&format!("{of}: {:?}\n", self.raft_status(of)));
             for (other, ..) in CLUSTERS {
                 let known = self.remote(of, other).map(|known| (known.liveness, known.complete, known.version));
                 text.push_str(&format!("  of {other}: {known:?}\n"));

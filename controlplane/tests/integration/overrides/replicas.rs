@@ -47,7 +47,7 @@ fn another_cluster_lists_an_override_but_does_not_apply_it() {
     assert_eq!(status, 404, "{refusal}");
 
     it.ok("a0", "DELETE", "/api/v1/overrides/drains/zone=b-1", "");
-    it.until("b hears of the end", |it| names(it, "b0") == ["b local/path-health"]);
+    it.until("b drops the ended drain", |it| names(it, "b0") == ["b local/path-health"]);
     // The override of a cluster that has gone silent is listed until it expires.
     it.crash("b0");
     it.pass(5);

@@ -209,7 +209,7 @@ async fn different_policy_at_the_same_revision_is_reported_until_a_restore() {
 }
 
 #[tokio::test]
-async fn a_rolled_back_voter_says_so_and_accepts_no_write() {
+async fn a_rolled_back_voter_reports_the_loss_and_accepts_no_write() {
     let mut federation = Federation::start(false).await;
     let [volume, snapshot] = ["data-east-a", "snapshot"].map(|name| federation.site.path(name));
     federation.kill(EAST).await;

@@ -164,8 +164,8 @@ impl ControlPlane {
         let query = Query { service, port: PortRef::First, scope: NameScope::Federation, client: client.clone() };
         let share = |served: &Served| match served {
             Served::Present(service) => {
-                let places = service.plan.priorities.iter().flatten();
-                Some(places.filter(|place| place.locality == client).map(|place| place.share).sum::<f64>())
+                let localities = service.plan.priorities.iter().flatten();
+                Some(localities.filter(|it| it.locality == client).map(|it| it.share).sum::<f64>())
             }
             _ => None,
         };
@@ -263,7 +263,7 @@ async fn a_drain_moves_traffic_away_and_undrain_gives_it_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drain_says_first_which_services_it_would_leave_nothing() {
+async fn a_drain_first_names_the_services_that_it_would_leave_without_endpoints() {
     let portolan = ControlPlane::start().await;
     let refused = portolan.fails(1, &["drain", "zone=us-east-1b", "--reason", "x"], "").await;
     assert_eq!(
@@ -276,8 +276,11 @@ async fn a_drain_says_first_which_services_it_would_leave_nothing() {
     assert_eq!(portolan.ok(&["policy", "list"], "").await, "no policy objects\n");
 
     let one = ["drain", "zone=us-east-1b", "--reason", "x", "--service", "checkout.shop", "--dry-run"];
-    let said = portolan.ok(&one, "").await;
-    assert!(said.starts_with("Drain/zone-us-east-1b-") && said.ends_with(" would be created (dry run)\n"), "{said}");
+    let output = portolan.ok(&one, "").await;
+    assert!(
+        output.starts_with("Drain/zone-us-east-1b-") && output.ends_with(" would be created (dry run)\n"),
+        "{output}"
+    );
     let forced = portolan.run(&["drain", "zone=us-east-1b", "--reason", "x", "--force"], "").await;
     assert_eq!(forced.status, 0, "{forced:?}");
     assert!(forced.err.starts_with("portolan: warning: the drain leaves cart.shop without"), "{forced:?}");
@@ -285,7 +288,7 @@ async fn a_drain_says_first_which_services_it_would_leave_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mistakes_say_where_what_was_expected_and_what_may_be_meant() {
+async fn errors_have_a_location_the_expected_value_and_a_suggestion() {
     let portolan = ControlPlane::start().await;
     for (status, words, input, wanted) in [
         (
@@ -320,18 +323,18 @@ async fn mistakes_say_where_what_was_expected_and_what_may_be_meant() {
         (1, &["undrain", "region=us-east"], "", "region=us-east is not drained; there are no drains"),
         (1, &["policy", "list", "--address", "127.0.0.1:1"], "", "no control plane answers at 127.0.0.1:1"),
     ] {
-        let said = portolan.fails(status, words, input).await;
-        assert!(said.contains(wanted), "{words:?}: {said}");
+        let output = portolan.fails(status, words, input).await;
+        assert!(output.contains(wanted), "{words:?}: {output}");
     }
     assert_eq!(portolan.ok(&["policy", "list"], "").await, "no policy objects\n");
     portolan.running.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_votes_is_shown_and_changed_only_if_the_topology_marks_others() {
+async fn voters_are_shown_and_changed_only_if_the_topology_marks_others() {
     let portolan = ControlPlane::start().await;
-    let mut standing = portolan.running.federation().policy().standing();
-    let votes = standing.wait_for(|standing| standing.leader.is_some() && standing.reach.answering == 1);
+    let mut raft_status = portolan.running.federation().policy().standing();
+    let votes = raft_status.wait_for(|raft_status| raft_status.leader.is_some() && raft_status.reach.answering == 1);
     tokio::time::timeout(Duration::from_secs(20), votes).await.expect("it does not vote").unwrap();
     assert_eq!(
         portolan.ok(&["policy", "voters"], "").await,

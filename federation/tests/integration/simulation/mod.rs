@@ -152,7 +152,7 @@ fn simulate_with<const N: usize, F: Future<Output = ()> + 'static>(
 fn a_partition_drops_nothing_and_what_changed_meanwhile_comes_after() {
     simulate(|members| async move {
         for name in ["b", "c"] {
-            sees(&members, name, "a's facts and list", |remote| {
+            sees(&members, name, "a's state and list", |remote| {
                 ready_of(remote, "a") == Some(1) && remote.lists.keys().any(|(of, _)| *of == cluster("a"))
             })
             .await;
@@ -182,12 +182,12 @@ fn a_partition_drops_nothing_and_what_changed_meanwhile_comes_after() {
 #[test]
 fn gossip_goes_round_a_broken_link() {
     simulate(|members| async move {
-        sees(&members, "b", "a's facts", |remote| ready_of(remote, "a") == Some(1)).await;
+        sees(&members, "b", "a's state", |remote| ready_of(remote, "a") == Some(1)).await;
         turmoil::partition("a", "b");
         // Long enough for every stream between a and b to time out.
         tokio::time::sleep(Duration::from_secs(10)).await;
         let (a, b) = (members.borrow()["a"].clone(), members.borrow()["b"].clone());
-        assert_eq!(liveness(&b.remote.borrow(), "a"), Liveness::Fresh, "c tells of it");
+        assert_eq!(liveness(&b.remote.borrow(), "a"), Liveness::Fresh, "c relays its heartbeats");
         let backend = turmoil::lookup("a");
         a.local.send_replace(checkout_at(&[(backend, BACKEND_PORT).into(), (backend, BACKEND_PORT + 1).into()]));
         sees(&members, "b", "the change, through c", |remote| ready_of(remote, "a") == Some(2)).await;
@@ -209,7 +209,7 @@ async fn roll(members: &Members, from: &'static str, to: &str, port: u16) -> Dur
 #[test]
 fn endpoint_lists_go_round_a_broken_link_within_five_seconds() {
     simulate(|members| async move {
-        sees(&members, "a", "b's facts", |remote| ready_of(remote, "b") == Some(1)).await;
+        sees(&members, "a", "b's state", |remote| ready_of(remote, "b") == Some(1)).await;
         roll(&members, "b", "a", 9000).await;
         turmoil::partition("a", "b");
         let first = roll(&members, "b", "a", 9001).await;
@@ -230,7 +230,7 @@ fn endpoint_lists_follow_a_chain_of_clusters() {
         for (one, other) in [("a", "c"), ("a", "d"), ("b", "d")] {
             turmoil::partition(one, other);
         }
-        sees(&members, "a", "d's facts", |remote| ready_of(remote, "d") == Some(1)).await;
+        sees(&members, "a", "d's state", |remote| ready_of(remote, "d") == Some(1)).await;
         roll(&members, "d", "a", 9000).await;
         assert!(roll(&members, "d", "a", 9001).await < Duration::from_secs(1));
     });

@@ -81,7 +81,7 @@ fn the_zone_is_frozen_when_the_service_is_first_called() {
 
 /// The client may be holding down a zone that has recovered.
 #[test]
-fn a_rust_client_that_stays_away_from_a_zone_is_no_evidence() {
+fn a_rust_client_that_avoids_a_zone_is_no_evidence() {
     each_seed(|seed| {
         let mut run = lagging(World::standard(25.0, seed));
         (run.world.zones[0].frozen, run.world.callers[0].kind) = (true, ClientKind::Portolan);

@@ -222,7 +222,7 @@ impl Run {
             return;
         }
         self.planned = (0..zones.len()).map(|zone| (self.measured[zone], pods(zone))).collect();
-        let facts = zones.iter().filter(|zone| zone.pods > 0).map(|zone| {
+        let localities = zones.iter().filter(|zone| zone.pods > 0).map(|zone| {
             let endpoints =
                 EndpointCounts { total: zone.pods, ready: zone.ready, draining: 0, ready_weight: zone.ready.into() };
             (zone.locality.clone(), LocalityFacts { endpoints, ..LocalityFacts::default() })
@@ -230,7 +230,7 @@ impl Run {
         let demand = zones.iter().zip(&self.measured).filter(|(_, demand)| **demand > 0.0);
         let view = ServiceView {
             service: "checkout.shop".parse().unwrap(),
-            localities: facts.collect(),
+            localities: localities.collect(),
             demand: demand.map(|(zone, demand)| (zone.locality.clone(), *demand)).collect(),
             liveness: BTreeMap::new(),
         };

@@ -12,7 +12,7 @@ use super::POLICY;
 use super::world::{Fleet, host_of};
 
 /// The replicas of cluster `a`. The first is its Raft member.
-pub const NODES: [&str; 3] = ["a", "a-1", "a-2"];
+pub const REPLICAS: [&str; 3] = ["a", "a-1", "a-2"];
 
 /// The epoch of `a` as cluster `b` sees it, once `a` is fresh there and its state is complete.
 fn epoch(fleet: &Fleet) -> Option<u64> {
@@ -28,24 +28,24 @@ pub fn publisher(fleet: &Fleet) -> &'static str {
 }
 
 pub fn others(than: &str) -> Vec<&'static str> {
-    NODES.into_iter().filter(|node| *node != than).collect()
+    REPLICAS.into_iter().filter(|node| *node != than).collect()
 }
 
 #[test]
-fn every_node_serves_its_clients_what_the_publisher_knows() {
-    let fleet = Fleet::settled_with(11, &NODES);
+fn every_replica_serves_its_clients_what_the_publisher_knows() {
+    let fleet = Fleet::settled_with(11, &REPLICAS);
     publisher(&fleet);
-    for node in NODES {
-        let told = fleet.told_at(node);
-        assert_eq!(told.last().unwrap().healthy, fleet.endpoints, "{node}");
+    for node in REPLICAS {
+        let received = fleet.received_at(node);
+        assert_eq!(received.last().unwrap().healthy, fleet.endpoints, "{node}");
     }
 }
 
 #[test]
-fn a_dead_publisher_is_replaced_and_no_client_of_another_node_notices() {
-    let mut fleet = Fleet::settled_with(12, &NODES);
+fn a_dead_publisher_is_replaced_and_no_client_of_another_replica_notices() {
+    let mut fleet = Fleet::settled_with(12, &REPLICAS);
     let (dead, before) = (publisher(&fleet), epoch(&fleet).unwrap());
-    let told: Vec<_> = others(dead).into_iter().map(|node| (node, fleet.told_at(node))).collect();
+    let received: Vec<_> = others(dead).into_iter().map(|node| (node, fleet.received_at(node))).collect();
     let killed = fleet.elapsed();
     fleet.crash(dead);
     fleet.until("b knows a new publisher of a", |fleet| epoch(fleet).is_some_and(|now| now > before));
@@ -57,14 +57,14 @@ fn a_dead_publisher_is_replaced_and_no_client_of_another_node_notices() {
     fleet.until("all is whole, with the old one back", Fleet::is_whole);
     fleet.pass(Duration::from_secs(15));
     assert_eq!(publisher(&fleet), next, "the old one follows");
-    for (node, told) in told {
-        assert_eq!(fleet.told_at(node), told, "{node} told its client something");
+    for (node, received) in received {
+        assert_eq!(fleet.received_at(node), received, "{node} sent its client an update");
     }
 }
 
 #[test]
-fn a_publisher_that_loses_its_lease_and_its_siblings_steps_down_when_it_hears_of_another() {
-    let mut fleet = Fleet::settled_with(13, &NODES);
+fn a_publisher_that_loses_its_lease_and_its_siblings_steps_down_when_it_learns_of_another() {
+    let mut fleet = Fleet::settled_with(13, &REPLICAS);
     let (old, before) = (publisher(&fleet), epoch(&fleet).unwrap());
     let rest = others(old);
     let hosts: Vec<_> = rest.iter().map(|node| host_of(node)).collect();
@@ -85,37 +85,37 @@ fn a_publisher_that_loses_its_lease_and_its_siblings_steps_down_when_it_hears_of
 }
 
 #[test]
-fn policy_is_written_and_read_at_any_node() {
-    let mut fleet = Fleet::settled_with(14, &NODES);
+fn policy_is_written_and_read_at_any_replica() {
+    let mut fleet = Fleet::settled_with(14, &REPLICAS);
     let revision = fleet.write("a-2", POLICY);
     assert_eq!(fleet.revision("a-2"), Some(revision), "whoever was asked has it");
-    fleet.until("every node has it", |fleet| NODES.iter().all(|node| fleet.revision(node) == Some(revision)));
+    fleet.until("every node has it", |fleet| REPLICAS.iter().all(|node| fleet.revision(node) == Some(revision)));
     assert_eq!(fleet.policy("a-1"), fleet.policy("a"));
 }
 
 #[test]
-fn the_clients_of_all_nodes_that_refuse_are_counted_together() {
-    let mut fleet = Fleet::settled_with(18, &NODES);
+fn nacking_clients_of_all_replicas_are_counted_together() {
+    let mut fleet = Fleet::settled_with(18, &REPLICAS);
     assert_eq!(fleet.remote("b", "a").unwrap().nacked, Some(0));
-    fleet.refuses.store(true, Ordering::Relaxed);
+    fleet.nacks.store(true, Ordering::Relaxed);
     fleet.write("a-2", POLICY);
     fleet.until("b knows of the clients of all three", |fleet| fleet.remote("b", "a").unwrap().nacked == Some(3));
-    fleet.until("each node knows, too", |fleet| NODES.iter().all(|node| fleet.nacked(node) == Some(3)));
+    fleet.until("each node knows, too", |fleet| REPLICAS.iter().all(|node| fleet.nacked(node) == Some(3)));
     let follower = *others(publisher(&fleet)).iter().find(|node| **node != "a").unwrap();
     fleet.crash(follower);
     fleet.until("those of a dead node are not counted", |fleet| fleet.remote("b", "a").unwrap().nacked == Some(2));
-    fleet.refuses.store(false, Ordering::Relaxed);
+    fleet.nacks.store(false, Ordering::Relaxed);
     fleet.write("a", &POLICY.replace("weight: 20", "weight: 30"));
     fleet.until("they take what comes next", |fleet| fleet.remote("b", "a").unwrap().nacked == Some(0));
 }
 
 #[test]
-fn without_the_seats_node_policy_is_read_on_and_a_write_says_why_it_cannot() {
-    let mut fleet = Fleet::settled_with(15, &NODES);
+fn without_the_raft_members_replica_policy_is_readable_and_a_write_fails_with_the_reason() {
+    let mut fleet = Fleet::settled_with(15, &REPLICAS);
     let revision = fleet.write("a-1", POLICY);
     fleet.until("a-2 has it", |fleet| fleet.revision("a-2") == Some(revision));
     fleet.crash("a");
-    fleet.until("a-2 knows", |fleet| fleet.standing("a-2").unwrap().leader.is_none());
+    fleet.until("a-2 knows", |fleet| fleet.raft_status("a-2").unwrap().leader.is_none());
     assert_eq!(fleet.revision("a-2"), Some(revision));
     let refused = fleet.try_write("a-2", &POLICY.replace("weight: 20", "weight: 30")).unwrap_err();
     assert!(matches!(&refused, WriteError::SeatAway { node, .. } if node.as_str() == "a"), "{refused}");
@@ -126,46 +126,46 @@ fn without_the_seats_node_policy_is_read_on_and_a_write_says_why_it_cannot() {
 }
 
 #[test]
-fn a_node_cut_off_from_its_siblings_serves_on_and_catches_up() {
-    let mut fleet = Fleet::settled_with(16, &NODES);
+fn a_replica_cut_off_from_its_siblings_serves_on_and_catches_up() {
+    let mut fleet = Fleet::settled_with(16, &REPLICAS);
     let old = publisher(&fleet);
-    let away = *others(old).iter().find(|node| **node != "a").unwrap();
-    let told = fleet.told_at(away);
-    let hosts: Vec<_> = others(away).into_iter().map(host_of).collect();
+    let absent = *others(old).iter().find(|node| **node != "a").unwrap();
+    let received = fleet.received_at(absent);
+    let hosts: Vec<_> = others(absent).into_iter().map(host_of).collect();
     let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
-    fleet.partition(&host_of(away), &hosts);
+    fleet.partition(&host_of(absent), &hosts);
     // Write at the Raft member, because other clusters might reach it through the partitioned replica.
     let revision = fleet.write("a", POLICY);
     fleet.pass(Duration::from_secs(30));
-    assert_eq!(fleet.told_at(away), told, "nothing changed for its client");
-    assert_ne!(fleet.revision(away), Some(revision));
-    fleet.repair(&host_of(away), &hosts);
-    fleet.until("it has what it missed", |fleet| fleet.revision(away) == Some(revision));
+    assert_eq!(fleet.received_at(absent), received, "nothing changed for its client");
+    assert_ne!(fleet.revision(absent), Some(revision));
+    fleet.repair(&host_of(absent), &hosts);
+    fleet.until("it has what it missed", |fleet| fleet.revision(absent) == Some(revision));
 }
 
 #[test]
-fn a_node_that_comes_back_without_clients_has_the_newest_lists_for_the_next_one() {
-    let mut fleet = Fleet::settled_with(21, &NODES);
-    let away = *others(publisher(&fleet)).iter().find(|node| **node != "a").unwrap();
+fn a_replica_that_comes_back_without_clients_has_the_newest_lists_for_the_next_one() {
+    let mut fleet = Fleet::settled_with(21, &REPLICAS);
+    let absent = *others(publisher(&fleet)).iter().find(|node| **node != "a").unwrap();
     fleet.pass(Duration::from_secs(5));
-    fleet.crash(away);
+    fleet.crash(absent);
     let before = fleet.endpoints["eu"].clone();
     let after = [*before.last().unwrap()].into();
     fleet.replace_endpoints("b", &after);
     fleet.crash("b");
     fleet.bounce("b");
     fleet.until("the others have b's new list", |fleet| fleet.held("a", "b") == after);
-    fleet.bounce(away);
-    fleet.until("it has it, too", |fleet| fleet.held(away, "b") == after);
+    fleet.bounce(absent);
+    fleet.until("it has it, too", |fleet| fleet.held(absent, "b") == after);
 }
 
 #[test]
-fn a_node_that_starts_alone_serves_the_copy_on_its_disk() {
-    let mut fleet = Fleet::settled_with(17, &NODES);
+fn a_replica_that_starts_alone_serves_the_copy_on_its_disk() {
+    let mut fleet = Fleet::settled_with(17, &REPLICAS);
     let revision = fleet.write("a-1", POLICY);
     fleet.until("a-2 has it", |fleet| fleet.revision("a-2") == Some(revision));
     fleet.pass(Duration::from_secs(5));
-    NODES.into_iter().for_each(|node| fleet.crash(node));
+    REPLICAS.into_iter().for_each(|node| fleet.crash(node));
     fleet.partition(&host_of("a-2"), &["plane-b", "plane-c"]);
     fleet.bounce("a-2");
     fleet.until("a-2 is up", |fleet| fleet.remote("a-2", "b").is_some());
@@ -176,16 +176,17 @@ fn a_node_that_starts_alone_serves_the_copy_on_its_disk() {
 }
 
 #[test]
-fn a_cluster_grows_from_one_node_and_its_clients_notice_nothing() {
-    let mut fleet = Fleet::new(19, &NODES);
+fn a_cluster_grows_from_one_replica_and_its_clients_notice_nothing() {
+    let mut fleet = Fleet::new(19, &REPLICAS);
     fleet.list("a", &["a"]);
     others("a").into_iter().for_each(|node| fleet.crash(node));
-    let served =
-        |fleet: &Fleet, node: &str| fleet.told_at(node).last().is_some_and(|told| told.healthy == fleet.endpoints);
+    let served = |fleet: &Fleet, node: &str| {
+        fleet.received_at(node).last().is_some_and(|received| received.healthy == fleet.endpoints)
+    };
     fleet.until("b knows the only node, and its client has everything", |fleet| {
         epoch(fleet).is_some() && served(fleet, "a")
     });
-    let (before, seen) = (epoch(&fleet), fleet.told_count());
+    let (before, seen) = (epoch(&fleet), fleet.received_count());
     // As in a StatefulSet scale-up, the new replicas start first and list all replicas. The old one lists only itself.
     others("a").into_iter().for_each(|node| fleet.bounce(node));
     fleet.until("the clients of the new ones have everything", |fleet| {
@@ -193,29 +194,29 @@ fn a_cluster_grows_from_one_node_and_its_clients_notice_nothing() {
     });
     fleet.pass(Duration::from_secs(30));
     assert_eq!((publisher(&fleet), epoch(&fleet)), ("a", before), "nobody else spoke for the cluster");
-    assert_eq!(fleet.told_count(), seen, "the old one's client");
-    let told: Vec<_> = others("a").into_iter().map(|node| (node, fleet.told_at(node))).collect();
-    fleet.list("a", &NODES);
+    assert_eq!(fleet.received_count(), seen, "the old one's client");
+    let received: Vec<_> = others("a").into_iter().map(|node| (node, fleet.received_at(node))).collect();
+    fleet.list("a", &REPLICAS);
     fleet.crash("a");
     fleet.until("another publishes", |fleet| epoch(fleet) > before);
     fleet.bounce("a");
     fleet.until("all is whole, with three nodes", Fleet::is_whole);
     fleet.pass(Duration::from_secs(15));
     assert_ne!(publisher(&fleet), "a");
-    for (node, told) in told {
-        assert_eq!(fleet.told_at(node), told, "{node} told its client something");
+    for (node, received) in received {
+        assert_eq!(fleet.received_at(node), received, "{node} sent its client an update");
     }
 }
 
 #[test]
-fn a_node_that_has_not_heard_of_the_new_ones_follows_the_one_that_publishes() {
-    let mut fleet = Fleet::new(22, &NODES);
+fn a_replica_that_does_not_know_the_new_ones_follows_the_publisher() {
+    let mut fleet = Fleet::new(22, &REPLICAS);
     fleet.list("a", &["a"]);
     others("a").into_iter().for_each(|node| fleet.crash(node));
     fleet.until("b knows the only node", |fleet| epoch(fleet).is_some());
     others("a").into_iter().for_each(|node| fleet.bounce(node));
     let before = fleet.endpoints["eu"].clone();
-    fleet.until("every node has b's list", |fleet| NODES.iter().all(|node| fleet.held(node, "b") == before));
+    fleet.until("every node has b's list", |fleet| REPLICAS.iter().all(|node| fleet.held(node, "b") == before));
     fleet.lease.cut.lock().insert("a");
     fleet.until("a new one publishes alone", |fleet| matches!(fleet.publishers()[..], [node] if node != "a"));
     let after = [*before.last().unwrap()].into();
@@ -226,8 +227,8 @@ fn a_node_that_has_not_heard_of_the_new_ones_follows_the_one_that_publishes() {
 }
 
 #[test]
-fn the_only_node_publishes_while_its_lease_cannot_be_reached() {
-    let mut fleet = Fleet::new(20, &NODES);
+fn the_only_replica_publishes_while_its_lease_cannot_be_reached() {
+    let mut fleet = Fleet::new(20, &REPLICAS);
     fleet.list("a", &["a"]);
     others("a").into_iter().for_each(|node| fleet.crash(node));
     fleet.lease.cut.lock().insert("a");
@@ -241,8 +242,8 @@ fn the_only_node_publishes_while_its_lease_cannot_be_reached() {
 }
 
 #[test]
-fn a_node_whose_topology_file_comes_late_learns_all_of_a_new_cluster() {
-    let mut fleet = Fleet::new(23, &NODES);
+fn a_replica_whose_topology_file_comes_late_learns_all_of_a_new_cluster() {
+    let mut fleet = Fleet::new(23, &REPLICAS);
     fleet.lease.cut.lock().extend(["a-1", "a-2"]);
     let mut old = Topology::clone(&fleet.topology);
     old.regions.retain(|region| region.name.as_str() != "ap");
@@ -261,11 +262,11 @@ fn a_node_whose_topology_file_comes_late_learns_all_of_a_new_cluster() {
 
 #[test]
 fn a_replaced_replica_is_ready_once_it_has_the_publishers_endpoints() {
-    let mut fleet = Fleet::settled_with(19, &NODES);
+    let mut fleet = Fleet::settled_with(19, &REPLICAS);
     let publisher = publisher(&fleet);
     let replica = *others(publisher).last().unwrap();
     // The simulation shows a replica's state only once it is ready.
-    let is_ready = |fleet: &Fleet| fleet.standing(replica).is_some();
+    let is_ready = |fleet: &Fleet| fleet.raft_status(replica).is_some();
     fleet.pass(Duration::from_secs(2));
     let stored = fleet.held(replica, "b");
     fleet.crash(replica);
