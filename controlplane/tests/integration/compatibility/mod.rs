@@ -1,0 +1,7 @@
+//! Checks this version against the fixtures of each release (`tests/released/`), and the reference pages against this
+//! version.
+
+mod data;
+mod fixture;
+mod interface;
+mod reference;
