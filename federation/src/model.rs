@@ -15,6 +15,9 @@ use tokio::time::Instant;
 /// share one, even without contact. A single replica does so too, because others may be added.
 pub const MAX_NODES: u64 = 64;
 
+/// First attempts per second of clients, by service and source zone.
+pub type Demand = BTreeMap<(ServiceId, Option<ZoneName>), f64>;
+
 /// The state that this cluster publishes.
 #[derive(Debug, Clone, Default)]
 pub struct Local {
@@ -23,7 +26,7 @@ pub struct Local {
     /// The export details of the services that are exported in its Kubernetes cluster.
     pub exports: Arc<BTreeMap<ServiceId, Export>>,
     /// First attempts per second of its clients, by service and source zone, already quantised by the caller.
-    pub demand: BTreeMap<(ServiceId, Option<ZoneName>), f64>,
+    pub demand: Demand,
     /// How many of its clients NACK their configuration.
     pub nacked: u32,
     /// The content hash of the topology it runs.
@@ -80,7 +83,7 @@ pub struct RemoteCluster {
     /// Its services.
     pub services: BTreeMap<ServiceId, RemoteService>,
     /// Its clients' demand, by service and source zone.
-    pub demand: BTreeMap<(ServiceId, Option<ZoneName>), f64>,
+    pub demand: Demand,
     /// How many of its control plane's clients NACK their configuration; `None` if it does not report that.
     pub nacked: Option<u32>,
 }

@@ -20,8 +20,7 @@ use tokio::time::Instant;
 use super::key::Key;
 use super::value::{FORMAT, MAX_BODY_LEN, ServiceStamp, Sum, Version, service_of_fact};
 use crate::exchange::{MAX_RECORD, MAX_RECORD_KEY, Topics};
-use crate::model::{Local, PolicyStanding, Role};
-use crate::nodes::Demand;
+use crate::model::{Demand, Local, PolicyStanding, Role};
 use crate::proto;
 use crate::proto::value::Body;
 

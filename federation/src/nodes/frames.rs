@@ -9,7 +9,7 @@ use portolan_topology::names::{ClusterName, ServicePort};
 use portolan_topology::view::Liveness;
 use prost::Message;
 
-use super::{Demand, OfClients, Told};
+use super::{OfClients, Told};
 use crate::fleet::Build;
 use crate::gossip::facts::{Facts, Incoming, split};
 use crate::gossip::key::Key;
@@ -17,7 +17,7 @@ use crate::gossip::value;
 use crate::lists::resource::{self, Place};
 use crate::lists::subscribe::ListEvent;
 use crate::liveness::StateOf;
-use crate::model::Wanted;
+use crate::model::{Demand, Wanted};
 use crate::proto;
 use crate::proto::follow_response::Frame;
 

@@ -11,10 +11,9 @@ mod relay;
 mod serve;
 mod tenure;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use portolan_topology::names::{NodeName, ServiceId, ZoneName};
+use portolan_topology::names::NodeName;
 use portolan_topology::topology::Topology;
 use tokio::sync::{mpsc, watch};
 
@@ -26,12 +25,9 @@ pub(crate) use tenure::Tenure;
 
 use crate::lists::subscribe::ListEvent;
 use crate::liveness::StateOf;
-pub use crate::model::MAX_NODES;
+pub use crate::model::{Demand, MAX_NODES};
 use crate::peers::Shared;
 use crate::proto;
-
-/// First attempts per second of clients, by service and source zone.
-pub type Demand = BTreeMap<(ServiceId, Option<ZoneName>), f64>;
 
 /// The client totals of one replica or of a whole cluster.
 #[derive(Debug, Clone, Default, PartialEq)]
