@@ -10,8 +10,8 @@ use portolan_topology::view::Liveness;
 use tokio::time::Instant;
 
 use crate::fleet::Build;
-use crate::gossip::facts::Facts;
 use crate::gossip::key::Key;
+use crate::gossip::state::Facts;
 use crate::model::{Fact, PolicyStanding, RemoteCluster, RemoteService, Role};
 use crate::proto;
 use crate::proto::value::Body;
@@ -143,8 +143,8 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::gossip::facts::Incoming;
     use crate::gossip::publish::Publisher;
+    use crate::gossip::state::Incoming;
     use crate::model::Local;
 
     /// What the others see of a cluster whose `about` passed through `on_the_way`.

@@ -11,8 +11,8 @@ use prost::Message;
 
 use crate::disk::{Disk, Journal};
 use crate::error::StartError;
-use crate::gossip::facts::{Facts, Incoming, split};
 use crate::gossip::key::{Key, Names};
+use crate::gossip::state::{Facts, Incoming, split};
 use crate::gossip::value;
 use crate::proto;
 use crate::proto::value::Body;

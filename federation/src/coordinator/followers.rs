@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use portolan_topology::names::{ClusterName, NodeName};
 
-use crate::gossip::facts::Facts;
 use crate::gossip::key::Key;
+use crate::gossip::state::Facts;
 use crate::lists::resource::Place;
 use crate::lists::subscribe::ListEvent;
 use crate::model::Wanted;

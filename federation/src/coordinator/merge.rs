@@ -9,9 +9,9 @@ use portolan_topology::names::{ClusterName, ServiceId};
 use tokio::time::Instant;
 
 use super::Coordinator;
-use crate::gossip::facts::{Facts, Incoming};
 use crate::gossip::key::Key;
 use crate::gossip::node::Change;
+use crate::gossip::state::{Facts, Incoming};
 use crate::model::Part;
 use crate::proto::value::Body;
 use crate::{proto, remote};

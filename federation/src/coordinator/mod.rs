@@ -1,15 +1,15 @@
 //! The task that owns the state received from other clusters and published to them, and exposes both as snapshots.
 //!
 //! The publisher receives cluster state by gossip, and endpoint lists from the other clusters. Every other replica receives
-//! both from the publisher; see [`nodes`].
+//! both from the publisher; see [`replicas`].
 
 mod duplicates;
-mod evidence;
 mod followers;
 #[cfg(any(test, feature = "fuzz"))]
 pub(crate) mod fuzz;
 mod merge;
-mod nodes;
+mod probes;
+mod replicas;
 mod save;
 pub(crate) mod simulated;
 mod status;
@@ -34,12 +34,12 @@ use crate::disk::Journal;
 use crate::error::StartError;
 use crate::exchange::Snapshot;
 use crate::fleet::Build;
-use crate::gossip::facts::Facts;
 use crate::gossip::key::Names;
 use crate::gossip::lag::Lag;
 use crate::gossip::node::{Change, Ground, Node, Seen};
 use crate::gossip::publish::{Published, Publisher, State};
-use crate::lists::keep::Lists;
+use crate::gossip::state::Facts;
+use crate::lists::cache::Lists;
 use crate::lists::subscribe::{Response, Subscriptions};
 use crate::liveness::{Monitor, Round};
 use crate::model::{Demand, Local, Part, Remote, Wanted};
@@ -53,7 +53,7 @@ use crate::{proto, tracked};
 use duplicates::Duplicates;
 use followers::Followers;
 use merge::Changed;
-use nodes::Followed;
+use replicas::Followed;
 use save::{Saved, Unsaved};
 
 /// How often gossip heartbeats are read, liveness is evaluated and inventory mismatches are checked.

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Coordinator;
 use crate::disk::Journal;
 use crate::gossip::key::Key;
-use crate::lists::keep::ListKey;
+use crate::lists::cache::ListKey;
 use crate::store::{FactsWrite, Records};
 use crate::supervisor::joined;
 

@@ -1,14 +1,14 @@
-//! Gossiped cluster state ("facts"): what a cluster publishes, how it spreads, and how received values are merged.
+//! Gossiped cluster state: what a cluster publishes, how it spreads, and how received values are merged.
 //!
-//! [`publish`], [`facts`], [`digest`] and [`lag`] are pure. [`transport`] carries chitchat's messages over the peer port, and
+//! [`publish`], [`state`], [`digest`] and [`lag`] are pure. [`transport`] carries chitchat's messages over the peer port, and
 //! [`node`] runs chitchat.
 
 mod digest;
-pub(crate) mod facts;
 pub(crate) mod key;
 pub(crate) mod lag;
 pub(crate) mod node;
 pub(crate) mod publish;
+pub(crate) mod state;
 mod transport;
 pub(crate) mod value;
 

@@ -11,8 +11,8 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 
 use super::digest::Filter;
-use super::facts::Incoming;
 use super::publish::Outgoing;
+use super::state::Incoming;
 use super::transport::{Inbox, Observed, PeerTransport, address_of};
 use super::value::{self, ValueError};
 use crate::peers::Shared;

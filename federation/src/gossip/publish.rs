@@ -428,7 +428,7 @@ mod tests {
     use portolan_topology::service::{Endpoint, Health, Port};
 
     use super::*;
-    use crate::gossip::facts::{Facts, Incoming};
+    use crate::gossip::state::{Facts, Incoming};
     use crate::gossip::value::encode;
 
     /// The published ports of an exported service with one TCP port and `udp` UDP ports.

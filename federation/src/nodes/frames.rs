@@ -11,8 +11,8 @@ use prost::Message;
 
 use super::{OfClients, Told};
 use crate::fleet::Build;
-use crate::gossip::facts::{Facts, Incoming, split};
 use crate::gossip::key::Key;
+use crate::gossip::state::{Facts, Incoming, split};
 use crate::gossip::value;
 use crate::lists::resource::{self, Place};
 use crate::lists::subscribe::ListEvent;

@@ -2,14 +2,14 @@
 //! cluster's only gossip member. The first replica in the list is the cluster's Raft member. The others follow both, over a
 //! stream from each.
 //!
-//! `tenure` decides which replica publishes and with which epoch, without I/O. `dial` and `serve` are the two ends of the
+//! `leadership` decides which replica publishes and with which epoch, without I/O. `dial` and `serve` are the two ends of the
 //! streams. `relay` forwards calls from other clusters to the replica that handles them.
 
 mod dial;
 pub(crate) mod frames;
+mod leadership;
 mod relay;
 mod serve;
-mod tenure;
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use portolan_topology::topology::Topology;
 use tokio::sync::{mpsc, watch};
 
 pub(crate) use dial::{SeatCourier, keep_following};
+pub use leadership::Election;
+pub(crate) use leadership::Tenure;
 pub(crate) use relay::RelayLayer;
 pub(crate) use serve::{Inbound, NodeService};
-pub use tenure::Election;
-pub(crate) use tenure::Tenure;
 
 use crate::lists::subscribe::ListEvent;
 use crate::liveness::StateOf;
