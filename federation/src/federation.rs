@@ -22,11 +22,11 @@ use crate::disk::Disk;
 use crate::error::StartError;
 use crate::exchange::Exchange;
 use crate::fleet::Fleet;
-use crate::gossip::node::Ground;
+use crate::gossip::node::GossipContext;
 use crate::lists::serve::ListService;
 use crate::model::{Demand, Local, NodeShown, Part, Remote, Unreachable, Wanted};
 use crate::net::{Listener, Net};
-use crate::nodes::{self, Inbound, NodeService, Nodes, RelayLayer, SeatCourier, place_of};
+use crate::nodes::{self, Inbound, NodeService, Nodes, RaftMemberCourier, RelayLayer, origin_of};
 use crate::peers::budget::{Budget, GOSSIP_FRAME};
 use crate::peers::{self, Links, PeerCourier, PeerService, PolicyService, Shared};
 use crate::policy::{self, Policy};
@@ -134,7 +134,7 @@ impl Federation {
     /// Watches the clusters in which clients' calls hang, according to load reports. Such a cluster may be marked
     /// failed when its control plane is silent, even if it accepts connections. A later call replaces an earlier one.
     pub fn heed(&self, hanging: watch::Receiver<BTreeSet<ClusterName>>) {
-        let _ = self.commands.send(Command::Heed(hanging));
+        let _ = self.commands.send(Command::WatchHanging(hanging));
     }
 
     /// Records that this cluster's clients have just reported successful calls to `clusters`, in reports that cover at most
@@ -165,7 +165,7 @@ impl Federation {
     /// The replicas of this cluster, in list order.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeShown> {
-        self.shared.nodes.shown()
+        self.shared.replicas.shown()
     }
 
     /// Whether heartbeats arrive on a connection that `replica` opened to this one. [`Federation::nodes`] covers the other
@@ -206,7 +206,7 @@ impl Federation {
 
     /// Returns once this replica is not its cluster's publisher.
     pub async fn stepped_down(&self) {
-        self.shared.nodes.deposed().await;
+        self.shared.replicas.stepped_down().await;
     }
 
     /// The version, features and gossip lag of every cluster. Available on every replica.
@@ -218,7 +218,7 @@ impl Federation {
     /// Messages and shared state between this cluster's replicas, and the records that clusters gossip.
     #[must_use]
     pub fn exchange(&self) -> &Exchange {
-        &self.shared.nodes.exchange
+        &self.shared.replicas.exchange
     }
 
     /// Resolves when a core task panics or exits. State is then no longer updated, so the process should exit.
@@ -267,7 +267,7 @@ pub async fn start_with(
     mut rng: StdRng,
 ) -> Result<Federation, StartError> {
     let Config { cluster, node, topology, credentials, port, nodes } = config;
-    let (node_events, node_event_queue) = mpsc::channel(256);
+    let (replica_events, replica_event_queue) = mpsc::channel(256);
     let replicas = Replicas::new(node.clone(), nodes.all)?;
     let trust_domain = {
         let topology = topology.borrow();
@@ -294,7 +294,7 @@ pub async fn start_with(
     let shared = Arc::new(Shared {
         cluster,
         node,
-        nodes: replicas,
+        replicas,
         topology: topology.clone(),
         links: Links::default(),
         events,
@@ -306,7 +306,7 @@ pub async fn start_with(
         fleet: watch::Sender::default(),
         supervisor: Supervisor::default(),
     });
-    let policy = if shared.nodes.is_seat() {
+    let policy = if shared.replicas.is_raft_member() {
         let seat = policy::Config {
             cluster: shared.cluster.clone(),
             topology: topology.clone(),
@@ -315,8 +315,8 @@ pub async fn start_with(
         let courier = Arc::new(PeerCourier::new(shared.clone()));
         Policy::Seat(policy::Seat::start_with(seat, options.topology.clone(), &*disk, courier, &mut rng).await?)
     } else {
-        let way = Arc::new(SeatCourier::new(shared.clone()));
-        let copy = policy::Copy::open(shared.nodes.seat().clone(), way, disk.clone());
+        let way = Arc::new(RaftMemberCourier::new(shared.clone()));
+        let copy = policy::Copy::open(shared.replicas.raft_member().clone(), way, disk.clone());
         Policy::Copy(copy.map_err(policy::StartError::Store)?)
     };
     let (commands, command_queue) = mpsc::unbounded_channel();
@@ -326,14 +326,14 @@ pub async fn start_with(
     let inputs = Inputs {
         commands: command_queue,
         peers: peer_events,
-        gossip: Ground::new(shared.clone(), messages),
-        nodes: node_event_queue,
+        gossip: GossipContext::new(shared.clone(), messages),
+        nodes: replica_event_queue,
         election: nodes.election,
     };
     let (demand, nacked, needs) = (coordinator.demand(), coordinator.nacked(), coordinator.needs());
     let caught_up = coordinator.caught_up();
-    let place = place_of(&topology.borrow(), &shared.cluster);
-    let lists = ListService::new(shared.clone(), coordinator.published(), place);
+    let origin = origin_of(&topology.borrow(), &shared.cluster);
+    let lists = ListService::new(shared.clone(), coordinator.published(), origin);
 
     let inbound = Inbound::default();
     let accounts = shared.clone();
@@ -353,7 +353,7 @@ pub async fn start_with(
         )
         .add_service(PolicyGroupServer::new(PolicyService::new(policy.clone())))
         .add_service(
-            NodeServer::new(NodeService::new(shared.clone(), policy.clone(), node_events.clone(), inbound.clone()))
+            NodeServer::new(NodeService::new(shared.clone(), policy.clone(), replica_events.clone(), inbound.clone()))
                 .max_decoding_message_size(nodes::REQUEST),
         )
         .add_service(AggregatedDiscoveryServiceServer::new(lists))
@@ -363,8 +363,15 @@ pub async fn start_with(
         Policy::Copy(copy) => Some(copy.clone()),
         Policy::Seat(_) => None,
     };
-    let following =
-        nodes::keep_following(shared.clone(), net.clone(), credentials.clone(), needs, node_events, copy, follow_rng);
+    let following = nodes::keep_following(
+        shared.clone(),
+        net.clone(),
+        credentials.clone(),
+        needs,
+        replica_events,
+        copy,
+        follow_rng,
+    );
     let (supervisor, progress) = (&shared.supervisor, coordinator.progress());
     let tasks = vec![
         supervisor.spawn_fallible("Raft member", policy.clone().panicked()),

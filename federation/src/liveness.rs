@@ -51,7 +51,7 @@ impl Round {
 
 /// A cluster's liveness, as the publisher reports it to the other replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct StateOf {
+pub(crate) struct LivenessReport {
     pub(crate) cluster: ClusterName,
     pub(crate) liveness: Liveness,
     /// For how long it has been silent.
@@ -70,7 +70,7 @@ struct Peer {
     /// When its last heartbeat arrived, or when monitoring began.
     since: Instant,
     heard: Option<Instant>,
-    says_failed: bool,
+    reports_failure: bool,
     /// Consecutive probe rounds in which no endpoint answered.
     dead_rounds: u32,
     last_round: Option<Round>,
@@ -89,7 +89,7 @@ impl Peer {
             region,
             since: now,
             heard: None,
-            says_failed: false,
+            reports_failure: false,
             dead_rounds: 0,
             last_round: None,
             hangs: false,
@@ -132,8 +132,8 @@ impl Monitor {
     pub(crate) fn heard(&mut self, cluster: &ClusterName, now: Instant) -> bool {
         let Some(peer) = self.peers.get_mut(cluster) else { return false };
         let first = peer.heard.is_none();
-        let (region, says_failed) = (peer.region.clone(), peer.says_failed);
-        *peer = Peer { heard: Some(now), says_failed, ..Peer::new(region, now) };
+        let (region, reports_failure) = (peer.region.clone(), peer.reports_failure);
+        *peer = Peer { heard: Some(now), reports_failure, ..Peer::new(region, now) };
         first
     }
 
@@ -143,9 +143,9 @@ impl Monitor {
     }
 
     /// The report on `cluster` for the other replicas, given its evaluated `liveness`.
-    pub(crate) fn state_of(&self, cluster: &ClusterName, liveness: Liveness, now: Instant) -> StateOf {
+    pub(crate) fn report_of(&self, cluster: &ClusterName, liveness: Liveness, now: Instant) -> LivenessReport {
         let peer = self.peers.get(cluster);
-        StateOf {
+        LivenessReport {
             cluster: cluster.clone(),
             liveness,
             quiet: peer.map(|peer| now.duration_since(peer.since)).unwrap_or_default(),
@@ -156,14 +156,14 @@ impl Monitor {
     }
 
     /// Adopts another replica's evaluation of a cluster as if it had been observed here.
-    pub(crate) fn adopt(&mut self, state: &StateOf, now: Instant) {
+    pub(crate) fn adopt(&mut self, state: &LivenessReport, now: Instant) {
         let Some(peer) = self.peers.get_mut(&state.cluster) else { return };
         let since = now.checked_sub(state.quiet).unwrap_or(now);
-        let failed = state.liveness == Liveness::Failed && !peer.says_failed;
+        let failed = state.liveness == Liveness::Failed && !peer.reports_failure;
         *peer = Peer {
             since,
             heard: state.heard.then_some(since),
-            says_failed: peer.says_failed,
+            reports_failure: peer.reports_failure,
             dead_rounds: if failed { CORROBORATED } else { 0 },
             hangs: state.hangs,
             failed,
@@ -180,9 +180,9 @@ impl Monitor {
     }
 
     /// Records whether the cluster reports itself as failed.
-    pub(crate) fn says_failed(&mut self, cluster: &ClusterName, failed: bool) {
+    pub(crate) fn reports_failure(&mut self, cluster: &ClusterName, failed: bool) {
         if let Some(peer) = self.peers.get_mut(cluster) {
-            peer.says_failed = failed;
+            peer.reports_failure = failed;
         }
     }
 
@@ -247,7 +247,7 @@ impl Monitor {
                 peer.failed = true;
             }
             let quiet_for = now.duration_since(peer.since);
-            let state = if peer.says_failed || peer.failed {
+            let state = if peer.reports_failure || peer.failed {
                 Liveness::Failed
             } else if isolated && peer.quiet(now) {
                 Liveness::Isolated

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::fleet::Build;
 use crate::gossip::key::Key;
-use crate::gossip::state::Facts;
+use crate::gossip::state::GossipState;
 use crate::model::{Fact, PolicyStanding, RemoteCluster, RemoteService, Role};
 use crate::proto;
 use crate::proto::value::Body;
@@ -20,18 +20,18 @@ use crate::proto::value::Body;
 pub(crate) fn cluster(
     name: &ClusterName,
     before: Option<RemoteCluster>,
-    facts: &Facts,
+    gossip: &GossipState,
     liveness: Liveness,
     heard: Option<Instant>,
 ) -> RemoteCluster {
-    let (version, about) = (facts.version(), about(facts));
+    let (version, about) = (gossip.version(), about(gossip));
     let about = about.as_ref();
     let (services, demand) = before.map(|before| (before.services, before.demand)).unwrap_or_default();
     RemoteCluster {
         name: name.clone(),
         liveness,
         heard,
-        complete: facts.complete(),
+        complete: gossip.complete(),
         version: (version.epoch, version.sequence),
         topology_hash: about.map(|about| about.topology_hash),
         policy: about.and_then(|about| policy(about.policy.as_ref()?)),
@@ -42,17 +42,17 @@ pub(crate) fn cluster(
 }
 
 /// Updates the service `id` of `cluster`, and returns whether it differs.
-pub(crate) fn update_service(cluster: &mut RemoteCluster, id: &ServiceId, facts: &Facts, now: Instant) -> bool {
+pub(crate) fn update_service(cluster: &mut RemoteCluster, id: &ServiceId, gossip: &GossipState, now: Instant) -> bool {
     let before = cluster.services.get(id);
-    let zones = facts
-        .counts(id)
-        .map(|(zone, _, counts)| (zone.clone(), fact(&counts, before.and_then(|before| before.zones.get(zone)), now)));
+    let zones = gossip.counts(id).map(|(zone, _, counts)| {
+        (zone.clone(), zone_state(&counts, before.and_then(|before| before.zones.get(zone)), now))
+    });
     // Endpoint counts without ports belong to a service whose ports have not arrived yet.
-    let service = match facts.get(&Key::Ports(id.clone())) {
-        Some(Body::Ports(said)) => Some(RemoteService {
-            ports: ports(&said),
+    let service = match gossip.get(&Key::Ports(id.clone())) {
+        Some(Body::Ports(published)) => Some(RemoteService {
+            ports: ports(&published),
             zones: zones.collect(),
-            export: said.export.as_ref().map(export),
+            export: published.export.as_ref().map(export),
         }),
         _ => None,
     };
@@ -63,8 +63,8 @@ pub(crate) fn update_service(cluster: &mut RemoteCluster, id: &ServiceId, facts:
 }
 
 /// Updates the demand of `cluster` for the service `id`, and returns whether it differs.
-pub(crate) fn update_demand(cluster: &mut RemoteCluster, id: &ServiceId, facts: &Facts) -> bool {
-    let demand = facts.demand(id).filter(|(_, rate)| rate.is_finite());
+pub(crate) fn update_demand(cluster: &mut RemoteCluster, id: &ServiceId, gossip: &GossipState) -> bool {
+    let demand = gossip.demand(id).filter(|(_, rate)| rate.is_finite());
     let demand: Vec<_> = demand.map(|(zone, rate)| ((id.clone(), zone.clone()), rate.max(0.0))).collect();
     let before = cluster.demand.range((id.clone(), None)..).take_while(|((of, _), _)| of == id);
     let before: Vec<_> = before.map(|(key, rate)| (key.clone(), *rate)).collect();
@@ -74,28 +74,28 @@ pub(crate) fn update_demand(cluster: &mut RemoteCluster, id: &ServiceId, facts: 
     differs
 }
 
-/// Every service that `facts` or `cluster` mention.
-pub(crate) fn all_services(cluster: &RemoteCluster, facts: &Facts) -> BTreeSet<ServiceId> {
+/// Every service that `gossip` or `cluster` mention.
+pub(crate) fn all_services(cluster: &RemoteCluster, gossip: &GossipState) -> BTreeSet<ServiceId> {
     let listed = cluster.services.keys().chain(cluster.demand.keys().map(|(service, _)| service));
-    listed.chain(facts.raw().filter_map(|(key, _)| key.service())).cloned().collect()
+    listed.chain(gossip.raw().filter_map(|(key, _)| key.service())).cloned().collect()
 }
 
-fn about(facts: &Facts) -> Option<proto::About> {
-    let Body::About(about) = facts.get(&Key::About)? else { return None };
+fn about(gossip: &GossipState) -> Option<proto::About> {
+    let Body::About(about) = gossip.get(&Key::About)? else { return None };
     Some(about)
 }
 
 /// The build that the cluster advertises, once its description of itself has arrived.
-pub(crate) fn build(facts: &Facts) -> Option<Build> {
-    about(facts).map(|about| Build::from_proto(about.build))
+pub(crate) fn build(gossip: &GossipState) -> Option<Build> {
+    about(gossip).map(|about| Build::from_proto(about.build))
 }
 
 /// Whether the cluster reports that it cannot serve.
-pub(crate) fn says_failed(facts: &Facts) -> bool {
-    about(facts).is_some_and(|about| about.failed)
+pub(crate) fn reports_failure(gossip: &GossipState) -> bool {
+    about(gossip).is_some_and(|about| about.failed)
 }
 
-fn fact(counts: &proto::Counts, before: Option<&Fact>, now: Instant) -> Fact {
+fn zone_state(counts: &proto::Counts, before: Option<&Fact>, now: Instant) -> Fact {
     let proto::Counts { total, ready, draining, ready_weight, capacity, recovering_millis } = *counts;
     // Clamp impossible counts: ready and draining endpoints cannot exceed the total.
     let ready = ready.min(total);
@@ -149,26 +149,26 @@ mod tests {
 
     /// What the others see of a cluster whose `about` passed through `on_the_way`.
     fn seen(local: &Local, on_the_way: impl Fn(&mut proto::About)) -> RemoteCluster {
-        let mut facts = Facts::default();
-        for said in Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 }).update(local) {
-            let mut value = said.value;
+        let mut gossip = GossipState::default();
+        for outgoing in Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 }).update(local) {
+            let mut value = outgoing.value;
             if let Some(Body::About(about)) = &mut value.body {
                 on_the_way(about);
             }
             let raw = value.encode_to_vec();
             let value = proto::Value::decode(raw.as_slice()).unwrap();
-            facts.apply(Incoming { key: said.key, value, raw: raw.into() });
+            gossip.apply(Incoming { key: outgoing.key, value, raw: raw.into() });
         }
-        cluster(&"a".parse().unwrap(), None, &facts, Liveness::Fresh, None)
+        cluster(&"a".parse().unwrap(), None, &gossip, Liveness::Fresh, None)
     }
 
     #[test]
-    fn a_recovery_that_nothing_new_is_said_of_goes_on_ageing() {
+    fn a_recovery_keeps_ageing_while_its_counts_are_unchanged() {
         let start = Instant::now() + Duration::from_secs(60);
         let at = |seconds| start + Duration::from_secs(seconds);
         let back = |ready, age: Option<u64>, before: Option<&Fact>, now| {
             let recovering_millis = age.map(|age| age * 1000);
-            fact(&proto::Counts { total: 9, ready, recovering_millis, ..proto::Counts::default() }, before, now)
+            zone_state(&proto::Counts { total: 9, ready, recovering_millis, ..proto::Counts::default() }, before, now)
         };
         let first = back(1, Some(10), None, at(0));
         assert_eq!(first.recovering, start.checked_sub(Duration::from_secs(10)));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_cluster_says_of_itself_arrives() {
+    fn a_clusters_own_fields_arrive() {
         let policy = PolicyStanding { revision: 42, role: Role::Voter };
         let local = Local { topology_hash: 7, policy: Some(policy), nacked: 3, ..Local::default() };
         let seen = seen(&local, |_| {});
@@ -188,16 +188,20 @@ mod tests {
 
     #[test]
     fn a_peer_that_advertises_no_build_is_the_first_release() {
-        let mut facts = Facts::default();
-        assert_eq!(build(&facts), None);
-        for said in Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 }).update(&Local::default()) {
-            facts.apply(Incoming { key: said.key, raw: said.value.encode_to_vec().into(), value: said.value });
+        let mut gossip = GossipState::default();
+        assert_eq!(build(&gossip), None);
+        for outgoing in Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 }).update(&Local::default()) {
+            gossip.apply(Incoming {
+                key: outgoing.key,
+                raw: outgoing.value.encode_to_vec().into(),
+                value: outgoing.value,
+            });
         }
-        assert_eq!(build(&facts), Some(Build { versions: ["0.1.0".to_owned()].into(), features: [].into() }));
+        assert_eq!(build(&gossip), Some(Build { versions: ["0.1.0".to_owned()].into(), features: [].into() }));
     }
 
     #[test]
-    fn of_an_older_peer_it_is_not_known_how_many_clients_refuse() {
+    fn the_nack_count_of_an_older_peer_is_unknown() {
         let local = Local { topology_hash: 7, nacked: 3, ..Local::default() };
         let seen = seen(&local, |about| about.nacked = None);
         assert_eq!((seen.topology_hash, seen.nacked), (Some(7), None));

@@ -22,11 +22,11 @@ pub(crate) struct Replicas {
     /// publisher before this replica restarts with the longer list.
     newcomers: watch::Sender<BTreeMap<u64, (NodeName, String)>>,
     /// Whether this replica publishes, and the newest publisher that it knows.
-    standing: watch::Sender<proto::Standing>,
+    status: watch::Sender<proto::Standing>,
     /// The connected streams to the other replicas.
     up: watch::Sender<BTreeMap<NodeName, Up>>,
     /// Notified when those streams must restart.
-    pub(crate) anew: watch::Sender<()>,
+    pub(crate) resync: watch::Sender<()>,
     pub(crate) exchange: Exchange,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Replicas {
 pub(crate) struct Up {
     pub(crate) channel: Channel,
     /// Its last reported publisher status.
-    pub(crate) standing: proto::Standing,
+    pub(crate) status: proto::Standing,
 }
 
 impl Replicas {
@@ -56,8 +56,8 @@ impl Replicas {
         if all.len() as u64 > MAX_NODES {
             return Err(StartError::TooManyNodes { nodes: all.len() });
         }
-        let (newcomers, standing, up, anew) = Default::default();
-        Ok(Self { exchange: Exchange::new(own.clone()), own, all, newcomers, standing, up, anew })
+        let (newcomers, status, up, resync) = Default::default();
+        Ok(Self { exchange: Exchange::new(own.clone()), own, all, newcomers, status, up, resync })
     }
 
     /// This replica's position in the list, which determines its epochs.
@@ -66,29 +66,29 @@ impl Replicas {
     }
 
     /// The replica that is the Raft member.
-    pub(crate) fn seat(&self) -> &NodeName {
+    pub(crate) fn raft_member(&self) -> &NodeName {
         &self.all[0].0
     }
 
     /// Whether this replica is the Raft member.
-    pub(crate) fn is_seat(&self) -> bool {
-        *self.seat() == self.own
+    pub(crate) fn is_raft_member(&self) -> bool {
+        *self.raft_member() == self.own
     }
 
     /// Whether this replica is the publisher.
     pub(crate) fn publishing(&self) -> bool {
-        self.standing.borrow().publishing
+        self.status.borrow().publishing
     }
 
     /// Watches this replica's publisher status.
-    pub(crate) fn standing(&self) -> watch::Receiver<proto::Standing> {
-        self.standing.subscribe()
+    pub(crate) fn status(&self) -> watch::Receiver<proto::Standing> {
+        self.status.subscribe()
     }
 
     /// Sets this replica's publisher status.
-    pub(crate) fn stand(&self, newest: proto::Publisher, publishing: bool) {
+    pub(crate) fn set_status(&self, newest: proto::Publisher, publishing: bool) {
         let now = proto::Standing { newest: Some(newest), publishing };
-        self.standing.send_if_modified(|standing| std::mem::replace(standing, now) != now);
+        self.status.send_if_modified(|status| std::mem::replace(status, now) != now);
         self.update_role();
     }
 
@@ -107,15 +107,15 @@ impl Replicas {
     }
 
     /// Returns once this replica is not the publisher.
-    pub(crate) async fn deposed(&self) {
-        let mut standing = self.standing();
+    pub(crate) async fn stepped_down(&self) {
+        let mut status = self.status();
         // `self` holds the sender, so this cannot fail.
-        let _ = standing.wait_for(|standing| !standing.publishing).await;
+        let _ = status.wait_for(|status| !status.publishing).await;
     }
 
     /// Makes the publisher resend its full state, for example after updates for then unknown clusters were dropped.
-    pub(crate) fn follow_anew(&self) {
-        self.anew.send_replace(());
+    pub(crate) fn request_resync(&self) {
+        self.resync.send_replace(());
     }
 
     /// This replica's advertised address; empty if no replica list was configured.
@@ -151,15 +151,15 @@ impl Replicas {
     /// The publisher's name and channel, if it is another replica and connected.
     pub(crate) fn publisher(&self) -> Option<(NodeName, Channel)> {
         let up = self.up.borrow();
-        let publishing = up.iter().filter(|(_, up)| up.standing.publishing);
-        let newest = publishing.max_by_key(|(_, up)| up.standing.newest.map(|newest| newest.epoch));
+        let publishing = up.iter().filter(|(_, up)| up.status.publishing);
+        let newest = publishing.max_by_key(|(_, up)| up.status.newest.map(|newest| newest.epoch));
         newest.map(|(node, up)| (node.clone(), up.channel.clone()))
     }
 
     /// Whether `node` reports that it is the publisher `newest`.
     pub(crate) fn follows(&self, node: &NodeName, newest: proto::Publisher) -> bool {
         let up = self.up.borrow();
-        up.get(node).is_some_and(|up| up.standing.publishing && up.standing.newest == Some(newest))
+        up.get(node).is_some_and(|up| up.status.publishing && up.status.newest == Some(newest))
     }
 
     /// The channel to `node`, while it is connected.
@@ -183,15 +183,15 @@ impl Replicas {
 
     /// Every replica, for status output.
     pub(crate) fn shown(&self) -> Vec<NodeShown> {
-        let (standing, up) = (*self.standing.borrow(), self.up.borrow().clone());
+        let (status, up) = (*self.status.borrow(), self.up.borrow().clone());
         let shown = |(name, address): (NodeName, String)| {
             let own = name == self.own;
-            let of = if own { Some(&standing) } else { up.get(&name).map(|up| &up.standing) };
+            let of = if own { Some(&status) } else { up.get(&name).map(|up| &up.status) };
             NodeShown {
                 own,
                 reachable: of.is_some(),
-                publisher: of.is_some_and(|standing| standing.publishing),
-                seat: name == *self.seat(),
+                publisher: of.is_some_and(|status| status.publishing),
+                seat: name == *self.raft_member(),
                 name,
                 address,
             }

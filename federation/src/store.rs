@@ -12,20 +12,20 @@ use prost::Message;
 use crate::disk::{Disk, Journal};
 use crate::error::StartError;
 use crate::gossip::key::{Key, Names};
-use crate::gossip::state::{Facts, Incoming, split};
+use crate::gossip::state::{GossipState, Incoming, split};
 use crate::gossip::value;
 use crate::proto;
 use crate::proto::value::Body;
 
 const FORMAT: u32 = 1;
 const EPOCH: &str = "epoch";
-const FACTS: &str = "facts/";
+const GOSSIP: &str = "facts/";
 
 /// A record to write; without bytes, to remove.
 pub(crate) type Record = (String, Option<Vec<u8>>);
 
 /// A write of one cluster's gossiped state.
-pub(crate) struct FactsWrite {
+pub(crate) struct GossipWrite {
     pub(crate) cluster: ClusterName,
     pub(crate) journal: Journal,
     /// Whether `bytes` has all values, or only those that are new.
@@ -56,32 +56,32 @@ impl Records {
     }
 
     /// The stored state of every cluster. A damaged record is ignored, because peers resend its content.
-    pub(crate) fn facts(&self) -> Result<BTreeMap<ClusterName, Facts>, StartError> {
+    pub(crate) fn gossip(&self) -> Result<BTreeMap<ClusterName, GossipState>, StartError> {
         let mut known = BTreeMap::new();
-        for record in self.disk.list(FACTS).map_err(failed(FACTS))? {
-            let Some(cluster) = record.strip_prefix(FACTS).and_then(|name| ClusterName::new(name).ok()) else {
+        for record in self.disk.list(GOSSIP).map_err(failed(GOSSIP))? {
+            let Some(cluster) = record.strip_prefix(GOSSIP).and_then(|name| ClusterName::new(name).ok()) else {
                 continue;
             };
-            let facts = readable(&record, Journal::read(&*self.disk, &record))
-                .and_then(|parts| readable(&record, read_facts(&parts)));
-            known.extend(facts.map(|facts| (cluster, facts)));
+            let gossip = readable(&record, Journal::read(&*self.disk, &record))
+                .and_then(|parts| readable(&record, read_gossip(&parts)));
+            known.extend(gossip.map(|gossip| (cluster, gossip)));
         }
         Ok(known)
     }
 
     /// A writer of the gossiped state of `cluster`.
-    pub(crate) fn facts_journal(cluster: &ClusterName) -> Journal {
-        Journal::new(format!("{FACTS}{cluster}"))
+    pub(crate) fn gossip_journal(cluster: &ClusterName) -> Journal {
+        Journal::new(format!("{GOSSIP}{cluster}"))
     }
 
     /// The stored form of gossiped values.
-    pub(crate) fn encode_facts<'a>(values: impl Iterator<Item = (&'a Key, &'a [u8])>) -> Vec<u8> {
+    pub(crate) fn encode_gossip<'a>(values: impl Iterator<Item = (&'a Key, &'a [u8])>) -> Vec<u8> {
         // Concatenated messages decode as one. Built whole, the message would take three times the memory of its bytes.
         let mut bytes = proto::StoredFacts { format: FORMAT, ..Default::default() }.encode_to_vec();
         let mut values = values.peekable();
         while values.peek().is_some() {
-            let (facts, records) = split(values.by_ref().take(256));
-            bytes.extend(proto::StoredFacts { facts, records, ..Default::default() }.encode_to_vec());
+            let (base, records) = split(values.by_ref().take(256));
+            bytes.extend(proto::StoredFacts { facts: base, records, ..Default::default() }.encode_to_vec());
         }
         bytes
     }
@@ -97,12 +97,12 @@ impl Records {
         Ok(all)
     }
 
-    /// Writes `facts` and `records`, or removes those without bytes, on a blocking thread. Stops at the first error.
+    /// Writes `gossip` and `records`, or removes those without bytes, on a blocking thread. Stops at the first error.
     /// Returns the journals if there was none.
     pub(crate) async fn write(
         &self,
         mut records: Vec<Record>,
-        facts: Vec<FactsWrite>,
+        gossip: Vec<GossipWrite>,
     ) -> io::Result<Vec<(ClusterName, Journal)>> {
         // Removals come first, because they free space on a full disk. The epoch is next, and may fit when nothing else does.
         records.sort_by_key(|(record, bytes)| (bytes.is_some(), record != EPOCH));
@@ -116,7 +116,7 @@ impl Records {
             while let Some(record) = records.next_if(|(record, bytes)| bytes.is_none() || record == EPOCH) {
                 write(record)?;
             }
-            let journals = facts.into_iter().map(|FactsWrite { cluster, mut journal, whole, bytes }| {
+            let journals = gossip.into_iter().map(|GossipWrite { cluster, mut journal, whole, bytes }| {
                 journal.write(&*disk, whole, &mut |file| file.write_all(&bytes)).map(|()| (cluster, journal))
             });
             let journals = journals.collect::<io::Result<_>>()?;
@@ -145,7 +145,7 @@ fn read_epoch(bytes: &[u8]) -> Result<u64, String> {
 }
 
 /// Reads a record and its changes.
-fn read_facts(parts: &[Vec<u8>]) -> Result<Facts, String> {
+fn read_gossip(parts: &[Vec<u8>]) -> Result<GossipState, String> {
     let mut values = Vec::new();
     for bytes in parts {
         let stored = proto::StoredFacts::decode(&bytes[..]).map_err(|error| error.to_string())?;
@@ -154,17 +154,17 @@ fn read_facts(parts: &[Vec<u8>]) -> Result<Facts, String> {
         }
         values.extend(stored.facts.into_iter().chain(stored.records));
     }
-    let (mut facts, mut names) = (Facts::default(), Names::default());
-    for fact in values {
-        let key = fact.key.parse().map_err(|error| format!("{error}"))?;
-        let mut value = value::decode(&fact.value).map_err(|error| error.to_string())?;
+    let (mut gossip, mut names) = (GossipState::default(), Names::default());
+    for stored in values {
+        let key = stored.key.parse().map_err(|error| format!("{error}"))?;
+        let mut value = value::decode(&stored.value).map_err(|error| error.to_string())?;
         // A stored recovery age is out of date by an unknown amount, so drop it.
         let recovering =
             if let Some(Body::Counts(counts)) = &mut value.body { counts.recovering_millis.take() } else { None };
-        let raw = recovering.map_or(fact.value, |_| value.encode_to_vec().into());
-        facts.apply(Incoming { key: names.share(key), value, raw });
+        let raw = recovering.map_or(stored.value, |_| value.encode_to_vec().into());
+        gossip.apply(Incoming { key: names.share(key), value, raw });
     }
-    Ok(facts)
+    Ok(gossip)
 }
 
 #[cfg(test)]
@@ -186,9 +186,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let disk = Arc::new(crate::disk::DirDisk::open(folder.path(), "test").unwrap());
         let (records, epoch) = (Records::new(disk.clone()), Records::epoch_record(64).1.unwrap());
-        let written = [(EPOCH, epoch), ("facts/b", Records::encode_facts([].into_iter())), ("lists/b", vec![8, 1])];
+        let written = [(EPOCH, epoch), ("facts/b", Records::encode_gossip([].into_iter())), ("lists/b", vec![8, 1])];
         written.iter().for_each(|(record, bytes)| disk.write(record, bytes).unwrap());
-        let read = || (records.epoch(), records.facts().unwrap().len(), records.all("lists/").unwrap().len());
+        let read = || (records.epoch(), records.gossip().unwrap().len(), records.all("lists/").unwrap().len());
         assert_eq!(read(), (64, 1, 1));
         for path in written.map(|(record, _)| folder.path().join("records").join(record)) {
             let bytes = std::fs::read(&path).unwrap();
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recovery_does_not_begin_anew_with_a_restart() {
+    fn a_restart_does_not_restart_a_recovery() {
         let key: Key = "fact/checkout.shop/us-east-1a".parse().unwrap();
         let counts = proto::Counts { total: 3, ready: 2, ready_weight: 2, ..proto::Counts::default() };
         let recovering = proto::Counts { recovering_millis: Some(20_000), ..counts };
@@ -209,9 +209,9 @@ mod tests {
             body: Some(Body::Counts(recovering)),
             signature: bytes::Bytes::new(),
         };
-        let mut facts = Facts::default();
-        facts.apply(Incoming { key: key.clone(), raw: value.encode_to_vec().into(), value });
-        assert_eq!(read_facts(&[Records::encode_facts(facts.raw())]).unwrap().get(&key), Some(Body::Counts(counts)));
+        let mut gossip = GossipState::default();
+        gossip.apply(Incoming { key: key.clone(), raw: value.encode_to_vec().into(), value });
+        assert_eq!(read_gossip(&[Records::encode_gossip(gossip.raw())]).unwrap().get(&key), Some(Body::Counts(counts)));
     }
 
     #[test]
@@ -219,8 +219,8 @@ mod tests {
         let keys = (0..600).map(|number| format!("{}/s{number}.shop", ["ports", "record/topic"][number % 2]));
         let keys: Vec<Key> = keys.map(|key| key.parse().unwrap()).collect();
         let values = || keys.iter().map(|key| (key, &b"value"[..]));
-        let (facts, records) = split(values());
-        let decoded = proto::StoredFacts::decode(&Records::encode_facts(values())[..]).unwrap();
-        assert_eq!(decoded, proto::StoredFacts { format: FORMAT, facts, records });
+        let (base, records) = split(values());
+        let decoded = proto::StoredFacts::decode(&Records::encode_gossip(values())[..]).unwrap();
+        assert_eq!(decoded, proto::StoredFacts { format: FORMAT, facts: base, records });
     }
 }

@@ -45,7 +45,7 @@ impl Duplicates {
 impl Coordinator {
     /// Publishes this replica's finding, and updates the fleet from those of all replicas and clusters.
     pub(super) fn report_duplicates(&mut self, now: Instant) {
-        let (exchange, detected) = (&self.shared.nodes.exchange, self.duplicates.detected(now));
+        let (exchange, detected) = (&self.shared.replicas.exchange, self.duplicates.detected(now));
         if std::mem::replace(&mut self.duplicates.reported, detected) != detected {
             if detected {
                 tracing::error!(cluster = %self.shared.cluster, "another control plane publishes under this cluster's name");

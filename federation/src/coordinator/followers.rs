@@ -6,12 +6,12 @@ use bytes::Bytes;
 use portolan_topology::names::{ClusterName, NodeName};
 
 use crate::gossip::key::Key;
-use crate::gossip::state::Facts;
-use crate::lists::resource::Place;
+use crate::gossip::state::GossipState;
+use crate::lists::resource::Origin;
 use crate::lists::subscribe::ListEvent;
 use crate::model::Wanted;
 use crate::nodes::frames::{self, Needs};
-use crate::nodes::{OfClients, Outbox};
+use crate::nodes::{ClientTotals, Outbox};
 use crate::proto::follow_response::Frame;
 
 /// The connected followers.
@@ -19,7 +19,7 @@ use crate::proto::follow_response::Frame;
 pub(super) struct Followers {
     all: BTreeMap<NodeName, Follower>,
     /// New gossip values that have not been sent yet, by cluster.
-    news: BTreeMap<ClusterName, Vec<(Key, Bytes)>>,
+    pending: BTreeMap<ClusterName, Vec<(Key, Bytes)>>,
     /// Clusters whose full state must be sent.
     whole: BTreeSet<ClusterName>,
 }
@@ -75,8 +75,8 @@ impl Followers {
     }
 
     /// Adds the followers' client totals to `total`.
-    pub(super) fn add_clients(&self, total: &mut OfClients) {
-        for OfClients { demand, nacked } in self.all.values().map(|follower| &follower.needs.clients) {
+    pub(super) fn add_clients(&self, total: &mut ClientTotals) {
+        for ClientTotals { demand, nacked } in self.all.values().map(|follower| &follower.needs.clients) {
             for (key, rate) in demand {
                 *total.demand.entry(key.clone()).or_default() += rate;
             }
@@ -85,7 +85,7 @@ impl Followers {
     }
 
     /// Sends a batch to one follower. One that does not read is dropped, and resyncs on its next stream.
-    pub(super) fn tell(&mut self, node: &NodeName, batch: Vec<Frame>) {
+    pub(super) fn send(&mut self, node: &NodeName, batch: Vec<Frame>) {
         if batch.is_empty() {
             return;
         }
@@ -95,50 +95,50 @@ impl Followers {
     }
 
     /// Sends a batch to every follower.
-    pub(super) fn tell_all(&mut self, batch: &[Frame]) {
+    pub(super) fn send_all(&mut self, batch: &[Frame]) {
         if !batch.is_empty() {
             self.all.retain(|_, follower| follower.outbox.try_send(batch.to_vec()).is_ok());
         }
     }
 
-    /// Sends each follower the lists in `events` that it wants. All of them come from `place`.
-    pub(super) fn tell_lists(&mut self, events: &[ListEvent], place: &Place) {
+    /// Sends each follower the lists in `events` that it wants. All of them come from `origin`.
+    pub(super) fn send_lists(&mut self, events: &[ListEvent], origin: &Origin) {
         self.all.retain(|_, follower| {
             let wanted = events.iter().filter(|event| {
-                let regions = follower.needs.lists.get(&event.port).zip(place.region.as_ref());
+                let regions = follower.needs.lists.get(&event.port).zip(origin.region.as_ref());
                 regions.is_some_and(|(regions, region)| regions.contains(region))
             });
-            let batch: Vec<Frame> = wanted.map(|event| frames::list(event, place)).collect();
+            let batch: Vec<Frame> = wanted.map(|event| frames::list(event, origin)).collect();
             batch.is_empty() || follower.outbox.try_send(batch).is_ok()
         });
     }
 
     /// Queues a new value for the next batch.
-    pub(super) fn news(&mut self, cluster: &ClusterName, key: &Key, raw: &Bytes) {
+    pub(super) fn queue(&mut self, cluster: &ClusterName, key: &Key, raw: &Bytes) {
         if !self.all.is_empty() {
-            self.news.entry(cluster.clone()).or_default().push((key.clone(), raw.clone()));
+            self.pending.entry(cluster.clone()).or_default().push((key.clone(), raw.clone()));
         }
     }
 
     /// Queues the cluster's full state for the next batch, because values may also have been removed.
-    pub(super) fn all_is_news(&mut self, cluster: &ClusterName) {
+    pub(super) fn queue_full_state(&mut self, cluster: &ClusterName) {
         if !self.all.is_empty() {
             self.whole.insert(cluster.clone());
         }
     }
 
     /// Takes the pending batch of gossiped state.
-    pub(super) fn take_news(&mut self, facts: &BTreeMap<ClusterName, Facts>) -> Vec<Frame> {
+    pub(super) fn take_pending(&mut self, gossip: &BTreeMap<ClusterName, GossipState>) -> Vec<Frame> {
         let whole = std::mem::take(&mut self.whole);
-        let mut news = std::mem::take(&mut self.news);
-        news.retain(|cluster, _| !whole.contains(cluster));
-        let whole = whole.iter().filter_map(|cluster| Some(frames::all_facts(cluster, facts.get(cluster)?)));
-        whole.chain(news.into_iter().map(|(cluster, news)| frames::new_facts(&cluster, &news))).collect()
+        let mut pending = std::mem::take(&mut self.pending);
+        pending.retain(|cluster, _| !whole.contains(cluster));
+        let whole = whole.iter().filter_map(|cluster| Some(frames::all_values(cluster, gossip.get(cluster)?)));
+        whole.chain(pending.into_iter().map(|(cluster, pending)| frames::new_values(&cluster, &pending))).collect()
     }
 
     /// Discards the pending updates, when this replica stops publishing.
-    pub(super) fn forget_news(&mut self) {
-        self.news.clear();
+    pub(super) fn discard_pending(&mut self) {
+        self.pending.clear();
         self.whole.clear();
     }
 }

@@ -19,7 +19,7 @@ use crate::disk::{Disk, MemoryDisk};
 use crate::lists::resource::List;
 use crate::lists::subscribe::ListEvent;
 use crate::model::Local;
-use crate::nodes::{frames, place_of};
+use crate::nodes::{frames, origin_of};
 use crate::proto::FollowResponse;
 
 pub(crate) const RECORDS: [&str; 3] = ["epoch", "facts/b", "lists/b/cart.shop-8080"];
@@ -36,9 +36,9 @@ fn open(topology: Arc<Topology>, disk: MemoryDisk) -> anyhow::Result<Coordinator
 pub(crate) async fn frames(topology: Arc<Topology>, mut bytes: &[u8]) {
     let mut coordinator = open(topology, MemoryDisk::default()).expect("an empty disk opens");
     while let Ok(FollowResponse { frame: Some(frame), .. }) = FollowResponse::decode_length_delimited(&mut bytes) {
-        if let Ok(Some(update)) = frames::told(frame) {
+        if let Ok(Some(update)) = frames::decode(frame) {
             coordinator.take(update, Instant::now());
-            coordinator.hand_out();
+            coordinator.update_snapshot();
         }
     }
 }
@@ -86,8 +86,8 @@ pub(crate) async fn samples(topology: Arc<Topology>) -> Samples {
 
     let (mut a, b, now) = (a.coordinator, name("b"), Instant::now());
     let event = ListEvent { cluster: b.clone(), port, list: Some((list, "1".to_owned())) };
-    let list = frames::list(&event, &place_of(&topology, &b));
-    let all = [frames::all_facts(&b, &a.facts[&b]), a.states_frame(now), list, frames::clients(&a.total())];
+    let list = frames::list(&event, &origin_of(&topology, &b));
+    let all = [frames::all_values(&b, &a.gossip[&b]), a.states_frame(now), list, frames::clients(&a.total())];
     let frames = all.map(|frame| FollowResponse { sender: None, frame: Some(frame) }.encode_length_delimited_to_vec());
     a.lists.receive(event, None, now);
     a.unsaved.insert(b, None);

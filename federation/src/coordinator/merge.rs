@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Coordinator;
 use crate::gossip::key::Key;
 use crate::gossip::node::Change;
-use crate::gossip::state::{Facts, Incoming};
+use crate::gossip::state::{GossipState, Incoming};
 use crate::model::Part;
 use crate::proto::value::Body;
 use crate::{proto, remote};
@@ -35,18 +35,18 @@ impl Coordinator {
 
     pub(super) fn apply_value(&mut self, cluster: &ClusterName, mut incoming: Incoming) {
         incoming.key = self.names.share(incoming.key);
-        let facts = self.facts.entry(cluster.clone()).or_default();
+        let gossip = self.gossip.entry(cluster.clone()).or_default();
         let (key, raw) = (incoming.key.clone(), incoming.raw.clone());
-        let (before, mut keys) = ((facts.publisher(), facts.complete()), Vec::new());
-        if !facts.apply_noting(incoming, &mut |key| keys.push(key.clone())) {
+        let (before, mut keys) = ((gossip.publisher(), gossip.complete()), Vec::new());
+        if !gossip.apply_noting(incoming, &mut |key| keys.push(key.clone())) {
             return;
         }
-        if facts.listed().is_none() {
+        if gossip.listed().is_none() {
             // The first copy of its state is still arriving, so there is nothing to reconcile.
             self.disagree.remove(cluster);
         }
         let changed = self.changed.entry(cluster.clone()).or_default();
-        let new_state = before != (facts.publisher(), facts.complete());
+        let new_state = before != (gossip.publisher(), gossip.complete());
         let about = new_state || keys.contains(&Key::About);
         changed.completeness |= new_state;
         for key in keys {
@@ -56,7 +56,7 @@ impl Coordinator {
             };
         }
         if self.publisher.is_some() {
-            self.followers.news(cluster, &key, &raw);
+            self.followers.queue(cluster, &key, &raw);
         }
         if let Some(unsaved) = self.unsaved.entry(cluster.clone()).or_insert_with(|| Some(BTreeMap::new())) {
             unsaved.insert(key, raw);
@@ -68,9 +68,9 @@ impl Coordinator {
 
     /// Reconciles the gossiped state of `cluster` with `all` of its values.
     pub(super) fn reconcile(&mut self, cluster: &ClusterName, all: Vec<Incoming>) {
-        if self.facts.entry(cluster.clone()).or_default().reconcile(all) {
+        if self.gossip.entry(cluster.clone()).or_default().reconcile(all) {
             if self.publisher.is_some() {
-                self.followers.all_is_news(cluster);
+                self.followers.queue_full_state(cluster);
             }
             self.unsaved.insert(cluster.clone(), None);
             self.everything_changed(cluster);
@@ -84,11 +84,11 @@ impl Coordinator {
     }
 
     fn note_publisher(&mut self, cluster: &ClusterName) {
-        let Some(facts) = self.facts.get(cluster) else { return };
-        if let Some(publisher) = facts.publisher() {
+        let Some(gossip) = self.gossip.get(cluster) else { return };
+        if let Some(publisher) = gossip.publisher() {
             self.remember(cluster, publisher);
         }
-        self.monitor.says_failed(cluster, remote::says_failed(facts));
+        self.monitor.reports_failure(cluster, remote::reports_failure(gossip));
     }
 
     /// Remembers the newest epoch of everything in the data directory, even of clusters not in the topology. A cluster
@@ -98,8 +98,8 @@ impl Coordinator {
             self.remember(cluster, proto::Publisher { epoch, incarnation: 0 });
         }
         // Gossiped state comes last, because only it has the incarnation.
-        for (cluster, facts) in &self.facts {
-            facts.publisher().into_iter().for_each(|publisher| self.remember(cluster, publisher));
+        for (cluster, gossip) in &self.gossip {
+            gossip.publisher().into_iter().for_each(|publisher| self.remember(cluster, publisher));
         }
     }
 
@@ -111,57 +111,62 @@ impl Coordinator {
     }
 
     /// Updates the parts of the snapshot that have changed.
-    pub(super) fn hand_out(&mut self) {
+    pub(super) fn update_snapshot(&mut self) {
         let (changed, now, all) = (std::mem::take(&mut self.changed), Instant::now(), Selection::all());
         for (cluster, changed) in changed.iter().filter(|(cluster, _)| self.states.contains_key(cluster)) {
-            let facts = self.facts.get(cluster);
-            self.lists.facts_changed(cluster, facts, if changed.completeness { &all } else { &changed.services }, now);
-            self.edit_status(cluster, |status| status.build = facts.and_then(remote::build));
+            let gossip = self.gossip.get(cluster);
+            self.lists.gossip_changed(
+                cluster,
+                gossip,
+                if changed.completeness { &all } else { &changed.services },
+                now,
+            );
+            self.edit_status(cluster, |status| status.build = gossip.and_then(remote::build));
         }
-        self.hand_out_records(&changed);
-        self.tell_news();
+        self.update_records(&changed);
+        self.send_pending();
         self.remote.edit(|snapshot| {
             let mut parts = Vec::new();
             for (name, Changed { services, .. }) in changed {
                 parts.push(Part::Cluster(name.clone()));
                 let before = snapshot.clusters.remove(&name).map(Arc::unwrap_or_clone);
                 let Some(state) = self.states.get(&name) else { continue };
-                let nothing = Facts::default();
-                let facts = self.facts.get(&name).unwrap_or(&nothing);
-                let mut cluster = remote::cluster(&name, before, facts, *state, self.monitor.last_heard(&name));
-                for id in services.keys().cloned().unwrap_or_else(|| remote::all_services(&cluster, facts)) {
-                    if remote::update_demand(&mut cluster, &id, facts) {
+                let nothing = GossipState::default();
+                let gossip = self.gossip.get(&name).unwrap_or(&nothing);
+                let mut cluster = remote::cluster(&name, before, gossip, *state, self.monitor.last_heard(&name));
+                for id in services.keys().cloned().unwrap_or_else(|| remote::all_services(&cluster, gossip)) {
+                    if remote::update_demand(&mut cluster, &id, gossip) {
                         parts.push(Part::Demand(name.clone(), id.clone()));
                     }
-                    if remote::update_service(&mut cluster, &id, facts, now) {
+                    if remote::update_service(&mut cluster, &id, gossip, now) {
                         parts.push(Part::Service(name.clone(), id));
                     }
                 }
                 snapshot.clusters.insert(name, Arc::new(cluster));
             }
-            let lists = self.lists.hand_out(&mut snapshot.lists).into_iter();
+            let lists = self.lists.update_snapshot(&mut snapshot.lists).into_iter();
             parts.into_iter().chain(lists.map(|(cluster, port)| Part::List(cluster, port))).collect()
         });
     }
 
     /// Publishes the records of the other clusters, if the `changed` ones differ or a cluster has left.
-    fn hand_out_records(&mut self, changed: &BTreeMap<ClusterName, Changed>) {
+    fn update_records(&mut self, changed: &BTreeMap<ClusterName, Changed>) {
         let owners = &mut self.remote_records.owners;
         let before = owners.len();
-        owners.retain(|cluster, _| self.facts.contains_key(cluster));
+        owners.retain(|cluster, _| self.gossip.contains_key(cluster));
         let mut differs = owners.len() < before;
         for (cluster, changed) in changed {
-            let Some(facts) = self.facts.get(cluster).filter(|facts| facts.publisher().is_some()) else { continue };
+            let Some(gossip) = self.gossip.get(cluster).filter(|gossip| gossip.publisher().is_some()) else { continue };
             differs |= !owners.contains_key(cluster);
             let topics = owners.entry(cluster.clone()).or_default();
             let Some(keys) = changed.records.keys() else {
-                let all: Vec<_> = facts.records().collect();
+                let all: Vec<_> = gossip.records().collect();
                 differs |= topics.replace(all.iter().map(|(topic, key, payload)| (*topic, *key, payload)));
                 continue;
             };
             let entries = keys.iter().filter_map(|record| {
                 let Key::Record(topic, key) = record else { return None };
-                let payload = if let Some(Body::Record(payload)) = facts.get(record) { Some(payload) } else { None };
+                let payload = if let Some(Body::Record(payload)) = gossip.get(record) { Some(payload) } else { None };
                 let differs = topics.get(topic, key) != payload.as_ref();
                 differs.then(|| proto::TopicEntry { topic: topic.to_string(), key: key.to_string(), payload })
             });
@@ -170,7 +175,7 @@ impl Coordinator {
             topics.apply(entries);
         }
         if differs {
-            self.shared.nodes.exchange.set_records(&self.remote_records);
+            self.shared.replicas.exchange.set_records(&self.remote_records);
         }
     }
 }

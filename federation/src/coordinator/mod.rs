@@ -36,16 +36,16 @@ use crate::exchange::Snapshot;
 use crate::fleet::Build;
 use crate::gossip::key::Names;
 use crate::gossip::lag::Lag;
-use crate::gossip::node::{Change, Ground, Node, Seen};
+use crate::gossip::node::{Change, GossipContext, Node, Seen};
 use crate::gossip::publish::{Published, Publisher, State};
-use crate::gossip::state::Facts;
+use crate::gossip::state::GossipState;
 use crate::lists::cache::Lists;
 use crate::lists::subscribe::{Response, Subscriptions};
 use crate::liveness::{Monitor, Round};
 use crate::model::{Demand, Local, Part, Remote, Wanted};
 use crate::net::Net;
 use crate::nodes::frames::Needs;
-use crate::nodes::{Election, NeedsSlot, NodeEvent, Tenure};
+use crate::nodes::{Election, Leadership, NeedsSlot, ReplicaEvent};
 use crate::peers::{PeerEvent, Remembered, Shared};
 use crate::store::Records;
 use crate::supervisor::{Progress, joined};
@@ -77,7 +77,7 @@ pub(crate) enum Command {
     PublishServices(tracked::Receiver<LocalServices, ServiceId>),
     Want(watch::Receiver<BTreeSet<ServicePort>>),
     WantFrom(watch::Receiver<Wanted>),
-    Heed(watch::Receiver<BTreeSet<ClusterName>>),
+    WatchHanging(watch::Receiver<BTreeSet<ClusterName>>),
     Succeeded(BTreeSet<ClusterName>),
 }
 
@@ -96,8 +96,8 @@ impl Memory {
 pub(crate) struct Inputs {
     pub(crate) commands: mpsc::UnboundedReceiver<Command>,
     pub(crate) peers: mpsc::Receiver<PeerEvent>,
-    pub(crate) gossip: (Ground, mpsc::UnboundedReceiver<Change>),
-    pub(crate) nodes: mpsc::Receiver<NodeEvent>,
+    pub(crate) gossip: (GossipContext, mpsc::UnboundedReceiver<Change>),
+    pub(crate) nodes: mpsc::Receiver<ReplicaEvent>,
     pub(crate) election: watch::Receiver<Election>,
 }
 
@@ -108,7 +108,7 @@ pub(crate) struct Coordinator {
     records: Records,
     rng: StdRng,
     memory: Memory,
-    facts: BTreeMap<ClusterName, Facts>,
+    gossip: BTreeMap<ClusterName, GossipState>,
     names: Names,
     /// Since when a cluster's gossiped state has not matched its inventory.
     disagree: BTreeMap<ClusterName, Instant>,
@@ -129,7 +129,7 @@ pub(crate) struct Coordinator {
     /// The writers of those records, except while they write.
     journals: BTreeMap<ClusterName, Journal>,
     remote: tracked::Sender<Remote, Part>,
-    tenure: Tenure,
+    leadership: Leadership,
     /// Publishes this cluster's state. `None` while this replica is not the publisher.
     publisher: Option<Publisher>,
     /// When to start gossip for the current epoch.
@@ -178,8 +178,8 @@ impl Coordinator {
         memory: Memory,
         rng: StdRng,
     ) -> Result<(Self, tracked::Receiver<Remote, Part>), StartError> {
-        let tenure = Tenure::new(shared.nodes.position(), records.epoch());
-        let facts = records.facts()?;
+        let leadership = Leadership::new(shared.replicas.position(), records.epoch());
+        let gossip = records.gossip()?;
         let (events, list_events) = mpsc::channel(8);
         let lists = Lists::load(&records, Subscriptions::new(shared.clone(), events), Instant::now())?;
         let remote = tracked::Sender::default();
@@ -190,7 +190,7 @@ impl Coordinator {
             records,
             rng,
             memory,
-            facts,
+            gossip,
             names: Names::default(),
             disagree: BTreeMap::new(),
             monitor: Monitor::default(),
@@ -203,7 +203,7 @@ impl Coordinator {
             demand_saved: BTreeMap::new(),
             journals: BTreeMap::new(),
             remote,
-            tenure,
+            leadership,
             publisher: None,
             raised: None,
             epoch_unsaved: false,
@@ -233,34 +233,34 @@ impl Coordinator {
         coordinator.remember_stored_epochs();
         coordinator.follow_topology();
         coordinator.combine_builds();
-        coordinator.hand_out();
+        coordinator.update_snapshot();
         Ok((coordinator, receiver))
     }
 
     /// Runs until it is dropped.
     pub(crate) async fn run(mut self, inputs: Inputs) {
-        let Inputs { mut commands, mut peers, gossip: (ground, mut changes), mut nodes, mut election } = inputs;
+        let Inputs { mut commands, mut peers, gossip: (context, mut changes), mut nodes, mut election } = inputs;
         let mut topology = self.shared.topology.clone();
         let mut local: Option<watch::Receiver<Arc<Local>>> = None;
         let mut has_local = false;
         let mut services: Option<tracked::Receiver<LocalServices, ServiceId>> = None;
         let mut wanted: Option<watch::Receiver<BTreeSet<ServicePort>>> = None;
         let mut wanted_from: Option<watch::Receiver<Wanted>> = None;
-        let mut own_records = self.shared.nodes.exchange.own_records();
+        let mut own_records = self.shared.replicas.exchange.own_records();
         let mut look = interval(LOOK);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut save = interval(SAVE_EVERY);
         save.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut node: Option<Node> = None;
         election.mark_changed();
-        let mut hand_out_at: Option<Instant> = None;
+        let mut snapshot_at: Option<Instant> = None;
         loop {
             self.progress.record();
             if self.changed.is_empty() && !self.lists.has_changed() {
-                hand_out_at = None;
+                snapshot_at = None;
                 self.check_caught_up();
             } else {
-                hand_out_at.get_or_insert_with(|| Instant::now() + BATCH);
+                snapshot_at.get_or_insert_with(|| Instant::now() + BATCH);
             }
             tokio::select! {
                 Some(command) = commands.recv() => match command {
@@ -277,7 +277,7 @@ impl Coordinator {
                         receiver.mark_changed();
                         (wanted, wanted_from) = (None, Some(receiver));
                     }
-                    Command::Heed(receiver) => self.hanging = receiver,
+                    Command::WatchHanging(receiver) => self.hanging = receiver,
                     Command::Succeeded(clusters) => {
                         clusters.iter().for_each(|cluster| self.monitor.succeeded(cluster, Instant::now()));
                     }
@@ -286,7 +286,7 @@ impl Coordinator {
                     let election = election.borrow_and_update().clone();
                     self.elected(election);
                 }
-                Some(event) = nodes.recv() => self.node_event(event),
+                Some(event) = nodes.recv() => self.replica_event(event),
                 Some(event) = peers.recv() => {
                     if let (PeerEvent::Hello { cluster, .. }, Some(node)) = (&event, &node) {
                         node.greet(cluster);
@@ -330,25 +330,25 @@ impl Coordinator {
                     let hangs = self.hanging.borrow().contains(&cluster);
                     tracing::debug!(%cluster, ?round, hangs, "probed a silent cluster's endpoints");
                     self.monitor.probed(&cluster, round, hangs, now);
-                    self.judge(now);
+                    self.evaluate(now);
                 },
                 Ok(()) = topology.changed() => self.follow_topology(),
                 _ = look.tick() => {
                     let now = Instant::now();
                     let mut seen = Vec::new();
                     if let Some(node) = &mut node {
-                        seen = node.look().await;
+                        seen = node.generations().await;
                         self.look(node, &seen, now).await;
                         node.forget_removed().await;
                     }
-                    self.judge(now);
+                    self.evaluate(now);
                     self.sample_lag(&seen, now);
                     self.combine_builds();
                     self.report_duplicates(now);
-                    self.tell_states(now);
+                    self.send_liveness(now);
                     self.probe(now);
                     self.republish |= self.publisher.as_ref().is_some_and(|publisher| publisher.is_due(now));
-                    if self.lists.tick(&self.facts, now) {
+                    if self.lists.tick(&self.gossip, now) {
                         self.want();
                     }
                 }
@@ -359,14 +359,14 @@ impl Coordinator {
                     node = None;
                     self.gossip_ended();
                 }
-                () = at(hand_out_at) => self.hand_out(),
+                () = at(snapshot_at) => self.update_snapshot(),
             }
             if self.publisher.is_none() {
                 node = None;
             }
             if self.raised.is_some_and(|at| at <= Instant::now()) {
                 self.raised = None;
-                node = self.join(&ground).await;
+                node = self.join(&context).await;
                 self.republish = true;
             }
             if std::mem::take(&mut self.republish) {
@@ -376,14 +376,14 @@ impl Coordinator {
     }
 
     /// Starts gossip as the current publisher, once its epoch is on disk or the write has failed or timed out.
-    async fn join(&mut self, ground: &Ground) -> Option<Node> {
+    async fn join(&mut self, context: &GossipContext) -> Option<Node> {
         let publisher = self.publisher.as_ref()?.publisher();
         // Not publishing would leave peers with stale endpoints. If the epoch is lost, the next start is like one with
         // an empty disk: peers report the epoch that they remember, and this replica picks a higher one.
         if timeout(EPOCH_WAIT, self.save_epoch()).await.is_err() || self.epoch_unsaved {
             tracing::warn!(epoch = publisher.epoch, "the epoch is not on disk yet; publishing anyway");
         }
-        match Node::start(ground, publisher).await {
+        match Node::start(context, publisher).await {
             Ok(node) => Some(node),
             Err(error) => {
                 tracing::error!(%error, "cannot start gossip; retrying");
@@ -414,9 +414,9 @@ impl Coordinator {
         let state =
             State { local: &self.local, services: &self.services, changed: &self.unpublished, demand: &demand, nacked };
         publisher.advertise(self.build.to_proto());
-        publisher.set_records(self.shared.nodes.exchange.own_records().borrow().clone());
+        publisher.set_records(self.shared.replicas.exchange.own_records().borrow().clone());
         let mut changed = Selection::default();
-        node.set(|set| changed = publisher.tell(&state, now, set)).await;
+        node.set(|set| changed = publisher.publish(&state, now, set)).await;
         self.unpublished = Selection::default();
         self.published.edit(|published| publisher.refresh(published, &self.services, changed));
     }
@@ -440,7 +440,7 @@ impl Coordinator {
 
     fn heard(&mut self, cluster: &ClusterName) {
         if self.monitor.heard(cluster, Instant::now()) || self.states.get(cluster) != Some(&Liveness::Fresh) {
-            self.judge(Instant::now());
+            self.evaluate(Instant::now());
         }
     }
 
@@ -465,9 +465,9 @@ impl Coordinator {
             }
         }
         for cluster in self.states.keys().cloned().collect::<Vec<_>>() {
-            let facts = self.facts.entry(cluster.clone()).or_default();
+            let gossip = self.gossip.entry(cluster.clone()).or_default();
             let Some(publisher) = self.heartbeats.get(&cluster).map(|(publisher, _)| *publisher) else { continue };
-            if facts.agrees() && facts.records_agree() && facts.publisher() == Some(publisher) {
+            if gossip.agrees() && gossip.records_agree() && gossip.publisher() == Some(publisher) {
                 self.disagree.remove(&cluster);
                 continue;
             }
@@ -481,11 +481,11 @@ impl Coordinator {
     }
 
     /// Re-evaluates every cluster's liveness. On a follower, the publisher's report overrides the local result.
-    fn judge(&mut self, now: Instant) {
+    fn evaluate(&mut self, now: Instant) {
         let mut states = self.monitor.states(now);
-        if let Some(told) = self.followed.states(now) {
+        if let Some(reported) = self.followed.states(now) {
             for (cluster, state) in &mut states {
-                *state = told.get(cluster).copied().unwrap_or(*state);
+                *state = reported.get(cluster).copied().unwrap_or(*state);
             }
         }
         for (cluster, state) in &states {
@@ -501,8 +501,8 @@ impl Coordinator {
         let topology = self.shared.topology.borrow().clone();
         let before: BTreeSet<ClusterName> = self.states.keys().cloned().collect();
         self.monitor.follow(&topology, &self.shared.cluster, Instant::now());
-        self.judge(Instant::now());
-        self.facts.retain(|cluster, _| self.states.contains_key(cluster));
+        self.evaluate(Instant::now());
+        self.gossip.retain(|cluster, _| self.states.contains_key(cluster));
         self.list_fleet();
         let others = topology.clusters().filter(|cluster| self.states.contains_key(&cluster.name));
         self.lists.follow(others.map(|cluster| (cluster.name.clone(), cluster.region.clone())).collect());
@@ -511,7 +511,7 @@ impl Coordinator {
             self.everything_changed(&cluster);
         }
         if self.states.keys().any(|cluster| !before.contains(cluster)) {
-            self.shared.nodes.follow_anew();
+            self.shared.replicas.request_resync();
         }
     }
 

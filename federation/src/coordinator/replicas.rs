@@ -13,15 +13,15 @@ use tokio::time::Instant;
 use super::{Coordinator, RAISE_EVERY};
 use crate::gossip::publish::Publisher;
 use crate::lists::subscribe::Response;
-use crate::liveness::StateOf;
+use crate::liveness::LivenessReport;
 use crate::model::Wanted;
-use crate::nodes::frames::{self, FactsOf, Needs};
-use crate::nodes::{Election, NodeEvent, OfClients, Told, place_of};
+use crate::nodes::frames::{self, GossipValues, Needs};
+use crate::nodes::{ClientTotals, Election, PublisherUpdate, ReplicaEvent, origin_of};
 use crate::proto;
 use crate::proto::follow_response::Frame;
 
 /// How long a silent publisher's liveness report remains in effect: longer than another replica needs to take over.
-const STANDS: Duration = Duration::from_secs(20);
+const REPORT_EXPIRES_AFTER: Duration = Duration::from_secs(20);
 
 /// The latest state received from the publisher.
 #[derive(Default)]
@@ -29,7 +29,7 @@ pub(super) struct Followed {
     states: BTreeMap<ClusterName, Liveness>,
     at: Option<Instant>,
     /// The client totals of the whole cluster.
-    clients: Option<OfClients>,
+    clients: Option<ClientTotals>,
     /// Whether its first batch has been applied.
     has_state: bool,
     /// The replicas whose updates were ignored, because they were not known to be the publisher.
@@ -39,25 +39,25 @@ pub(super) struct Followed {
 impl Followed {
     /// The publisher's liveness report on the other clusters, unless it has expired.
     pub(super) fn states(&self, now: Instant) -> Option<&BTreeMap<ClusterName, Liveness>> {
-        self.at.filter(|at| now.duration_since(*at) < STANDS).map(|_| &self.states)
+        self.at.filter(|at| now.duration_since(*at) < REPORT_EXPIRES_AFTER).map(|_| &self.states)
     }
 }
 
 impl Coordinator {
     pub(super) fn elected(&mut self, election: Election) {
-        self.tenure.elected(election, Instant::now(), self.rng.random());
+        self.leadership.elected(election, Instant::now(), self.rng.random());
         self.turn();
     }
 
     /// Handles a report, from a peer or a replica, of a publisher of this cluster.
     pub(super) fn remembered(&mut self, publisher: proto::Publisher) {
-        let before = self.tenure.newest();
-        self.tenure.heard(publisher, Instant::now(), self.rng.random());
-        if self.tenure.newest() != before {
+        let before = self.leadership.newest();
+        self.leadership.heard(publisher, Instant::now(), self.rng.random());
+        if self.leadership.newest() != before {
             tracing::info!(epoch = publisher.epoch, "learned of a newer publisher epoch for this cluster");
             self.epoch_unsaved = true;
             // Peers may remember several old epochs, which arrive while the next one is still pending.
-            if self.tenure.speaks().is_some() && self.raised.is_none() {
+            if self.leadership.own_publisher().is_some() && self.raised.is_none() {
                 self.duplicates.outbid(Instant::now());
             }
             self.turn();
@@ -66,15 +66,15 @@ impl Coordinator {
 
     /// Handles an unexpected exit of the gossip task.
     pub(super) fn gossip_ended(&mut self) {
-        self.tenure.ended(self.rng.random());
+        self.leadership.ended(self.rng.random());
         self.turn();
     }
 
-    /// Switches to the role and epoch that `Tenure` has decided.
+    /// Switches to the role and epoch that `Leadership` has decided.
     fn turn(&mut self) {
-        let ours = self.tenure.speaks();
+        let ours = self.leadership.own_publisher();
         let before = self.publisher.as_ref().map(Publisher::publisher);
-        self.shared.nodes.stand(self.tenure.newest(), ours.is_some());
+        self.shared.replicas.set_status(self.leadership.newest(), ours.is_some());
         if ours == before {
             return;
         }
@@ -83,11 +83,11 @@ impl Coordinator {
         match (before, ours) {
             (_, None) => {
                 tracing::info!(
-                    epoch = self.tenure.newest().epoch,
+                    epoch = self.leadership.newest().epoch,
                     "this replica stopped publishing and is now a follower"
                 );
                 self.raised = None;
-                self.followers.forget_news();
+                self.followers.discard_pending();
             }
             (None, Some(ours)) => {
                 tracing::info!(epoch = ours.epoch, "this replica is now the cluster's publisher");
@@ -95,7 +95,7 @@ impl Coordinator {
                 self.monitor.resume(now);
                 self.followed = Followed::default();
                 for node in self.followers.names() {
-                    self.tell_everything(&node, now);
+                    self.send_full_state(&node, now);
                 }
             }
             (Some(_), Some(ours)) => {
@@ -103,46 +103,46 @@ impl Coordinator {
                 self.raised.get_or_insert(now + RAISE_EVERY);
             }
         }
-        self.lists.ask(ours.is_some(), &self.facts, now);
+        self.lists.set_subscribing(ours.is_some(), &self.gossip, now);
         self.want();
         self.clients_changed();
     }
 
-    pub(super) fn node_event(&mut self, event: NodeEvent) {
+    pub(super) fn replica_event(&mut self, event: ReplicaEvent) {
         let now = Instant::now();
         match event {
-            NodeEvent::Standing { newest } => self.remembered(newest),
-            NodeEvent::Told { node, told } => {
+            ReplicaEvent::Status { newest } => self.remembered(newest),
+            ReplicaEvent::Update { node, update } => {
                 // A superseded publisher may not know yet that it has been replaced.
-                if self.publisher.is_none() && self.shared.nodes.follows(&node, self.tenure.newest()) {
+                if self.publisher.is_none() && self.shared.replicas.follows(&node, self.leadership.newest()) {
                     if self.followed.ignored.remove(&node) {
                         self.followed.has_state = false;
-                        self.shared.nodes.follow_anew();
+                        self.shared.replicas.request_resync();
                     }
-                    self.take(told, now);
+                    self.take(update, now);
                 } else {
                     self.followed.ignored.insert(node);
                 }
             }
-            NodeEvent::Follows { node, id, outbox } => {
+            ReplicaEvent::Follows { node, id, outbox } => {
                 self.followers.add(node.clone(), id, outbox);
                 if self.publisher.is_some() {
-                    self.tell_everything(&node, now);
+                    self.send_full_state(&node, now);
                 }
             }
-            NodeEvent::Needs { node, id, needs } => {
+            ReplicaEvent::Needs { node, id, needs } => {
                 let build = needs.build.clone();
                 let Some(new) = self.followers.needs(&node, id, needs) else { return };
                 self.replica_builds.insert(node.clone(), build);
                 self.combine_builds();
                 if self.publisher.is_some() {
                     let lists = self.list_frames(&new);
-                    self.followers.tell(&node, lists);
+                    self.followers.send(&node, lists);
                     self.want();
                     self.clients_changed();
                 }
             }
-            NodeEvent::Left { node, id } => {
+            ReplicaEvent::Left { node, id } => {
                 if self.followers.remove(&node, id) && self.publisher.is_some() {
                     self.want();
                     self.clients_changed();
@@ -152,34 +152,34 @@ impl Coordinator {
     }
 
     /// Applies an update from the publisher.
-    pub(super) fn take(&mut self, told: Told, now: Instant) {
-        match told {
-            Told::Facts(FactsOf { cluster, facts, whole }) => {
+    pub(super) fn take(&mut self, update: PublisherUpdate, now: Instant) {
+        match update {
+            PublisherUpdate::Gossip(GossipValues { cluster, values, whole }) => {
                 if !self.states.contains_key(&cluster) {
                     return;
                 }
                 if whole {
-                    self.reconcile(&cluster, facts);
+                    self.reconcile(&cluster, values);
                 } else {
-                    facts.into_iter().for_each(|fact| self.apply_value(&cluster, fact));
+                    values.into_iter().for_each(|value| self.apply_value(&cluster, value));
                 }
             }
-            Told::States(states) => {
+            PublisherUpdate::States(states) => {
                 for state in states.iter().filter(|state| self.states.contains_key(&state.cluster)) {
                     self.monitor.adopt(state, now);
                     self.set_lagging(&state.cluster, state.lagging.map(|lag| now.checked_sub(lag).unwrap_or(now)));
                 }
                 self.followed.states = states.into_iter().map(|state| (state.cluster, state.liveness)).collect();
                 self.followed.at = Some(now);
-                self.judge(now);
+                self.evaluate(now);
             }
-            Told::List(event) => {
+            PublisherUpdate::List(event) => {
                 if self.states.contains_key(&event.cluster) {
-                    let facts = self.facts.get(&event.cluster);
-                    self.lists.receive(*event, facts, now);
+                    let gossip = self.gossip.get(&event.cluster);
+                    self.lists.receive(*event, gossip, now);
                 }
             }
-            Told::Clients(clients) => {
+            PublisherUpdate::Clients(clients) => {
                 // The client totals end the publisher's first batch.
                 self.followed.has_state = true;
                 self.followed.clients = Some(clients);
@@ -191,7 +191,8 @@ impl Coordinator {
     /// Call it when everything received is in the snapshot.
     pub(super) fn check_caught_up(&self) {
         let follows = || {
-            let reached = self.shared.nodes.publisher().is_some_and(|(node, _)| self.followers.names().contains(&node));
+            let reached =
+                self.shared.replicas.publisher().is_some_and(|(node, _)| self.followers.names().contains(&node));
             let is_fresh = |cluster| self.states.get(cluster) == Some(&Liveness::Fresh);
             self.followed.has_state && reached && !self.lists.only_from_disk().any(is_fresh)
         };
@@ -201,53 +202,53 @@ impl Coordinator {
     }
 
     /// Sends the full state to a follower.
-    fn tell_everything(&mut self, node: &NodeName, now: Instant) {
-        let facts = self.facts.iter().filter(|(cluster, _)| self.states.contains_key(*cluster));
-        let mut batch: Vec<Frame> = facts.map(|(cluster, facts)| frames::all_facts(cluster, facts)).collect();
+    fn send_full_state(&mut self, node: &NodeName, now: Instant) {
+        let gossip = self.gossip.iter().filter(|(cluster, _)| self.states.contains_key(*cluster));
+        let mut batch: Vec<Frame> = gossip.map(|(cluster, gossip)| frames::all_values(cluster, gossip)).collect();
         batch.push(self.states_frame(now));
         batch.extend(self.list_frames(&self.followers.lists_of(node)));
         batch.push(frames::clients(&self.total()));
-        self.followers.tell(node, batch);
+        self.followers.send(node, batch);
     }
 
     /// Sends the liveness of the other clusters to all followers. Called on every `LOOK` tick.
-    pub(super) fn tell_states(&mut self, now: Instant) {
+    pub(super) fn send_liveness(&mut self, now: Instant) {
         if self.publisher.is_some() && !self.followers.names().is_empty() {
             let frame = self.states_frame(now);
-            self.followers.tell_all(&[frame]);
+            self.followers.send_all(&[frame]);
         }
     }
 
     /// Sends new gossip values to the followers.
-    pub(super) fn tell_news(&mut self) {
+    pub(super) fn send_pending(&mut self) {
         if self.publisher.is_some() {
-            let news = self.followers.take_news(&self.facts);
-            self.followers.tell_all(&news);
+            let pending = self.followers.take_pending(&self.gossip);
+            self.followers.send_all(&pending);
         }
     }
 
     /// Takes another cluster's lists, and passes them to the followers that want them.
     pub(super) fn receive_lists(&mut self, response: Response) {
-        let place = place_of(&self.shared.topology.borrow(), &response.cluster);
+        let origin = origin_of(&self.shared.topology.borrow(), &response.cluster);
         let events = self.lists.resolve(response);
-        self.followers.tell_lists(&events, &place);
+        self.followers.send_lists(&events, &origin);
         for event in events {
-            self.lists.receive(event, self.facts.get(&place.cluster), Instant::now());
+            self.lists.receive(event, self.gossip.get(&origin.cluster), Instant::now());
         }
     }
 
     pub(super) fn states_frame(&self, now: Instant) -> Frame {
-        let states = self.states.iter().map(|(cluster, liveness)| StateOf {
+        let states = self.states.iter().map(|(cluster, liveness)| LivenessReport {
             lagging: self.lagging_since(cluster).map(|since| now.duration_since(since)),
-            ..self.monitor.state_of(cluster, *liveness, now)
+            ..self.monitor.report_of(cluster, *liveness, now)
         });
         frames::states(&states.collect::<Vec<_>>())
     }
 
     fn list_frames(&self, lists: &Wanted) -> Vec<Frame> {
         let topology = self.shared.topology.borrow().clone();
-        let said = self.lists.said(lists);
-        said.iter().map(|event| frames::list(event, &place_of(&topology, &event.cluster))).collect()
+        let received = self.lists.received(lists);
+        received.iter().map(|event| frames::list(event, &origin_of(&topology, &event.cluster))).collect()
     }
 
     /// Requests the lists for this replica's clients and, on the publisher, for those of all replicas.
@@ -256,7 +257,7 @@ impl Coordinator {
         if self.publisher.is_some() {
             self.followers.add_lists(&mut wanted);
         }
-        self.lists.want(wanted, &self.facts, Instant::now());
+        self.lists.want(wanted, &self.gossip, Instant::now());
         // The needs sent to other replicas also include lists that are already cached, for clients that may connect.
         let mut lists = self.own_wanted.clone();
         self.lists.add_held(&mut lists);
@@ -272,19 +273,19 @@ impl Coordinator {
             (None, None) => {}
         }
         self.need(|needs| &mut needs.clients, self.own_clients());
-        let OfClients { demand: asked, nacked: refusing } = total;
+        let ClientTotals { demand: total_demand, nacked: total_nacked } = total;
         let demand = self.demand.send_if_modified(|demand| {
-            let differs = **demand != asked;
+            let differs = **demand != total_demand;
             if differs {
-                *demand = Arc::new(asked);
+                *demand = Arc::new(total_demand);
             }
             differs
         });
-        let nacked = self.nacked.send_if_modified(|nacked| std::mem::replace(nacked, refusing) != refusing);
+        let nacked = self.nacked.send_if_modified(|nacked| std::mem::replace(nacked, total_nacked) != total_nacked);
         if (demand || nacked) && self.publisher.is_some() {
             self.republish = true;
             let frame = frames::clients(&self.total());
-            self.followers.tell_all(&[frame]);
+            self.followers.send_all(&[frame]);
         }
     }
 
@@ -297,12 +298,12 @@ impl Coordinator {
     }
 
     /// The client totals of this replica.
-    fn own_clients(&self) -> OfClients {
-        OfClients { demand: self.local.demand.clone(), nacked: self.local.nacked }
+    fn own_clients(&self) -> ClientTotals {
+        ClientTotals { demand: self.local.demand.clone(), nacked: self.local.nacked }
     }
 
     /// The client totals of the whole cluster.
-    pub(super) fn total(&self) -> OfClients {
-        OfClients { demand: self.demand.borrow().as_ref().clone(), nacked: *self.nacked.borrow() }
+    pub(super) fn total(&self) -> ClientTotals {
+        ClientTotals { demand: self.demand.borrow().as_ref().clone(), nacked: *self.nacked.borrow() }
     }
 }

@@ -12,7 +12,7 @@ use super::Coordinator;
 use crate::disk::Journal;
 use crate::gossip::key::Key;
 use crate::lists::cache::ListKey;
-use crate::store::{FactsWrite, Records};
+use crate::store::{GossipWrite, Records};
 use crate::supervisor::joined;
 
 /// The shortest time between two writes of a cluster in which only demand has changed. Each write costs several disk blocks.
@@ -47,7 +47,7 @@ fn take_due(
 
 /// The contents and outcome of a write.
 pub(super) struct Saved {
-    facts: BTreeSet<ClusterName>,
+    gossip: BTreeSet<ClusterName>,
     lists: BTreeSet<ListKey>,
     /// Whether the write included the epoch.
     epoch: bool,
@@ -61,25 +61,26 @@ impl Coordinator {
         }
         let epoch = std::mem::take(&mut self.epoch_unsaved);
         let unsaved = take_due(&mut self.unsaved, &mut self.demand_saved, Instant::now());
-        let mut facts = Vec::new();
+        let mut gossip = Vec::new();
         for (cluster, new) in &unsaved {
-            let Some(all) = self.facts.get(cluster) else { continue };
-            let journal = self.journals.remove(cluster).unwrap_or_else(|| Records::facts_journal(cluster));
+            let Some(all) = self.gossip.get(cluster) else { continue };
+            let journal = self.journals.remove(cluster).unwrap_or_else(|| Records::gossip_journal(cluster));
             let new = new.as_ref().filter(|_| !journal.needs_whole());
             let bytes = new.map_or_else(
-                || Records::encode_facts(all.raw()),
-                |new| Records::encode_facts(new.iter().map(|(key, raw)| (key, &raw[..]))),
+                || Records::encode_gossip(all.raw()),
+                |new| Records::encode_gossip(new.iter().map(|(key, raw)| (key, &raw[..]))),
             );
-            facts.push(FactsWrite { cluster: cluster.clone(), journal, whole: new.is_none(), bytes });
+            gossip.push(GossipWrite { cluster: cluster.clone(), journal, whole: new.is_none(), bytes });
         }
         let (lists, mut records) = self.lists.unsaved();
-        records.extend(epoch.then(|| Records::epoch_record(self.tenure.newest().epoch)));
-        if records.is_empty() && facts.is_empty() {
+        records.extend(epoch.then(|| Records::epoch_record(self.leadership.newest().epoch)));
+        if records.is_empty() && gossip.is_empty() {
             return;
         }
         let (store, clusters) = (self.records.clone(), unsaved.into_keys().collect());
-        self.saving
-            .spawn(async move { Saved { outcome: store.write(records, facts).await, facts: clusters, lists, epoch } });
+        self.saving.spawn(async move {
+            Saved { outcome: store.write(records, gossip).await, gossip: clusters, lists, epoch }
+        });
     }
 
     /// Writes the epoch now. If this is cancelled, the epoch is still written in the background.
@@ -88,11 +89,11 @@ impl Coordinator {
         // A write in progress may hold a lower epoch.
         self.finish_saving().await;
         self.epoch_unsaved = false;
-        let (store, record) = (self.records.clone(), Records::epoch_record(self.tenure.newest().epoch));
+        let (store, record) = (self.records.clone(), Records::epoch_record(self.leadership.newest().epoch));
         self.saving.spawn(async move {
             Saved {
                 outcome: store.write(vec![record], Vec::new()).await,
-                facts: [].into(),
+                gossip: [].into(),
                 lists: [].into(),
                 epoch: true,
             }
@@ -119,7 +120,7 @@ impl Coordinator {
             Ok(journals) => self.journals.extend(journals),
             Err(_) => {
                 self.epoch_unsaved |= saved.epoch;
-                self.unsaved.extend(saved.facts.into_iter().map(|cluster| (cluster, None)));
+                self.unsaved.extend(saved.gossip.into_iter().map(|cluster| (cluster, None)));
                 self.lists.save_again(saved.lists);
             }
         }

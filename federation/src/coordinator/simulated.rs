@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Coordinator, Memory};
 use crate::disk::MemoryDisk;
-use crate::gossip::node::{Change, Ground, Node, ROUND};
+use crate::gossip::node::{Change, GossipContext, Node, ROUND};
 use crate::model::{Local, Remote};
 use crate::net::TokioNet;
 use crate::nodes::Election;
@@ -74,11 +74,11 @@ impl SimulatedMember {
         let (mut coordinator, remote) = unconnected(cluster, topology, MemoryDisk::default(), gossip, rng)?;
         let shared = coordinator.shared.clone();
         let mut outbox = shared.links.gather(&others);
-        let (mut ground, changes) = Ground::new(shared.clone(), messages);
-        ground.round = NEVER;
+        let (mut context, changes) = GossipContext::new(shared.clone(), messages);
+        context.round = NEVER;
         coordinator.elected(Election::Us { until: None });
         coordinator.raised = None;
-        let node = coordinator.join(&ground).await.context("cannot start gossip")?;
+        let node = coordinator.join(&context).await.context("cannot start gossip")?;
         // chitchat starts with a round in which it knows only one seed. That message is discarded.
         outbox.recv().await;
         Ok(Self { shared, others, coordinator, node, outbox, changes, remote, now: Instant::now() })
@@ -121,7 +121,7 @@ impl SimulatedMember {
             self.coordinator.apply(change);
         }
         if !self.coordinator.changed.is_empty() {
-            self.coordinator.hand_out();
+            self.coordinator.update_snapshot();
             // There is no disk to save them to.
             self.coordinator.unsaved.clear();
         }
@@ -160,7 +160,7 @@ pub(super) fn unconnected(
     let (node, memory) = (NodeName::new("0")?, Memory::default());
     let shared = Arc::new(Shared {
         cluster,
-        nodes: Replicas::new(node.clone(), Vec::new())?,
+        replicas: Replicas::new(node.clone(), Vec::new())?,
         node,
         topology: watch::channel(topology).1,
         links: Links::default(),
@@ -199,12 +199,12 @@ mod tests {
         let start = |name| SimulatedMember::start(name, topology.clone(), StdRng::seed_from_u64(1));
         let (mut a, mut b) = (start(name("a")).await.unwrap(), start(name("b")).await.unwrap());
         a.tell(Arc::new(Local { topology_hash: 9, ..Local::default() })).await;
-        let told = |b: &SimulatedMember| b.remote().clusters[&name("a")].topology_hash;
-        assert_eq!(told(&b), None);
+        let received = |b: &SimulatedMember| b.remote().clusters[&name("a")].topology_hash;
+        assert_eq!(received(&b), None);
         let first = a.round().await.pop().unwrap();
         let second = b.take(first).await.unwrap();
         let third = a.take(second).await.unwrap();
         assert!(b.take(third).await.is_none(), "an exchange has three messages");
-        assert_eq!(told(&b), Some(9));
+        assert_eq!(received(&b), Some(9));
     }
 }

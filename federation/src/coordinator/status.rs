@@ -38,7 +38,7 @@ impl Coordinator {
 
     /// Combines the builds of this cluster's replicas, and publishes the result if it changed.
     pub(super) fn combine_builds(&mut self) {
-        let others = self.shared.nodes.known().into_iter().filter(|(node, _)| *node != self.shared.node);
+        let others = self.shared.replicas.known().into_iter().filter(|(node, _)| *node != self.shared.node);
         let build = others.fold(Build::own(), |build, (node, _)| build.with(self.replica_builds.get(&node)));
         if build != self.build {
             self.edit_status(&self.shared.cluster, |status| status.build = Some(build.clone()));
@@ -62,9 +62,9 @@ impl Coordinator {
             let since = if heard {
                 let seen = newest.get(cluster).copied();
                 let merged = seen.filter(|seen| seen.version > 0).is_none_or(|seen| {
-                    let facts = self.facts.get(cluster);
-                    facts.is_some_and(|facts| {
-                        facts.publisher() == Some(seen.publisher) && !facts.contradicts_inventory()
+                    let gossip = self.gossip.get(cluster);
+                    gossip.is_some_and(|gossip| {
+                        gossip.publisher() == Some(seen.publisher) && !gossip.contradicts_inventory()
                     })
                 });
                 self.lags.entry(cluster.clone()).or_insert_with(|| Lag::new(now)).sample(seen, merged, now)

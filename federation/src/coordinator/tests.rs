@@ -80,7 +80,7 @@ impl Network {
 struct Replica {
     shared: Arc<Shared>,
     remote: watch::Receiver<Arc<Remote>>,
-    nodes: mpsc::Sender<NodeEvent>,
+    nodes: mpsc::Sender<ReplicaEvent>,
     progress: Progress,
     tasks: Vec<AbortOnDropHandle<()>>,
 }
@@ -97,7 +97,7 @@ impl Replica {
 
 /// What outlives a cluster's process.
 #[derive(Default)]
-struct Site {
+struct Cluster {
     disk: MemoryDisk,
     local: watch::Sender<Arc<Local>>,
     /// The names of its replicas; empty for a single one.
@@ -109,7 +109,7 @@ struct Site {
 struct Simulation {
     topology: Arc<Topology>,
     network: Arc<Network>,
-    sites: BTreeMap<&'static str, Site>,
+    clusters: BTreeMap<&'static str, Cluster>,
     running: BTreeMap<&'static str, Replica>,
     rng: StdRng,
     changes: u32,
@@ -123,7 +123,7 @@ impl Simulation {
         let mut this = Self {
             topology: Arc::new(fixtures::topology(&names)),
             network: Arc::default(),
-            sites: names.iter().map(|name| (*name, Site::default())).collect(),
+            clusters: names.iter().map(|name| (*name, Cluster::default())).collect(),
             running: BTreeMap::new(),
             rng: StdRng::seed_from_u64(seed),
             changes: 0,
@@ -138,24 +138,24 @@ impl Simulation {
         this
     }
 
-    fn site(&mut self, cluster: &str) -> &mut Site {
-        self.sites.get_mut(cluster).unwrap()
+    fn cluster(&mut self, cluster: &str) -> &mut Cluster {
+        self.clusters.get_mut(cluster).unwrap()
     }
 
     fn edit(&self, cluster: &str, edit: impl FnOnce(&mut LocalServices)) {
-        self.sites[cluster].local.send_modify(|local| edit(Arc::make_mut(&mut Arc::make_mut(local).services)));
+        self.clusters[cluster].local.send_modify(|local| edit(Arc::make_mut(&mut Arc::make_mut(local).services)));
     }
 
     /// Starts a replica that is not connected to anything.
     fn replica(&mut self, cluster: &str, node: &str, election: Election) -> Replica {
-        let site = &self.sites[cluster];
+        let setup = &self.clusters[cluster];
         let node: NodeName = node.parse().unwrap();
-        let all = site.replicas.iter().map(|name| (name.parse().unwrap(), String::new())).collect();
+        let all = setup.replicas.iter().map(|name| (name.parse().unwrap(), String::new())).collect();
         let ((events, peers), (gossip, messages)) = (mpsc::channel(256), mpsc::channel(256));
         let memory = Memory::default();
         let shared = Arc::new(Shared {
             cluster: name(cluster),
-            nodes: Replicas::new(node.clone(), all).unwrap(),
+            replicas: Replicas::new(node.clone(), all).unwrap(),
             node,
             topology: watch::channel(self.topology.clone()).1,
             links: Links::default(),
@@ -168,22 +168,22 @@ impl Simulation {
             fleet: watch::Sender::default(),
             supervisor: Supervisor::default(),
         });
-        let (records, rng) = (Records::new(Arc::new(site.disk.clone())), StdRng::seed_from_u64(self.rng.random()));
+        let (records, rng) = (Records::new(Arc::new(setup.disk.clone())), StdRng::seed_from_u64(self.rng.random()));
         let (coordinator, remote) = Coordinator::new(shared.clone(), Arc::new(TokioNet), records, memory, rng).unwrap();
-        let ((publish, commands), (node_events, nodes)) = (mpsc::unbounded_channel(), mpsc::channel(256));
-        publish.send(Command::Publish(site.local.subscribe())).unwrap();
-        let mut gossip = Ground::new(shared.clone(), messages);
-        gossip.0.first_release = site.released;
+        let ((publish, commands), (replica_events, nodes)) = (mpsc::unbounded_channel(), mpsc::channel(256));
+        publish.send(Command::Publish(setup.local.subscribe())).unwrap();
+        let mut gossip = GossipContext::new(shared.clone(), messages);
+        gossip.0.first_release = setup.released;
         let inputs = Inputs { commands, peers, gossip, nodes, election: watch::channel(election).1 };
         let progress = coordinator.progress();
         let tasks = vec![shared.supervisor.spawn("coordinator", coordinator.run(inputs))];
-        Replica { shared, remote: remote.snapshots(), nodes: node_events, progress, tasks }
+        Replica { shared, remote: remote.snapshots(), nodes: replica_events, progress, tasks }
     }
 
     /// Starts or restarts a cluster's publisher.
     fn start(&mut self, cluster: &'static str) {
         let mut replica = self.replica(cluster, "0", Election::Us { until: None });
-        for other in self.sites.keys().filter(|other| **other != cluster) {
+        for other in self.clusters.keys().filter(|other| **other != cluster) {
             let carry = self.network.clone().carry(replica.shared.clone(), name(other));
             replica.tasks.push(AbortOnDropHandle::new(tokio::spawn(carry)));
         }
@@ -192,7 +192,7 @@ impl Simulation {
     }
 
     fn start_all(&mut self) {
-        self.sites.keys().copied().collect::<Vec<_>>().into_iter().for_each(|cluster| self.start(cluster));
+        self.clusters.keys().copied().collect::<Vec<_>>().into_iter().for_each(|cluster| self.start(cluster));
     }
 
     fn stop(&mut self, cluster: &str) {
@@ -204,7 +204,7 @@ impl Simulation {
     fn change(&mut self) -> ServiceId {
         let id = |number| format!("new-{number}.shop").parse().unwrap();
         self.changes += 1;
-        for cluster in self.sites.keys() {
+        for cluster in self.clusters.keys() {
             self.edit(cluster, |services| {
                 services.services.remove(&id(self.changes - 1));
                 add(services, id(self.changes), vec![Port { number: 80, name: None }]);
@@ -221,7 +221,7 @@ impl Simulation {
         let arrived = |from: &str, to: &str| {
             let known = self.running[to].remote.borrow().clusters[&name(from)].clone();
             known.services.contains_key(&added)
-                && known.services.keys().eq(self.sites[from].local.borrow().services.services.keys())
+                && known.services.keys().eq(self.clusters[from].local.borrow().services.services.keys())
         };
         pairs.filter(|(from, to)| from != to && !arrived(from, to)).collect()
     }
@@ -232,7 +232,7 @@ impl Simulation {
         loop {
             assert_eq!(self.late().await, [], "{context}: changes are late after {:?}", start.elapsed());
             for (cluster, replica) in &self.running {
-                let lagging = self.sites.keys().find(|other| replica.lagging_since(other).is_some());
+                let lagging = self.clusters.keys().find(|other| replica.lagging_since(other).is_some());
                 assert_eq!(lagging, None, "{context}: false alarm at {cluster} after {:?}", start.elapsed());
                 assert!(replica.progress.stalled_for() <= LOOK, "{context}: {cluster} has stalled");
             }

@@ -130,8 +130,8 @@ mod tests {
         assert_eq!(proto::StoredEpoch::decode(&file(&epoch.encode_to_vec())[..]).unwrap(), epoch);
         let list = proto::StoredList { format: 1, resource: "list".into() };
         assert_eq!(proto::StoredList::decode(&file(&list.encode_to_vec())[..]).unwrap(), list);
-        let fact = vec![proto::StoredFact { key: "about".to_owned(), value: "value".into() }];
-        let facts = proto::StoredFacts { format: 1, facts: fact.clone(), records: fact };
-        assert_eq!(proto::StoredFacts::decode(&file(&facts.encode_to_vec())[..]).unwrap(), facts);
+        let values = vec![proto::StoredFact { key: "about".to_owned(), value: "value".into() }];
+        let stored = proto::StoredFacts { format: 1, facts: values.clone(), records: values };
+        assert_eq!(proto::StoredFacts::decode(&file(&stored.encode_to_vec())[..]).unwrap(), stored);
     }
 }

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_owner_is_repaired_and_admits_nobody_else() {
+    fn a_damaged_owner_is_repaired_and_admits_no_other_owner() {
         let dir = tempfile::tempdir().unwrap();
         drop(DirDisk::open(dir.path(), "use1-a/0").unwrap());
         for (file, damaged) in [(OWNER, "use1-a/8"), (OWNER, ""), (OWNER_COPY, "")] {

@@ -10,7 +10,7 @@ use portolan_topology::names::{ServiceId, ZoneName};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Key {
     /// The endpoint counts of a service in a zone (`None`: the source names no zone).
-    Fact(ServiceId, Option<ZoneName>),
+    Counts(ServiceId, Option<ZoneName>),
     /// A service's ports.
     Ports(ServiceId),
     /// First attempts of the cluster's clients in a zone.
@@ -31,7 +31,7 @@ impl Key {
     /// The service that it is about.
     pub(crate) fn service(&self) -> Option<&ServiceId> {
         match self {
-            Self::Fact(service, _) | Self::Ports(service) | Self::Demand(service, _) => Some(service),
+            Self::Counts(service, _) | Self::Ports(service) | Self::Demand(service, _) => Some(service),
             Self::About | Self::Inventory | Self::Record(..) => None,
         }
     }
@@ -48,11 +48,11 @@ impl Names {
     const MAX_ZONES: usize = 4096;
 
     pub(crate) fn share(&mut self, mut key: Key) -> Key {
-        if let Key::Fact(service, _) | Key::Demand(service, _) | Key::Ports(service) = &mut key {
+        if let Key::Counts(service, _) | Key::Demand(service, _) | Key::Ports(service) = &mut key {
             self.service.take_if(|last| last != service);
             *service = self.service.get_or_insert_with(|| service.clone()).clone();
         }
-        if let Key::Fact(_, Some(zone)) | Key::Demand(_, Some(zone)) = &mut key {
+        if let Key::Counts(_, Some(zone)) | Key::Demand(_, Some(zone)) = &mut key {
             match self.zones.get(zone) {
                 Some(known) => *zone = known.clone(),
                 None => self.zones.extend((self.zones.len() < Self::MAX_ZONES).then(|| zone.clone())),
@@ -74,7 +74,7 @@ impl fmt::Display for Key {
             None => write!(f, "{kind}/{service}"),
         };
         match self {
-            Self::Fact(service, zone) => by_zone("fact", service, zone),
+            Self::Counts(service, zone) => by_zone("fact", service, zone),
             Self::Demand(service, zone) => by_zone("demand", service, zone),
             Self::Ports(service) => write!(f, "ports/{service}"),
             Self::About => f.write_str("about"),
@@ -100,7 +100,7 @@ impl FromStr for Key {
             return Err(unknown());
         }
         match (kind, service, zone) {
-            ("fact", Some(service), zone) => Ok(Self::Fact(service, zone)),
+            ("fact", Some(service), zone) => Ok(Self::Counts(service, zone)),
             ("demand", Some(service), zone) => Ok(Self::Demand(service, zone)),
             ("ports", Some(service), None) => Ok(Self::Ports(service)),
             ("about", None, None) => Ok(Self::About),

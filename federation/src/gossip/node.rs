@@ -65,12 +65,12 @@ pub(crate) struct Seen {
     pub(crate) heartbeat: u64,
     /// chitchat's version of the state that is held here.
     pub(crate) version: u64,
-    /// The highest version that a peer announced since the last `Node::look`; 0 if none did.
+    /// The highest version that a peer announced since the last `Node::generations`; 0 if none did.
     pub(crate) announced: u64,
 }
 
 /// What outlives a chitchat instance: the peer transport, and the channel of changes to the coordinator.
-pub(crate) struct Ground {
+pub(crate) struct GossipContext {
     shared: Arc<Shared>,
     inbox: Inbox,
     changes: mpsc::UnboundedSender<Change>,
@@ -80,7 +80,7 @@ pub(crate) struct Ground {
     pub(crate) first_release: bool,
 }
 
-impl Ground {
+impl GossipContext {
     /// `messages` come from the peer streams. Changes are delivered to the returned receiver.
     pub(crate) fn new(
         shared: Arc<Shared>,
@@ -102,8 +102,8 @@ pub(crate) struct Node {
 
 impl Node {
     /// Starts an instance that gossips as `publisher`.
-    pub(crate) async fn start(ground: &Ground, publisher: proto::Publisher) -> anyhow::Result<Self> {
-        let shared = &ground.shared;
+    pub(crate) async fn start(context: &GossipContext, publisher: proto::Publisher) -> anyhow::Result<Self> {
+        let shared = &context.shared;
         let address = address_of(&shared.cluster);
         let seeds = {
             let topology = shared.topology.borrow();
@@ -113,7 +113,7 @@ impl Node {
         let config = ChitchatConfig {
             chitchat_id: ChitchatId::new(id_of(shared, publisher), publisher.epoch, address),
             cluster_id: shared.topology.borrow().name.clone(),
-            gossip_interval: ground.round,
+            gossip_interval: context.round,
             listen_addr: address,
             seed_nodes: seeds,
             failure_detector_config: FailureDetectorConfig {
@@ -128,14 +128,14 @@ impl Node {
         };
         let transport = PeerTransport {
             shared: shared.clone(),
-            inbox: ground.inbox.clone(),
+            inbox: context.inbox.clone(),
             observed: Arc::default(),
-            filter: (!ground.first_release).then(Filter::default),
+            filter: (!context.first_release).then(Filter::default),
         };
         let handle = spawn_chitchat(config, Vec::new(), &transport).await?;
         let listener = handle
             .with_chitchat(|chitchat| {
-                let (changes, own) = (ground.changes.clone(), shared.cluster.clone());
+                let (changes, own) = (context.changes.clone(), shared.cluster.clone());
                 chitchat.subscribe_event("", move |event| {
                     // The listener also receives this cluster's own values.
                     let other = parse_id(&event.node.node_id).filter(|(cluster, _)| *cluster != own);
@@ -148,13 +148,13 @@ impl Node {
         Ok(Self { handle, removed: VecDeque::new(), observed: transport.observed, _listener: listener })
     }
 
-    /// Sets the values that `tell` emits, in order. One that is too long is left out and logged.
-    pub(crate) async fn set(&mut self, mut tell: impl FnMut(&mut dyn FnMut(Outgoing))) {
+    /// Sets the values that `produce` emits, in order. One that is too long is left out and logged.
+    pub(crate) async fn set(&mut self, mut produce: impl FnMut(&mut dyn FnMut(Outgoing))) {
         let Self { handle, removed, .. } = self;
         handle
             .with_chitchat(|chitchat| {
                 let state = chitchat.self_node_state();
-                tell(&mut |Outgoing { key, value }| {
+                produce(&mut |Outgoing { key, value }| {
                     match value::encode(&key, &value) {
                         Ok(text) => state.set(&key, text),
                         Err(error) => tracing::error!(%error, "cannot publish a gossip value"),
@@ -205,7 +205,7 @@ impl Node {
     }
 
     /// Every generation that gossip knows, including dead ones and this cluster's own.
-    pub(crate) async fn look(&self) -> Vec<Seen> {
+    pub(crate) async fn generations(&self) -> Vec<Seen> {
         let announced = std::mem::take(&mut self.observed.lock().announced);
         self.handle
             .with_chitchat(|chitchat| {

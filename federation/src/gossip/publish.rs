@@ -18,7 +18,7 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::key::Key;
-use super::value::{FORMAT, MAX_BODY_LEN, ServiceStamp, Sum, Version, service_of_fact};
+use super::value::{FORMAT, MAX_BODY_LEN, ServiceStamp, Sum, Version, service_of_counts};
 use crate::exchange::{MAX_RECORD, MAX_RECORD_KEY, Topics};
 use crate::model::{Demand, Local, PolicyStanding, Role};
 use crate::proto;
@@ -65,7 +65,7 @@ pub(crate) struct State<'a> {
     /// Everything that the other fields do not replace.
     pub(crate) local: &'a Local,
     pub(crate) services: &'a LocalServices,
-    /// The services that may have changed since the last [`Publisher::tell`].
+    /// The services that may have changed since the last [`Publisher::publish`].
     pub(crate) changed: &'a Selection<ServiceId>,
     /// The totals of all replicas' clients.
     pub(crate) demand: &'a Arc<Demand>,
@@ -94,7 +94,7 @@ pub(crate) struct Publisher {
     /// The records that were published last.
     last_records: Topics,
     /// The sequence with which each current value was published.
-    said: BTreeMap<Key, u64>,
+    sequences: BTreeMap<Key, u64>,
     sum: Sum,
     /// The localities that lost all ready endpoints, and since when they have had some again.
     lost: BTreeMap<Key, Option<Instant>>,
@@ -115,7 +115,7 @@ impl Publisher {
             about: None,
             records: Topics::default(),
             last_records: Topics::default(),
-            said: BTreeMap::new(),
+            sequences: BTreeMap::new(),
             sum: Sum::default(),
             lost: BTreeMap::new(),
         }
@@ -126,12 +126,12 @@ impl Publisher {
         self.publisher
     }
 
-    /// Sets the build that the next [`Publisher::tell`] publishes.
+    /// Sets the build that the next [`Publisher::publish`] publishes.
     pub(crate) fn advertise(&mut self, build: proto::Build) {
         self.build = Some(build);
     }
 
-    /// Sets the records that the next [`Publisher::tell`] publishes.
+    /// Sets the records that the next [`Publisher::publish`] publishes.
     pub(crate) fn set_records(&mut self, records: Topics) {
         self.records = records;
     }
@@ -142,7 +142,7 @@ impl Publisher {
     }
 
     /// Hands each value that has changed to `set`, the inventory last. Returns the services whose lists may differ.
-    pub(crate) fn tell(
+    pub(crate) fn publish(
         &mut self,
         state: &State<'_>,
         at: Instant,
@@ -152,7 +152,7 @@ impl Publisher {
         let about = Some(about(state.local, state.nacked, self.build.clone()));
         if self.about != about {
             self.about.clone_from(&about);
-            set(self.say(Key::About, about));
+            set(self.outgoing(Key::About, about));
         }
         let synced = state.services.synced;
         let newly_synced = synced && !self.services.synced;
@@ -162,8 +162,8 @@ impl Publisher {
         }
         for (key, id) in self.recovered(at).collect::<Vec<_>>() {
             self.lost.remove(&key);
-            if let Some(body) = facts(self.services.services.get(&id), &self.exports).remove(&key) {
-                set(self.say(key, Some(body)));
+            if let Some(body) = values(self.services.services.get(&id), &self.exports).remove(&key) {
+                set(self.outgoing(key, Some(body)));
                 changed.insert(id);
             }
         }
@@ -197,18 +197,18 @@ impl Publisher {
             }
         }
         for (id, before) in before {
-            let (said, sayable) =
-                (facts(before.as_ref(), &exports), facts(self.services.services.get(&id), &self.exports));
+            let (previous, current) =
+                (values(before.as_ref(), &exports), values(self.services.services.get(&id), &self.exports));
             let ports = Key::Ports(id.clone());
-            let lacks_ports = |facts: &BTreeMap<Key, Body>| !facts.is_empty() && !facts.contains_key(&ports);
-            if lacks_ports(&sayable) && !lacks_ports(&said) {
+            let lacks_ports = |values: &BTreeMap<Key, Body>| !values.is_empty() && !values.contains_key(&ports);
+            if lacks_ports(&current) && !lacks_ports(&previous) {
                 tracing::warn!(
                     service = %id,
                     "the service has too many ports to be gossiped, so other clusters cannot discover it; \
                      split it into services with fewer ports"
                 );
             }
-            for Change { key, before, now } in changes(&said, &sayable, PartialEq::eq) {
+            for Change { key, before, now } in changes(&previous, &current, PartialEq::eq) {
                 if let Some(Body::Ports(proto::Ports { export: None, .. })) = now
                     && self.exports.contains_key(&id)
                 {
@@ -219,7 +219,7 @@ impl Publisher {
                     );
                 }
                 let body = self.aged(key, before, now, at);
-                set(self.say(key.clone(), body));
+                set(self.outgoing(key.clone(), body));
             }
         }
     }
@@ -245,7 +245,7 @@ impl Publisher {
             let rate = demand.get(&key).copied();
             put(&mut self.demand, key.clone(), rate);
             let body = rate.map(|requests_per_second| Body::Demand(proto::Demand { requests_per_second }));
-            set(self.say(Key::Demand(key.0, key.1), body));
+            set(self.outgoing(Key::Demand(key.0, key.1), body));
         }
     }
 
@@ -256,8 +256,8 @@ impl Publisher {
                 tracing::warn!(topic, key, bytes = large.len(), "a record is too large to be gossiped; leaving it out");
             }
             let key = Key::Record(topic.into(), key.into());
-            if payload.is_some() || self.said.contains_key(&key) {
-                set(self.say(key, payload.map(Body::Record)));
+            if payload.is_some() || self.sequences.contains_key(&key) {
+                set(self.outgoing(key, payload.map(Body::Record)));
             }
         }
     }
@@ -273,8 +273,9 @@ impl Publisher {
             (published.epoch, published.synced, changed) = (self.publisher.epoch, services.synced, Selection::all());
         }
         let entry = |id: &ServiceId| {
-            let facts = self.said.range(Key::Fact(id.clone(), None)..);
-            let newest = facts.take_while(|(key, _)| service_of_fact(key) == Some(id)).map(|(_, sequence)| *sequence);
+            let values = self.sequences.range(Key::Counts(id.clone(), None)..);
+            let newest =
+                values.take_while(|(key, _)| service_of_counts(key) == Some(id)).map(|(_, sequence)| *sequence);
             Some((services.services.get(id)?.clone(), newest.max().unwrap_or_default()))
         };
         match changed.keys() {
@@ -313,19 +314,19 @@ impl Publisher {
         let Failback { ramp, hold_down } = Failback::default();
         let back = self.lost.iter().filter_map(|(key, back)| Some((key, (*back)?)));
         let recovered = back.filter(move |(_, back)| at.saturating_duration_since(*back) >= hold_down + ramp);
-        recovered.filter_map(|(key, _)| Some((key.clone(), service_of_fact(key)?.clone())))
+        recovered.filter_map(|(key, _)| Some((key.clone(), service_of_counts(key)?.clone())))
     }
 
     /// Builds the next value for `key`. A `body` of `None` gives a tombstone.
-    fn say(&mut self, key: Key, body: Option<Body>) -> Outgoing {
-        if let Some(sequence) = self.said.remove(&key) {
+    fn outgoing(&mut self, key: Key, body: Option<Body>) -> Outgoing {
+        if let Some(sequence) = self.sequences.remove(&key) {
             self.sum.remove(&key, sequence);
         }
         let is_there = body.is_some();
         let value = self.value(body.unwrap_or(Body::Removed(proto::Removed {})));
         if is_there {
             self.sum.add(&key, self.sequence);
-            self.said.insert(key.clone(), self.sequence);
+            self.sequences.insert(key.clone(), self.sequence);
         }
         Outgoing { key, value }
     }
@@ -375,9 +376,9 @@ fn export(export: &Export) -> proto::Export {
 }
 
 /// The values to publish for a service, if it exists.
-fn facts(service: Option<&Arc<LocalService>>, exports: &BTreeMap<ServiceId, Export>) -> BTreeMap<Key, Body> {
-    let mut facts = BTreeMap::new();
-    let Some(service) = service else { return facts };
+fn values(service: Option<&Arc<LocalService>>, exports: &BTreeMap<ServiceId, Export>) -> BTreeMap<Key, Body> {
+    let mut values = BTreeMap::new();
+    let Some(service) = service else { return values };
     let id = &service.id;
     let ports = service.ports.iter();
     let ports = ports.map(|port| proto::Port { number: port.number.into(), name: port.name.clone() }).collect();
@@ -389,28 +390,28 @@ fn facts(service: Option<&Arc<LocalService>>, exports: &BTreeMap<ServiceId, Expo
     // A value too large to gossip must not be counted either, or no receiver would ever match the inventory. Endpoint
     // counts are still published, for clusters that hold the service's list.
     if ports.encoded_len() <= MAX_BODY_LEN {
-        facts.insert(Key::Ports(id.clone()), Body::Ports(ports));
+        values.insert(Key::Ports(id.clone()), Body::Ports(ports));
     }
     for (zone, counts) in service.counts_by_zone() {
         let capacity = service.capacity_of(counts);
         let EndpointCounts { total, ready, draining, ready_weight } = counts;
         let counts = proto::Counts { total, ready, draining, ready_weight, capacity, recovering_millis: None };
-        facts.insert(Key::Fact(id.clone(), zone.clone()), Body::Counts(counts));
+        values.insert(Key::Counts(id.clone(), zone.clone()), Body::Counts(counts));
     }
-    facts
+    values
 }
 
 /// Forms that take a whole snapshot.
 #[cfg(test)]
 impl Publisher {
-    fn tell_all(&mut self, local: &Local, at: Instant, set: &mut dyn FnMut(Outgoing)) {
+    fn send_all(&mut self, local: &Local, at: Instant, set: &mut dyn FnMut(Outgoing)) {
         let (changed, demand) = (&Selection::all(), &Arc::new(local.demand.clone()));
-        self.tell(&State { local, services: &local.services, changed, demand, nacked: local.nacked }, at, set);
+        self.publish(&State { local, services: &local.services, changed, demand, nacked: local.nacked }, at, set);
     }
 
     pub(crate) fn update(&mut self, local: &Local) -> Vec<Outgoing> {
         let mut outgoing = Vec::new();
-        self.tell_all(local, Instant::now(), &mut |value| outgoing.push(value));
+        self.send_all(local, Instant::now(), &mut |value| outgoing.push(value));
         outgoing
     }
 
@@ -428,11 +429,11 @@ mod tests {
     use portolan_topology::service::{Endpoint, Health, Port};
 
     use super::*;
-    use crate::gossip::state::{Facts, Incoming};
+    use crate::gossip::state::{GossipState, Incoming};
     use crate::gossip::value::encode;
 
     /// The published ports of an exported service with one TCP port and `udp` UDP ports.
-    fn said(udp: u16) -> proto::Ports {
+    fn published_ports(udp: u16) -> proto::Ports {
         let id: ServiceId = "turn.media".parse().unwrap();
         let port = |number: u16, protocol: &str| ExportedPort {
             number,
@@ -466,13 +467,13 @@ mod tests {
 
     #[test]
     fn an_export_that_is_too_long_does_not_take_the_service_with_it() {
-        assert_eq!(said(10).export.unwrap().ports.len(), 11);
-        let long = said(500);
+        assert_eq!(published_ports(10).export.unwrap().ports.len(), 11);
+        let long = published_ports(500);
         assert_eq!((long.ports.len(), long.export), (1, None));
     }
 
     #[test]
-    fn a_place_that_is_back_says_for_how_long_and_once_more_when_that_is_over() {
+    fn a_recovered_locality_publishes_its_recovery_age_and_the_end_of_the_recovery() {
         let local = |ready: u8| {
             let endpoint = |n: u8| Endpoint {
                 address: ([10, 0, 0, n], 80).into(),
@@ -492,7 +493,7 @@ mod tests {
         };
         let mut publisher = Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 });
         let start = Instant::now();
-        for (seconds, ready, said) in [
+        for (seconds, ready, expected) in [
             (0, 0, vec![None]),
             // Ready for the first time: it was not lost.
             (10, 2, vec![None]),
@@ -506,12 +507,12 @@ mod tests {
         ] {
             let (at, mut ages) = (start + Duration::from_secs(seconds), Vec::new());
             assert_eq!(publisher.is_due(at), seconds == 120);
-            publisher.tell_all(&local(ready), at, &mut |outgoing| {
+            publisher.send_all(&local(ready), at, &mut |outgoing| {
                 if let Some(Body::Counts(counts)) = outgoing.value.body {
                     ages.push(counts.recovering_millis);
                 }
             });
-            assert_eq!(ages, said, "after {seconds} s");
+            assert_eq!(ages, expected, "after {seconds} s");
         }
     }
 
@@ -539,7 +540,7 @@ mod tests {
         let services = LocalServices { synced: true, services: [(id.clone(), Arc::new(service))].into() };
         let local = Local { services: Arc::new(services), ..Local::default() };
         let (mut publisher, mut seen) =
-            (Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 }), Facts::default());
+            (Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 }), GossipState::default());
         for Outgoing { key, value } in publisher.update(&local) {
             seen.apply(Incoming { key, raw: value.encode_to_vec().into(), value });
         }
@@ -562,7 +563,7 @@ mod tests {
             (service.id.clone(), Arc::new(service))
         };
         let mut publisher = Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 });
-        let mut seen = Facts::default();
+        let mut seen = GossipState::default();
         let turn: ServiceId = "turn.media".parse().unwrap();
         for ports in [1, 1000, 2] {
             let services = [service("small.media", 1), service("turn.media", ports)].into();
@@ -590,7 +591,7 @@ mod tests {
         let (mut publisher, start) = (Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 }), Instant::now());
         let mut publish = |factor, periods: u32| {
             let (at, mut rates) = (start + DEMAND_PERIOD * periods, Vec::new());
-            publisher.tell_all(&local(factor), at, &mut |outgoing| {
+            publisher.send_all(&local(factor), at, &mut |outgoing| {
                 if let Some(Body::Demand(demand)) = outgoing.value.body {
                     rates.push(demand.requests_per_second / factor);
                 }

@@ -9,7 +9,7 @@ use portolan_topology::names::{ServiceId, ZoneName};
 use prost::Message;
 
 use super::key::Key;
-use super::value::{ServiceStamp, Sum, Version, service_of_fact, version};
+use super::value::{ServiceStamp, Sum, Version, service_of_counts, version};
 use crate::proto;
 use crate::proto::value::Body;
 
@@ -33,7 +33,7 @@ impl Held {
 
 /// The gossiped state of one cluster.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Facts {
+pub(crate) struct GossipState {
     /// The newest known publisher.
     publisher: proto::Publisher,
     held: BTreeMap<Key, Held>,
@@ -59,13 +59,13 @@ pub(crate) struct Incoming {
     pub(crate) raw: Bytes,
 }
 
-impl Facts {
+impl GossipState {
     /// Merges a value, and returns whether it changed anything.
     pub(crate) fn apply(&mut self, incoming: Incoming) -> bool {
         self.apply_noting(incoming, &mut |_| {})
     }
 
-    /// Like [`Facts::apply`], and calls `note` with every key whose value changes.
+    /// Like [`GossipState::apply`], and calls `note` with every key whose value changes.
     pub(crate) fn apply_noting(&mut self, incoming: Incoming, note: &mut dyn FnMut(&Key)) -> bool {
         let floor = if incoming.key.is_record() { self.record_floor } else { self.floor };
         if version(&incoming.value) <= floor {
@@ -123,7 +123,7 @@ impl Facts {
 
     /// Whether what is held, records aside, is what the newest inventory lists.
     pub(crate) fn agrees(&self) -> bool {
-        self.listed().is_some_and(|sum| sum.facts == self.sum.facts)
+        self.listed().is_some_and(|sum| sum.base == self.sum.base)
     }
 
     /// Whether the records that are held are those that the newest inventory lists.
@@ -173,10 +173,10 @@ impl Facts {
         &'a self,
         service: &'a ServiceId,
     ) -> impl Iterator<Item = (&'a Zone, Version, proto::Counts)> {
-        let held = self.held.range(Key::Fact(service.clone(), None)..);
-        held.take_while(|(key, _)| service_of_fact(key) == Some(service)).filter_map(|(key, held)| {
+        let held = self.held.range(Key::Counts(service.clone(), None)..);
+        held.take_while(|(key, _)| service_of_counts(key) == Some(service)).filter_map(|(key, held)| {
             match (key, held.body()?) {
-                (Key::Fact(_, zone), Body::Counts(counts)) => Some((zone, held.version, counts)),
+                (Key::Counts(_, zone), Body::Counts(counts)) => Some((zone, held.version, counts)),
                 _ => None,
             }
         })
@@ -295,12 +295,12 @@ impl Facts {
 pub(crate) fn split<'a>(
     values: impl Iterator<Item = (&'a Key, &'a [u8])>,
 ) -> (Vec<proto::StoredFact>, Vec<proto::StoredFact>) {
-    let (mut facts, mut records) = (Vec::new(), Vec::new());
+    let (mut base, mut records) = (Vec::new(), Vec::new());
     for (key, raw) in values {
-        let part = if key.is_record() { &mut records } else { &mut facts };
+        let part = if key.is_record() { &mut records } else { &mut base };
         part.push(proto::StoredFact { key: key.to_string(), value: Bytes::copy_from_slice(raw) });
     }
-    (facts, records)
+    (base, records)
 }
 
 /// Whether a body is of the kind that its key names.
@@ -308,7 +308,7 @@ fn fits(key: &Key, body: Option<&Body>) -> bool {
     matches!(
         (key, body),
         (_, Some(Body::Removed(_)))
-            | (Key::Fact(..), Some(Body::Counts(_)))
+            | (Key::Counts(..), Some(Body::Counts(_)))
             | (Key::Ports(_), Some(Body::Ports(_)))
             | (Key::Demand(..), Some(Body::Demand(_)))
             | (Key::About, Some(Body::About(_)))

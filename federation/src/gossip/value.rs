@@ -73,7 +73,7 @@ pub(crate) fn version(value: &proto::Value) -> Version {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Sum {
     /// Of the keys that every release reads.
-    pub(crate) facts: Tally,
+    pub(crate) base: Tally,
     pub(crate) records: Tally,
 }
 
@@ -97,17 +97,17 @@ impl Sum {
     }
 
     pub(crate) fn to_inventory(self) -> Body {
-        let Self { facts: Tally { count, hash }, records } = self;
+        let Self { base: Tally { count, hash }, records } = self;
         Body::Inventory(proto::Inventory { count, hash, record_count: records.count, record_hash: records.hash })
     }
 
     pub(crate) fn of_inventory(inventory: &proto::Inventory) -> Self {
         let proto::Inventory { count, hash, record_count, record_hash } = *inventory;
-        Self { facts: Tally { count, hash }, records: Tally { count: record_count, hash: record_hash } }
+        Self { base: Tally { count, hash }, records: Tally { count: record_count, hash: record_hash } }
     }
 
     fn tally(&mut self, key: &Key) -> &mut Tally {
-        if key.is_record() { &mut self.records } else { &mut self.facts }
+        if key.is_record() { &mut self.records } else { &mut self.base }
     }
 }
 
@@ -132,9 +132,9 @@ impl ServiceStamp {
 }
 
 /// The service of an endpoint count key.
-pub(crate) fn service_of_fact(key: &Key) -> Option<&ServiceId> {
+pub(crate) fn service_of_counts(key: &Key) -> Option<&ServiceId> {
     match key {
-        Key::Fact(service, _) => Some(service),
+        Key::Counts(service, _) => Some(service),
         _ => None,
     }
 }

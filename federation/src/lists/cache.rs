@@ -15,11 +15,11 @@ use rand::seq::IndexedRandom;
 use tokio::time::Instant;
 
 use super::held::{Gossiped, HeldList};
-use super::resource::{self, List, Place};
+use super::resource::{self, List, Origin};
 use super::subscribe::{ListEvent, Response, Subscriptions, Update};
 use crate::error::StartError;
 use crate::gossip::key::Key;
-use crate::gossip::state::Facts;
+use crate::gossip::state::GossipState;
 use crate::model::{RemoteList, Wanted};
 use crate::proto;
 use crate::proto::value::Body;
@@ -41,7 +41,7 @@ pub(crate) struct Lists {
     regions: BTreeMap<ClusterName, RegionName>,
     subscriptions: Subscriptions,
     /// Whether this replica subscribes to the other clusters. Only the publisher does.
-    asks: bool,
+    subscribing: bool,
     unsaved: BTreeSet<ListKey>,
     /// The lists that have changed since the last snapshot.
     changed: BTreeSet<ListKey>,
@@ -67,7 +67,7 @@ impl Entry {
 }
 
 /// The gossiped state of every other cluster.
-type AllFacts = BTreeMap<ClusterName, Facts>;
+type GossipStates = BTreeMap<ClusterName, GossipState>;
 
 impl Lists {
     /// Loads the stored lists, which are served immediately.
@@ -77,7 +77,7 @@ impl Lists {
             wanted: Wanted::new(),
             regions: BTreeMap::new(),
             subscriptions,
-            asks: false,
+            subscribing: false,
             unsaved: BTreeSet::new(),
             changed: BTreeSet::new(),
             due: None,
@@ -98,33 +98,33 @@ impl Lists {
     }
 
     /// Replaces the set of wanted lists.
-    pub(crate) fn want(&mut self, wanted: Wanted, facts: &AllFacts, now: Instant) {
+    pub(crate) fn want(&mut self, wanted: Wanted, gossip: &GossipStates, now: Instant) {
         let changed = differing(&std::mem::replace(&mut self.wanted, wanted), &self.wanted, &Selection::all());
         for cluster in self.regions.keys().cloned().collect::<Vec<_>>() {
-            self.review(&cluster, changed.clone(), facts.get(&cluster), now);
+            self.review(&cluster, changed.clone(), gossip.get(&cluster), now);
         }
     }
 
     /// Enables or disables the subscriptions to other clusters.
-    pub(crate) fn ask(&mut self, asks: bool, facts: &AllFacts, now: Instant) {
-        self.asks = asks;
+    pub(crate) fn set_subscribing(&mut self, subscribing: bool, gossip: &GossipStates, now: Instant) {
+        self.subscribing = subscribing;
         for cluster in self.regions.keys().cloned().collect::<Vec<_>>() {
-            self.facts_changed(&cluster, facts.get(&cluster), &Selection::all(), now);
+            self.gossip_changed(&cluster, gossip.get(&cluster), &Selection::all(), now);
         }
     }
 
     /// The last received state of the selected lists.
-    pub(crate) fn said(&self, lists: &Wanted) -> Vec<ListEvent> {
-        let mut said = Vec::new();
+    pub(crate) fn received(&self, lists: &Wanted) -> Vec<ListEvent> {
+        let mut received = Vec::new();
         for (port, regions) in lists {
             for (cluster, _) in self.regions.iter().filter(|(_, region)| regions.contains(region)) {
-                said.extend(self.held.get(&(cluster.clone(), port.clone())).map(|entry| {
-                    let list = entry.list.said().map(|list| (list.clone(), entry.version.clone()));
+                received.extend(self.held.get(&(cluster.clone(), port.clone())).map(|entry| {
+                    let list = entry.list.received().map(|list| (list.clone(), entry.version.clone()));
                     ListEvent { cluster: cluster.clone(), port: port.clone(), list }
                 }));
             }
         }
-        said
+        received
     }
 
     /// Adds the lists that are held to `wanted`.
@@ -152,17 +152,17 @@ impl Lists {
 
     /// Decides whether to subscribe to each of `ports` in `cluster`. A list is subscribed if it is wanted and its port
     /// is gossiped, or if it is held, wanted or not: the next client must not get a stale list.
-    fn review(&mut self, cluster: &ClusterName, ports: Vec<ServicePort>, facts: Option<&Facts>, now: Instant) {
+    fn review(&mut self, cluster: &ClusterName, ports: Vec<ServicePort>, gossip: Option<&GossipState>, now: Instant) {
         let mut lists = Vec::new();
         for port in ports {
             let (wanted, key) = (self.is_wanted(cluster, &port), (cluster.clone(), port));
-            let mut asked = wanted && facts.is_some_and(|facts| has_port(facts, &key.1));
+            let mut subscribed = wanted && gossip.is_some_and(|gossip| has_port(gossip, &key.1));
             if let Some(entry) = self.held.get_mut(&key) {
                 entry.unwanted = if wanted { None } else { entry.unwanted.or(Some(now)) };
                 self.due = self.due.into_iter().chain(entry.due()).min();
-                asked = true;
+                subscribed = true;
             }
-            lists.push((key.1, asked && self.asks));
+            lists.push((key.1, subscribed && self.subscribing));
         }
         self.subscriptions.update(cluster, lists, |port| {
             Some(self.held.get(&(cluster.clone(), port.clone()))?.version.clone()).filter(|version| !version.is_empty())
@@ -183,7 +183,7 @@ impl Lists {
             let list = match update {
                 Update::Whole(list, version) => Some((list, version)),
                 Update::Patch(patch, version) => {
-                    let base = self.held.get(&(cluster.clone(), port.clone())).and_then(|entry| entry.list.said());
+                    let base = self.held.get(&(cluster.clone(), port.clone())).and_then(|entry| entry.list.received());
                     let Some(list) = base.and_then(|base| patch.apply(&base.endpoints, &version)) else {
                         self.subscriptions.renew(&cluster, port);
                         return None;
@@ -198,10 +198,10 @@ impl Lists {
     }
 
     /// Applies a cluster's update of one list.
-    pub(crate) fn receive(&mut self, event: ListEvent, facts: Option<&Facts>, now: Instant) {
+    pub(crate) fn receive(&mut self, event: ListEvent, gossip: Option<&GossipState>, now: Instant) {
         let ListEvent { cluster, port, list } = event;
         let wanted = self.is_wanted(&cluster, &port);
-        let gossiped = gossiped(facts, &port);
+        let gossiped = gossiped(gossip, &port);
         let key = (cluster, port);
         let mut entry = self.held.remove(&key).unwrap_or_else(|| Entry {
             list: HeldList::new(),
@@ -220,15 +220,15 @@ impl Lists {
                 entry.version.clear();
             }
         }
-        entry.list.judge(gossiped, now);
+        entry.list.evaluate(gossiped, now);
         self.put(&key, entry);
     }
 
     /// Handles new gossiped state for these `services` of `cluster`: a list may now be trusted, or become available.
-    pub(crate) fn facts_changed(
+    pub(crate) fn gossip_changed(
         &mut self,
         cluster: &ClusterName,
-        facts: Option<&Facts>,
+        gossip: Option<&GossipState>,
         services: &Selection<ServiceId>,
         now: Instant,
     ) {
@@ -247,12 +247,12 @@ impl Lists {
                 ports.extend(held.chain(self.wanted.keys()).cloned().chain(self.subscriptions.of(cluster)));
             }
         }
-        ports.iter().for_each(|port| self.judge(&(cluster.clone(), port.clone()), facts, now));
-        self.review(cluster, ports.into_iter().collect(), facts, now);
+        ports.iter().for_each(|port| self.evaluate(&(cluster.clone(), port.clone()), gossip, now));
+        self.review(cluster, ports.into_iter().collect(), gossip, now);
     }
 
     /// Expires last-resort endpoints and long-unwanted lists. Returns whether any list was dropped.
-    pub(crate) fn tick(&mut self, clusters: &AllFacts, now: Instant) -> bool {
+    pub(crate) fn tick(&mut self, clusters: &GossipStates, now: Instant) -> bool {
         if self.due.is_none_or(|due| now < due) {
             return false;
         }
@@ -264,7 +264,7 @@ impl Lists {
                 self.unsaved.insert(key.clone());
                 self.changed.insert(key.clone());
             } else {
-                self.judge(&key, clusters.get(&key.0), now);
+                self.evaluate(&key, clusters.get(&key.0), now);
             }
             self.review(&key.0, vec![key.1], clusters.get(&key.0), now);
         }
@@ -272,13 +272,13 @@ impl Lists {
         self.held.len() < before
     }
 
-    /// Whether a list has changed since the last [`Lists::hand_out`].
+    /// Whether a list has changed since the last [`Lists::update_snapshot`].
     pub(crate) fn has_changed(&self) -> bool {
         !self.changed.is_empty()
     }
 
     /// Updates `snapshot`, which the rest of the control plane sees, and returns the lists that differ.
-    pub(crate) fn hand_out(&mut self, snapshot: &mut BTreeMap<ListKey, Arc<RemoteList>>) -> Vec<ListKey> {
+    pub(crate) fn update_snapshot(&mut self, snapshot: &mut BTreeMap<ListKey, Arc<RemoteList>>) -> Vec<ListKey> {
         let differs = |key: &ListKey| {
             let list = self.held.get(key).map(|entry| Arc::new(entry.list.snapshot()));
             let differs = snapshot.get(key) != list.as_ref();
@@ -296,10 +296,10 @@ impl Lists {
         let record = |(cluster, port): &ListKey| format!("{RECORDS}{cluster}/{}-{}", port.service, port.port);
         let bytes = |key: &ListKey| {
             let entry = self.held.get(key)?;
-            let place = Place { region: self.regions.get(&key.0).cloned(), cluster: key.0.clone() };
-            let mut resource = resource::encode(&key.1, entry.list.list(), &place);
+            let origin = Origin { region: self.regions.get(&key.0).cloned(), cluster: key.0.clone() };
+            let mut resource = resource::encode(&key.1, entry.list.list(), &origin);
             // Keep the version, which suppresses a resend, only if the stored list is exactly the one received.
-            resource.version = if entry.list.is_as_said() { entry.version.clone() } else { String::new() };
+            resource.version = if entry.list.is_as_received() { entry.version.clone() } else { String::new() };
             Some(proto::StoredList { format: FORMAT, resource: resource.encode_to_vec().into() }.encode_to_vec())
         };
         let records = unsaved.iter().map(|key| (record(key), bytes(key))).collect();
@@ -324,9 +324,9 @@ impl Lists {
         addresses.sample(rng, count).copied().collect()
     }
 
-    fn judge(&mut self, key: &ListKey, facts: Option<&Facts>, now: Instant) {
+    fn evaluate(&mut self, key: &ListKey, gossip: Option<&GossipState>, now: Instant) {
         if let Some(mut entry) = self.held.remove(key) {
-            if entry.list.judge(gossiped(facts, &key.1), now) {
+            if entry.list.evaluate(gossiped(gossip, &key.1), now) {
                 self.put(key, entry);
             } else {
                 self.held.insert(key.clone(), entry);
@@ -344,12 +344,15 @@ impl Lists {
     }
 }
 
-fn gossiped(facts: Option<&Facts>, port: &ServicePort) -> Gossiped {
-    Gossiped { stamp: facts.and_then(|facts| facts.stamp(&port.service)), complete: facts.is_some_and(Facts::complete) }
+fn gossiped(gossip: Option<&GossipState>, port: &ServicePort) -> Gossiped {
+    Gossiped {
+        stamp: gossip.and_then(|gossip| gossip.stamp(&port.service)),
+        complete: gossip.is_some_and(GossipState::complete),
+    }
 }
 
-fn has_port(facts: &Facts, port: &ServicePort) -> bool {
-    let Some(Body::Ports(ports)) = facts.get(&Key::Ports(port.service.clone())) else { return false };
+fn has_port(gossip: &GossipState, port: &ServicePort) -> bool {
+    let Some(Body::Ports(ports)) = gossip.get(&Key::Ports(port.service.clone())) else { return false };
     ports.ports.iter().any(|there| there.number == u32::from(port.port))
 }
 

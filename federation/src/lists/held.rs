@@ -28,7 +28,7 @@ pub(crate) struct Gossiped {
 
 /// The publisher's last response for a list.
 #[derive(Debug, Clone, PartialEq)]
-enum Said {
+enum Received {
     /// Nothing since this process started.
     Nothing,
     List(List),
@@ -39,7 +39,7 @@ enum Said {
 /// One list of another cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct HeldList {
-    said: Said,
+    received: Received,
     /// The list in use.
     list: List,
     /// The endpoints that were removed in bulk, and when each expires.
@@ -49,7 +49,7 @@ pub(crate) struct HeldList {
 impl HeldList {
     /// A list for which nothing has been received.
     pub(crate) fn new() -> Self {
-        Self { said: Said::Nothing, list: List::default(), leaving: BTreeMap::new() }
+        Self { received: Received::Nothing, list: List::default(), leaving: BTreeMap::new() }
     }
 
     /// A list loaded from disk.
@@ -61,45 +61,45 @@ impl HeldList {
     pub(crate) fn receive(&mut self, list: List) {
         // A publisher with an older epoch may still be sending over its own connection.
         if list.stamp.version.epoch >= self.list.stamp.version.epoch {
-            self.said = Said::List(list);
+            self.received = Received::List(list);
         }
     }
 
     /// Records the publisher's report that the list does not exist.
     pub(crate) fn absent(&mut self) {
-        self.said = Said::Absent;
+        self.received = Received::Absent;
     }
 
     /// The last list received, or the one from disk. `None` if the publisher reported that it does not exist.
-    pub(crate) fn said(&self) -> Option<&List> {
-        match &self.said {
-            Said::Nothing => Some(&self.list),
-            Said::List(list) => Some(list),
-            Said::Absent => None,
+    pub(crate) fn received(&self) -> Option<&List> {
+        match &self.received {
+            Received::Nothing => Some(&self.list),
+            Received::List(list) => Some(list),
+            Received::Absent => None,
         }
     }
 
     /// Updates the list in use from the last response, as far as the gossiped state allows. Returns whether it changed.
     /// Call it again when the gossiped state changes, and at [`HeldList::next`].
-    pub(crate) fn judge(&mut self, gossiped: Gossiped, now: Instant) -> bool {
+    pub(crate) fn evaluate(&mut self, gossiped: Gossiped, now: Instant) -> bool {
         let leaving_before = self.leaving.len();
         self.leaving.retain(|_, until| *until > now);
         let mut changed = self.leaving.len() != leaving_before;
-        let (list, believed) = match &self.said {
-            Said::Nothing => return changed,
-            Said::List(list) => (
+        let (list, trusted) = match &self.received {
+            Received::Nothing => return changed,
+            Received::List(list) => (
                 list.clone(),
                 list.synced
                     && gossiped.stamp.unwrap_or_default().count == list.stamp.count
                     && (gossiped.stamp.map(|stamp| stamp.version) == Some(list.stamp.version)
                         || (gossiped.stamp.is_none() && gossiped.complete)),
             ),
-            Said::Absent => {
+            Received::Absent => {
                 let list = List { endpoints: EndpointsByZone::default(), ..self.list.clone() };
                 (list, gossiped.complete && gossiped.stamp.is_none())
             }
         };
-        let endpoints = if believed {
+        let endpoints = if trusted {
             self.remember_bulk_removal(&list.endpoints, now);
             list.endpoints
         } else {
@@ -114,14 +114,14 @@ impl HeldList {
         changed
     }
 
-    /// When [`HeldList::judge`] must next run, even without new input.
+    /// When [`HeldList::evaluate`] must next run, even without new input.
     pub(crate) fn next(&self) -> Option<Instant> {
         self.leaving.values().min().copied()
     }
 
     /// Whether no endpoints are left and the publisher has reported that the list does not exist.
     pub(crate) fn is_gone(&self) -> bool {
-        self.said == Said::Absent && self.list.endpoints.is_empty() && self.leaving.is_empty()
+        self.received == Received::Absent && self.list.endpoints.is_empty() && self.leaving.is_empty()
     }
 
     /// The list in use, without last-resort endpoints.
@@ -130,8 +130,8 @@ impl HeldList {
     }
 
     /// Whether the list in use is exactly the one received, so that the publisher need not resend it.
-    pub(crate) fn is_as_said(&self) -> bool {
-        matches!(&self.said, Said::List(said) if *said == self.list)
+    pub(crate) fn is_as_received(&self) -> bool {
+        matches!(&self.received, Received::List(received) if *received == self.list)
     }
 
     /// What the rest of the control plane sees.
@@ -169,9 +169,9 @@ fn has(all: &EndpointsByZone, zone: &Option<ZoneName>, endpoint: &Endpoint) -> b
     all.get(zone).is_some_and(|listed| listed.binary_search_by_key(&endpoint.address, |it| it.address).is_ok())
 }
 
-/// `before`, plus the additions and changes in `said`.
-fn merged(before: &EndpointsByZone, said: EndpointsByZone) -> EndpointsByZone {
-    let mut merged: BTreeMap<_, _> = said.into_iter().collect();
+/// `before`, plus the additions and changes in `received`.
+fn merged(before: &EndpointsByZone, received: EndpointsByZone) -> EndpointsByZone {
+    let mut merged: BTreeMap<_, _> = received.into_iter().collect();
     for (zone, endpoints) in before {
         let zone = merged.entry(zone.clone()).or_default();
         for endpoint in endpoints {
@@ -203,11 +203,11 @@ mod tests {
         List { synced, stamp: stamp(sequence, hosts.len() as u64), endpoints: endpoints.into_iter().collect() }
     }
 
-    fn facts(sequence: u64, count: u64) -> Gossiped {
+    fn counts(sequence: u64, count: u64) -> Gossiped {
         Gossiped { stamp: Some(stamp(sequence, count)), complete: true }
     }
 
-    const NO_FACTS: Gossiped = Gossiped { stamp: None, complete: true };
+    const NO_COUNTS: Gossiped = Gossiped { stamp: None, complete: true };
 
     /// Hosts that take traffic, and those that are a last resort.
     fn hosts(held: &HeldList) -> (Vec<u8>, Vec<u8>) {
@@ -226,44 +226,44 @@ mod tests {
     fn with(hosts: &[u8], now: Instant) -> HeldList {
         let mut held = HeldList::new();
         held.receive(list(true, 1, hosts));
-        assert!(held.judge(facts(1, hosts.len() as u64), now));
+        assert!(held.evaluate(counts(1, hosts.len() as u64), now));
         held
     }
 
     #[tokio::test]
-    async fn a_believed_list_removes() {
+    async fn a_trusted_list_removes_endpoints() {
         let now = Instant::now();
         let mut held = with(&[1, 2, 3], now);
         held.receive(list(true, 2, &[1, 2]));
-        assert!(held.judge(facts(2, 2), now));
+        assert!(held.evaluate(counts(2, 2), now));
         assert_eq!(hosts(&held), (vec![1, 2], vec![]));
-        assert!(!held.judge(facts(2, 2), now));
+        assert!(!held.evaluate(counts(2, 2), now));
     }
 
     #[tokio::test]
     async fn any_other_list_adds_and_does_not_remove() {
         let now = Instant::now();
-        for (said, gossiped, why) in [
-            (list(false, 2, &[4]), facts(2, 1), "not synced"),
-            (list(true, 2, &[4]), facts(1, 3), "the facts are older"),
-            (list(true, 2, &[4]), facts(2, 9), "another count"),
-            (list(true, 2, &[4]), NO_FACTS, "no facts, and yet an endpoint"),
+        for (received, gossiped, why) in [
+            (list(false, 2, &[4]), counts(2, 1), "not synced"),
+            (list(true, 2, &[4]), counts(1, 3), "the facts are older"),
+            (list(true, 2, &[4]), counts(2, 9), "another count"),
+            (list(true, 2, &[4]), NO_COUNTS, "no facts, and yet an endpoint"),
         ] {
             let mut held = with(&[1, 2, 3], now);
-            held.receive(said);
-            assert!(held.judge(gossiped, now), "{why}");
+            held.receive(received);
+            assert!(held.evaluate(gossiped, now), "{why}");
             assert_eq!(hosts(&held), (vec![1, 2, 3, 4], vec![]), "{why}");
         }
     }
 
     #[tokio::test]
-    async fn the_facts_may_come_after_the_list() {
+    async fn gossip_may_arrive_after_the_list() {
         let now = Instant::now();
         let mut held = with(&[1, 2, 3], now);
         held.receive(list(true, 2, &[1, 2]));
-        assert!(held.judge(facts(1, 3), now));
+        assert!(held.evaluate(counts(1, 3), now));
         assert_eq!(hosts(&held).0, [1, 2, 3]);
-        assert!(held.judge(facts(2, 2), now));
+        assert!(held.evaluate(counts(2, 2), now));
         assert_eq!(hosts(&held).0, [1, 2]);
     }
 
@@ -272,40 +272,40 @@ mod tests {
         let now = Instant::now();
         let mut held = with(&[1, 2, 3], now);
         held.receive(list(true, 2, &[]));
-        assert!(held.judge(facts(2, 0), now));
+        assert!(held.evaluate(counts(2, 0), now));
         assert_eq!(hosts(&held), (vec![], vec![1, 2, 3]));
         // One endpoint returns before it expires.
         held.receive(list(true, 3, &[2]));
-        assert!(held.judge(facts(3, 1), now));
+        assert!(held.evaluate(counts(3, 1), now));
         assert_eq!(hosts(&held), (vec![2], vec![1, 3]));
         assert_eq!(held.next(), Some(now + LAST_RESORT));
-        assert!(held.judge(facts(3, 1), now + LAST_RESORT));
+        assert!(held.evaluate(counts(3, 1), now + LAST_RESORT));
         assert_eq!(hosts(&held), (vec![2], vec![]));
     }
 
     #[tokio::test]
-    async fn what_was_replaced_while_the_node_was_away_is_named_as_a_last_resort() {
+    async fn endpoints_replaced_while_the_replica_was_down_are_marked_last_resort() {
         let now = Instant::now();
         let mut held = HeldList::stored(list(true, 1, &[1]));
         held.receive(list(true, 9, &[2]));
-        assert!(held.judge(facts(9, 1), now));
+        assert!(held.evaluate(counts(9, 1), now));
         assert_eq!(hosts(&held), (vec![2], vec![1]));
         let gone = std::net::SocketAddr::from(([10, 0, 0, 1], 80));
         assert_eq!(Vec::from_iter(held.snapshot().last_resort), [(None, gone)]);
-        assert!(held.judge(facts(9, 1), now + LAST_RESORT));
+        assert!(held.evaluate(counts(9, 1), now + LAST_RESORT));
         assert!(held.snapshot().last_resort.is_empty());
     }
 
     #[tokio::test]
-    async fn absence_is_believed_only_when_the_facts_know_it() {
+    async fn absence_is_trusted_only_when_gossip_confirms_it() {
         let now = Instant::now();
         let mut held = with(&[1], now);
         held.absent();
-        assert!(!held.judge(facts(1, 1), now));
-        assert!(!held.judge(Gossiped { stamp: None, complete: false }, now));
+        assert!(!held.evaluate(counts(1, 1), now));
+        assert!(!held.evaluate(Gossiped { stamp: None, complete: false }, now));
         assert_eq!(hosts(&held).0, [1]);
-        assert!(held.judge(NO_FACTS, now) && !held.is_gone());
-        assert!(held.judge(NO_FACTS, now + LAST_RESORT) && held.is_gone());
+        assert!(held.evaluate(NO_COUNTS, now) && !held.is_gone());
+        assert!(held.evaluate(NO_COUNTS, now + LAST_RESORT) && held.is_gone());
     }
 
     #[tokio::test]
@@ -317,9 +317,9 @@ mod tests {
             ..list(true, 1, hosts)
         };
         held.receive(newer(&[1]));
-        held.judge(Gossiped { stamp: Some(newer(&[1]).stamp), complete: true }, now);
+        held.evaluate(Gossiped { stamp: Some(newer(&[1]).stamp), complete: true }, now);
         held.receive(list(true, 99, &[7, 8]));
-        assert!(!held.judge(facts(99, 2), now));
+        assert!(!held.evaluate(counts(99, 2), now));
         assert_eq!(hosts(&held).0, [1]);
     }
 }

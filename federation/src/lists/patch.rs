@@ -12,7 +12,7 @@ use envoy_types::pb::google::protobuf::value::Kind;
 use portolan_topology::names::{ServicePort, ZoneName};
 use portolan_topology::service::{Endpoint, EndpointsByZone};
 
-use super::resource::{self, List, METADATA, Place};
+use super::resource::{self, List, METADATA, Origin};
 
 /// The client feature of a subscriber that reads patches.
 pub(super) const FEATURE: &str = "portolan.dev/list-patches";
@@ -55,8 +55,8 @@ impl Patch {
         Some(List { endpoints: zones.collect(), ..added }).filter(|list| list.version() == version)
     }
 
-    pub(super) fn encode(&self, name: &ServicePort, version: String, place: &Place) -> Resource {
-        let mut resource = Resource { version, ..resource::encode(name, &self.added, place) };
+    pub(super) fn encode(&self, name: &ServicePort, version: String, origin: &Origin) -> Resource {
+        let mut resource = Resource { version, ..resource::encode(name, &self.added, origin) };
         let removed = self.removed.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
         if let Some(ours) = resource.metadata.as_mut().and_then(|metadata| metadata.filter_metadata.get_mut(METADATA)) {
             ours.fields.insert(REMOVED.to_owned(), Value { kind: Some(Kind::StringValue(removed)) });
@@ -83,7 +83,7 @@ mod tests {
     use proptest::prelude::*;
     use prost::Message;
 
-    use super::super::resource::tests::{lists, place};
+    use super::super::resource::tests::{lists, origin};
     use super::*;
 
     /// `list` with 5,000 more endpoints in a zone of their own.
@@ -103,7 +103,7 @@ mod tests {
         #[test]
         fn a_small_change_of_a_large_list_is_small_and_applies_only_to_its_base(before in lists(), after in lists()) {
             let (before, after, name) = (large(before), large(after), "checkout.shop:8080".parse().unwrap());
-            let resource = Patch::between(&before.endpoints, &after).unwrap().encode(&name, after.version(), &place());
+            let resource = Patch::between(&before.endpoints, &after).unwrap().encode(&name, after.version(), &origin());
             prop_assert!(resource.encoded_len() < 3000, "{} bytes", resource.encoded_len());
             let patch = Patch::of(&resource, resource::decode(&resource).unwrap().1).unwrap();
             prop_assert_eq!(patch.clone().apply(&EndpointsByZone::default(), &resource.version), None);

@@ -57,7 +57,7 @@ pub(crate) enum ListError {
 
 /// The region and cluster of a list's localities.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Origin {
     /// Unknown once a cluster has left the topology.
     pub(crate) region: Option<RegionName>,
     pub(crate) cluster: ClusterName,
@@ -91,10 +91,10 @@ impl List {
 }
 
 /// A list as a resource.
-pub(crate) fn encode(name: &ServicePort, list: &List, place: &Place) -> Resource {
+pub(crate) fn encode(name: &ServicePort, list: &List, origin: &Origin) -> Resource {
     let assignment = ClusterLoadAssignment {
         cluster_name: name.to_string(),
-        endpoints: list.endpoints.iter().map(|(zone, endpoints)| locality(zone.as_ref(), endpoints, place)).collect(),
+        endpoints: list.endpoints.iter().map(|(zone, endpoints)| locality(zone.as_ref(), endpoints, origin)).collect(),
         ..ClusterLoadAssignment::default()
     };
     let body = assignment.encode_to_vec();
@@ -158,12 +158,12 @@ pub(crate) fn endpoints(body: &Any) -> Result<EndpointsByZone, ListError> {
     Ok(by_zone.into())
 }
 
-fn locality(zone: Option<&ZoneName>, endpoints: &[Endpoint], place: &Place) -> LocalityLbEndpoints {
+fn locality(zone: Option<&ZoneName>, endpoints: &[Endpoint], origin: &Origin) -> LocalityLbEndpoints {
     LocalityLbEndpoints {
         locality: Some(Locality {
-            region: place.region.as_ref().map(ToString::to_string).unwrap_or_default(),
+            region: origin.region.as_ref().map(ToString::to_string).unwrap_or_default(),
             zone: zone.map(ToString::to_string).unwrap_or_default(),
-            sub_zone: place.cluster.to_string(),
+            sub_zone: origin.cluster.to_string(),
         }),
         lb_endpoints: endpoints.iter().map(lb_endpoint).collect(),
         load_balancing_weight: NonZeroU32::new(1).map(|weight| UInt32Value { value: weight.get() }),
@@ -242,8 +242,8 @@ pub(super) mod tests {
 
     use super::*;
 
-    pub(in crate::lists) fn place() -> Place {
-        Place { region: RegionName::new("us").ok(), cluster: ClusterName::new("a").unwrap() }
+    pub(in crate::lists) fn origin() -> Origin {
+        Origin { region: RegionName::new("us").ok(), cluster: ClusterName::new("a").unwrap() }
     }
 
     pub(in crate::lists) fn lists() -> impl Strategy<Value = List> {
@@ -274,14 +274,14 @@ pub(super) mod tests {
         #[test]
         fn lists_round_trip(list in lists()) {
             let name: ServicePort = "checkout.shop:8080".parse().unwrap();
-            let resource = encode(&name, &list, &place());
+            let resource = encode(&name, &list, &origin());
             prop_assert_eq!(decode(&resource), Ok((name, list)));
         }
 
         #[test]
-        fn the_version_tells_lists_apart(a in lists(), b in lists()) {
+        fn different_lists_have_different_versions(a in lists(), b in lists()) {
             let name: ServicePort = "checkout.shop:8080".parse().unwrap();
-            let version = |list| encode(&name, list, &place()).version;
+            let version = |list| encode(&name, list, &origin()).version;
             prop_assert_eq!(version(&a) == version(&b), a == b);
         }
 
@@ -294,7 +294,7 @@ pub(super) mod tests {
     #[test]
     fn a_resource_without_our_metadata_is_refused() {
         let name: ServicePort = "checkout.shop:8080".parse().unwrap();
-        let resource = Resource { metadata: None, ..encode(&name, &List::default(), &place()) };
+        let resource = Resource { metadata: None, ..encode(&name, &List::default(), &origin()) };
         assert_eq!(decode(&resource), Err(ListError::Metadata("epoch")));
     }
 }

@@ -18,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::patch::{self, Patch};
-use super::resource::{self, List, Place, TYPE_URL};
+use super::resource::{self, List, Origin, TYPE_URL};
 use crate::gossip::publish::Published;
 use crate::peers::budget::{Budget, Charge};
 use crate::peers::{Shared, identity};
@@ -34,12 +34,12 @@ const SUBSCRIPTION: usize = 128;
 pub(crate) struct ListService {
     shared: Arc<Shared>,
     published: tracked::Receiver<Published, ServiceId>,
-    place: Arc<Place>,
+    origin: Arc<Origin>,
 }
 
 impl ListService {
-    pub(crate) fn new(shared: Arc<Shared>, published: tracked::Receiver<Published, ServiceId>, place: Place) -> Self {
-        Self { shared, published, place: Arc::new(place) }
+    pub(crate) fn new(shared: Arc<Shared>, published: tracked::Receiver<Published, ServiceId>, origin: Origin) -> Self {
+        Self { shared, published, origin: Arc::new(origin) }
     }
 }
 
@@ -69,7 +69,7 @@ impl AggregatedDiscoveryService for ListService {
         let shared = self.shared.clone();
         let mut stream = ListStream {
             published: self.published.clone(),
-            place: self.place.clone(),
+            origin: self.origin.clone(),
             asked: BTreeMap::new(),
             due: BTreeSet::new(),
             patches: false,
@@ -90,7 +90,7 @@ impl AggregatedDiscoveryService for ListService {
                 ended = run => ended,
                 status = shared.removed(&peer) => Err(status),
                 () = shared.stop.cancelled() => Err(Status::unavailable("shutting down")),
-                () = shared.nodes.deposed() => Err(Status::unavailable("this replica is no longer the publisher")),
+                () = shared.replicas.stepped_down() => Err(Status::unavailable("this replica is no longer the publisher")),
             };
             if let Err(status) = ended {
                 // The peer may already have disconnected.
@@ -111,7 +111,7 @@ fn keyed(name: String) -> Name {
 /// One peer's stream.
 struct ListStream {
     published: tracked::Receiver<Published, ServiceId>,
-    place: Arc<Place>,
+    origin: Arc<Origin>,
     /// What is subscribed, and what was sent for it.
     asked: BTreeMap<Name, Sent>,
     /// The names that may need a response.
@@ -225,8 +225,8 @@ impl ListStream {
                         Sent::Nothing | Sent::Absence => None,
                     };
                     let resource = match base.and_then(|base| Patch::between(base.endpoints.get(&port.port)?, &list)) {
-                        Some(patch) => patch.encode(&port, version, &self.place),
-                        None => resource::encode(&port, &list, &self.place),
+                        Some(patch) => patch.encode(&port, version, &self.origin),
+                        None => resource::encode(&port, &list, &self.origin),
                     };
                     bytes += resource.encoded_len();
                     resources.push(resource);

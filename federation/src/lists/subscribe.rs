@@ -240,7 +240,7 @@ fn names<'a>(ports: impl IntoIterator<Item = &'a ServicePort>) -> Vec<String> {
 mod tests {
     use futures::FutureExt;
 
-    use super::super::resource::tests::place;
+    use super::super::resource::tests::origin;
     use super::*;
 
     /// A busy coordinator makes heartbeats late, so its connections are lost just while its queue is full.
@@ -254,7 +254,7 @@ mod tests {
         let wanted = tracked::Sender::default().subscribe();
         let mut asking = Asking { cluster: "b".parse().unwrap(), delta, wanted, events };
         for ports in ports.chunks(2) {
-            let resources = ports.iter().map(|port| resource::encode(port, &List::default(), &place())).collect();
+            let resources = ports.iter().map(|port| resource::encode(port, &List::default(), &origin())).collect();
             let response = DeltaDiscoveryResponse { type_url: TYPE_URL.to_owned(), resources, ..Default::default() };
             drop(asking.received(response).now_or_never());
         }

@@ -151,13 +151,13 @@ async fn another_publisher_keeps_a_cluster_failed_whose_calls_stayed_open() {
     let begin = before.begin;
     assert_eq!(before.run_hanging(begin, 5.0, &["b", "c"], "a", |_| ANSWERS)["a"], Liveness::Failed);
     let (mut world, now) = (World::new(&["a", "b", "c"]), before.at(5.0));
-    let state = before.monitor.state_of(&name("a"), Liveness::Failed, now);
+    let state = before.monitor.report_of(&name("a"), Liveness::Failed, now);
     world.monitor.adopt(&state, now);
     assert_eq!(world.run_hanging(now, 30.0, &["b", "c"], "", |_| ANSWERS)["a"], Liveness::Failed);
 }
 
 #[tokio::test]
-async fn when_most_regions_are_silent_it_is_us() {
+async fn this_cluster_is_isolated_when_most_regions_are_silent() {
     let mut world = World::new(&["a", "b", "c"]);
     let states = world.run(600.0, &["c"], |_| SILENT);
     assert_eq!((states["a"], states["b"], states["c"]), (Liveness::Isolated, Liveness::Isolated, Liveness::Fresh));
@@ -182,7 +182,7 @@ async fn silence_while_we_were_cut_off_is_no_evidence_against_those_heard_last()
 }
 
 #[tokio::test]
-async fn a_refusal_or_an_answer_shows_that_it_is_not_us() {
+async fn a_refusal_or_an_answer_rules_out_isolation() {
     let mut world = World::new(&["a", "b", "c"]);
     let states = world.run(10.0, &["c"], |cluster| if cluster == "a" { REFUSED } else { SILENT });
     assert_eq!((states["a"], states["b"]), (Liveness::Failed, Liveness::Failed));
@@ -191,15 +191,15 @@ async fn a_refusal_or_an_answer_shows_that_it_is_not_us() {
 }
 
 #[tokio::test]
-async fn two_clusters_cannot_tell_a_lost_world_from_a_lost_self() {
+async fn isolation_is_not_detected_with_only_two_clusters() {
     let mut world = World::new(&["a"]);
     assert_eq!(world.run(5.0, &[], |_| SILENT)["a"], Liveness::Failed);
 }
 
 #[tokio::test]
-async fn a_cluster_is_believed_when_it_says_it_failed() {
+async fn a_cluster_that_reports_a_failure_is_marked_failed() {
     let mut world = World::new(&["a", "b"]);
-    world.monitor.says_failed(&name("a"), true);
+    world.monitor.reports_failure(&name("a"), true);
     assert_eq!(world.run(1.0, &["a", "b"], |_| ANSWERS)["a"], Liveness::Failed);
 }
 

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_stands_for_itself_and_a_name_for_its_addresses() {
+    async fn an_address_resolves_to_itself_and_a_name_to_its_addresses() {
         let own = TokioNet.resolve("127.0.0.1:80").await.unwrap();
         assert_eq!(own, [SocketAddr::from(([127, 0, 0, 1], 80))]);
         let named = TokioNet.resolve("localhost:80").await.unwrap();

@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Status, Streaming};
 
-use super::{MESSAGE, NeedsSlot, NodeEvent, frames};
+use super::{MESSAGE, NeedsSlot, ReplicaEvent, frames};
 use crate::net::Net;
 use crate::peers::{DialError, HEARTBEAT, SILENCE, Shared, error_chain};
 use crate::policy;
@@ -41,15 +41,15 @@ pub(crate) async fn keep_following(
     net: Arc<dyn Net>,
     credentials: Arc<Credentials>,
     needs: NeedsSlot,
-    events: mpsc::Sender<NodeEvent>,
+    events: mpsc::Sender<ReplicaEvent>,
     copy: Option<policy::Copy>,
     mut rng: StdRng,
 ) {
-    let mut newcomers = shared.nodes.newcomers();
+    let mut newcomers = shared.replicas.newcomers();
     let (mut following, mut followed) = (JoinSet::new(), BTreeSet::from([shared.node.clone()]));
     loop {
         newcomers.mark_unchanged();
-        for (node, address) in shared.nodes.known() {
+        for (node, address) in shared.replicas.known() {
             if !followed.insert(node.clone()) {
                 continue;
             }
@@ -59,11 +59,11 @@ pub(crate) async fn keep_following(
                 credentials: credentials.clone(),
                 needs: needs.clone(),
                 events: events.clone(),
-                copy: copy.clone().filter(|_| node == *shared.nodes.seat()),
+                copy: copy.clone().filter(|_| node == *shared.replicas.raft_member()),
                 node,
                 address,
             };
-            following.spawn(follow.keep(StdRng::seed_from_u64(rng.random())));
+            following.spawn(follow.reconnect(StdRng::seed_from_u64(rng.random())));
         }
         tokio::select! {
             Ok(()) = newcomers.changed() => {}
@@ -86,31 +86,31 @@ struct Follow {
     node: NodeName,
     address: String,
     needs: NeedsSlot,
-    events: mpsc::Sender<NodeEvent>,
+    events: mpsc::Sender<ReplicaEvent>,
     copy: Option<policy::Copy>,
 }
 
 impl Follow {
     /// Reconnects until the replica is no longer known, then returns its name.
-    async fn keep(mut self, mut rng: StdRng) -> NodeName {
-        let (mut backoff, mut said) = (BACKOFF_BASE, String::new());
+    async fn reconnect(mut self, mut rng: StdRng) -> NodeName {
+        let (mut backoff, mut last_error) = (BACKOFF_BASE, String::new());
         loop {
             let begun = Instant::now();
             let why = self.once().await;
-            self.shared.nodes.set_up(&self.node, None);
+            self.shared.replicas.set_up(&self.node, None);
             if let Some(copy) = &self.copy {
                 copy.away();
             }
             // Logged only on change, because a replica may be unreachable for hours.
             let why = format!("{}: {}", why.code(), why.message());
-            if why != said {
+            if why != last_error {
                 tracing::warn!(node = %self.node, address = self.address, why, "replica is unreachable; retrying");
-                said = why;
+                last_error = why;
             }
             backoff = if begun.elapsed() >= GOOD { BACKOFF_BASE } else { (backoff * 2).min(BACKOFF_MAX) };
             tokio::time::sleep(backoff.mul_f64(rng.random_range(0.5..=1.0))).await;
             // An unlisted replica may have changed its address meanwhile.
-            let known = self.shared.nodes.known().into_iter().find(|(node, _)| *node == self.node);
+            let known = self.shared.replicas.known().into_iter().find(|(node, _)| *node == self.node);
             let Some((_, address)) = known else { return self.node };
             self.address = address;
         }
@@ -124,7 +124,7 @@ impl Follow {
         };
         let mut before = None;
         loop {
-            let mut anew = self.shared.nodes.anew.subscribe();
+            let mut resync = self.shared.replicas.resync.subscribe();
             let (requests, outgoing) = mpsc::channel(REQUESTS);
             let needs = self.needs.borrow_and_update().to_proto();
             let _ = requests.try_send(self.request(Some(needs)));
@@ -137,7 +137,7 @@ impl Follow {
             };
             tokio::select! {
                 status = self.read(&channel, &mut stream, before) => return status,
-                Ok(()) = anew.changed() => before = Some(stream),
+                Ok(()) = resync.changed() => before = Some(stream),
             }
         }
     }
@@ -146,7 +146,7 @@ impl Follow {
     async fn read(&mut self, channel: &Channel, (frames, requests): &mut Stream, mut before: Option<Stream>) -> Status {
         let mut heartbeat = interval(HEARTBEAT);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut standing = self.shared.nodes.standing();
+        let mut status = self.shared.replicas.status();
         let mut deadline = Instant::now() + SILENCE;
         loop {
             let request = tokio::select! {
@@ -165,7 +165,7 @@ impl Follow {
                     Err(_) => return Status::deadline_exceeded(format!("no heartbeat received for {SILENCE:?}")),
                 },
                 _ = heartbeat.tick() => self.request(None),
-                Ok(()) = standing.changed() => self.request(None),
+                Ok(()) = status.changed() => self.request(None),
                 Ok(()) = self.needs.changed() => {
                     let needs = self.needs.borrow_and_update().to_proto();
                     self.request(Some(needs))
@@ -190,27 +190,27 @@ impl Follow {
             return Err(Status::permission_denied(why));
         }
         let event = match response.frame {
-            Some(Frame::Standing(standing)) => {
-                let newest = standing.newest.unwrap_or_default();
-                self.shared.nodes.set_up(&self.node, Some(Up { channel: channel.clone(), standing }));
-                NodeEvent::Standing { newest }
+            Some(Frame::Standing(status)) => {
+                let newest = status.newest.unwrap_or_default();
+                self.shared.replicas.set_up(&self.node, Some(Up { channel: channel.clone(), status }));
+                ReplicaEvent::Status { newest }
             }
-            Some(Frame::Policy(news)) => {
-                if let Some(Err(error)) = self.copy.as_ref().map(|copy| copy.take(&news)) {
+            Some(Frame::Policy(policy)) => {
+                if let Some(Err(error)) = self.copy.as_ref().map(|copy| copy.take(&policy)) {
                     tracing::warn!(node = %self.node, %error, "ignoring an unreadable policy update");
                 }
                 return Ok(());
             }
             Some(Frame::Shared(update)) => {
-                self.shared.nodes.merge_shared(&self.node, update);
+                self.shared.replicas.merge_shared(&self.node, update);
                 return Ok(());
             }
             Some(Frame::Message(message)) => {
-                self.shared.nodes.exchange.deliver(&self.node, &message.topic, message.payload);
+                self.shared.replicas.exchange.deliver(&self.node, &message.topic, message.payload);
                 return Ok(());
             }
-            Some(frame) => match frames::told(frame) {
-                Ok(Some(told)) => NodeEvent::Told { node: self.node.clone(), told },
+            Some(frame) => match frames::decode(frame) {
+                Ok(Some(update)) => ReplicaEvent::Update { node: self.node.clone(), update },
                 Ok(None) => return Ok(()),
                 Err(error) => {
                     tracing::warn!(node = %self.node, %error, "ignoring an unreadable update from the publisher");
@@ -224,8 +224,8 @@ impl Follow {
     }
 
     fn request(&self, needs: Option<proto::Needs>) -> proto::FollowRequest {
-        let newest = self.shared.nodes.standing().borrow().newest;
-        let address = self.shared.nodes.address().to_owned();
+        let newest = self.shared.replicas.status().borrow().newest;
+        let address = self.shared.replicas.address().to_owned();
         proto::FollowRequest { sender: Some(self.shared.sender()), newest, needs, address }
     }
 
@@ -243,11 +243,11 @@ impl Follow {
 }
 
 /// Calls the replica that is the Raft member, over the follow stream's connection.
-pub(crate) struct SeatCourier {
+pub(crate) struct RaftMemberCourier {
     shared: Arc<Shared>,
 }
 
-impl SeatCourier {
+impl RaftMemberCourier {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         Self { shared }
     }
@@ -257,11 +257,11 @@ impl SeatCourier {
 const ANSWER: Duration = Duration::from_secs(180);
 
 #[async_trait::async_trait]
-impl policy::ToSeat for SeatCourier {
+impl policy::ToSeat for RaftMemberCourier {
     async fn call(&self, body: Vec<u8>) -> io::Result<Vec<u8>> {
-        let nodes = &self.shared.nodes;
-        let away = || io::Error::new(io::ErrorKind::NotConnected, "not connected to that replica");
-        let channel = nodes.channel(nodes.seat()).ok_or_else(away)?;
+        let replicas = &self.shared.replicas;
+        let unreachable = || io::Error::new(io::ErrorKind::NotConnected, "not connected to that replica");
+        let channel = replicas.channel(replicas.raft_member()).ok_or_else(unreachable)?;
         let mut client = NodeClient::new(channel).max_decoding_message_size(MESSAGE);
         let call = client.policy(proto::PolicyCall { body: body.into() });
         match tokio::time::timeout(ANSWER, call).await {
@@ -291,10 +291,10 @@ mod tests {
     use crate::tls::Refusals;
 
     /// A network that refuses every connection, and reports the dialed addresses.
-    struct Nobody(mpsc::UnboundedSender<String>);
+    struct Unreachable(mpsc::UnboundedSender<String>);
 
     #[async_trait]
-    impl Net for Nobody {
+    impl Net for Unreachable {
         async fn dial(&self, address: &str) -> io::Result<BoxStream> {
             self.0.send(address.to_owned()).unwrap();
             Err(io::ErrorKind::ConnectionRefused.into())
@@ -319,7 +319,7 @@ mod tests {
         let shared = Arc::new(Shared {
             cluster,
             node: own.clone(),
-            nodes: Replicas::new(own, Vec::new()).unwrap(),
+            replicas: Replicas::new(own, Vec::new()).unwrap(),
             topology: watch::channel(Arc::new(topology)).1,
             links: Links::default(),
             events: mpsc::channel(1).0,
@@ -332,13 +332,13 @@ mod tests {
             supervisor: Supervisor::default(),
         });
         let (net, mut dialled) = mpsc::unbounded_channel();
-        let (net, needs) = (Arc::new(Nobody(net)), watch::channel(Arc::default()).1);
-        shared.nodes.came(1, &newcomer, "old:1");
+        let (net, needs) = (Arc::new(Unreachable(net)), watch::channel(Arc::default()).1);
+        shared.replicas.came(1, &newcomer, "old:1");
         let rng = StdRng::seed_from_u64(1);
         tokio::spawn(keep_following(shared.clone(), net, Arc::new(credentials), needs, mpsc::channel(1).0, None, rng));
         assert_eq!(dialled.recv().await.as_deref(), Some("old:1"));
         // Its next stream arrives before the end of the first one is noticed.
-        shared.nodes.came(2, &newcomer, "new:1");
+        shared.replicas.came(2, &newcomer, "new:1");
         assert_eq!(dialled.recv().await.as_deref(), Some("new:1"));
     }
 }

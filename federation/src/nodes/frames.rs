@@ -9,14 +9,14 @@ use portolan_topology::names::{ClusterName, ServicePort};
 use portolan_topology::view::Liveness;
 use prost::Message;
 
-use super::{OfClients, Told};
+use super::{ClientTotals, PublisherUpdate};
 use crate::fleet::Build;
 use crate::gossip::key::Key;
-use crate::gossip::state::{Facts, Incoming, split};
+use crate::gossip::state::{GossipState, Incoming, split};
 use crate::gossip::value;
-use crate::lists::resource::{self, Place};
+use crate::lists::resource::{self, Origin};
 use crate::lists::subscribe::ListEvent;
-use crate::liveness::StateOf;
+use crate::liveness::LivenessReport;
 use crate::model::{Demand, Wanted};
 use crate::proto;
 use crate::proto::follow_response::Frame;
@@ -25,16 +25,16 @@ use crate::proto::follow_response::Frame;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Needs {
     pub(crate) lists: Wanted,
-    pub(crate) clients: OfClients,
+    pub(crate) clients: ClientTotals,
     /// The replica's build.
     pub(crate) build: Build,
 }
 
 /// Gossiped values of another cluster.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct FactsOf {
+pub(crate) struct GossipValues {
     pub(crate) cluster: ClusterName,
-    pub(crate) facts: Vec<Incoming>,
+    pub(crate) values: Vec<Incoming>,
     /// Whether these are the cluster's full state.
     pub(crate) whole: bool,
 }
@@ -76,7 +76,7 @@ impl Needs {
         }
         Self {
             lists,
-            clients: OfClients { demand: demand_of_proto(needs.demand), nacked: needs.nacked },
+            clients: ClientTotals { demand: demand_of_proto(needs.demand), nacked: needs.nacked },
             build: Build::from_proto(needs.build),
         }
     }
@@ -105,22 +105,22 @@ fn demand_of_proto(demand: Vec<proto::ZoneDemand>) -> Demand {
 }
 
 /// A frame with all held values of a cluster.
-pub(crate) fn all_facts(cluster: &ClusterName, facts: &Facts) -> Frame {
+pub(crate) fn all_values(cluster: &ClusterName, values: &GossipState) -> Frame {
     // Incomplete state is not marked as whole, because the follower would treat missing keys as removed.
-    facts_frame(cluster, facts.raw(), facts.agrees())
+    values_frame(cluster, values.raw(), values.agrees())
 }
 
 /// Values of a cluster that are new.
-pub(crate) fn new_facts(cluster: &ClusterName, values: &[(Key, Bytes)]) -> Frame {
-    facts_frame(cluster, values.iter().map(|(key, raw)| (key, &raw[..])), false)
+pub(crate) fn new_values(cluster: &ClusterName, values: &[(Key, Bytes)]) -> Frame {
+    values_frame(cluster, values.iter().map(|(key, raw)| (key, &raw[..])), false)
 }
 
-fn facts_frame<'a>(cluster: &ClusterName, values: impl Iterator<Item = (&'a Key, &'a [u8])>, whole: bool) -> Frame {
-    let (facts, records) = split(values);
-    Frame::Facts(proto::ClusterFacts { cluster: cluster.to_string(), facts, whole, records })
+fn values_frame<'a>(cluster: &ClusterName, values: impl Iterator<Item = (&'a Key, &'a [u8])>, whole: bool) -> Frame {
+    let (values, records) = split(values);
+    Frame::Facts(proto::ClusterFacts { cluster: cluster.to_string(), facts: values, whole, records })
 }
 
-pub(crate) fn states(states: &[StateOf]) -> Frame {
+pub(crate) fn states(states: &[LivenessReport]) -> Frame {
     let states = states.iter().map(|state| proto::ClusterState {
         cluster: state.cluster.to_string(),
         liveness: match state.liveness {
@@ -139,50 +139,51 @@ pub(crate) fn states(states: &[StateOf]) -> Frame {
     Frame::States(proto::ClusterStates { states: states.collect() })
 }
 
-pub(crate) fn clients(total: &OfClients) -> Frame {
-    let OfClients { demand, nacked } = total;
+pub(crate) fn clients(total: &ClientTotals) -> Frame {
+    let ClientTotals { demand, nacked } = total;
     Frame::Clients(proto::TotalOfClients { demand: demand_to_proto(demand), nacked: *nacked })
 }
 
-pub(crate) fn list(event: &ListEvent, place: &Place) -> Frame {
+pub(crate) fn list(event: &ListEvent, origin: &Origin) -> Frame {
     let resource = event.list.as_ref().map(|(list, version)| {
-        let resource = Resource { version: version.clone(), ..resource::encode(&event.port, list, place) };
+        let resource = Resource { version: version.clone(), ..resource::encode(&event.port, list, origin) };
         resource.encode_to_vec().into()
     });
     Frame::List(proto::ClusterList { cluster: event.cluster.to_string(), name: event.port.to_string(), resource })
 }
 
 /// Decodes an update from the publisher. `None` for frames that are not specific to the publisher.
-pub(crate) fn told(frame: Frame) -> Result<Option<Told>, FrameError> {
+pub(crate) fn decode(frame: Frame) -> Result<Option<PublisherUpdate>, FrameError> {
     Ok(Some(match frame {
-        Frame::Facts(facts) => Told::Facts(facts_of(facts)?),
-        Frame::States(states) => Told::States(states.states.into_iter().filter_map(state_of).collect()),
-        Frame::List(list) => Told::List(Box::new(list_of(list)?)),
+        Frame::Facts(values) => PublisherUpdate::Gossip(values_of(values)?),
+        Frame::States(states) => PublisherUpdate::States(states.states.into_iter().filter_map(report_of).collect()),
+        Frame::List(list) => PublisherUpdate::List(Box::new(list_of(list)?)),
         Frame::Clients(proto::TotalOfClients { demand, nacked }) => {
-            Told::Clients(OfClients { demand: demand_of_proto(demand), nacked })
+            PublisherUpdate::Clients(ClientTotals { demand: demand_of_proto(demand), nacked })
         }
         Frame::Standing(_) | Frame::Policy(_) | Frame::Shared(_) | Frame::Message(_) => return Ok(None),
     }))
 }
 
-fn facts_of(said: proto::ClusterFacts) -> Result<FactsOf, FrameError> {
-    let cluster = ClusterName::new(&said.cluster).map_err(|error| unreadable("a cluster's name")(error.to_string()))?;
-    let all = said.facts.len() + said.records.len();
+fn values_of(message: proto::ClusterFacts) -> Result<GossipValues, FrameError> {
+    let cluster =
+        ClusterName::new(&message.cluster).map_err(|error| unreadable("a cluster's name")(error.to_string()))?;
+    let all = message.facts.len() + message.records.len();
     // Skip unknown kinds of keys and formats, which a newer peer may have.
-    let facts: Vec<_> = said
+    let values: Vec<_> = message
         .facts
         .into_iter()
-        .chain(said.records)
-        .filter_map(|fact| {
-            let value = value::decode(&fact.value).ok()?;
-            Some(Incoming { key: fact.key.parse().ok()?, value, raw: fact.value })
+        .chain(message.records)
+        .filter_map(|stored| {
+            let value = value::decode(&stored.value).ok()?;
+            Some(Incoming { key: stored.key.parse().ok()?, value, raw: stored.value })
         })
         .collect();
-    let whole = said.whole && facts.len() == all;
-    Ok(FactsOf { cluster, facts, whole })
+    let whole = message.whole && values.len() == all;
+    Ok(GossipValues { cluster, values, whole })
 }
 
-fn state_of(state: proto::ClusterState) -> Option<StateOf> {
+fn report_of(state: proto::ClusterState) -> Option<LivenessReport> {
     let liveness = match state.liveness() {
         proto::Liveness::Fresh => Liveness::Fresh,
         proto::Liveness::Suspect => Liveness::Suspect,
@@ -194,14 +195,15 @@ fn state_of(state: proto::ClusterState) -> Option<StateOf> {
     let quiet = Duration::from_millis(state.quiet_millis);
     let (heard, hangs) = (state.heard, state.hangs);
     let lagging = state.lagging_millis.map(Duration::from_millis);
-    Some(StateOf { cluster: ClusterName::new(&state.cluster).ok()?, liveness, quiet, heard, hangs, lagging })
+    Some(LivenessReport { cluster: ClusterName::new(&state.cluster).ok()?, liveness, quiet, heard, hangs, lagging })
 }
 
-fn list_of(said: proto::ClusterList) -> Result<ListEvent, FrameError> {
-    let cluster = ClusterName::new(&said.cluster).map_err(|error| unreadable("a cluster's name")(error.to_string()))?;
+fn list_of(message: proto::ClusterList) -> Result<ListEvent, FrameError> {
+    let cluster =
+        ClusterName::new(&message.cluster).map_err(|error| unreadable("a cluster's name")(error.to_string()))?;
     let port: ServicePort =
-        said.name.parse().map_err(|error| unreadable("a list's name")(format!("{}: {error}", said.name)))?;
-    let list = match said.resource {
+        message.name.parse().map_err(|error| unreadable("a list's name")(format!("{}: {error}", message.name)))?;
+    let list = match message.resource {
         None => None,
         Some(bytes) => {
             let resource = Resource::decode(bytes).map_err(|error| unreadable("a list")(error.to_string()))?;
@@ -223,17 +225,17 @@ mod tests {
         ClusterName::new(name).unwrap()
     }
 
-    fn of_clients() -> OfClients {
+    fn of_clients() -> ClientTotals {
         let demand = BTreeMap::from([
             (("checkout.shop".parse().unwrap(), Some("us-1".parse().unwrap())), 12.5),
             (("cart.shop".parse().unwrap(), None), 0.0),
         ]);
-        OfClients { demand, nacked: 3 }
+        ClientTotals { demand, nacked: 3 }
     }
 
     #[test]
-    fn what_all_clients_come_to_round_trips() {
-        let Ok(Some(Told::Clients(read))) = told(clients(&of_clients())) else { panic!("no clients") };
+    fn client_totals_round_trip() {
+        let Ok(Some(PublisherUpdate::Clients(read))) = decode(clients(&of_clients())) else { panic!("no clients") };
         assert_eq!(read, of_clients());
     }
 
@@ -246,36 +248,35 @@ mod tests {
     }
 
     #[test]
-    fn a_demand_that_cannot_be_is_left_out() {
+    fn invalid_demand_is_left_out() {
         let of = |service: &str, rate| proto::ZoneDemand {
             service: service.to_owned(),
             zone: None,
             requests_per_second: rate,
         };
-        let said = vec![of("a.b", f64::NAN), of("a.b", -1.0), of("", 3.0), of("c.d", 4.0)];
-        let read =
-            Needs::of_proto(proto::Needs { lists: vec!["?".to_owned()], demand: said, ..proto::Needs::default() });
+        let demand = vec![of("a.b", f64::NAN), of("a.b", -1.0), of("", 3.0), of("c.d", 4.0)];
+        let read = Needs::of_proto(proto::Needs { lists: vec!["?".to_owned()], demand, ..proto::Needs::default() });
         assert_eq!(read.clients.demand, BTreeMap::from([(("c.d".parse().unwrap(), None), 4.0)]));
         assert!(read.lists.is_empty());
     }
 
     #[test]
     fn lists_and_their_absence_round_trip_with_their_version() {
-        let place = Place { region: None, cluster: cluster("b") };
+        let origin = Origin { region: None, cluster: cluster("b") };
         let port: ServicePort = "checkout.shop:8080".parse().unwrap();
         for list in [None, Some((List { synced: true, ..List::default() }, "v7".to_owned()))] {
             let event = ListEvent { cluster: cluster("b"), port: port.clone(), list };
-            let Ok(Some(Told::List(read))) = told(super::list(&event, &place)) else { panic!("no list") };
+            let Ok(Some(PublisherUpdate::List(read))) = decode(super::list(&event, &origin)) else { panic!("no list") };
             assert_eq!(*read, event);
         }
     }
 
     #[test]
-    fn facts_of_a_newer_node_are_not_taken_for_all() {
+    fn state_with_unreadable_values_is_not_treated_as_whole() {
         let newer = proto::StoredFact { key: "later/a.b".to_owned(), value: Bytes::from_static(b"?") };
-        let said = proto::ClusterFacts { cluster: "b".to_owned(), facts: vec![newer], whole: true, records: vec![] };
-        let Ok(Some(Told::Facts(read))) = told(Frame::Facts(said)) else { panic!("no facts") };
-        assert_eq!(read, FactsOf { cluster: cluster("b"), facts: Vec::new(), whole: false });
+        let message = proto::ClusterFacts { cluster: "b".to_owned(), facts: vec![newer], whole: true, records: vec![] };
+        let Ok(Some(PublisherUpdate::Gossip(read))) = decode(Frame::Facts(message)) else { panic!("no facts") };
+        assert_eq!(read, GossipValues { cluster: cluster("b"), values: Vec::new(), whole: false });
     }
 
     proptest::proptest! {
@@ -285,8 +286,8 @@ mod tests {
                 [Liveness::Fresh, Liveness::Suspect, Liveness::Stale, Liveness::Failed, Liveness::Isolated][kind];
             let quiet = Duration::from_millis(quiet);
             let lagging = lag.map(|lag| Duration::from_millis(lag.into()));
-            let state = StateOf { cluster: cluster("b"), liveness, quiet, heard, hangs, lagging };
-            let Ok(Some(Told::States(read))) = told(states(std::slice::from_ref(&state))) else { panic!("no states") };
+            let state = LivenessReport { cluster: cluster("b"), liveness, quiet, heard, hangs, lagging };
+            let Ok(Some(PublisherUpdate::States(read))) = decode(states(std::slice::from_ref(&state))) else { panic!("no states") };
             proptest::prop_assert_eq!(read, vec![state]);
         }
     }

@@ -17,21 +17,21 @@ use portolan_topology::names::NodeName;
 use portolan_topology::topology::Topology;
 use tokio::sync::{mpsc, watch};
 
-pub(crate) use dial::{SeatCourier, keep_following};
+pub(crate) use dial::{RaftMemberCourier, keep_following};
 pub use leadership::Election;
-pub(crate) use leadership::Tenure;
+pub(crate) use leadership::Leadership;
 pub(crate) use relay::RelayLayer;
 pub(crate) use serve::{Inbound, NodeService};
 
 use crate::lists::subscribe::ListEvent;
-use crate::liveness::StateOf;
+use crate::liveness::LivenessReport;
 pub use crate::model::{Demand, MAX_NODES};
 use crate::peers::Shared;
 use crate::proto;
 
 /// The client totals of one replica or of a whole cluster.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct OfClients {
+pub(crate) struct ClientTotals {
     pub(crate) demand: Demand,
     /// How many clients NACK their configuration.
     pub(crate) nacked: u32,
@@ -56,11 +56,11 @@ impl Nodes {
 }
 
 /// An event from the streams between replicas, for the coordinator.
-pub(crate) enum NodeEvent {
+pub(crate) enum ReplicaEvent {
     /// Another replica reports the newest publisher of this cluster that it knows.
-    Standing { newest: proto::Publisher },
+    Status { newest: proto::Publisher },
     /// An update from `node`, which considers itself the publisher.
-    Told { node: NodeName, told: Told },
+    Update { node: NodeName, update: PublisherUpdate },
     /// A replica has started to follow this one.
     Follows { node: NodeName, id: u64, outbox: Outbox },
     /// A follower reports what its clients need.
@@ -71,11 +71,11 @@ pub(crate) enum NodeEvent {
 
 /// An update from the publisher to its followers.
 #[derive(Debug, Clone)]
-pub(crate) enum Told {
-    Facts(frames::FactsOf),
-    States(Vec<StateOf>),
+pub(crate) enum PublisherUpdate {
+    Gossip(frames::GossipValues),
+    States(Vec<LivenessReport>),
     List(Box<ListEvent>),
-    Clients(OfClients),
+    Clients(ClientTotals),
 }
 
 /// The queue of frames for a follower. One that does not read is disconnected, and resyncs.
@@ -97,10 +97,10 @@ fn own_id(shared: &Shared, trust_domain: &str) -> Result<crate::identity::Spiffe
 }
 
 /// Where a cluster's lists come from, for its resources.
-pub(crate) fn place_of(
+pub(crate) fn origin_of(
     topology: &Topology,
     cluster: &portolan_topology::names::ClusterName,
-) -> crate::lists::resource::Place {
+) -> crate::lists::resource::Origin {
     let region = topology.cluster(cluster).map(|cluster| cluster.region.clone());
-    crate::lists::resource::Place { region, cluster: cluster.clone() }
+    crate::lists::resource::Origin { region, cluster: cluster.clone() }
 }

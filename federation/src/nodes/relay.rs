@@ -28,7 +28,7 @@ const RELAYED_FOR: HeaderName = HeaderName::from_static("x-portolan-relayed-for"
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Owner {
     Publisher,
-    Seat,
+    RaftMember,
     /// Any replica.
     Anybody,
 }
@@ -37,7 +37,7 @@ enum Owner {
 fn owner(path: &str) -> Owner {
     match path {
         "/portolan.peer.v1.Peer/Gossip" | "/portolan.peer.v1.Peer/Tunnel" => Owner::Publisher,
-        "/portolan.peer.v1.PolicyGroup/Call" => Owner::Seat,
+        "/portolan.peer.v1.PolicyGroup/Call" => Owner::RaftMember,
         path if path.starts_with("/envoy.service.discovery.v3.AggregatedDiscoveryService/") => Owner::Publisher,
         _ => Owner::Anybody,
     }
@@ -133,14 +133,14 @@ impl Shared {
     fn route(&self, request: &mut Request<Body>, relayed: bool) -> Result<Option<Channel>, Status> {
         let owner = owner(request.uri().path());
         let ours = match owner {
-            Owner::Publisher => self.nodes.publishing(),
-            Owner::Seat => self.nodes.is_seat(),
+            Owner::Publisher => self.replicas.publishing(),
+            Owner::RaftMember => self.replicas.is_raft_member(),
             Owner::Anybody => true,
         };
         let there = match owner {
             _ if ours => None,
-            Owner::Publisher => self.nodes.publisher().map(|(_, channel)| channel),
-            Owner::Seat => self.nodes.channel(self.nodes.seat()),
+            Owner::Publisher => self.replicas.publisher().map(|(_, channel)| channel),
+            Owner::RaftMember => self.replicas.channel(self.replicas.raft_member()),
             Owner::Anybody => None,
         };
         match way(ours, there.is_some(), relayed) {
@@ -149,10 +149,10 @@ impl Shared {
                 self.wrap_relayed(request)?;
                 Ok(there)
             }
-            Way::Refused if owner == Owner::Seat => Err(Status::failed_precondition(format!(
+            Way::Refused if owner == Owner::RaftMember => Err(Status::failed_precondition(format!(
                 "the Raft member of cluster `{}` is replica {}, which is unreachable from replica {}",
                 self.cluster,
-                self.nodes.seat(),
+                self.replicas.raft_member(),
                 self.node
             ))),
             Way::Refused => Err(Status::unavailable(format!(
@@ -210,11 +210,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_go_to_whom_they_are_for() {
+    fn calls_are_routed_to_their_owner() {
         for (path, whose) in [
             ("/portolan.peer.v1.Peer/Gossip", Owner::Publisher),
             ("/portolan.peer.v1.Peer/Ping", Owner::Anybody),
-            ("/portolan.peer.v1.PolicyGroup/Call", Owner::Seat),
+            ("/portolan.peer.v1.PolicyGroup/Call", Owner::RaftMember),
             ("/portolan.peer.v1.Node/Follow", Owner::Anybody),
             ("/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources", Owner::Publisher),
         ] {

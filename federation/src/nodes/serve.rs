@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::frames::Needs;
-use super::{NodeEvent, OUTBOX};
+use super::{OUTBOX, ReplicaEvent};
 use crate::peers::{HEARTBEAT, SILENCE, Shared, identity};
 use crate::policy::{Feed, Policy};
 use crate::proto::follow_response::Frame;
@@ -43,13 +43,18 @@ impl Inbound {
 pub(crate) struct NodeService {
     shared: Arc<Shared>,
     policy: Policy,
-    events: mpsc::Sender<NodeEvent>,
+    events: mpsc::Sender<ReplicaEvent>,
     inbound: Inbound,
     streams: AtomicU64,
 }
 
 impl NodeService {
-    pub(crate) fn new(shared: Arc<Shared>, policy: Policy, events: mpsc::Sender<NodeEvent>, inbound: Inbound) -> Self {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        policy: Policy,
+        events: mpsc::Sender<ReplicaEvent>,
+        inbound: Inbound,
+    ) -> Self {
         Self { shared, policy, events, inbound, streams: AtomicU64::new(0) }
     }
 }
@@ -96,7 +101,7 @@ impl proto::node_server::Node for NodeService {
             let status = match tokio::time::timeout(SILENCE, requests.message()).await {
                 Ok(Ok(Some(first))) => match admit(&shared, &peer, first.sender.as_ref()) {
                     Ok(node) => {
-                        shared.nodes.came(id, &node, &first.address);
+                        shared.replicas.came(id, &node, &first.address);
                         let stream = Stream {
                             shared: &shared,
                             events: &events,
@@ -107,9 +112,9 @@ impl proto::node_server::Node for NodeService {
                             feed,
                         };
                         let status = stream.run(first, requests).await;
-                        shared.nodes.left(id);
+                        shared.replicas.left(id);
                         // Fails only at shutdown, when the coordinator is gone.
-                        let _ = events.send(NodeEvent::Left { node, id }).await;
+                        let _ = events.send(ReplicaEvent::Left { node, id }).await;
                         status
                     }
                     Err(status) => status,
@@ -142,7 +147,7 @@ impl proto::node_server::Node for NodeService {
 /// The stream to one follower.
 struct Stream<'a> {
     shared: &'a Shared,
-    events: &'a mpsc::Sender<NodeEvent>,
+    events: &'a mpsc::Sender<ReplicaEvent>,
     inbound: Inbound,
     node: NodeName,
     id: u64,
@@ -153,29 +158,29 @@ struct Stream<'a> {
 impl Stream<'_> {
     async fn run(mut self, first: proto::FollowRequest, mut requests: Streaming<proto::FollowRequest>) -> Status {
         let (outbox, mut batches) = mpsc::channel(OUTBOX);
-        let follows = NodeEvent::Follows { node: self.node.clone(), id: self.id, outbox };
+        let follows = ReplicaEvent::Follows { node: self.node.clone(), id: self.id, outbox };
         if self.events.send(follows).await.is_err() {
             return Status::unavailable("shutting down");
         }
         let build = first.needs.as_ref().and_then(|needs| needs.build.as_ref());
         let supported = build.is_some_and(|build| build.features.iter().any(|feature| feature == fleet::EXCHANGE));
-        let mut exchange = supported.then(|| self.shared.nodes.exchange.feed(&self.node));
+        let mut exchange = supported.then(|| self.shared.replicas.exchange.feed(&self.node));
         if let Err(status) = self.take(first).await {
             return status;
         }
         let mut heartbeat = interval(HEARTBEAT);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut standing = self.shared.nodes.standing();
+        let mut status = self.shared.replicas.status();
         // A follower ignores what arrives before this, and the first tick can be later than the first batch.
-        standing.mark_changed();
+        status.mark_changed();
         let mut deadline = Instant::now() + SILENCE;
         loop {
             let frames = tokio::select! {
                 // The publisher's identity must be sent before its updates.
                 biased;
                 () = self.shared.stop.cancelled() => return Status::unavailable("shutting down"),
-                Ok(()) = standing.changed() => vec![Frame::Standing(*standing.borrow_and_update())],
-                _ = heartbeat.tick() => vec![Frame::Standing(*standing.borrow_and_update())],
+                Ok(()) = status.changed() => vec![Frame::Standing(*status.borrow_and_update())],
+                _ = heartbeat.tick() => vec![Frame::Standing(*status.borrow_and_update())],
                 request = timeout_at(deadline, requests.message()) => match request {
                     Ok(Ok(Some(request))) => {
                         deadline = Instant::now() + SILENCE;
@@ -188,8 +193,8 @@ impl Stream<'_> {
                     Ok(Err(status)) => return status,
                     Err(_) => return Status::deadline_exceeded(format!("no heartbeat received for {SILENCE:?}")),
                 },
-                news = news(&mut self.feed) => match news {
-                    Ok(news) => vec![Frame::Policy(news.into())],
+                update = policy_update(&mut self.feed) => match update {
+                    Ok(update) => vec![Frame::Policy(update.into())],
                     Err(error) => return Status::unavailable(error.to_string()),
                 },
                 batch = batches.recv() => match batch {
@@ -214,9 +219,12 @@ impl Stream<'_> {
     async fn take(&self, request: proto::FollowRequest) -> Result<(), Status> {
         self.inbound.record(&self.node);
         let proto::FollowRequest { sender: _, newest, needs, address: _ } = request;
-        let newest = newest.map(|newest| NodeEvent::Standing { newest });
-        let needs =
-            needs.map(|needs| NodeEvent::Needs { node: self.node.clone(), id: self.id, needs: Needs::of_proto(needs) });
+        let newest = newest.map(|newest| ReplicaEvent::Status { newest });
+        let needs = needs.map(|needs| ReplicaEvent::Needs {
+            node: self.node.clone(),
+            id: self.id,
+            needs: Needs::of_proto(needs),
+        });
         for event in newest.into_iter().chain(needs) {
             self.events.send(event).await.map_err(|_| Status::unavailable("shutting down"))?;
         }
@@ -231,7 +239,7 @@ async fn exchanged(feed: &mut Option<exchange::Feed>) -> Frame {
     }
 }
 
-async fn news(feed: &mut Option<Feed>) -> std::io::Result<Vec<u8>> {
+async fn policy_update(feed: &mut Option<Feed>) -> std::io::Result<Vec<u8>> {
     match feed {
         Some(feed) => feed.next().await,
         None => std::future::pending().await,

@@ -46,7 +46,11 @@ enum Purpose {
 
 /// What this replica needs connections for, if it needs any.
 fn purpose(shared: &Shared) -> Option<Purpose> {
-    if shared.nodes.publishing() { Some(Purpose::Gossip) } else { shared.nodes.is_seat().then_some(Purpose::Raft) }
+    if shared.replicas.publishing() {
+        Some(Purpose::Gossip)
+    } else {
+        shared.replicas.is_raft_member().then_some(Purpose::Raft)
+    }
 }
 
 /// Dials every other cluster of the topology, and follows changes of the topology and of this replica's role.
@@ -57,10 +61,10 @@ pub(crate) async fn keep_dialled(
     mut rng: StdRng,
 ) {
     let mut topology = shared.topology.clone();
-    let mut standing = shared.nodes.standing();
+    let mut status = shared.replicas.status();
     let mut dialling: BTreeMap<ClusterName, (Target, AbortOnDropHandle<()>)> = BTreeMap::new();
     loop {
-        standing.borrow_and_update();
+        status.borrow_and_update();
         let purpose = purpose(&shared);
         let wanted: BTreeMap<_, _> = topology
             .borrow_and_update()
@@ -82,12 +86,12 @@ pub(crate) async fn keep_dialled(
                     claim: shared.links.claim(cluster),
                 };
                 let rng = StdRng::seed_from_u64(rng.random());
-                (target, shared.supervisor.spawn(format!("connection to cluster {cluster}"), peer.keep(rng)))
+                (target, shared.supervisor.spawn(format!("connection to cluster {cluster}"), peer.reconnect(rng)))
             });
         }
         tokio::select! {
             Ok(()) = topology.changed() => {}
-            Ok(()) = standing.changed() => {}
+            Ok(()) = status.changed() => {}
             // Neither will change any more; the connections stay.
             else => std::future::pending().await,
         }
@@ -112,9 +116,9 @@ struct Dial {
 }
 
 impl Dial {
-    async fn keep(self, mut rng: StdRng) {
+    async fn reconnect(self, mut rng: StdRng) {
         let mut backoff = BACKOFF_BASE;
-        let mut said = String::new();
+        let mut last_error = String::new();
         let arrival = self.shared.links.arrival(&self.cluster);
         loop {
             let begun = Instant::now();
@@ -122,9 +126,9 @@ impl Dial {
             self.shared.links.missed(&self.claim, &self.address, why.message());
             // Logged only on change, because a cluster may be unreachable for hours.
             let why = format!("{}: {}", why.code(), why.message());
-            if why != said {
+            if why != last_error {
                 tracing::warn!(cluster = %self.cluster, address = %self.address, why, "peer is unreachable; retrying");
-                said = why;
+                last_error = why;
             }
             backoff = if begun.elapsed() >= GOOD { BACKOFF_BASE } else { (backoff * 2).min(BACKOFF_MAX) };
             // Jitter, so that clusters that lost the same peer do not reconnect together.

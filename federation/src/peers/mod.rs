@@ -54,7 +54,7 @@ pub(crate) struct Shared {
     pub(crate) cluster: ClusterName,
     pub(crate) node: NodeName,
     /// The replicas of this cluster, and whether this one publishes.
-    pub(crate) nodes: Replicas,
+    pub(crate) replicas: Replicas,
     pub(crate) topology: watch::Receiver<Arc<Topology>>,
     pub(crate) links: Links,
     pub(crate) events: mpsc::Sender<PeerEvent>,

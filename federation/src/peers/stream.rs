@@ -56,7 +56,7 @@ pub(super) async fn run(
             },
             _ = heartbeat.tick() => shared.heartbeat(cluster),
             () = shared.stop.cancelled() => return Status::unavailable("shutting down"),
-            () = shared.nodes.deposed() => return Status::unavailable("this replica is no longer the publisher"),
+            () = shared.replicas.stepped_down() => return Status::unavailable("this replica is no longer the publisher"),
             Some(message) = link.messages.recv() => {
                 shared.frame(if compresses { compression::frame(message) } else { Frame::Gossip(message) })
             }

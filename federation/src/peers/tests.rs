@@ -37,12 +37,12 @@ fn shared(
     gossip: mpsc::Sender<(ClusterName, Bytes)>,
 ) -> Arc<Shared> {
     let own = NodeName::new("0").unwrap();
-    let nodes = Replicas::new(own.clone(), Vec::new()).unwrap();
-    nodes.stand(proto::Publisher { epoch: 1, incarnation: 1 }, true);
+    let replicas = Replicas::new(own.clone(), Vec::new()).unwrap();
+    replicas.set_status(proto::Publisher { epoch: 1, incarnation: 1 }, true);
     Arc::new(Shared {
         cluster: name(cluster),
         node: own,
-        nodes,
+        replicas,
         topology: watch::channel(Arc::new(topology)).1,
         links: Links::default(),
         events,
@@ -128,7 +128,7 @@ async fn a_peer_answers_a_ping_to_its_topologys_clusters_alone() {
 }
 
 #[tokio::test]
-async fn a_stream_carries_gossip_both_ways_and_tells_what_is_remembered() {
+async fn a_stream_carries_gossip_both_ways_and_reports_the_remembered_publisher() {
     let mut port = Port::open().await;
     let (out, outgoing) = mpsc::channel(4);
     let hello = Frame::Hello(proto::Hello { topology_hash: 7, remembered: None, decompresses: false });
@@ -152,7 +152,7 @@ async fn a_stream_carries_gossip_both_ways_and_tells_what_is_remembered() {
 }
 
 #[tokio::test]
-async fn a_stream_ends_when_its_peer_speaks_for_another() {
+async fn a_stream_ends_when_its_peer_claims_to_be_another_cluster() {
     let mut port = Port::open().await;
     let (out, outgoing) = mpsc::channel(4);
     out.send(frame("b", Frame::Heartbeat(proto::Heartbeat::default()))).await.unwrap();
@@ -190,7 +190,7 @@ async fn a_stream_on_which_nothing_comes_is_ended() {
 }
 
 #[tokio::test]
-async fn a_peer_that_refuses_us_stays_unreachable_however_often_we_call() {
+async fn a_peer_that_rejects_calls_stays_unreachable_across_retries() {
     let port = Port::open().await;
     let mut known = topology(&["a", "stranger"]);
     known.regions[0].clusters[0].control_plane.port = port.address.parse::<SocketAddr>().unwrap().port();
@@ -231,7 +231,7 @@ async fn a_replaced_dial_task_does_not_remove_its_successors_channel() {
     let mut channels = shared.links.channels();
     let old = channels.borrow()[&name("a")].id;
 
-    shared.nodes.stand(proto::Publisher { epoch: 2, incarnation: 1 }, false);
+    shared.replicas.set_status(proto::Publisher { epoch: 2, incarnation: 1 }, false);
     channels.wait_for(|channels| channels.get(&name("a")).is_some_and(|dialled| dialled.id != old)).await.unwrap();
     // Each dial task holds the credentials, which shows when the old one has been dropped.
     let holders = Arc::strong_count(&credentials);

@@ -54,7 +54,7 @@ pub(crate) async fn keep_tunnels(
         sleep(CHECK_EVERY).await;
         let mut unreachable = shared.links.unreachable();
         let liveness = |cluster: &ClusterName| remote.borrow().clusters.get(cluster).map(|cluster| cluster.liveness);
-        unreachable.retain(|cluster, _| match liveness(cluster).filter(|_| shared.nodes.publishing()) {
+        unreachable.retain(|cluster, _| match liveness(cluster).filter(|_| shared.replicas.publishing()) {
             Some(Liveness::Fresh) => true,
             Some(Liveness::Suspect) => tunnels.contains_key(cluster),
             _ => false,
@@ -62,14 +62,14 @@ pub(crate) async fn keep_tunnels(
         tunnels.retain(|cluster, _| unreachable.contains_key(cluster));
         for (cluster, direct) in unreachable {
             tunnels.entry(cluster).or_insert_with_key(|cluster| {
-                let keep = keep(shared.clone(), credentials.clone(), cluster.clone(), direct.address);
-                shared.supervisor.spawn(format!("tunnel to cluster {cluster}"), keep)
+                let reconnect = reconnect(shared.clone(), credentials.clone(), cluster.clone(), direct.address);
+                shared.supervisor.spawn(format!("tunnel to cluster {cluster}"), reconnect)
             });
         }
     }
 }
 
-async fn keep(shared: Arc<Shared>, credentials: Arc<Credentials>, cluster: ClusterName, address: String) {
+async fn reconnect(shared: Arc<Shared>, credentials: Arc<Credentials>, cluster: ClusterName, address: String) {
     let mut backoff = BACKOFF.start;
     loop {
         let why = match timeout(tls::HANDSHAKE_TIMEOUT, connect(&shared, &credentials, &cluster, &address)).await {

@@ -171,7 +171,7 @@ impl Credentials {
     /// Reloads the files periodically. Never returns.
     pub async fn keep_current(self: Arc<Self>) {
         // The files are small, and read synchronously so that the timing is deterministic in simulations.
-        let mut said = None;
+        let mut last_error = None;
         loop {
             tokio::time::sleep(LOOK).await;
             let reloaded = self.reload();
@@ -180,12 +180,12 @@ impl Credentials {
                 Ok(true) => {
                     tracing::info!(expires = %self.status.borrow().expires, "loaded the renewed certificate")
                 }
-                Err(error) if said != Some(error.to_string()) => {
+                Err(error) if last_error != Some(error.to_string()) => {
                     tracing::warn!(%error, "the certificate files are invalid; keeping the current certificate");
                 }
                 _ => {}
             }
-            said = error;
+            last_error = error;
         }
     }
 

@@ -283,14 +283,14 @@ async fn give_way(crowded: &Semaphore, grace: Duration) {
 /// as probes do.
 async fn admit(stream: BoxStream, remote: SocketAddr, rule: &Rule) -> Result<Option<Accepted>, (Refusal, String)> {
     let Some(mut accepted) = identify(stream, remote, rule).await? else { return Ok(None) };
-    let mut said = [0; PREFACE.len()];
+    let mut received = [0; PREFACE.len()];
     let mut read = 0;
     while read < PREFACE.len() {
-        match accepted.io.read(&mut said[read..]).await {
+        match accepted.io.read(&mut received[read..]).await {
             Ok(0) | Err(_) => return Ok(None),
             Ok(more) => read += more,
         }
-        if said[..read] != PREFACE[..read] {
+        if received[..read] != PREFACE[..read] {
             return Err((Refusal::Malformed, "the client does not use HTTP/2".to_owned()));
         }
     }

@@ -194,7 +194,7 @@ async fn clients_may_come_without_a_certificate_only_where_it_is_optional() {
 }
 
 #[tokio::test]
-async fn a_slow_handshake_holds_up_nobody() {
+async fn a_slow_handshake_does_not_block_other_connections() {
     let ca = ca();
     let mut port = port(&credentials(&ca, A, 0)).await;
     let _silent = TokioNet.dial(&port.address).await.unwrap();
@@ -203,7 +203,7 @@ async fn a_slow_handshake_holds_up_nobody() {
 }
 
 #[tokio::test]
-async fn another_protocol_is_refused_without_tls_too_and_a_probe_is_nobody() {
+async fn another_protocol_is_refused_without_tls_too_and_a_probe_is_not_counted() {
     let port = port_with(Rule::Plain).await;
     drop(TokioNet.dial(&port.address).await.unwrap());
     let mut other = TokioNet.dial(&port.address).await.unwrap();
@@ -248,7 +248,7 @@ async fn shake_hands(ca: &Authority, stream: DuplexStream) -> BoxStream {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_does_not_begin_with_http2_is_hung_up_on() {
+async fn a_connection_without_the_http2_preface_is_closed() {
     let ca = ca();
     let (_plain, connect) = near(Rule::Plain);
     let (_secure, connect_securely) = near(peers(&credentials(&ca, A, 0)));
@@ -269,13 +269,13 @@ async fn who_does_not_begin_with_http2_is_hung_up_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_too_many_say_nothing_the_oldest_gives_way_and_nobody_waits() {
+async fn the_oldest_of_too_many_silent_connections_is_evicted_and_none_waits() {
     let ca = ca();
     let begun = Instant::now();
     let (mut port, connect) = near(peers(&credentials(&ca, A, 0)));
     let (mut oldest, _silent) = (connect(), connect());
-    let mut speaks = shake_hands(&ca, connect()).await;
-    speaks.write_all(PREFACE).await.unwrap();
+    let mut http2 = shake_hands(&ca, connect()).await;
+    http2.write_all(PREFACE).await.unwrap();
     assert_eq!(port.incoming.next().await.unwrap().peer().cluster, Some(name("b")));
     assert_eq!(oldest.read(&mut [0]).await.unwrap(), 0);
     assert_eq!(port.refusals.counts(), [(Refusal::HandshakeTimeout, 1)].into());
@@ -315,7 +315,7 @@ async fn where_no_connection_can_be_accepted_newcomers_give_way() {
 }
 
 #[test]
-fn a_certificate_that_does_not_fit_says_which_file_and_what_was_expected() {
+fn a_certificate_mismatch_names_the_file_and_the_expected_identity() {
     let ca = ca();
     let error = credentials(&ca, A, 0).check("test", &name("b")).unwrap_err();
     let text = error.to_string();
@@ -353,7 +353,7 @@ async fn a_renewed_certificate_and_a_new_ca_are_in_force_on_an_open_port() {
 }
 
 #[tokio::test]
-async fn who_comes_back_is_checked_against_the_ca_in_force() {
+async fn a_returning_client_is_checked_against_the_current_ca() {
     let (old, new) = (ca(), ca());
     let dir = tempfile::tempdir().unwrap();
     let own = Credentials::from_files(&write(dir.path(), &old, A, 0)).unwrap();
@@ -372,7 +372,7 @@ async fn who_comes_back_is_checked_against_the_ca_in_force() {
 }
 
 #[tokio::test]
-async fn files_that_do_not_fit_change_nothing_and_are_told() {
+async fn invalid_files_change_nothing_and_are_reported() {
     let ca = ca();
     let dir = tempfile::tempdir().unwrap();
     let files = write(dir.path(), &ca, A, 1);

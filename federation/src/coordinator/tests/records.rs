@@ -17,12 +17,12 @@ fn entries(all: &[(&str, usize)]) -> Entries {
 }
 
 fn gossip(replica: &Replica, entries: Entries) {
-    replica.shared.nodes.exchange.gossip("topic", entries);
+    replica.shared.replicas.exchange.gossip("topic", entries);
 }
 
 /// The records of cluster `b`, as `replica` has them.
 fn of_b(replica: &Replica) -> Entries {
-    let records = replica.shared.nodes.exchange.records().borrow().clone();
+    let records = replica.shared.replicas.exchange.records().borrow().clone();
     records.get(&name("b"), "topic").map(|entries| Entries::clone(entries)).unwrap_or_default()
 }
 
@@ -57,31 +57,31 @@ async fn records_are_read_from_disk_and_end_with_their_publisher() {
 }
 
 /// Reads values as release 0.1.0 does. It discards a file, and distrusts a frame, that has a key of any other kind.
-fn read_as_released(values: Vec<proto::StoredFact>) -> Facts {
-    let mut facts = Facts::default();
+fn read_as_released(values: Vec<proto::StoredFact>) -> GossipState {
+    let mut gossip = GossipState::default();
     for proto::StoredFact { key, value: raw } in values {
         let kind = key.split('/').next().unwrap();
         assert!(["fact", "demand", "ports", "about", "inventory"].contains(&kind), "{key}");
-        facts.apply(Incoming { key: key.parse().unwrap(), value: value::decode(&raw).unwrap(), raw });
+        gossip.apply(Incoming { key: key.parse().unwrap(), value: value::decode(&raw).unwrap(), raw });
     }
-    facts
+    gossip
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_first_release_finds_files_and_frames_with_records_complete() {
     let mut simulation = Simulation::new(1, &[("a", 1), ("b", 1)]);
-    simulation.site("a").replicas = vec!["0", "1"];
+    simulation.cluster("a").replicas = vec!["0", "1"];
     simulation.start_all();
     gossip(&simulation.running["b"], entries(&[("key", 3)]));
     sleep(SETTLE).await;
 
-    let file = simulation.sites["a"].disk.read("facts/b").unwrap().unwrap();
+    let file = simulation.clusters["a"].disk.read("facts/b").unwrap().unwrap();
     let file = proto::StoredFacts::decode(file.as_slice()).unwrap();
     assert_eq!((file.format, file.records.len()), (1, 1));
     assert!(read_as_released(file.facts).complete());
 
     let (outbox, mut batches) = mpsc::channel(256);
-    let follows = NodeEvent::Follows { node: "1".parse().unwrap(), id: 1, outbox };
+    let follows = ReplicaEvent::Follows { node: "1".parse().unwrap(), id: 1, outbox };
     simulation.running["a"].nodes.send(follows).await.unwrap();
     let Frame::Facts(frame) = batches.recv().await.unwrap().remove(0) else { panic!("facts come first") };
     assert_eq!((frame.whole, frame.records.len()), (true, 1));

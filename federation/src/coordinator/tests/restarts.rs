@@ -10,7 +10,7 @@ use super::*;
 /// Stops `b` for two minutes. It learns of its own dead generation two minutes after `a` did, so it also drops it later.
 async fn restart_large_cluster(released: &[&str]) -> Simulation {
     let mut simulation = Simulation::new(1, &[("a", 1), ("b", LARGE)]);
-    released.iter().for_each(|cluster| simulation.site(cluster).released = true);
+    released.iter().for_each(|cluster| simulation.cluster(cluster).released = true);
     simulation.start_all();
     simulation.check_for(Duration::ZERO, "at the start").await;
     simulation.stop("b");
@@ -51,7 +51,7 @@ async fn starved_gossip_is_reported_as_lagging() {
 async fn a_cluster_that_stays_down_does_not_delay_the_others() {
     for released in ["a", "b"] {
         let mut simulation = Simulation::new(1, &[("a", 1), ("b", 1), ("c", LARGE)]);
-        simulation.site(released).released = true;
+        simulation.cluster(released).released = true;
         simulation.start_all();
         simulation.check_for(Duration::ZERO, "at the start").await;
         simulation.stop("c");
@@ -104,7 +104,7 @@ async fn changes_arrive_after_any_sequence_of_restarts() {
     let seeds = std::env::var("PORTOLAN_TEST_RESTART_SEEDS").map_or(1, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         let mut simulation = Simulation::new(seed, &[("a", LARGE), ("b", LARGE), ("c", 1)]);
-        simulation.site("a").released = seed % 2 == 1;
+        simulation.cluster("a").released = seed % 2 == 1;
         simulation.start_all();
         let (start, mut steps) = (Instant::now(), format!("seed {seed}"));
         while start.elapsed() < minutes(24) {
@@ -112,7 +112,7 @@ async fn changes_arrive_after_any_sequence_of_restarts() {
             let step = *["stop", "start", "start", "wipe and start"].choose(&mut simulation.rng).unwrap();
             simulation.stop(cluster);
             if step == "wipe and start" {
-                simulation.site(cluster).disk = MemoryDisk::default();
+                simulation.cluster(cluster).disk = MemoryDisk::default();
             }
             if step != "stop" {
                 simulation.start(cluster);

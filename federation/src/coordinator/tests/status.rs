@@ -12,7 +12,7 @@ const SETTLE: Duration = Duration::from_secs(3);
 #[tokio::test(start_paused = true)]
 async fn a_cluster_supports_only_what_all_its_replicas_do() {
     let mut simulation = Simulation::new(1, &[("a", 1), ("b", 1), ("never-started", 1)]);
-    simulation.site("b").replicas = vec!["0", "1"];
+    simulation.cluster("b").replicas = vec!["0", "1"];
     simulation.start("a");
     simulation.start("b");
     let (a, b) = (&simulation.running["a"], &simulation.running["b"]);
@@ -36,10 +36,10 @@ async fn a_cluster_supports_only_what_all_its_replicas_do() {
     ] {
         let needs = Needs::of_proto(proto::Needs { build, ..proto::Needs::default() });
         let (outbox, _frames) = mpsc::channel(256);
-        b.nodes.send(NodeEvent::Follows { node: node.clone(), id, outbox }).await.unwrap();
-        b.nodes.send(NodeEvent::Needs { node: node.clone(), id, needs }).await.unwrap();
+        b.nodes.send(ReplicaEvent::Follows { node: node.clone(), id, outbox }).await.unwrap();
+        b.nodes.send(ReplicaEvent::Needs { node: node.clone(), id, needs }).await.unwrap();
         check(versions, features).await;
-        b.nodes.send(NodeEvent::Left { node: node.clone(), id }).await.unwrap();
+        b.nodes.send(ReplicaEvent::Left { node: node.clone(), id }).await.unwrap();
         check(versions, features).await;
     }
     assert_eq!(a.fleet().lacking(POLICY_RESTORE), [name("never-started")]);
@@ -49,18 +49,18 @@ async fn a_cluster_supports_only_what_all_its_replicas_do() {
 async fn follow(simulation: &mut Simulation, cluster: &str) -> Replica {
     let mut follower = simulation.replica(cluster, "1", Election::Another(None));
     let publisher = &simulation.running[cluster];
-    let (node, standing) = (publisher.shared.node.clone(), *publisher.shared.nodes.standing().borrow());
+    let (node, status) = (publisher.shared.node.clone(), *publisher.shared.replicas.status().borrow());
     // Never used, so it never connects.
     let channel = Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
-    follower.shared.nodes.set_up(&node, Some(Up { channel, standing }));
+    follower.shared.replicas.set_up(&node, Some(Up { channel, status }));
     let events = follower.nodes.clone();
-    events.send(NodeEvent::Standing { newest: standing.newest.unwrap() }).await.unwrap();
+    events.send(ReplicaEvent::Status { newest: status.newest.unwrap() }).await.unwrap();
     let (outbox, mut batches) = mpsc::channel(256);
-    publisher.nodes.send(NodeEvent::Follows { node: follower.shared.node.clone(), id: 1, outbox }).await.unwrap();
+    publisher.nodes.send(ReplicaEvent::Follows { node: follower.shared.node.clone(), id: 1, outbox }).await.unwrap();
     follower.tasks.push(AbortOnDropHandle::new(tokio::spawn(async move {
         while let Some(batch) = batches.recv().await {
-            for told in batch.into_iter().filter_map(|frame| frames::told(frame).unwrap()) {
-                events.send(NodeEvent::Told { node: node.clone(), told }).await.unwrap();
+            for update in batch.into_iter().filter_map(|frame| frames::decode(frame).unwrap()) {
+                events.send(ReplicaEvent::Update { node: node.clone(), update }).await.unwrap();
             }
         }
     })));
@@ -70,7 +70,7 @@ async fn follow(simulation: &mut Simulation, cluster: &str) -> Replica {
 #[tokio::test(start_paused = true)]
 async fn every_replica_reports_lag_while_only_heartbeats_arrive() {
     let mut simulation = Simulation::new(1, &[("a", 1), ("b", 1)]);
-    simulation.site("a").replicas = vec!["0", "1"];
+    simulation.cluster("a").replicas = vec!["0", "1"];
     simulation.start_all();
     sleep(SETTLE).await;
     let follower = follow(&mut simulation, "a").await;
@@ -104,7 +104,7 @@ async fn a_cluster_whose_source_is_not_synced_is_not_lagging() {
     simulation.start_all();
     sleep(SETTLE).await;
     simulation.edit("b", |services| services.synced = false);
-    simulation.sites["b"].local.send_modify(|local| Arc::make_mut(local).nacked = 1);
+    simulation.clusters["b"].local.send_modify(|local| Arc::make_mut(local).nacked = 1);
     for _ in 0..2 {
         sleep(minutes(1)).await;
         assert_eq!(simulation.running["a"].lagging_since("b"), None);
@@ -115,24 +115,24 @@ async fn a_cluster_whose_source_is_not_synced_is_not_lagging() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_ignored_the_publisher_asks_for_everything_again() {
     let mut simulation = Simulation::new(1, &[("a", 1), ("b", 1)]);
-    simulation.site("a").replicas = vec!["0", "1"];
+    simulation.cluster("a").replicas = vec!["0", "1"];
     simulation.start_all();
     sleep(SETTLE).await;
     let follower = follow(&mut simulation, "a").await;
-    let mut anew = follower.shared.nodes.anew.subscribe();
+    let mut resync = follower.shared.replicas.resync.subscribe();
     sleep(SETTLE).await;
-    assert!(!anew.has_changed().unwrap());
+    assert!(!resync.has_changed().unwrap());
 
     // A restarted replica reports its stored epoch without the incarnation, until the publisher's next heartbeat.
-    let newest = simulation.running["a"].shared.nodes.standing().borrow().newest.unwrap();
+    let newest = simulation.running["a"].shared.replicas.status().borrow().newest.unwrap();
     for newest in [proto::Publisher { incarnation: 0, ..newest }, newest] {
-        follower.nodes.send(NodeEvent::Standing { newest }).await.unwrap();
+        follower.nodes.send(ReplicaEvent::Status { newest }).await.unwrap();
         sleep(SETTLE).await;
     }
-    assert!(anew.has_changed().unwrap());
-    anew.mark_unchanged();
+    assert!(resync.has_changed().unwrap());
+    resync.mark_unchanged();
     sleep(SETTLE).await;
-    assert!(!anew.has_changed().unwrap(), "once is enough");
+    assert!(!resync.has_changed().unwrap(), "once is enough");
 }
 
 fn duplicated(replica: &Replica) -> Vec<String> {
@@ -173,7 +173,7 @@ async fn restarts_and_replaced_disks_are_not_taken_for_a_second_control_plane() 
     simulation.start_all();
     for restart in 0..24 {
         if restart % 3 > 0 {
-            simulation.site("a").disk = MemoryDisk::default();
+            simulation.cluster("a").disk = MemoryDisk::default();
         }
         simulation.start("a");
         for _ in 0..=restart % 8 {
@@ -186,19 +186,19 @@ async fn restarts_and_replaced_disks_are_not_taken_for_a_second_control_plane() 
 #[tokio::test(start_paused = true)]
 async fn a_follower_reports_the_duplicate_that_its_publisher_detects() {
     let mut simulation = Simulation::new(1, &[("a", 1), ("b", 1)]);
-    simulation.site("a").replicas = vec!["0", "1"];
+    simulation.cluster("a").replicas = vec!["0", "1"];
     simulation.start_all();
     sleep(SETTLE).await;
     let (follower, publisher) = (follow(&mut simulation, "a").await, &simulation.running["a"]);
     for round in 1..=6 {
         let newest = proto::Publisher { epoch: 1000 * round, incarnation: round };
-        publisher.nodes.send(NodeEvent::Standing { newest }).await.unwrap();
+        publisher.nodes.send(ReplicaEvent::Status { newest }).await.unwrap();
         sleep(SETTLE).await;
     }
     assert_eq!(duplicated(&follower), [""; 0]);
-    let shared = publisher.shared.nodes.exchange.feed(&follower.shared.node).next().await;
+    let shared = publisher.shared.replicas.exchange.feed(&follower.shared.node).next().await;
     let proto::follow_response::Frame::Shared(update) = shared else { panic!("a stream begins with the shared state") };
-    follower.shared.nodes.merge_shared(&publisher.shared.node, update);
+    follower.shared.replicas.merge_shared(&publisher.shared.node, update);
     sleep(SETTLE).await;
     assert_eq!(duplicated(&follower), ["a"]);
 }

@@ -38,7 +38,7 @@ fn local(counts: &[Option<u8>]) -> Local {
 }
 
 /// The values that a publisher emits for `history`: a list of epochs, each with a sequence of states.
-fn said(history: &[Vec<Vec<Option<u8>>>]) -> Vec<Incoming> {
+fn published(history: &[Vec<Vec<Option<u8>>>]) -> Vec<Incoming> {
     let mut all = Vec::new();
     for (epoch, states) in history.iter().enumerate() {
         let publisher = proto::Publisher { epoch: epoch as u64 + 1, incarnation: 100 + epoch as u64 };
@@ -64,12 +64,12 @@ fn incoming(Outgoing { key, value }: Outgoing) -> Incoming {
     Incoming { key, value, raw }
 }
 
-fn told(values: impl IntoIterator<Item = Incoming>) -> Facts {
-    let mut facts = Facts::default();
+fn merged(values: impl IntoIterator<Item = Incoming>) -> GossipState {
+    let mut state = GossipState::default();
     for value in values {
-        facts.apply(value);
+        state.apply(value);
     }
-    facts
+    state
 }
 
 /// The values that gossip would still hold for the last epoch: the newest of each key.
@@ -82,9 +82,9 @@ fn newest_state(values: &[Incoming]) -> Vec<Incoming> {
     newest.into_values().collect()
 }
 
-fn held(facts: &Facts) -> BTreeMap<Key, Body> {
-    let keys = facts.raw().map(|(key, _)| key);
-    keys.filter_map(|key| Some((key.clone(), facts.get(key)?))).collect()
+fn held(state: &GossipState) -> BTreeMap<Key, Body> {
+    let keys = state.raw().map(|(key, _)| key);
+    keys.filter_map(|key| Some((key.clone(), state.get(key)?))).collect()
 }
 
 fn histories() -> impl Strategy<Value = Vec<Vec<Vec<Option<u8>>>>> {
@@ -94,104 +94,104 @@ fn histories() -> impl Strategy<Value = Vec<Vec<Vec<Option<u8>>>>> {
 
 proptest! {
     #[test]
-    fn any_order_with_repetitions_comes_to_the_same(
+    fn any_order_with_repetitions_converges(
         (history, order) in histories().prop_flat_map(|history| {
-            let values = said(&history);
+            let values = published(&history);
             let twice: Vec<_> = values.iter().chain(&values).cloned().collect();
             (Just(history), Just(twice).prop_shuffle())
         })
     ) {
-        let facts = told(order);
+        let state = merged(order);
         let last = history.last().and_then(|states| states.last()).unwrap();
-        prop_assert!(facts.agrees() && facts.complete());
+        prop_assert!(state.agrees() && state.complete());
         let mut fresh = Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 });
         let expected: BTreeMap<_, _> = publish(&mut fresh, last)
             .into_iter()
             .filter(|outgoing| outgoing.key != Key::Inventory)
             .map(|outgoing| (outgoing.key, outgoing.value.body.unwrap()))
             .collect();
-        prop_assert_eq!(held(&facts), expected);
+        prop_assert_eq!(held(&state), expected);
     }
 
     #[test]
-    fn whatever_was_lost_a_look_at_the_whole_state_makes_good(
+    fn reconciling_with_the_full_state_repairs_any_loss(
         (values, kept) in histories().prop_flat_map(|history| {
-            let values = said(&history);
+            let values = published(&history);
             let kept = prop::collection::vec(prop::bool::weighted(0.6), values.len());
             (Just(values), kept)
         })
     ) {
         let got = values.iter().zip(&kept).filter(|(_, kept)| **kept).map(|(value, _)| value.clone());
-        let mut facts = told(got);
-        facts.reconcile(newest_state(&values));
-        prop_assert!(facts.agrees() && facts.complete());
-        prop_assert_eq!(held(&facts), held(&told(values)));
+        let mut state = merged(got);
+        state.reconcile(newest_state(&values));
+        prop_assert!(state.agrees() && state.complete());
+        prop_assert_eq!(held(&state), held(&merged(values)));
     }
 
     /// Release 0.1.0 drops records, and so passes none to the replicas that follow it or start on its disk.
     #[test]
     fn the_rest_is_complete_without_records_and_they_can_arrive_later(history in histories()) {
-        let values = said(&history);
+        let values = published(&history);
         let (records, rest): (Vec<_>, Vec<_>) = values.iter().cloned().partition(|value| value.key.is_record());
-        let mut facts = told(rest);
-        prop_assert!(facts.agrees() && facts.complete());
+        let mut state = merged(rest);
+        prop_assert!(state.agrees() && state.complete());
         for record in newest_state(&records) {
-            facts.apply(record);
+            state.apply(record);
         }
-        prop_assert!(facts.records_agree());
-        prop_assert_eq!(held(&facts), held(&told(values)));
+        prop_assert!(state.records_agree());
+        prop_assert_eq!(held(&state), held(&merged(values)));
     }
 
     #[test]
     fn records_that_a_whole_state_lacked_are_accepted_again(history in histories()) {
-        let values = newest_state(&said(&history));
+        let values = newest_state(&published(&history));
         let (records, rest): (Vec<_>, Vec<_>) = values.iter().cloned().partition(|value| value.key.is_record());
-        let mut facts = told(said(&history));
-        facts.reconcile(rest);
-        prop_assert_eq!(facts.records().count(), 0);
+        let mut state = merged(published(&history));
+        state.reconcile(rest);
+        prop_assert_eq!(state.records().count(), 0);
         for record in records {
-            facts.apply(record);
+            state.apply(record);
         }
-        prop_assert_eq!(held(&facts), held(&told(values)));
+        prop_assert_eq!(held(&state), held(&merged(values)));
     }
 
     #[test]
     fn an_older_value_never_replaces_a_newer_one(history in histories()) {
-        let values = said(&history);
-        let mut facts = told(values.clone());
-        let before = facts.clone();
+        let values = published(&history);
+        let mut state = merged(values.clone());
+        let before = state.clone();
         for value in values.into_iter().rev() {
-            prop_assert!(!facts.apply(value));
+            prop_assert!(!state.apply(value));
         }
-        prop_assert_eq!(facts, before);
+        prop_assert_eq!(state, before);
     }
 
     #[test]
     fn the_disk_gives_back_the_same(history in histories(), seen in 0usize..60) {
-        let facts = told(said(&history).into_iter().take(seen));
-        let back = told(facts.raw().map(|(key, raw)| Incoming {
+        let state = merged(published(&history).into_iter().take(seen));
+        let back = merged(state.raw().map(|(key, raw)| Incoming {
             key: key.clone(),
             value: proto::Value::decode(raw).unwrap(),
             raw: Bytes::copy_from_slice(raw),
         }));
-        prop_assert_eq!(held(&back), held(&facts));
-        prop_assert_eq!(back.agrees(), facts.agrees());
+        prop_assert_eq!(held(&back), held(&state));
+        prop_assert_eq!(back.agrees(), state.agrees());
     }
 }
 
 #[test]
-fn an_older_epochs_facts_stand_until_the_newer_ones_are_complete() {
-    let values = said(&[vec![vec![Some(2), Some(1)]], vec![vec![Some(2)]]]);
+fn an_older_epochs_values_remain_until_the_newer_ones_are_complete() {
+    let values = published(&[vec![vec![Some(2), Some(1)]], vec![vec![Some(2)]]]);
     let (older, newer): (Vec<_>, Vec<_>) = values.into_iter().partition(|value| version(&value.value).epoch == 1);
-    let mut facts = told(older);
+    let mut state = merged(older);
     let s1 = ServiceId::new("s1", "shop").unwrap();
     let mut newer = newer.into_iter().peekable();
     while let Some(value) = newer.next() {
-        assert!(facts.stamp(&s1).is_some(), "s1 went before the newer inventory was complete");
-        facts.apply(value);
-        assert_eq!(facts.complete(), newer.peek().is_none());
+        assert!(state.stamp(&s1).is_some(), "s1 went before the newer inventory was complete");
+        state.apply(value);
+        assert_eq!(state.complete(), newer.peek().is_none());
     }
-    assert_eq!(facts.stamp(&s1), None);
+    assert_eq!(state.stamp(&s1), None);
 }
 
 #[test]
@@ -200,12 +200,12 @@ fn a_second_publisher_of_the_same_epoch_is_not_heard() {
         let publisher = proto::Publisher { epoch: 5, incarnation };
         Publisher::new(publisher).update(&local(&[Some(count)])).into_iter().map(incoming)
     };
-    let mut facts = told(value(1, 2));
-    let before = facts.clone();
+    let mut state = merged(value(1, 2));
+    let before = state.clone();
     for value in value(2, 3) {
-        assert!(!facts.apply(value));
+        assert!(!state.apply(value));
     }
-    assert_eq!(facts, before);
+    assert_eq!(state, before);
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn an_unsynced_source_publishes_no_inventory_and_takes_nothing_back() {
 }
 
 #[test]
-fn exports_and_demand_are_said_though_the_service_is_the_same() {
+fn exports_and_demand_are_published_though_the_service_is_unchanged() {
     let mut publisher = Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 });
     let plain = local(&[Some(1)]);
     publisher.update(&plain);
@@ -237,7 +237,7 @@ fn exports_and_demand_are_said_though_the_service_is_the_same() {
         ..plain.clone()
     };
     for state in [&more, &plain] {
-        let keys: Vec<_> = publisher.update(state).into_iter().map(|said| said.key).collect();
+        let keys: Vec<_> = publisher.update(state).into_iter().map(|outgoing| outgoing.key).collect();
         assert_eq!(keys, [Key::Ports(id.clone()), Key::Demand(id.clone(), None), Key::Inventory]);
     }
 }
@@ -245,17 +245,17 @@ fn exports_and_demand_are_said_though_the_service_is_the_same() {
 #[test]
 fn both_ends_stamp_a_service_alike() {
     let mut publisher = Publisher::new(proto::Publisher { epoch: 3, incarnation: 1 });
-    let mut facts = Facts::default();
-    for state in [[Some(2), Some(1)], [Some(2), Some(2)], [Some(1), None]] {
-        let local = local(&state);
+    let mut state = GossipState::default();
+    for ready in [[Some(2), Some(1)], [Some(2), Some(2)], [Some(1), None]] {
+        let local = local(&ready);
         for outgoing in publisher.update(&local) {
-            facts.apply(incoming(outgoing));
+            state.apply(incoming(outgoing));
         }
         let published = publisher.published(&local);
         for n in 0..2 {
             let service = ServiceId::new(format!("s{n}"), "shop").unwrap();
             assert_eq!(
-                facts.stamp(&service).unwrap_or(ServiceStamp { version: Version { epoch: 3, sequence: 0 }, count: 0 }),
+                state.stamp(&service).unwrap_or(ServiceStamp { version: Version { epoch: 3, sequence: 0 }, count: 0 }),
                 published.stamp(&service)
             );
         }
