@@ -330,10 +330,11 @@ pub async fn start_with(
         nodes: replica_event_queue,
         election: nodes.election,
     };
-    let (demand, nacked, needs) = (coordinator.demand(), coordinator.nacked(), coordinator.needs());
-    let caught_up = coordinator.caught_up();
+    let outputs = &coordinator.outputs;
+    let (demand, nacked, needs) = (outputs.demand.subscribe(), outputs.nacked.subscribe(), outputs.needs.subscribe());
+    let caught_up = outputs.caught_up.subscribe();
     let origin = origin_of(&topology.borrow(), &shared.cluster);
-    let lists = ListService::new(shared.clone(), coordinator.published(), origin);
+    let lists = ListService::new(shared.clone(), outputs.published.subscribe(), origin);
 
     let inbound = Inbound::default();
     let accounts = shared.clone();
@@ -372,7 +373,7 @@ pub async fn start_with(
         copy,
         follow_rng,
     );
-    let (supervisor, progress) = (&shared.supervisor, coordinator.progress());
+    let (supervisor, progress) = (&shared.supervisor, outputs.progress.clone());
     let tasks = vec![
         supervisor.spawn_fallible("Raft member", policy.clone().panicked()),
         supervisor.spawn("replica follower", following),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use portolan_topology::names::{ClusterName, NodeName};
 
 use crate::gossip::key::Key;
-use crate::gossip::state::GossipState;
+use crate::gossip::state::GossipStates;
 use crate::lists::resource::Origin;
 use crate::lists::subscribe::ListEvent;
 use crate::model::Wanted;
@@ -128,7 +128,7 @@ impl Followers {
     }
 
     /// Takes the pending batch of gossiped state.
-    pub(super) fn take_pending(&mut self, gossip: &BTreeMap<ClusterName, GossipState>) -> Vec<Frame> {
+    pub(super) fn take_pending(&mut self, gossip: &GossipStates) -> Vec<Frame> {
         let whole = std::mem::take(&mut self.whole);
         let mut pending = std::mem::take(&mut self.pending);
         pending.retain(|cluster, _| !whole.contains(cluster));

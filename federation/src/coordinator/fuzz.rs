@@ -87,10 +87,10 @@ pub(crate) async fn samples(topology: Arc<Topology>) -> Samples {
     let (mut a, b, now) = (a.coordinator, name("b"), Instant::now());
     let event = ListEvent { cluster: b.clone(), port, list: Some((list, "1".to_owned())) };
     let list = frames::list(&event, &origin_of(&topology, &b));
-    let all = [frames::all_values(&b, &a.gossip[&b]), a.states_frame(now), list, frames::clients(&a.total())];
+    let all = [frames::all_values(&b, &a.merger.gossip()[&b]), a.states_frame(now), list, frames::clients(&a.total())];
     let frames = all.map(|frame| FollowResponse { sender: None, frame: Some(frame) }.encode_length_delimited_to_vec());
     a.lists.receive(event, None, now);
-    a.unsaved.insert(b, None);
+    a.writes.all_changed(b);
     a.save();
     a.save_epoch().await;
     let records = RECORDS.map(|record| a.records.all(record).expect("memory is readable").remove(0).1);

@@ -2,8 +2,9 @@
 //!
 //! The publisher receives cluster state by gossip, and endpoint lists from the other clusters. Every other replica receives
 //! both from the publisher; see [`replicas`].
+//!
+//! The state machines in [`state`] make the decisions. The task feeds them events and the time, and performs the I/O.
 
-mod duplicates;
 mod followers;
 #[cfg(any(test, feature = "fuzz"))]
 pub(crate) mod fuzz;
@@ -12,6 +13,7 @@ mod probes;
 mod replicas;
 mod save;
 pub(crate) mod simulated;
+mod state;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -22,48 +24,36 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use portolan_topology::changes::Selection;
-use portolan_topology::names::{ClusterName, NodeName, ServiceId, ServicePort};
+use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
 use portolan_topology::service::LocalServices;
-use portolan_topology::view::Liveness;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-use crate::disk::Journal;
 use crate::error::StartError;
-use crate::exchange::Snapshot;
 use crate::fleet::Build;
-use crate::gossip::key::Names;
-use crate::gossip::lag::Lag;
 use crate::gossip::node::{Change, GossipContext, Node, Seen};
-use crate::gossip::publish::{Published, Publisher, State};
-use crate::gossip::state::GossipState;
+use crate::gossip::publish::Published;
 use crate::lists::cache::Lists;
 use crate::lists::subscribe::{Response, Subscriptions};
-use crate::liveness::{Monitor, Round};
+use crate::liveness::Round;
 use crate::model::{Demand, Local, Part, Remote, Wanted};
 use crate::net::Net;
 use crate::nodes::frames::Needs;
-use crate::nodes::{Election, Leadership, NeedsSlot, ReplicaEvent};
+use crate::nodes::{Election, Leadership, ReplicaEvent};
 use crate::peers::{PeerEvent, Remembered, Shared};
 use crate::store::Records;
 use crate::supervisor::{Progress, joined};
 use crate::{proto, tracked};
-use duplicates::Duplicates;
 use followers::Followers;
-use merge::Changed;
-use replicas::Followed;
-use save::{Saved, Unsaved};
+use state::{Builds, Detector, Merger, Publication, Role, Saved, Writes};
 
 /// How often gossip heartbeats are read, liveness is evaluated and inventory mismatches are checked.
 const LOOK: Duration = Duration::from_millis(250);
-/// How long gossiped state may mismatch its inventory before it is reread in full. Values may be in transit.
-const RECONCILE_AFTER: Duration = Duration::from_secs(2);
 /// The minimum interval between writes of gossiped state to disk.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
-/// Rate-limits epoch increases, so that a duplicate publisher of this cluster cannot cause a tight loop.
-const RAISE_EVERY: Duration = Duration::from_secs(1);
 /// How long a new publisher waits for its epoch to reach the disk.
 const EPOCH_WAIT: Duration = Duration::from_secs(2);
 /// Changes within this time are published in one snapshot.
@@ -101,72 +91,47 @@ pub(crate) struct Inputs {
     pub(crate) election: watch::Receiver<Election>,
 }
 
-/// Owns the state received from other clusters and the state published to them.
+/// The channels on which the coordinator publishes its results.
+#[derive(Default)]
+pub(crate) struct Outputs {
+    remote: tracked::Sender<Remote, Part>,
+    /// The published state, for the endpoint list server.
+    pub(crate) published: tracked::Sender<Published, ServiceId>,
+    /// The demand of all clients of this cluster.
+    pub(crate) demand: watch::Sender<Arc<Demand>>,
+    /// How many of those clients NACK their configuration.
+    pub(crate) nacked: watch::Sender<u32>,
+    /// What this replica's clients need from the publisher.
+    pub(crate) needs: watch::Sender<Arc<Needs>>,
+    /// Turns true once, see [`crate::Federation::caught_up`].
+    pub(crate) caught_up: watch::Sender<bool>,
+    /// When the loop of [`Coordinator::run`] last completed an iteration.
+    pub(crate) progress: Progress,
+}
+
+/// Connects the state machines to each other, the network and the disk.
 pub(crate) struct Coordinator {
     shared: Arc<Shared>,
     net: Arc<dyn Net>,
     records: Records,
     rng: StdRng,
     memory: Memory,
-    gossip: BTreeMap<ClusterName, GossipState>,
-    names: Names,
-    /// Since when a cluster's gossiped state has not matched its inventory.
-    disagree: BTreeMap<ClusterName, Instant>,
-    monitor: Monitor,
+    role: Role,
+    detector: Detector,
+    merger: Merger,
+    publication: Publication,
+    writes: Writes,
+    builds: Builds,
+    followers: Followers,
+    lists: Lists,
+    own_wanted: Wanted,
     /// The clusters in which clients' calls hang.
     hanging: watch::Receiver<BTreeSet<ClusterName>>,
-    states: BTreeMap<ClusterName, Liveness>,
-    /// The last gossip heartbeat seen from each cluster.
-    heartbeats: BTreeMap<ClusterName, (proto::Publisher, u64)>,
-    /// The records of the other clusters.
-    remote_records: Snapshot<ClusterName>,
-    /// Clusters whose snapshot is out of date.
-    changed: BTreeMap<ClusterName, Changed>,
-    /// Clusters whose gossiped state is newer than their record on disk.
-    unsaved: BTreeMap<ClusterName, Unsaved>,
-    /// When each cluster's last write was, if it is recent and held only demand.
-    demand_saved: BTreeMap<ClusterName, Instant>,
-    /// The writers of those records, except while they write.
-    journals: BTreeMap<ClusterName, Journal>,
-    remote: tracked::Sender<Remote, Part>,
-    leadership: Leadership,
-    /// Publishes this cluster's state. `None` while this replica is not the publisher.
-    publisher: Option<Publisher>,
-    /// When to start gossip for the current epoch.
-    raised: Option<Instant>,
-    epoch_unsaved: bool,
-    duplicates: Duplicates,
-    /// Whether the state to publish has changed.
-    republish: bool,
-    local: Arc<Local>,
-    /// The services to publish, and those that have changed since the last publication.
-    services: LocalServices,
-    unpublished: Selection<ServiceId>,
-    own_wanted: Wanted,
-    /// The demand of all clients of this cluster.
-    demand: watch::Sender<Arc<Demand>>,
-    /// How many of those clients NACK their configuration.
-    nacked: watch::Sender<u32>,
-    /// What this replica's clients need from the publisher.
-    needs: watch::Sender<Arc<Needs>>,
-    followers: Followers,
-    followed: Followed,
-    published: tracked::Sender<Published, ServiceId>,
-    lists: Lists,
     list_events: mpsc::Receiver<Response>,
     probes: JoinSet<(ClusterName, Round)>,
     /// At most one write runs at a time, in the background, so a slow disk does not block the coordinator.
     saving: JoinSet<Saved>,
-    /// Whether the last write failed.
-    save_failed: bool,
-    /// The lag of each cluster whose heartbeats arrive.
-    lags: BTreeMap<ClusterName, Lag>,
-    /// What each other replica last reported. Kept while it is down, because it may come back unchanged.
-    replica_builds: BTreeMap<NodeName, Build>,
-    /// The combined build of this cluster's replicas.
-    build: Build,
-    caught_up: watch::Sender<bool>,
-    progress: Progress,
+    pub(crate) outputs: Outputs,
 }
 
 impl Coordinator {
@@ -182,53 +147,29 @@ impl Coordinator {
         let gossip = records.gossip()?;
         let (events, list_events) = mpsc::channel(8);
         let lists = Lists::load(&records, Subscriptions::new(shared.clone(), events), Instant::now())?;
-        let remote = tracked::Sender::default();
-        let receiver = remote.subscribe();
+        let needs = watch::Sender::new(Arc::new(Needs { build: Build::own(), ..Needs::default() }));
+        let outputs = Outputs { needs, ..Outputs::default() };
+        let receiver = outputs.remote.subscribe();
         let mut coordinator = Self {
             shared,
             net,
             records,
             rng,
             memory,
-            gossip,
-            names: Names::default(),
-            disagree: BTreeMap::new(),
-            monitor: Monitor::default(),
-            hanging: watch::channel(BTreeSet::new()).1,
-            states: BTreeMap::new(),
-            heartbeats: BTreeMap::new(),
-            remote_records: Snapshot::default(),
-            changed: BTreeMap::new(),
-            unsaved: BTreeMap::new(),
-            demand_saved: BTreeMap::new(),
-            journals: BTreeMap::new(),
-            remote,
-            leadership,
-            publisher: None,
-            raised: None,
-            epoch_unsaved: false,
-            duplicates: Duplicates::default(),
-            republish: false,
-            local: Arc::default(),
-            services: LocalServices::default(),
-            unpublished: Selection::all(),
-            own_wanted: Wanted::new(),
-            demand: watch::Sender::default(),
-            nacked: watch::Sender::default(),
-            needs: watch::Sender::new(Arc::new(Needs { build: Build::own(), ..Needs::default() })),
+            role: Role::new(leadership),
+            detector: Detector::default(),
+            merger: Merger::new(gossip),
+            publication: Publication::new(),
+            writes: Writes::default(),
+            builds: Builds::default(),
             followers: Followers::default(),
-            followed: Followed::default(),
-            published: tracked::Sender::default(),
             lists,
+            own_wanted: Wanted::new(),
+            hanging: watch::channel(BTreeSet::new()).1,
             list_events,
             probes: JoinSet::new(),
             saving: JoinSet::new(),
-            save_failed: false,
-            lags: BTreeMap::new(),
-            replica_builds: BTreeMap::new(),
-            build: Build::default(),
-            caught_up: watch::Sender::default(),
-            progress: Progress::default(),
+            outputs,
         };
         coordinator.remember_stored_epochs();
         coordinator.follow_topology();
@@ -255,8 +196,8 @@ impl Coordinator {
         election.mark_changed();
         let mut snapshot_at: Option<Instant> = None;
         loop {
-            self.progress.record();
-            if self.changed.is_empty() && !self.lists.has_changed() {
+            self.outputs.progress.record();
+            if !self.merger.has_changed() && !self.lists.has_changed() {
                 snapshot_at = None;
                 self.check_caught_up();
             } else {
@@ -279,7 +220,9 @@ impl Coordinator {
                     }
                     Command::WatchHanging(receiver) => self.hanging = receiver,
                     Command::Succeeded(clusters) => {
-                        clusters.iter().for_each(|cluster| self.monitor.succeeded(cluster, Instant::now()));
+                        for cluster in &clusters {
+                            self.detector.monitor.succeeded(cluster, Instant::now());
+                        }
                     }
                 },
                 Ok(()) = election.changed() => {
@@ -304,7 +247,7 @@ impl Coordinator {
                 () = next(&mut local) => if let Some(local) = &mut local {
                     let local = local.borrow_and_update().clone();
                     if services.is_none() {
-                        self.take_services(&local.services, &Selection::all());
+                        self.publication.set_services(&local.services, &Selection::all());
                     }
                     self.take_local(local);
                 },
@@ -313,7 +256,7 @@ impl Coordinator {
                     if let Some(local) = local.as_mut().filter(|local| local.has_changed().unwrap_or(true)) {
                         self.take_local(local.borrow_and_update().clone());
                     }
-                    services.read(|services, changed| self.take_services(services, &changed));
+                    services.read(|services, changed| self.publication.set_services(services, &changed));
                 },
                 () = next(&mut wanted) => if let Some(wanted) = &mut wanted {
                     self.own_wanted = wanted.borrow_and_update().iter().map(|port| (port.clone(), Selection::all())).collect();
@@ -323,14 +266,14 @@ impl Coordinator {
                     self.own_wanted = wanted.borrow_and_update().clone();
                     self.want();
                 },
-                Ok(()) = own_records.changed() => self.republish = true,
+                Ok(()) = own_records.changed() => self.publication.pending = true,
                 Some(response) = self.list_events.recv() => self.receive_lists(response),
                 Some(probed) = self.probes.join_next() => if let Some((cluster, round)) = joined(probed) {
                     let now = Instant::now();
                     let hangs = self.hanging.borrow().contains(&cluster);
                     tracing::debug!(%cluster, ?round, hangs, "probed a silent cluster's endpoints");
-                    self.monitor.probed(&cluster, round, hangs, now);
-                    self.evaluate(now);
+                    self.detector.monitor.probed(&cluster, round, hangs, now);
+                    self.merger.mark_changed(self.detector.evaluate(now));
                 },
                 Ok(()) = topology.changed() => self.follow_topology(),
                 _ = look.tick() => {
@@ -341,14 +284,16 @@ impl Coordinator {
                         self.look(node, &seen, now).await;
                         node.forget_removed().await;
                     }
-                    self.evaluate(now);
-                    self.sample_lag(&seen, now);
+                    self.merger.mark_changed(self.detector.evaluate(now));
+                    for (cluster, since) in self.detector.sample_lag(&seen, self.merger.gossip(), now) {
+                        self.set_lagging(&cluster, since);
+                    }
                     self.combine_builds();
                     self.report_duplicates(now);
                     self.send_liveness(now);
                     self.probe(now);
-                    self.republish |= self.publisher.as_ref().is_some_and(|publisher| publisher.is_due(now));
-                    if self.lists.tick(&self.gossip, now) {
+                    self.publication.pending |= self.publication.is_due(now);
+                    if self.lists.tick(self.merger.gossip(), now) {
                         self.want();
                     }
                 }
@@ -357,19 +302,19 @@ impl Coordinator {
                 () = ended(node.as_ref()) => {
                     tracing::error!("the gossip task exited unexpectedly; restarting it with a new epoch");
                     node = None;
-                    self.gossip_ended();
+                    let transition = self.role.gossip_ended(Instant::now(), self.rng.random());
+                    self.switch_role(transition);
                 }
                 () = at(snapshot_at) => self.update_snapshot(),
             }
-            if self.publisher.is_none() {
+            if !self.role.is_publisher() {
                 node = None;
             }
-            if self.raised.is_some_and(|at| at <= Instant::now()) {
-                self.raised = None;
+            if self.role.take_start(Instant::now()) {
                 node = self.join(&context).await;
-                self.republish = true;
+                self.publication.pending = true;
             }
-            if std::mem::take(&mut self.republish) {
+            if std::mem::take(&mut self.publication.pending) {
                 self.publish(node.as_mut(), Instant::now()).await;
             }
         }
@@ -377,48 +322,36 @@ impl Coordinator {
 
     /// Starts gossip as the current publisher, once its epoch is on disk or the write has failed or timed out.
     async fn join(&mut self, context: &GossipContext) -> Option<Node> {
-        let publisher = self.publisher.as_ref()?.publisher();
+        let publisher = self.publication.publisher()?;
         // Not publishing would leave peers with stale endpoints. If the epoch is lost, the next start is like one with
         // an empty disk: peers report the epoch that they remember, and this replica picks a higher one.
-        if timeout(EPOCH_WAIT, self.save_epoch()).await.is_err() || self.epoch_unsaved {
+        if timeout(EPOCH_WAIT, self.save_epoch()).await.is_err() || self.writes.epoch_unsaved {
             tracing::warn!(epoch = publisher.epoch, "the epoch is not on disk yet; publishing anyway");
         }
         match Node::start(context, publisher).await {
             Ok(node) => Some(node),
             Err(error) => {
                 tracing::error!(%error, "cannot start gossip; retrying");
-                self.raised = Some(Instant::now() + RAISE_EVERY);
+                self.role.start_failed(Instant::now());
                 None
             }
         }
     }
 
     fn take_local(&mut self, local: Arc<Local>) {
-        self.local = local;
-        self.republish = true;
+        self.publication.set_local(local);
         self.clients_changed();
     }
 
-    fn take_services(&mut self, services: &LocalServices, among: &Selection<ServiceId>) {
-        self.unpublished.add(&self.services.catch_up(services, among));
-        self.republish = true;
-    }
-
     async fn publish(&mut self, node: Option<&mut Node>, now: Instant) {
-        let (Some(node), Some(publisher)) = (node, &mut self.publisher) else { return };
-        // The running gossip instance has the previous epoch. Everything is republished once the next one starts.
-        if self.raised.is_some() {
-            return;
-        }
-        let (demand, nacked) = (self.demand.borrow().clone(), *self.nacked.borrow());
-        let state =
-            State { local: &self.local, services: &self.services, changed: &self.unpublished, demand: &demand, nacked };
-        publisher.advertise(self.build.to_proto());
-        publisher.set_records(self.shared.replicas.exchange.own_records().borrow().clone());
+        // While a start is pending, the running instance has the previous epoch. The next one republishes everything.
+        let Some(node) = node.filter(|_| self.role.is_publisher() && !self.role.is_starting()) else { return };
+        let (demand, nacked) = (self.outputs.demand.borrow().clone(), *self.outputs.nacked.borrow());
+        let records = self.shared.replicas.exchange.own_records().borrow().clone();
+        self.publication.advertise(self.builds.combined().to_proto(), records);
         let mut changed = Selection::default();
-        node.set(|set| changed = publisher.publish(&state, now, set)).await;
-        self.unpublished = Selection::default();
-        self.published.edit(|published| publisher.refresh(published, &self.services, changed));
+        node.set(|set| changed = self.publication.publish(&demand, nacked, now, set)).await;
+        self.outputs.published.edit(|published| self.publication.refresh(published, changed));
     }
 
     fn peer_event(&mut self, event: PeerEvent) {
@@ -439,9 +372,7 @@ impl Coordinator {
     }
 
     fn heard(&mut self, cluster: &ClusterName) {
-        if self.monitor.heard(cluster, Instant::now()) || self.states.get(cluster) != Some(&Liveness::Fresh) {
-            self.evaluate(Instant::now());
-        }
+        self.merger.mark_changed(self.detector.heard(cluster, Instant::now()));
     }
 
     /// Reads gossip heartbeats, and rereads the full state of clusters that keep mismatching their inventory.
@@ -449,100 +380,33 @@ impl Coordinator {
         for seen in seen {
             if seen.cluster == self.shared.cluster {
                 self.remembered(seen.publisher);
-                continue;
-            }
-            let newest = self.heartbeats.get(&seen.cluster).copied();
-            let (publisher, heartbeat) = (seen.publisher, seen.heartbeat);
-            if newest
-                .is_some_and(|(known, beat)| publisher.epoch < known.epoch || (publisher == known && heartbeat <= beat))
-            {
-                continue;
-            }
-            self.heartbeats.insert(seen.cluster.clone(), (publisher, heartbeat));
-            // A publisher seen for the first time may be a dead one that peers still remember.
-            if newest.is_some_and(|(known, _)| known == publisher) {
+            } else if self.detector.observe(seen) {
                 self.heard(&seen.cluster);
             }
         }
-        for cluster in self.states.keys().cloned().collect::<Vec<_>>() {
-            let gossip = self.gossip.entry(cluster.clone()).or_default();
-            let Some(publisher) = self.heartbeats.get(&cluster).map(|(publisher, _)| *publisher) else { continue };
-            if gossip.agrees() && gossip.records_agree() && gossip.publisher() == Some(publisher) {
-                self.disagree.remove(&cluster);
-                continue;
-            }
-            let since = *self.disagree.entry(cluster.clone()).or_insert(now);
-            if now.duration_since(since) < RECONCILE_AFTER {
-                continue;
-            }
-            self.disagree.insert(cluster.clone(), now);
-            self.reconcile(&cluster, node.state(&cluster, publisher).await);
-        }
-    }
-
-    /// Re-evaluates every cluster's liveness. On a follower, the publisher's report overrides the local result.
-    fn evaluate(&mut self, now: Instant) {
-        let mut states = self.monitor.states(now);
-        if let Some(reported) = self.followed.states(now) {
-            for (cluster, state) in &mut states {
-                *state = reported.get(cluster).copied().unwrap_or(*state);
+        for cluster in self.detector.states().keys().cloned().collect::<Vec<_>>() {
+            if let Some(publisher) = self.merger.check_inventory(&cluster, self.detector.publisher(&cluster), now) {
+                self.reconcile(&cluster, node.state(&cluster, publisher).await);
             }
         }
-        for (cluster, state) in &states {
-            if self.states.get(cluster) != Some(state) {
-                tracing::info!(%cluster, ?state, "cluster liveness changed");
-                self.changed.entry(cluster.clone()).or_default();
-            }
-        }
-        self.states = states;
     }
 
     fn follow_topology(&mut self) {
         let topology = self.shared.topology.borrow().clone();
-        let before: BTreeSet<ClusterName> = self.states.keys().cloned().collect();
-        self.monitor.follow(&topology, &self.shared.cluster, Instant::now());
-        self.evaluate(Instant::now());
-        self.gossip.retain(|cluster, _| self.states.contains_key(cluster));
+        let before: BTreeSet<ClusterName> = self.detector.states().keys().cloned().collect();
+        self.merger.mark_changed(self.detector.follow(&topology, &self.shared.cluster, Instant::now()));
+        self.merger.retain(|cluster| self.detector.monitors(cluster));
         self.list_fleet();
-        let others = topology.clusters().filter(|cluster| self.states.contains_key(&cluster.name));
+        let others = topology.clusters().filter(|cluster| self.detector.monitors(&cluster.name));
         self.lists.follow(others.map(|cluster| (cluster.name.clone(), cluster.region.clone())).collect());
         // A cluster that left must leave the snapshot as well.
-        for cluster in self.states.keys().chain(&before).cloned().collect::<Vec<_>>() {
-            self.everything_changed(&cluster);
+        for cluster in self.detector.states().keys().chain(&before).cloned().collect::<Vec<_>>() {
+            self.merger.mark_all_changed(&cluster);
+            self.note_publisher(&cluster);
         }
-        if self.states.keys().any(|cluster| !before.contains(cluster)) {
+        if self.detector.states().keys().any(|cluster| !before.contains(cluster)) {
             self.shared.replicas.request_resync();
         }
-    }
-
-    /// The demand of all clients of this cluster.
-    pub(crate) fn demand(&self) -> watch::Receiver<Arc<Demand>> {
-        self.demand.subscribe()
-    }
-
-    /// How many clients of the whole cluster NACK their configuration.
-    pub(crate) fn nacked(&self) -> watch::Receiver<u32> {
-        self.nacked.subscribe()
-    }
-
-    /// What this replica's clients need from the publisher, for the streams to the other replicas.
-    pub(crate) fn needs(&self) -> NeedsSlot {
-        self.needs.subscribe()
-    }
-
-    /// Turns true once, see [`crate::Federation::caught_up`].
-    pub(crate) fn caught_up(&self) -> watch::Receiver<bool> {
-        self.caught_up.subscribe()
-    }
-
-    /// When the loop of [`Coordinator::run`] last completed an iteration.
-    pub(crate) fn progress(&self) -> Progress {
-        self.progress.clone()
-    }
-
-    /// The published state, for the endpoint list server.
-    pub(crate) fn published(&self) -> tracked::Receiver<Published, ServiceId> {
-        self.published.subscribe()
     }
 }
 

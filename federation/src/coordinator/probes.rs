@@ -9,10 +9,7 @@ use crate::probe;
 impl Coordinator {
     /// Begins the rounds of probes that are due.
     pub(super) fn probe(&mut self, now: Instant) {
-        if self.followed.states(now).is_some() {
-            return;
-        }
-        for cluster in self.monitor.due(now) {
+        for cluster in self.detector.due_probes(now) {
             let addresses = self.addresses_of(&cluster);
             let net = self.net.clone();
             self.probes.spawn(async move { (cluster, probe::round(net, addresses).await) });

@@ -1,17 +1,14 @@
 //! The coordinator's role among its cluster's replicas: whether it publishes, what it sends to followers, and what it
 //! applies from the publisher.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
-use portolan_topology::names::{ClusterName, NodeName};
-use portolan_topology::view::Liveness;
+use portolan_topology::names::NodeName;
 use rand::RngExt;
 use tokio::time::Instant;
 
-use super::{Coordinator, RAISE_EVERY};
-use crate::gossip::publish::Publisher;
+use super::Coordinator;
+use super::state::Transition;
 use crate::lists::subscribe::Response;
 use crate::liveness::LivenessReport;
 use crate::model::Wanted;
@@ -20,90 +17,46 @@ use crate::nodes::{ClientTotals, Election, PublisherUpdate, ReplicaEvent, origin
 use crate::proto;
 use crate::proto::follow_response::Frame;
 
-/// How long a silent publisher's liveness report remains in effect: longer than another replica needs to take over.
-const REPORT_EXPIRES_AFTER: Duration = Duration::from_secs(20);
-
-/// The latest state received from the publisher.
-#[derive(Default)]
-pub(super) struct Followed {
-    states: BTreeMap<ClusterName, Liveness>,
-    at: Option<Instant>,
-    /// The client totals of the whole cluster.
-    clients: Option<ClientTotals>,
-    /// Whether its first batch has been applied.
-    has_state: bool,
-    /// The replicas whose updates were ignored, because they were not known to be the publisher.
-    ignored: BTreeSet<NodeName>,
-}
-
-impl Followed {
-    /// The publisher's liveness report on the other clusters, unless it has expired.
-    pub(super) fn states(&self, now: Instant) -> Option<&BTreeMap<ClusterName, Liveness>> {
-        self.at.filter(|at| now.duration_since(*at) < REPORT_EXPIRES_AFTER).map(|_| &self.states)
-    }
-}
-
 impl Coordinator {
     pub(super) fn elected(&mut self, election: Election) {
-        self.leadership.elected(election, Instant::now(), self.rng.random());
-        self.turn();
+        let transition = self.role.elected(election, Instant::now(), self.rng.random());
+        self.switch_role(transition);
     }
 
     /// Handles a report, from a peer or a replica, of a publisher of this cluster.
     pub(super) fn remembered(&mut self, publisher: proto::Publisher) {
-        let before = self.leadership.newest();
-        self.leadership.heard(publisher, Instant::now(), self.rng.random());
-        if self.leadership.newest() != before {
+        if let Some(transition) = self.role.heard(publisher, Instant::now(), self.rng.random()) {
             tracing::info!(epoch = publisher.epoch, "learned of a newer publisher epoch for this cluster");
-            self.epoch_unsaved = true;
-            // Peers may remember several old epochs, which arrive while the next one is still pending.
-            if self.leadership.own_publisher().is_some() && self.raised.is_none() {
-                self.duplicates.outbid(Instant::now());
-            }
-            self.turn();
+            self.writes.epoch_unsaved = true;
+            self.switch_role(transition);
         }
     }
 
-    /// Handles an unexpected exit of the gossip task.
-    pub(super) fn gossip_ended(&mut self) {
-        self.leadership.ended(self.rng.random());
-        self.turn();
-    }
-
-    /// Switches to the role and epoch that `Leadership` has decided.
-    fn turn(&mut self) {
-        let ours = self.leadership.own_publisher();
-        let before = self.publisher.as_ref().map(Publisher::publisher);
-        self.shared.replicas.set_status(self.leadership.newest(), ours.is_some());
-        if ours == before {
-            return;
-        }
-        self.publisher = ours.map(Publisher::new);
-        let now = Instant::now();
-        match (before, ours) {
-            (_, None) => {
-                tracing::info!(
-                    epoch = self.leadership.newest().epoch,
-                    "this replica stopped publishing and is now a follower"
-                );
-                self.raised = None;
+    /// Performs the effects of a change of role or epoch.
+    pub(super) fn switch_role(&mut self, transition: Transition) {
+        let (newest, now) = (self.role.newest(), Instant::now());
+        self.shared.replicas.set_status(newest, self.role.is_publisher());
+        match transition {
+            Transition::Unchanged => return,
+            Transition::SteppedDown => {
+                tracing::info!(epoch = newest.epoch, "this replica stopped publishing and is now a follower");
+                self.publication.set_publisher(None);
                 self.followers.discard_pending();
             }
-            (None, Some(ours)) => {
+            Transition::TookOver(ours) => {
                 tracing::info!(epoch = ours.epoch, "this replica is now the cluster's publisher");
-                self.raised = Some(now);
-                self.monitor.resume(now);
-                self.followed = Followed::default();
+                self.publication.set_publisher(Some(ours));
+                self.detector.take_over(now);
                 for node in self.followers.names() {
                     self.send_full_state(&node, now);
                 }
             }
-            (Some(_), Some(ours)) => {
+            Transition::NewEpoch(ours) => {
                 tracing::info!(epoch = ours.epoch, "publishing with a new epoch");
-                self.raised.get_or_insert(now + RAISE_EVERY);
+                self.publication.set_publisher(Some(ours));
             }
         }
-        self.lists.set_subscribing(ours.is_some(), &self.gossip, now);
+        self.lists.set_subscribing(self.role.is_publisher(), self.merger.gossip(), now);
         self.want();
         self.clients_changed();
     }
@@ -114,28 +67,27 @@ impl Coordinator {
             ReplicaEvent::Status { newest } => self.remembered(newest),
             ReplicaEvent::Update { node, update } => {
                 // A superseded publisher may not know yet that it has been replaced.
-                if self.publisher.is_none() && self.shared.replicas.follows(&node, self.leadership.newest()) {
-                    if self.followed.ignored.remove(&node) {
-                        self.followed.has_state = false;
+                if !self.role.is_publisher() && self.shared.replicas.follows(&node, self.role.newest()) {
+                    if self.role.accepted(&node) {
                         self.shared.replicas.request_resync();
                     }
                     self.take(update, now);
                 } else {
-                    self.followed.ignored.insert(node);
+                    self.role.ignored(node);
                 }
             }
             ReplicaEvent::Follows { node, id, outbox } => {
                 self.followers.add(node.clone(), id, outbox);
-                if self.publisher.is_some() {
+                if self.role.is_publisher() {
                     self.send_full_state(&node, now);
                 }
             }
             ReplicaEvent::Needs { node, id, needs } => {
                 let build = needs.build.clone();
                 let Some(new) = self.followers.needs(&node, id, needs) else { return };
-                self.replica_builds.insert(node.clone(), build);
+                self.builds.report(node.clone(), build);
                 self.combine_builds();
-                if self.publisher.is_some() {
+                if self.role.is_publisher() {
                     let lists = self.list_frames(&new);
                     self.followers.send(&node, lists);
                     self.want();
@@ -143,7 +95,7 @@ impl Coordinator {
                 }
             }
             ReplicaEvent::Left { node, id } => {
-                if self.followers.remove(&node, id) && self.publisher.is_some() {
+                if self.followers.remove(&node, id) && self.role.is_publisher() {
                     self.want();
                     self.clients_changed();
                 }
@@ -155,7 +107,7 @@ impl Coordinator {
     pub(super) fn take(&mut self, update: PublisherUpdate, now: Instant) {
         match update {
             PublisherUpdate::Gossip(GossipValues { cluster, values, whole }) => {
-                if !self.states.contains_key(&cluster) {
+                if !self.detector.monitors(&cluster) {
                     return;
                 }
                 if whole {
@@ -165,24 +117,19 @@ impl Coordinator {
                 }
             }
             PublisherUpdate::States(states) => {
-                for state in states.iter().filter(|state| self.states.contains_key(&state.cluster)) {
-                    self.monitor.adopt(state, now);
+                for state in states.iter().filter(|state| self.detector.monitors(&state.cluster)) {
                     self.set_lagging(&state.cluster, state.lagging.map(|lag| now.checked_sub(lag).unwrap_or(now)));
                 }
-                self.followed.states = states.into_iter().map(|state| (state.cluster, state.liveness)).collect();
-                self.followed.at = Some(now);
-                self.evaluate(now);
+                self.merger.mark_changed(self.detector.adopt(states, now));
             }
             PublisherUpdate::List(event) => {
-                if self.states.contains_key(&event.cluster) {
-                    let gossip = self.gossip.get(&event.cluster);
+                if self.detector.monitors(&event.cluster) {
+                    let gossip = self.merger.gossip().get(&event.cluster);
                     self.lists.receive(*event, gossip, now);
                 }
             }
             PublisherUpdate::Clients(clients) => {
-                // The client totals end the publisher's first batch.
-                self.followed.has_state = true;
-                self.followed.clients = Some(clients);
+                self.role.receive_totals(clients);
                 self.clients_changed();
             }
         }
@@ -193,17 +140,17 @@ impl Coordinator {
         let follows = || {
             let reached =
                 self.shared.replicas.publisher().is_some_and(|(node, _)| self.followers.names().contains(&node));
-            let is_fresh = |cluster| self.states.get(cluster) == Some(&Liveness::Fresh);
-            self.followed.has_state && reached && !self.lists.only_from_disk().any(is_fresh)
+            let is_fresh = |cluster| self.detector.is_fresh(cluster);
+            self.role.has_state() && reached && !self.lists.only_from_disk().any(is_fresh)
         };
-        if !*self.caught_up.borrow() && (self.publisher.is_some() || follows()) {
-            self.caught_up.send_replace(true);
+        if !*self.outputs.caught_up.borrow() && (self.role.is_publisher() || follows()) {
+            self.outputs.caught_up.send_replace(true);
         }
     }
 
     /// Sends the full state to a follower.
     fn send_full_state(&mut self, node: &NodeName, now: Instant) {
-        let gossip = self.gossip.iter().filter(|(cluster, _)| self.states.contains_key(*cluster));
+        let gossip = self.merger.gossip().iter().filter(|(cluster, _)| self.detector.monitors(cluster));
         let mut batch: Vec<Frame> = gossip.map(|(cluster, gossip)| frames::all_values(cluster, gossip)).collect();
         batch.push(self.states_frame(now));
         batch.extend(self.list_frames(&self.followers.lists_of(node)));
@@ -213,7 +160,7 @@ impl Coordinator {
 
     /// Sends the liveness of the other clusters to all followers. Called on every `LOOK` tick.
     pub(super) fn send_liveness(&mut self, now: Instant) {
-        if self.publisher.is_some() && !self.followers.names().is_empty() {
+        if self.role.is_publisher() && !self.followers.names().is_empty() {
             let frame = self.states_frame(now);
             self.followers.send_all(&[frame]);
         }
@@ -221,8 +168,8 @@ impl Coordinator {
 
     /// Sends new gossip values to the followers.
     pub(super) fn send_pending(&mut self) {
-        if self.publisher.is_some() {
-            let pending = self.followers.take_pending(&self.gossip);
+        if self.role.is_publisher() {
+            let pending = self.followers.take_pending(self.merger.gossip());
             self.followers.send_all(&pending);
         }
     }
@@ -233,14 +180,14 @@ impl Coordinator {
         let events = self.lists.resolve(response);
         self.followers.send_lists(&events, &origin);
         for event in events {
-            self.lists.receive(event, self.gossip.get(&origin.cluster), Instant::now());
+            self.lists.receive(event, self.merger.gossip().get(&origin.cluster), Instant::now());
         }
     }
 
     pub(super) fn states_frame(&self, now: Instant) -> Frame {
-        let states = self.states.iter().map(|(cluster, liveness)| LivenessReport {
+        let states = self.detector.states().iter().map(|(cluster, liveness)| LivenessReport {
             lagging: self.lagging_since(cluster).map(|since| now.duration_since(since)),
-            ..self.monitor.report_of(cluster, *liveness, now)
+            ..self.detector.monitor.report_of(cluster, *liveness, now)
         });
         frames::states(&states.collect::<Vec<_>>())
     }
@@ -254,10 +201,10 @@ impl Coordinator {
     /// Requests the lists for this replica's clients and, on the publisher, for those of all replicas.
     pub(super) fn want(&mut self) {
         let mut wanted = self.own_wanted.clone();
-        if self.publisher.is_some() {
+        if self.role.is_publisher() {
             self.followers.add_lists(&mut wanted);
         }
-        self.lists.want(wanted, &self.gossip, Instant::now());
+        self.lists.want(wanted, self.merger.gossip(), Instant::now());
         // The needs sent to other replicas also include lists that are already cached, for clients that may connect.
         let mut lists = self.own_wanted.clone();
         self.lists.add_held(&mut lists);
@@ -266,24 +213,25 @@ impl Coordinator {
 
     /// Recomputes the cluster's client totals, after they or the publisher have changed.
     pub(super) fn clients_changed(&mut self) {
-        let mut total = self.own_clients();
-        match (&self.publisher, &self.followed.clients) {
-            (Some(_), _) => self.followers.add_clients(&mut total),
-            (None, Some(followed)) => total.clone_from(followed),
-            (None, None) => {}
+        let mut total = self.publication.own_clients();
+        if self.role.is_publisher() {
+            self.followers.add_clients(&mut total);
+        } else if let Some(received) = self.role.received_totals() {
+            total.clone_from(received);
         }
-        self.need(|needs| &mut needs.clients, self.own_clients());
+        self.need(|needs| &mut needs.clients, self.publication.own_clients());
         let ClientTotals { demand: total_demand, nacked: total_nacked } = total;
-        let demand = self.demand.send_if_modified(|demand| {
+        let demand = self.outputs.demand.send_if_modified(|demand| {
             let differs = **demand != total_demand;
             if differs {
                 *demand = Arc::new(total_demand);
             }
             differs
         });
-        let nacked = self.nacked.send_if_modified(|nacked| std::mem::replace(nacked, total_nacked) != total_nacked);
-        if (demand || nacked) && self.publisher.is_some() {
-            self.republish = true;
+        let nacked =
+            self.outputs.nacked.send_if_modified(|nacked| std::mem::replace(nacked, total_nacked) != total_nacked);
+        if (demand || nacked) && self.role.is_publisher() {
+            self.publication.pending = true;
             let frame = frames::clients(&self.total());
             self.followers.send_all(&[frame]);
         }
@@ -291,19 +239,14 @@ impl Coordinator {
 
     /// Sends the other replicas a new `value` for one `field` of this replica's needs.
     fn need<T: PartialEq>(&self, field: fn(&mut Needs) -> &mut T, value: T) {
-        self.needs.send_if_modified(|needs| {
+        self.outputs.needs.send_if_modified(|needs| {
             let field = field(Arc::make_mut(needs));
             std::mem::replace(field, value) != *field
         });
     }
 
-    /// The client totals of this replica.
-    fn own_clients(&self) -> ClientTotals {
-        ClientTotals { demand: self.local.demand.clone(), nacked: self.local.nacked }
-    }
-
     /// The client totals of the whole cluster.
     pub(super) fn total(&self) -> ClientTotals {
-        ClientTotals { demand: self.demand.borrow().as_ref().clone(), nacked: *self.nacked.borrow() }
+        ClientTotals { demand: self.outputs.demand.borrow().as_ref().clone(), nacked: *self.outputs.nacked.borrow() }
     }
 }

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::state::Writes;
 use super::{Coordinator, Memory};
 use crate::disk::MemoryDisk;
 use crate::gossip::node::{Change, GossipContext, Node, ROUND};
@@ -77,7 +78,7 @@ impl SimulatedMember {
         let (mut context, changes) = GossipContext::new(shared.clone(), messages);
         context.round = NEVER;
         coordinator.elected(Election::Us { until: None });
-        coordinator.raised = None;
+        coordinator.role.take_start(Instant::now());
         let node = coordinator.join(&context).await.context("cannot start gossip")?;
         // chitchat starts with a round in which it knows only one seed. That message is discarded.
         outbox.recv().await;
@@ -86,7 +87,7 @@ impl SimulatedMember {
 
     /// Publishes `local` as the cluster's state.
     pub async fn tell(&mut self, local: Arc<Local>) {
-        self.coordinator.take_services(&local.services, &Selection::all());
+        self.coordinator.publication.set_services(&local.services, &Selection::all());
         self.coordinator.take_local(local);
         self.coordinator.publish(Some(&mut self.node), self.now).await;
     }
@@ -94,7 +95,7 @@ impl SimulatedMember {
     /// Runs a gossip round, and returns the first message of each of its exchanges.
     pub async fn round(&mut self) -> Vec<GossipMessage> {
         self.now += ROUND;
-        if self.coordinator.publisher.as_ref().is_some_and(|publisher| publisher.is_due(self.now)) {
+        if self.coordinator.publication.is_due(self.now) {
             self.coordinator.publish(Some(&mut self.node), self.now).await;
         }
         let peers: Vec<_> = self.others.sample(&mut self.coordinator.rng, PEERS).cloned().collect();
@@ -120,10 +121,10 @@ impl SimulatedMember {
         while let Ok(change) = self.changes.try_recv() {
             self.coordinator.apply(change);
         }
-        if !self.coordinator.changed.is_empty() {
+        if self.coordinator.merger.has_changed() {
             self.coordinator.update_snapshot();
             // There is no disk to save them to.
-            self.coordinator.unsaved.clear();
+            self.coordinator.writes = Writes::default();
         }
         let answer = self.outbox.try_recv().ok()?;
         Some(self.message(from, answer))

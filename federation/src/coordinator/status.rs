@@ -1,16 +1,17 @@
-//! Keeps the [`Fleet`](crate::fleet::Fleet) up to date: each cluster's build, and whether its gossiped state lags.
+//! Keeps the [`Fleet`](crate::fleet::Fleet) up to date: each cluster's build, gossip lag and duplicate publishers.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use portolan_topology::names::ClusterName;
 use tokio::time::Instant;
 
 use super::Coordinator;
-use crate::fleet::{Build, ClusterStatus};
-use crate::gossip::lag::Lag;
-use crate::gossip::node::Seen;
-use crate::liveness::SUSPECT_AFTER;
+use crate::exchange::Entries;
+use crate::fleet::ClusterStatus;
+
+/// The topic that reports a duplicate publisher, in shared state and in gossiped records. It has one entry or none.
+const TOPIC: &str = "duplicate";
 
 impl Coordinator {
     /// Edits the status of a cluster, and notifies watchers if that changed it.
@@ -27,11 +28,10 @@ impl Coordinator {
     }
 
     /// Gives the fleet an entry for each cluster of the topology, and no others.
-    pub(super) fn list_fleet(&mut self) {
-        self.lags.retain(|cluster, _| self.states.contains_key(cluster));
+    pub(super) fn list_fleet(&self) {
         self.shared.fleet.send_modify(|fleet| {
             let entry = |name: &ClusterName| (name.clone(), fleet.clusters.get(name).cloned().unwrap_or_default());
-            let clusters = self.states.keys().chain([&self.shared.cluster]).map(entry).collect();
+            let clusters = self.detector.states().keys().chain([&self.shared.cluster]).map(entry).collect();
             Arc::make_mut(fleet).clusters = clusters;
         });
     }
@@ -39,40 +39,9 @@ impl Coordinator {
     /// Combines the builds of this cluster's replicas, and publishes the result if it changed.
     pub(super) fn combine_builds(&mut self) {
         let others = self.shared.replicas.known().into_iter().filter(|(node, _)| *node != self.shared.node);
-        let build = others.fold(Build::own(), |build, (node, _)| build.with(self.replica_builds.get(&node)));
-        if build != self.build {
-            self.edit_status(&self.shared.cluster, |status| status.build = Some(build.clone()));
-            self.build = build;
-            self.republish = true;
-        }
-    }
-
-    /// Samples every cluster's lag. A follower has no gossip of its own: it keeps what its publisher reports, while that
-    /// is recent.
-    pub(super) fn sample_lag(&mut self, seen: &[Seen], now: Instant) {
-        if self.followed.states(now).is_some() {
-            self.lags.clear();
-            return;
-        }
-        let mut seen: Vec<_> = seen.iter().collect();
-        seen.sort_by_key(|seen| seen.publisher.epoch);
-        let newest: BTreeMap<_, _> = seen.into_iter().map(|seen| (&seen.cluster, seen)).collect();
-        for cluster in self.states.keys() {
-            let heard = self.monitor.last_heard(cluster).is_some_and(|at| now.duration_since(at) < SUSPECT_AFTER);
-            let since = if heard {
-                let seen = newest.get(cluster).copied();
-                let merged = seen.filter(|seen| seen.version > 0).is_none_or(|seen| {
-                    let gossip = self.gossip.get(cluster);
-                    gossip.is_some_and(|gossip| {
-                        gossip.publisher() == Some(seen.publisher) && !gossip.contradicts_inventory()
-                    })
-                });
-                self.lags.entry(cluster.clone()).or_insert_with(|| Lag::new(now)).sample(seen, merged, now)
-            } else {
-                self.lags.remove(cluster);
-                None
-            };
-            self.set_lagging(cluster, since);
+        if self.builds.combine(others.map(|(node, _)| node)) {
+            self.edit_status(&self.shared.cluster, |status| status.build = Some(self.builds.combined().clone()));
+            self.publication.pending = true;
         }
     }
 
@@ -91,5 +60,31 @@ impl Coordinator {
             _ => return,
         }
         self.edit_status(cluster, |status| status.lagging_since = since);
+    }
+
+    /// Publishes whether this replica has a duplicate, and updates the fleet from the reports of all replicas and clusters.
+    pub(super) fn report_duplicates(&mut self, now: Instant) {
+        let (exchange, (detected, changed)) = (&self.shared.replicas.exchange, self.role.duplicates.check(now));
+        if changed {
+            if detected {
+                tracing::error!(cluster = %self.shared.cluster, "another control plane publishes under this cluster's name");
+            } else {
+                tracing::info!("no other control plane publishes under this cluster's name any more");
+            }
+            let entries = Entries::from_iter(detected.then(|| ("publisher".to_owned(), Bytes::new())));
+            exchange.share(TOPIC, entries.clone());
+            exchange.gossip(TOPIC, entries);
+        }
+        let own = detected || exchange.shared().borrow().topic(TOPIC).next().is_some();
+        // The records of a silent cluster are kept, but are no longer current.
+        let others = self.detector.states().keys().map(|cluster| {
+            (cluster, self.detector.is_fresh(cluster) && self.merger.records().get(cluster, TOPIC).is_some())
+        });
+        let fleet = self.shared.fleet.borrow().clone();
+        for (cluster, duplicated) in others.chain([(&self.shared.cluster, own)]) {
+            if fleet.clusters.get(cluster).is_some_and(|status| status.duplicated != duplicated) {
+                self.edit_status(cluster, |status| status.duplicated = duplicated);
+            }
+        }
     }
 }

@@ -7,10 +7,12 @@ mod status;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use portolan_topology::names::NodeName;
 use portolan_topology::service::{LocalService, Port};
 use portolan_topology::topology::Topology;
+use portolan_topology::view::Liveness;
+use rand::SeedableRng;
 use rand::distr::{Alphanumeric, SampleString};
-use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -175,7 +177,7 @@ impl Simulation {
         let mut gossip = GossipContext::new(shared.clone(), messages);
         gossip.0.first_release = setup.released;
         let inputs = Inputs { commands, peers, gossip, nodes, election: watch::channel(election).1 };
-        let progress = coordinator.progress();
+        let progress = coordinator.outputs.progress.clone();
         let tasks = vec![shared.supervisor.spawn("coordinator", coordinator.run(inputs))];
         Replica { shared, remote: remote.snapshots(), nodes: replica_events, progress, tasks }
     }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use portolan_topology::names::{ServiceId, ZoneName};
+use portolan_topology::names::{ClusterName, ServiceId, ZoneName};
 use prost::Message;
 
 use super::key::Key;
@@ -50,6 +50,9 @@ pub(crate) struct GossipState {
     /// The newest version that is held.
     newest: Version,
 }
+
+/// The gossiped state of every other cluster.
+pub(crate) type GossipStates = BTreeMap<ClusterName, GossipState>;
 
 /// A received value.
 #[derive(Debug, Clone, PartialEq)]

@@ -19,7 +19,7 @@ use super::resource::{self, List, Origin};
 use super::subscribe::{ListEvent, Response, Subscriptions, Update};
 use crate::error::StartError;
 use crate::gossip::key::Key;
-use crate::gossip::state::GossipState;
+use crate::gossip::state::{GossipState, GossipStates};
 use crate::model::{RemoteList, Wanted};
 use crate::proto;
 use crate::proto::value::Body;
@@ -65,9 +65,6 @@ impl Entry {
         self.list.next().into_iter().chain(self.unwanted.map(|since| since + UNWANTED)).min()
     }
 }
-
-/// The gossiped state of every other cluster.
-type GossipStates = BTreeMap<ClusterName, GossipState>;
 
 impl Lists {
     /// Loads the stored lists, which are served immediately.

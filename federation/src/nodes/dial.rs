@@ -146,7 +146,7 @@ impl Follow {
     async fn read(&mut self, channel: &Channel, (frames, requests): &mut Stream, mut before: Option<Stream>) -> Status {
         let mut heartbeat = interval(HEARTBEAT);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut status = self.shared.replicas.status();
+        let mut own_status = self.shared.replicas.status();
         let mut deadline = Instant::now() + SILENCE;
         loop {
             let request = tokio::select! {
@@ -165,7 +165,7 @@ impl Follow {
                     Err(_) => return Status::deadline_exceeded(format!("no heartbeat received for {SILENCE:?}")),
                 },
                 _ = heartbeat.tick() => self.request(None),
-                Ok(()) = status.changed() => self.request(None),
+                Ok(()) = own_status.changed() => self.request(None),
                 Ok(()) = self.needs.changed() => {
                     let needs = self.needs.borrow_and_update().to_proto();
                     self.request(Some(needs))

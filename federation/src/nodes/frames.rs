@@ -105,9 +105,9 @@ fn demand_of_proto(demand: Vec<proto::ZoneDemand>) -> Demand {
 }
 
 /// A frame with all held values of a cluster.
-pub(crate) fn all_values(cluster: &ClusterName, values: &GossipState) -> Frame {
+pub(crate) fn all_values(cluster: &ClusterName, gossip: &GossipState) -> Frame {
     // Incomplete state is not marked as whole, because the follower would treat missing keys as removed.
-    values_frame(cluster, values.raw(), values.agrees())
+    values_frame(cluster, gossip.raw(), gossip.agrees())
 }
 
 /// Values of a cluster that are new.

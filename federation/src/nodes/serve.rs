@@ -170,17 +170,17 @@ impl Stream<'_> {
         }
         let mut heartbeat = interval(HEARTBEAT);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut status = self.shared.replicas.status();
+        let mut own_status = self.shared.replicas.status();
         // A follower ignores what arrives before this, and the first tick can be later than the first batch.
-        status.mark_changed();
+        own_status.mark_changed();
         let mut deadline = Instant::now() + SILENCE;
         loop {
             let frames = tokio::select! {
                 // The publisher's identity must be sent before its updates.
                 biased;
                 () = self.shared.stop.cancelled() => return Status::unavailable("shutting down"),
-                Ok(()) = status.changed() => vec![Frame::Standing(*status.borrow_and_update())],
-                _ = heartbeat.tick() => vec![Frame::Standing(*status.borrow_and_update())],
+                Ok(()) = own_status.changed() => vec![Frame::Standing(*own_status.borrow_and_update())],
+                _ = heartbeat.tick() => vec![Frame::Standing(*own_status.borrow_and_update())],
                 request = timeout_at(deadline, requests.message()) => match request {
                     Ok(Ok(Some(request))) => {
                         deadline = Instant::now() + SILENCE;

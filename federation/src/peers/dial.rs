@@ -61,10 +61,10 @@ pub(crate) async fn keep_dialled(
     mut rng: StdRng,
 ) {
     let mut topology = shared.topology.clone();
-    let mut status = shared.replicas.status();
+    let mut own_status = shared.replicas.status();
     let mut dialling: BTreeMap<ClusterName, (Target, AbortOnDropHandle<()>)> = BTreeMap::new();
     loop {
-        status.borrow_and_update();
+        own_status.borrow_and_update();
         let purpose = purpose(&shared);
         let wanted: BTreeMap<_, _> = topology
             .borrow_and_update()
@@ -91,7 +91,7 @@ pub(crate) async fn keep_dialled(
         }
         tokio::select! {
             Ok(()) = topology.changed() => {}
-            Ok(()) = status.changed() => {}
+            Ok(()) = own_status.changed() => {}
             // Neither will change any more; the connections stay.
             else => std::future::pending().await,
         }

@@ -6,7 +6,7 @@ use prost::Message;
 use super::*;
 use crate::disk::Disk;
 use crate::exchange::{Entries, MAX_RECORD, MAX_RECORD_KEY};
-use crate::gossip::state::Incoming;
+use crate::gossip::state::{GossipState, Incoming};
 use crate::gossip::value;
 use crate::proto::follow_response::Frame;
 
