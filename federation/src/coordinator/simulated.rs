@@ -16,9 +16,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::state::Writes;
 use super::{Coordinator, Memory};
 use crate::disk::MemoryDisk;
-use crate::gossip::node::{Change, Ground, Node, ROUND};
+use crate::gossip::node::{Change, GossipContext, Node, ROUND};
 use crate::model::{Local, Remote};
 use crate::net::TokioNet;
 use crate::nodes::Election;
@@ -74,11 +75,11 @@ impl SimulatedMember {
         let (mut coordinator, remote) = unconnected(cluster, topology, MemoryDisk::default(), gossip, rng)?;
         let shared = coordinator.shared.clone();
         let mut outbox = shared.links.gather(&others);
-        let (mut ground, changes) = Ground::new(shared.clone(), messages);
-        ground.round = NEVER;
+        let (mut context, changes) = GossipContext::new(shared.clone(), messages);
+        context.round = NEVER;
         coordinator.elected(Election::Us { until: None });
-        coordinator.raised = None;
-        let node = coordinator.join(&ground).await.context("cannot start gossip")?;
+        coordinator.role.take_start(Instant::now());
+        let node = coordinator.join(&context).await.context("cannot start gossip")?;
         // chitchat starts with a round in which it knows only one seed. That message is discarded.
         outbox.recv().await;
         Ok(Self { shared, others, coordinator, node, outbox, changes, remote, now: Instant::now() })
@@ -86,7 +87,7 @@ impl SimulatedMember {
 
     /// Publishes `local` as the cluster's state.
     pub async fn tell(&mut self, local: Arc<Local>) {
-        self.coordinator.take_services(&local.services, &Selection::all());
+        self.coordinator.publication.set_services(&local.services, &Selection::all());
         self.coordinator.take_local(local);
         self.coordinator.publish(Some(&mut self.node), self.now).await;
     }
@@ -94,7 +95,7 @@ impl SimulatedMember {
     /// Runs a gossip round, and returns the first message of each of its exchanges.
     pub async fn round(&mut self) -> Vec<GossipMessage> {
         self.now += ROUND;
-        if self.coordinator.publisher.as_ref().is_some_and(|publisher| publisher.is_due(self.now)) {
+        if self.coordinator.publication.is_due(self.now) {
             self.coordinator.publish(Some(&mut self.node), self.now).await;
         }
         let peers: Vec<_> = self.others.sample(&mut self.coordinator.rng, PEERS).cloned().collect();
@@ -120,10 +121,10 @@ impl SimulatedMember {
         while let Ok(change) = self.changes.try_recv() {
             self.coordinator.apply(change);
         }
-        if !self.coordinator.changed.is_empty() {
-            self.coordinator.hand_out();
+        if self.coordinator.merger.has_changed() {
+            self.coordinator.update_snapshot();
             // There is no disk to save them to.
-            self.coordinator.unsaved.clear();
+            self.coordinator.writes = Writes::default();
         }
         let answer = self.outbox.try_recv().ok()?;
         Some(self.message(from, answer))
@@ -160,7 +161,7 @@ pub(super) fn unconnected(
     let (node, memory) = (NodeName::new("0")?, Memory::default());
     let shared = Arc::new(Shared {
         cluster,
-        nodes: Replicas::new(node.clone(), Vec::new())?,
+        replicas: Replicas::new(node.clone(), Vec::new())?,
         node,
         topology: watch::channel(topology).1,
         links: Links::default(),
@@ -199,12 +200,12 @@ mod tests {
         let start = |name| SimulatedMember::start(name, topology.clone(), StdRng::seed_from_u64(1));
         let (mut a, mut b) = (start(name("a")).await.unwrap(), start(name("b")).await.unwrap());
         a.tell(Arc::new(Local { topology_hash: 9, ..Local::default() })).await;
-        let told = |b: &SimulatedMember| b.remote().clusters[&name("a")].topology_hash;
-        assert_eq!(told(&b), None);
+        let received = |b: &SimulatedMember| b.remote().clusters[&name("a")].topology_hash;
+        assert_eq!(received(&b), None);
         let first = a.round().await.pop().unwrap();
         let second = b.take(first).await.unwrap();
         let third = a.take(second).await.unwrap();
         assert!(b.take(third).await.is_none(), "an exchange has three messages");
-        assert_eq!(told(&b), Some(9));
+        assert_eq!(received(&b), Some(9));
     }
 }
