@@ -40,4 +40,4 @@ pub mod tracked;
 pub use coordinator::simulated::{GossipMessage, SimulatedMember};
 pub use error::StartError;
 pub use federation::{Config, Federation, Options, PeerPort, start, start_with};
-pub use probe::may_probe;
+pub use probe::{any_answers, may_probe};

@@ -1,19 +1,24 @@
-//! Opens TCP connections to the endpoints of a cluster whose control plane is silent, to find out whether they are down.
+//! Opens TCP connections to endpoints, to find out whether a silent cluster is down or a path is unreachable.
 
+use std::future::ready;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use futures::{Stream, StreamExt as _};
 use portolan_topology::names::ClusterName;
 use portolan_topology::topology::Topology;
+use tokio::time::sleep;
 
 use crate::liveness::Round;
 use crate::net::Net;
 
 /// How long a connection may take.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(700);
+/// How long [`any_answers`] waits for one endpoint before it also tries the next.
+const STAGGER: Duration = Duration::from_millis(50);
 /// How many endpoints are tried in a round.
 pub(crate) const SAMPLE: usize = 8;
 
@@ -33,17 +38,34 @@ pub fn may_probe(topology: &Topology, cluster: &ClusterName, address: IpAddr) ->
     }
 }
 
-/// Connects to all `addresses` concurrently, and counts the results.
-pub(crate) async fn round(net: Arc<dyn Net>, addresses: Vec<String>) -> Round {
-    let tries = addresses.iter().map(|address| tokio::time::timeout(TIMEOUT, net.dial(address)));
-    join_all(tries).await.into_iter().fold(Round::default(), |mut round, outcome| {
-        match outcome {
-            Ok(Ok(_connection)) => round.answered += 1,
-            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => round.refused += 1,
-            Ok(Err(_)) | Err(_) => round.silent += 1,
+/// Connects to `addresses`, each `stagger` after the previous one. Yields the results that arrive within [`TIMEOUT`].
+fn attempts(net: &dyn Net, addresses: Vec<String>, stagger: Duration) -> impl Stream<Item = io::Result<()>> {
+    let attempt = |(position, address): (u32, String)| async move {
+        if !stagger.is_zero() {
+            sleep(stagger * position).await;
         }
-        round
-    })
+        net.dial(&address).await.map(drop)
+    };
+    (0..).zip(addresses).map(attempt).collect::<FuturesUnordered<_>>().take_until(sleep(TIMEOUT))
+}
+
+/// Connects to all `addresses` at once, and counts the results.
+pub(crate) async fn round(net: Arc<dyn Net>, addresses: Vec<String>) -> Round {
+    let none = Round { silent: addresses.len() as u32, ..Round::default() };
+    let count = |round: Round, result: io::Result<()>| match result.map_err(|error| error.kind()) {
+        Ok(()) => Round { answered: round.answered + 1, silent: round.silent - 1, ..round },
+        Err(io::ErrorKind::ConnectionRefused) => {
+            Round { refused: round.refused + 1, silent: round.silent - 1, ..round }
+        }
+        Err(_) => round,
+    };
+    attempts(&*net, addresses, Duration::ZERO).fold(none, |round, result| ready(count(round, result))).await
+}
+
+/// Whether one of `addresses` accepts a connection in time. It stops at the first that does.
+#[doc(hidden)]
+pub async fn any_answers(net: Arc<dyn Net>, addresses: Vec<String>) -> bool {
+    attempts(&*net, addresses, STAGGER).any(|result| ready(result.is_ok())).await
 }
 
 #[cfg(test)]

@@ -16,5 +16,6 @@ mod policy_commands;
 mod problems;
 mod serve;
 mod starting;
+mod structure;
 mod supervision;
 mod what_if;

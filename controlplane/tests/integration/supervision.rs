@@ -100,7 +100,7 @@ static LOG: Mutex<String> = Mutex::new(String::new());
 impl io::Write for TrappedLog {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line);
-        assert!(!text.contains("INFO portolan_controlplane::topology_file"), "a bug");
+        assert!(!text.contains("INFO portolan_server::topology_file"), "a bug");
         LOG.lock().push_str(&text);
         Ok(line.len())
     }

@@ -182,7 +182,7 @@ mod tests {
         Cli::command().debug_assert();
     }
 
-    /// `UPDATE_DOCS=1 cargo test -p portolan-controlplane --lib cli_reference` rewrites the page.
+    /// `UPDATE_DOCS=1 cargo test -p portolan-cli --lib cli_reference` rewrites the page.
     #[test]
     fn cli_reference_is_current() {
         /// The generator leaves out environment variables, which `--help` shows.
@@ -199,7 +199,7 @@ mod tests {
         let options = clap_markdown::MarkdownOptions::new().title("CLI reference".to_owned()).show_footer(false);
         let page = clap_markdown::help_markdown_command_custom(&with_variables(Cli::command()), &options);
         let introduction = "Exit status: 0 on success, 1 on failure, 2 on a usage error. A flag overrides its environment variable.\n\n\
-            This page is generated from `--help`: `UPDATE_DOCS=1 cargo test -p portolan-controlplane --lib cli_reference`.";
+            This page is generated from `--help`: `UPDATE_DOCS=1 cargo test -p portolan-cli --lib cli_reference`.";
         let page = page.replacen(
             "This document contains the help content for the `portolan` command-line program.",
             introduction,

@@ -1,4 +1,4 @@
-//! Causes, merging, bounds and storage. `tests/events.rs` covers them with the real planner.
+//! Causes, merging, bounds and storage. The integration tests cover them with the real planner.
 
 use std::sync::Arc;
 use std::time::Duration;

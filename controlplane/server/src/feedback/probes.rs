@@ -5,27 +5,22 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::pending;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use portolan_federation::may_probe;
 use portolan_federation::net::Net;
+use portolan_federation::{any_answers, may_probe};
 use portolan_topology::names::{ClusterName, Locality};
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
 
 use super::port::{Port, PortKey};
 
-/// How long a probe waits for a connection.
-const TIMEOUT: Duration = Duration::from_millis(700);
-/// How many endpoints a probe tries, and how long it waits for one before it also tries the next.
-const ENDPOINTS: u32 = 4;
-const STAGGER: Duration = Duration::from_millis(50);
+/// How many endpoints a probe tries.
+const ENDPOINTS: usize = 4;
 /// The interval between routine probes of each destination.
 const ROUTINE_EVERY: Duration = Duration::from_secs(30);
 /// A port that has probed a destination this recently does not probe it again when another port's probe fails.
@@ -142,8 +137,9 @@ impl Probes {
             let first = self.turn % addresses.len();
             addresses.rotate_left(first);
             // Neighboring addresses are often on one node.
-            let stride = (addresses.len() / ENDPOINTS as usize).max(1);
-            let answers = any_answers(self.net.clone(), addresses.into_iter().step_by(stride).collect());
+            let stride = (addresses.len() / ENDPOINTS).max(1);
+            let sample = addresses.iter().step_by(stride).take(ENDPOINTS).map(ToString::to_string);
+            let answers = any_answers(self.net.clone(), sample.collect());
             let (key, destination) = target;
             self.running
                 .push(answers.map(move |answered| Finished { key, destination, started: now, answered }).boxed());
@@ -158,22 +154,10 @@ impl Probes {
     }
 }
 
-/// Whether one of the first few `addresses` accepts a connection in time.
-async fn any_answers(net: Arc<dyn Net>, addresses: Vec<SocketAddr>) -> bool {
-    let attempts = FuturesUnordered::new();
-    for (position, address) in (0..ENDPOINTS).zip(addresses) {
-        let net = net.clone();
-        attempts.push(async move {
-            sleep(STAGGER * position).await;
-            net.dial(&address.to_string()).await.is_ok()
-        });
-    }
-    timeout(TIMEOUT, attempts.any(std::future::ready)).await.unwrap_or(false)
-}
-
 #[cfg(test)]
 mod tests {
     use std::io;
+    use std::net::SocketAddr;
 
     use async_trait::async_trait;
     use parking_lot::Mutex;
@@ -252,11 +236,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_probe_ends_with_the_first_connection_or_the_timeout() {
-        let addresses: Vec<SocketAddr> = (1..=9).map(|last| ([10, 0, 0, last], 80).into()).collect();
-        for (open, expected) in [("10.0.0.2:80", (true, STAGGER, 2)), ("10.0.0.9:80", (false, TIMEOUT, 4))] {
+        let addresses: Vec<String> = (1..=9).map(|last| format!("10.0.0.{last}:80")).collect();
+        // The first probe tries every second address, from the second.
+        for (open, expected) in [("10.0.0.4:80", (true, 50, 2)), ("10.0.0.1:80", (false, 700, 4))] {
             let (net, start) = (fake(&[open]), Instant::now());
-            let answered = any_answers(net.clone(), addresses.clone()).await;
-            assert_eq!((answered, start.elapsed(), net.dialed.lock().len()), expected);
+            let (key, port) = port_with(80, &Vec::from_iter(addresses.iter().map(String::as_str)));
+            let mut probes = probes_of("use1-a", "127.0.0.1", &net);
+            probes.request(&key, &port, BTreeSet::new());
+            probes.start(&[(key, port)].into(), Duration::ZERO);
+            let answered = probes.next().await.answered;
+            assert_eq!((answered, start.elapsed().as_millis(), net.dialed.lock().len()), expected);
         }
     }
 

@@ -43,7 +43,7 @@ async fn the_admin_api_page_has_every_route_and_method() {
     let fixture = Fixture::unpack("0.1.0");
     let running = fixture.start("voter").await;
     let mut served = BTreeSet::new();
-    for path in matches(r#"\.route\(\s*"([^"]+)""#, &source(&repository("controlplane/src/admin"))) {
+    for path in matches(r#"\.route\(\s*"([^"]+)""#, &source(&repository("controlplane/server/src/admin"))) {
         let path = path.replace('*', "");
         let response = call(&running, "OPTIONS", &path.replace(['{', '}'], ""), "").await;
         let methods = response.headers()["allow"].to_str().unwrap().split(',').filter(|method| *method != "HEAD");
@@ -57,8 +57,9 @@ async fn the_admin_api_page_has_every_route_and_method() {
 async fn the_admin_api_page_has_every_field_and_no_other() {
     let fixture = Fixture::unpack("0.1.0");
     let (running, _client) = fixture.as_recorded().await;
-    let mut fields =
-        serde_fields(&["admin", "policy"].map(|module| source(&repository("controlplane/src").join(module))).concat());
+    let mut fields = serde_fields(
+        &["server/src/admin", "core/src/policy"].map(|it| source(&repository("controlplane").join(it))).concat(),
+    );
     // The fields of policy objects have a page of their own, and the keys of maps are data.
     let elsewhere = Regex::new(r"/(spec|metadata)/|/(east-a|west-a|a\.shop|shop/edge|EDS)$").unwrap();
     for route in interface("0.1.0").routes {
@@ -73,9 +74,11 @@ async fn the_admin_api_page_has_every_field_and_no_other() {
     let names = |text: &str| matches(r"(\w+)", &Vec::from_iter(matches(r"`([^`\n]+)`", text)).join(" "));
     let undocumented = &fields - &names(&page);
     assert!(undocumented.is_empty(), "undocumented fields: {undocumented:?}");
-    fields.extend(serde_fields(
-        &["controlplane/src", "federation/src", "topology/src"].map(|it| source(&repository(it))).concat(),
-    ));
+    for package in
+        ["controlplane/core", "controlplane/kube", "controlplane/server", "controlplane/xds", "federation", "topology"]
+    {
+        fields.extend(serde_fields(&source(&repository(package).join("src"))));
+    }
     let tables = Vec::from_iter(matches(r"(?m)^\| (?:Field|Parameter) \|.*\n((?:\|.*\n)+)", &page)).concat();
     let listed = names(&Vec::from_iter(matches(r"(?m)^\| ([^|]+) \|", &tables)).join(" "));
     // Upper-case words stand for the keys of maps.
