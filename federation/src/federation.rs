@@ -9,7 +9,7 @@ use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service
 use futures::StreamExt;
 use portolan_topology::names::{ClusterName, NodeName, ServiceId, ServicePort};
 use portolan_topology::service::LocalServices;
-use portolan_topology::topology::{Extension, Topology};
+use portolan_topology::topology::{Extension, FullTopology, Topology};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::{mpsc, watch};
@@ -69,11 +69,14 @@ pub struct Config {
 pub struct Options {
     /// The fields of the topology that [`Topology`] does not hold. They limit which clusters may write policy.
     pub topology: watch::Receiver<Arc<Extension>>,
+    /// The topology with all fields. It replaces [`Self::topology`].
+    #[doc(hidden)]
+    pub full_topology: Option<watch::Receiver<Arc<FullTopology>>>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { topology: watch::Sender::default().subscribe() }
+        Self { topology: watch::Sender::default().subscribe(), full_topology: None }
     }
 }
 
@@ -88,7 +91,7 @@ pub struct Federation {
     nacked: watch::Receiver<u32>,
     caught_up: watch::Receiver<bool>,
     inbound: Inbound,
-    options: Options,
+    rights: policy::Rights,
     progress: Progress,
     shared: Arc<Shared>,
     _stop: DropGuard,
@@ -190,7 +193,7 @@ impl Federation {
     /// The current value of [`Options::topology`].
     #[must_use]
     pub fn topology_extension(&self) -> Arc<Extension> {
-        self.options.topology.borrow().clone()
+        Arc::new(self.rights.topology().extension())
     }
 
     /// Resolves once this replica is the publisher, or has replaced what it read from disk with the publisher's state and
@@ -306,6 +309,8 @@ pub async fn start_with(
         fleet: watch::Sender::default(),
         supervisor: Supervisor::default(),
     });
+    let released = || policy::Rights::Released(topology.clone(), options.topology);
+    let rights = options.full_topology.map_or_else(released, policy::Rights::Full);
     let policy = if shared.nodes.is_seat() {
         let seat = policy::Config {
             cluster: shared.cluster.clone(),
@@ -313,7 +318,7 @@ pub async fn start_with(
             heartbeat_floor: policy::HEARTBEAT_FLOOR,
         };
         let courier = Arc::new(PeerCourier::new(shared.clone()));
-        Policy::Seat(policy::Seat::start_with(seat, options.topology.clone(), &*disk, courier, &mut rng).await?)
+        Policy::Seat(policy::Seat::start_with(seat, rights.clone(), &*disk, courier, &mut rng).await?)
     } else {
         let way = Arc::new(SeatCourier::new(shared.clone()));
         let copy = policy::Copy::open(shared.nodes.seat().clone(), way, disk.clone());
@@ -385,7 +390,7 @@ pub async fn start_with(
         nacked,
         caught_up,
         inbound,
-        options,
+        rights,
         progress,
         shared,
         _stop,

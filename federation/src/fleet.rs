@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use portolan_topology::names::ClusterName;
+use portolan_topology::policy::model::GATES;
 use tokio::time::Instant;
 
 use crate::proto;
@@ -17,7 +18,7 @@ pub const POLICY_CHUNKED_APPEND: &str = "policy-chunked-append";
 /// The Raft member can apply a restore of policy from a backup.
 pub const POLICY_RESTORE: &str = "policy-restore";
 /// A policy that sets `pathHealth` or `capacityEstimate` can be read.
-pub const POLICY_FEEDBACK_FIELDS: &str = "policy-feedback-fields";
+pub const POLICY_FEEDBACK_FIELDS: &str = GATES[0].feature;
 /// A Drain of a zone whose name is not a DNS label, or is qualified by its region, can be read.
 pub const POLICY_ZONE_NAMES: &str = "policy-zone-names";
 /// Replicas exchange messages and state by topic, and read the records that other clusters gossip.
@@ -27,8 +28,16 @@ pub const FEEDBACK: &str = "feedback";
 /// The peer port forwards connections between two clusters that cannot reach each other.
 pub const TUNNEL: &str = "tunnel";
 /// The features that this control plane advertises.
-pub const FEATURES: &[&str] =
-    &[POLICY_CHUNKED_APPEND, POLICY_RESTORE, POLICY_FEEDBACK_FIELDS, EXCHANGE, FEEDBACK, POLICY_ZONE_NAMES, TUNNEL];
+pub const FEATURES: &[&str] = &{
+    const OTHERS: &[&str] = &[POLICY_CHUNKED_APPEND, POLICY_RESTORE, EXCHANGE, FEEDBACK, POLICY_ZONE_NAMES, TUNNEL];
+    // Policy fields declare their own features.
+    let (mut all, mut at) = ([""; GATES.len() + OTHERS.len()], 0);
+    while at < all.len() {
+        all[at] = if at < GATES.len() { GATES[at].feature } else { OTHERS[at - GATES.len()] };
+        at += 1;
+    }
+    all
+};
 
 /// The only release that does not advertise its version.
 const FIRST_RELEASE: &str = "0.1.0";

@@ -1,15 +1,17 @@
 //! The validated topology: regions, zones, clusters, links and failover targets. Every reference in it resolves.
 
 mod check;
-mod extension;
+mod compat;
 mod file;
 mod write;
 
-pub use extension::Extension;
+pub use compat::Extension;
 pub use file::API_VERSION;
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -32,6 +34,37 @@ pub struct Topology {
     pub failover: BTreeMap<RegionName, Vec<WeightedRegion>>,
     /// A hash of the content, which `status` compares. Comments, key order and white space do not affect it.
     pub hash: u64,
+}
+
+/// A topology with all fields, which Portolan's crates use. It may change in any release.
+///
+/// The hash covers the serialized fields, so each must be omitted at its default.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct FullTopology {
+    /// The fields that the planner reads.
+    #[serde(skip)]
+    pub base: Arc<Topology>,
+    /// The clusters that may write policy; `None` allows every cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy_writers: Option<BTreeSet<ClusterName>>,
+}
+
+impl FullTopology {
+    /// Whether `cluster` may write policy. This does not check that the cluster is in the topology.
+    #[must_use]
+    pub fn may_write_policy(&self, cluster: &ClusterName) -> bool {
+        self.policy_writers.as_ref().is_none_or(|writers| writers.contains(cluster))
+    }
+}
+
+impl Deref for FullTopology {
+    type Target = Topology;
+
+    fn deref(&self) -> &Topology {
+        &self.base
+    }
 }
 
 /// A region.

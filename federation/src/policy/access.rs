@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use portolan_topology::names::NodeName;
-use portolan_topology::policy::{Extended, PolicySet};
+use portolan_topology::policy::model::PolicySet;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::caller::CallError;
 use super::copy::Copy;
-use super::machine::{Change, Machine};
+use super::machine::Machine;
 use super::message::Proposal;
 use super::recovery::{Recovery, RecoveryError};
 use super::seat::Seat;
@@ -27,7 +27,7 @@ pub enum Policy {
 }
 
 impl Policy {
-    fn outputs(&self) -> &Outputs {
+    pub(super) fn outputs(&self) -> &Outputs {
         match self {
             Self::Seat(seat) => &seat.outputs,
             Self::Copy(copy) => &copy.outputs,
@@ -35,15 +35,10 @@ impl Policy {
     }
 
     /// Watches the policy that this replica has applied.
+    #[doc(hidden)]
     #[must_use]
-    pub fn set(&self) -> watch::Receiver<Arc<PolicySet>> {
-        self.outputs().set.subscribe()
-    }
-
-    /// Like [`Self::set`], with the extensions of the objects.
-    #[must_use]
-    pub fn extended_set(&self) -> watch::Receiver<Arc<Extended<PolicySet>>> {
-        self.outputs().extended_set.subscribe()
+    pub fn applied(&self) -> watch::Receiver<Arc<PolicySet>> {
+        self.outputs().policy.subscribe()
     }
 
     /// Watches the applied policy together with its group, for readers that compare revisions.
@@ -64,12 +59,6 @@ impl Policy {
         self.outputs().published.borrow().progress.clone()
     }
 
-    /// The history of one object or of all, oldest first.
-    #[must_use]
-    pub fn history(&self, key: Option<&str>) -> Vec<Change> {
-        self.outputs().history(key)
-    }
-
     /// All objects and their history, as this replica has applied them.
     #[must_use]
     pub fn machine(&self) -> Arc<Machine> {
@@ -77,28 +66,14 @@ impl Policy {
     }
 
     /// Writes through the leader, and returns once this replica has applied the write.
-    pub async fn write(&self, command: Command) -> Result<Outcome, WriteError> {
-        self.write_extended(command.into()).await
-    }
-
-    /// Like [`Self::write`], for objects with extensions. Version 0.1.0 ignores those, so the caller must first check that
-    /// every cluster supports them.
-    pub async fn write_extended(&self, command: Extended<Command>) -> Result<Outcome, WriteError> {
-        self.propose(command.into()).await
-    }
-
-    /// Like [`Self::write_extended`], for a command that was validated against the Drains of `revision`. If one has been
-    /// written since, the outcome is a [conflict](Outcome::Conflict) that names it, and this replica has then applied it.
-    /// A leader that runs 0.1.0 or 0.1.1 does not check this.
-    pub async fn write_unless_drains_changed(
-        &self,
-        command: Extended<Command>,
-        revision: u64,
-    ) -> Result<Outcome, WriteError> {
-        self.propose(Proposal { command, drains_as_of: Some(revision) }).await
-    }
-
-    async fn propose(&self, proposal: Proposal) -> Result<Outcome, WriteError> {
+    /// The caller must first check that every cluster supports the fields that the objects set.
+    ///
+    /// `drains_as_of` is the revision of the Drains that the command was validated against. If one has been written since,
+    /// the outcome is a [conflict](Outcome::Conflict) that names it, and this replica has then applied it. A leader that
+    /// runs 0.1.0 or 0.1.1 does not check this.
+    #[doc(hidden)]
+    pub async fn submit(&self, command: Command, drains_as_of: Option<u64>) -> Result<Outcome, WriteError> {
+        let proposal = Proposal { command, drains_as_of };
         match self {
             Self::Seat(seat) => seat.propose(proposal).await,
             Self::Copy(copy) => copy.propose(proposal).await,

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use portolan_topology::names::NodeName;
-use portolan_topology::policy::{Extended, PolicySet};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -16,14 +15,14 @@ use tokio_util::task::AbortOnDropHandle;
 use super::access::{Reason, WriteError};
 use super::caller::{CallError, was_not_sent};
 use super::elections::Reach;
-use super::machine::{Change, Machine, Update};
+use super::machine::{Machine, Update};
 use super::message::Proposal;
 use super::record::{self, RecordError};
 use super::recovery::{Recovery, RecoveryError};
 use super::seat::Seat;
 use super::status::{Outputs, Progress, Published, Standing};
 use super::storage::blocking;
-use super::types::{Command, Outcome};
+use super::types::Outcome;
 use super::voters::{Answers, VotersChanged};
 use crate::disk::Disk;
 
@@ -118,7 +117,7 @@ impl Seat {
     /// Handles a request of another replica of this cluster.
     pub(crate) async fn answer_node(&self, body: &[u8]) -> Result<Vec<u8>, RecordError> {
         let done = |result: Result<_, WriteError>| match result {
-            Ok((outcome, voters)) => Answer::Done { outcome, revision: self.set().borrow().revision, voters },
+            Ok((outcome, voters)) => Answer::Done { outcome, revision: self.outputs.policy.borrow().revision, voters },
             Err(error) => Answer::Refused { reason: error.reason(), said: error.to_string() },
         };
         record::encode(&match record::decode(body)? {
@@ -159,7 +158,7 @@ impl Copy {
             }
             None => Stored::default(),
         };
-        let standing = Standing { group, revision: machine.set().revision, ..Standing::default() };
+        let standing = Standing { group, revision: machine.policy().revision, ..Standing::default() };
         let outputs = Outputs::default();
         outputs.publish(Published { machine, standing, ..Published::default() });
         let saved = outputs.published.borrow().clone();
@@ -167,22 +166,10 @@ impl Copy {
         Ok(Self { outputs, seat, way, disk, _saving: Arc::new(AbortOnDropHandle::new(saving)) })
     }
 
-    /// Watches the policy of the copy.
-    #[must_use]
-    pub fn set(&self) -> watch::Receiver<Arc<PolicySet>> {
-        self.outputs.set.subscribe()
-    }
-
     /// Watches the cluster's Raft status, as far as this replica knows it.
     #[must_use]
     pub fn standing(&self) -> watch::Receiver<Standing> {
         self.outputs.standing.subscribe()
-    }
-
-    /// The history of one object or of all, oldest first.
-    #[must_use]
-    pub fn history(&self, key: Option<&str>) -> Vec<Change> {
-        self.outputs.history(key)
     }
 
     /// Applies a message of the [`Feed`].
@@ -193,16 +180,16 @@ impl Copy {
         let takes = match &update {
             Update::Since { changes, .. } => !changes.is_empty(),
             // A member that has just started may not know yet how much of its log is committed.
-            // A copy that version 0.1.0 has saved lacks the extensions of its revision.
+            // A copy that version 0.1.0 has saved lacks the newer fields of its revision.
             Update::Whole(whole) if standing.group == ours => {
-                whole.set().revision >= machine.set().revision && *whole != *machine
+                whole.policy().revision >= machine.policy().revision && *whole != *machine
             }
             Update::Whole(_) => standing.group.is_some(),
         };
         if takes {
             Arc::make_mut(&mut machine).update(update);
         }
-        let standing = Standing { group: standing.group.or(ours), revision: machine.set().revision, ..standing };
+        let standing = Standing { group: standing.group.or(ours), revision: machine.policy().revision, ..standing };
         self.outputs.publish(Published { machine, applied: None, standing, progress });
         Ok(())
     }
@@ -216,10 +203,6 @@ impl Copy {
     }
 
     /// Writes through the Raft member, and returns once this replica has the write.
-    pub async fn write(&self, command: Command) -> Result<Outcome, WriteError> {
-        self.propose(Extended::from(command).into()).await
-    }
-
     pub(super) async fn propose(&self, proposal: Proposal) -> Result<Outcome, WriteError> {
         self.ask_and_wait(Question::Write(proposal)).await.map(|(outcome, _)| outcome)
     }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use openraft::raft::AppendEntriesRequest;
 use openraft::{Entry, EntryPayload, LogId, Vote};
-use portolan_topology::policy::document::parse_extended;
-use portolan_topology::policy::{Owner, conflicts};
+use portolan_topology::policy::Owner;
+use portolan_topology::policy::model::{conflicts, parse};
 use prost::Message;
 use serde_json::json;
 
@@ -31,8 +31,8 @@ fn as_record(body: &[u8]) -> Vec<u8> {
 
 /// Uses a machine as the control plane does. It must also survive a snapshot.
 fn check(machine: &Machine) {
-    drop(conflicts(machine.set()));
-    machine.set().objects.values().for_each(|stored| drop(stored.object.to_json()));
+    drop(conflicts(machine.policy()));
+    machine.policy().objects.values().for_each(|stored| drop(stored.object.to_json()));
     record::decode::<Machine>(&record::encode(machine).expect("it is encoded")).expect("it is read back");
 }
 
@@ -110,14 +110,15 @@ pub(crate) struct Samples {
 
 /// The messages and records that result from applying the document `policy`.
 pub(crate) fn samples(policy: &str) -> Samples {
-    let command = parse_extended("sample", policy, None).expect("the sample is valid").map(|objects| Command {
-        change: PolicyChange::Apply(objects),
+    let command = Command {
+        change: PolicyChange::Apply(parse("sample", policy, None).expect("the sample is valid")),
         expected_revision: None,
         owner: Owner::Admin,
         take_over: false,
         by: "ada".to_owned(),
         at: Timestamp::UNIX_EPOCH,
-    });
+        verified: None,
+    };
     let log_id = LogId { index: 1, ..LogId::default() };
     let entry = Entry::<PolicyRaft> { log_id, payload: EntryPayload::Normal(command.clone()) };
     let mut applied = Applied::default();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use openraft::{LogId, Raft, RaftMetrics};
 use portolan_topology::names::ClusterName;
-use portolan_topology::topology::{Extension, Topology};
+use portolan_topology::topology::Topology;
 use rand::rngs::StdRng;
 use tokio::sync::{RwLock, watch};
 use tokio::time::timeout;
@@ -40,7 +40,7 @@ const LOG_KEPT: usize = 3 << 20;
 pub(super) struct Context {
     pub(super) own: ClusterName,
     pub(super) topology: watch::Receiver<Arc<Topology>>,
-    pub(super) extension: watch::Receiver<Arc<Extension>>,
+    pub(super) rights: Rights,
     pub(super) timing: Timing,
     pub(super) store: Arc<dyn Store>,
     pub(super) courier: Arc<dyn Courier>,
@@ -75,7 +75,7 @@ impl Instance {
         // A full disk must not prevent the start. Raft's next write reports it.
         let _ = storage.mark(move |mark| mark.reset(&current)).await;
         let (courier, timing) = (Arc::clone(&context.courier), context.timing);
-        let rights = Rights { topology: context.topology.clone(), extension: context.extension.clone() };
+        let rights = context.rights.clone();
         let caller = Caller { courier, group: Group::open(storage.clone())?, rights, timing };
         let applied = machine.applied();
         let raft = Raft::new(seat, Arc::new(timing.config()), Network(caller.clone()), log.clone(), machine).await?;

@@ -244,7 +244,15 @@ mod tests {
         for (index, length) in [(1, 1 << 20), (2, 100), (3, 1 << 20), (4, 3 << 20), (5, 100)] {
             let change = PolicyChange::Delete(vec!["x".repeat(length)]);
             let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);
-            let command = Command { change, expected_revision: None, owner: Owner::Admin, take_over: false, by, at };
+            let command = Command {
+                change,
+                expected_revision: None,
+                owner: Owner::Admin,
+                take_over: false,
+                by,
+                at,
+                verified: None,
+            };
             let entry = Entry::<PolicyRaft> {
                 log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
                 payload: EntryPayload::Normal(command.into()),

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use portolan_topology::policy::{Extended, PolicyObject, PolicySet, StoredPolicy};
+use portolan_topology::policy::Verified;
+use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
 use serde::{Deserialize, Serialize};
 
+use super::compat;
 use super::types::{Command, Outcome, PolicyChange};
 
 /// The history keeps at most this many changes, and this many bytes of them as JSON. A typical change has under 1 KB.
@@ -17,12 +19,15 @@ const HISTORY_BYTES: usize = 16 << 20;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Machine {
-    set: Extended<PolicySet>,
+    set: Arc<PolicySet>,
     /// Shared, because the machine is copied for every write.
-    history: VecDeque<Arc<Extended<Change>>>,
+    history: VecDeque<Arc<Change>>,
     /// The size of `history`, once it has been measured.
     #[serde(skip)]
     history_bytes: Option<usize>,
+    /// Replaced at every change.
+    #[serde(skip)]
+    pub(super) released: Arc<compat::Views>,
 }
 
 impl PartialEq for Machine {
@@ -42,15 +47,15 @@ pub enum Update {
         /// The revision of the last change.
         revision: u64,
         /// The changes, oldest first.
-        changes: Vec<Extended<Change>>,
+        changes: Vec<Change>,
         /// The current state of the changed objects; `None` if removed.
         objects: BTreeMap<String, Option<StoredPolicy>>,
     },
 }
 
-/// One change of one object, as the history keeps it.
+/// One change of one object, as the history keeps it. `compat` implements the serde traits.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(remote = "Self", rename_all = "camelCase")]
 pub struct Change {
     /// Its revision; objects that one command changed share it.
     pub revision: u64,
@@ -62,74 +67,54 @@ pub struct Change {
     pub at: Timestamp,
     /// The new object; `None` if removed.
     pub object: Option<PolicyObject>,
+    /// The authenticated author.
+    #[serde(skip)]
+    pub verified: Option<Box<Verified>>,
 }
 
 impl Machine {
     /// A machine with these objects and this history, oldest change first.
+    #[doc(hidden)]
     #[must_use]
-    pub fn from_parts(set: PolicySet, history: Vec<Change>) -> Self {
-        Self::from_extended_parts(set.into(), history.into_iter().map(Into::into).collect())
-    }
-
-    /// Like [`Self::from_parts`], with the extensions of the objects.
-    #[must_use]
-    pub fn from_extended_parts(set: Extended<PolicySet>, history: Vec<Extended<Change>>) -> Self {
-        Self { set, history: history.into_iter().map(Arc::new).collect(), history_bytes: None }
+    pub fn new(set: PolicySet, history: Vec<Change>) -> Self {
+        Self { set: Arc::new(set), history: history.into_iter().map(Arc::new).collect(), ..Self::default() }
     }
 
     /// All objects.
+    #[doc(hidden)]
     #[must_use]
-    pub fn set(&self) -> &PolicySet {
-        &self.set
-    }
-
-    /// All objects, with their extensions.
-    #[must_use]
-    pub fn extended_set(&self) -> &Extended<PolicySet> {
+    pub fn policy(&self) -> &Arc<PolicySet> {
         &self.set
     }
 
     /// The changes kept, oldest first.
-    pub fn history(&self) -> impl DoubleEndedIterator<Item = &Change> {
-        self.history.iter().map(|change| &change.base)
-    }
-
-    /// Like [`Self::history`], with the extension that each change wrote.
-    pub fn extended_history(&self) -> impl DoubleEndedIterator<Item = &Extended<Change>> {
+    #[doc(hidden)]
+    pub fn changes(&self) -> impl DoubleEndedIterator<Item = &Change> {
         self.history.iter().map(Arc::as_ref)
     }
 
     /// Applies a committed command, whole or not at all. `revision` is its log index.
-    pub fn apply(&mut self, revision: u64, command: &Command) -> Outcome {
-        self.apply_extended(revision, &command.clone().into())
-    }
-
-    pub(super) fn apply_extended(&mut self, revision: u64, command: &Extended<Command>) -> Outcome {
-        if let Some(outcome) = self.extended_outcome_without_change(command) {
+    pub(super) fn execute(&mut self, revision: u64, command: &Command) -> Outcome {
+        if let Some(outcome) = self.precheck(command) {
             return outcome;
         }
         match &command.change {
             PolicyChange::Apply(objects) => objects.iter().for_each(|object| self.put(revision, object, command)),
             PolicyChange::Delete(keys) => {
                 for key in keys {
-                    self.set.base.objects.remove(key);
+                    self.set_mut().objects.remove(key);
                     self.remember(revision, key.clone(), None, command);
                 }
             }
         }
-        self.set.base.revision = revision;
+        self.set_mut().revision = revision;
         Outcome::Applied { revision }
     }
 
     /// The outcome of `command` if it would be rejected or change nothing. `None`: it would change something.
+    #[doc(hidden)]
     #[must_use]
-    pub fn outcome_without_change(&self, command: &Command) -> Option<Outcome> {
-        self.extended_outcome_without_change(&command.clone().into())
-    }
-
-    /// Like [`Self::outcome_without_change`], for objects with extensions.
-    #[must_use]
-    pub fn extended_outcome_without_change(&self, command: &Extended<Command>) -> Option<Outcome> {
+    pub fn precheck(&self, command: &Command) -> Option<Outcome> {
         for key in command.change.keys() {
             let stored = self.set.objects.get(&key);
             let found = stored.map_or(0, |stored| stored.revision);
@@ -159,14 +144,14 @@ impl Machine {
         if !remembered {
             return Update::Whole(self.clone());
         }
-        let changes: Vec<_> = self.extended_history().filter(|change| change.revision > revision).cloned().collect();
-        let now = |change: &Extended<Change>| (change.key.clone(), self.set.objects.get(&change.key).cloned());
+        let changes: Vec<_> = self.changes().filter(|change| change.revision > revision).cloned().collect();
+        let now = |change: &Change| (change.key.clone(), self.set.objects.get(&change.key).cloned());
         Update::Since { revision: self.set.revision, objects: changes.iter().map(now).collect(), changes }
     }
 
     /// Applies `update` to this copy. A delta that is not newer changes nothing.
     pub fn update(&mut self, update: Update) {
-        let (revision, changes, objects) = match update {
+        let (revision, changes, mut objects) = match update {
             Update::Whole(machine) => {
                 *self = machine;
                 return;
@@ -176,24 +161,26 @@ impl Machine {
         if revision <= self.set.revision {
             return;
         }
+        compat::restore_extensions(&mut objects, &changes);
         let known = self.set.revision;
         changes.into_iter().filter(|change| change.revision > known).for_each(|change| self.keep(change));
         for (key, stored) in objects {
             match stored {
-                Some(stored) => drop(self.set.base.objects.insert(key, stored)),
-                None => drop(self.set.base.objects.remove(&key)),
+                Some(stored) => drop(self.set_mut().objects.insert(key, stored)),
+                None => drop(self.set_mut().objects.remove(&key)),
             }
         }
-        self.set.base.revision = revision;
+        self.set_mut().revision = revision;
     }
 
-    fn holds(&self, object: &PolicyObject, command: &Extended<Command>) -> bool {
-        let key = object.key();
-        self.set.objects.get(&key).is_some_and(|stored| stored.object == *object && stored.owner == command.owner)
-            && self.set.extension(&key) == command.extension(&key)
+    fn holds(&self, object: &PolicyObject, command: &Command) -> bool {
+        self.set
+            .objects
+            .get(&object.key())
+            .is_some_and(|stored| stored.object == *object && stored.owner == command.owner)
     }
 
-    fn put(&mut self, revision: u64, object: &PolicyObject, command: &Extended<Command>) {
+    fn put(&mut self, revision: u64, object: &PolicyObject, command: &Command) {
         if self.holds(object, command) {
             return;
         }
@@ -201,24 +188,24 @@ impl Machine {
         let created = self.set.objects.get(&key).map_or(revision, |stored| stored.created);
         let (owner, by) = (command.owner.clone(), command.by.clone());
         let stored = StoredPolicy { object: object.clone(), owner, created, revision, by, at: command.at };
-        self.set.base.objects.insert(key.clone(), stored);
+        self.set_mut().objects.insert(key.clone(), stored);
         self.remember(revision, key, Some(object.clone()), command);
     }
 
-    fn remember(&mut self, revision: u64, key: String, object: Option<PolicyObject>, command: &Extended<Command>) {
-        let extension = object.as_ref().map(|_| command.extension(&key)).unwrap_or_default();
-        let (by, at) = (command.by.clone(), command.at);
-        let mut change = Extended::from(Change { revision, key: key.clone(), by, at, object });
-        change.set_extension(&key, extension);
-        change.verified.clone_from(&command.verified);
-        self.keep(change);
+    fn remember(&mut self, revision: u64, key: String, object: Option<PolicyObject>, command: &Command) {
+        let (by, at, verified) = (command.by.clone(), command.at, command.verified.clone());
+        self.keep(Change { revision, key, by, at, object, verified });
     }
 
-    /// Appends a change to the history, and makes its extension the object's.
-    fn keep(&mut self, change: Extended<Change>) {
-        self.set.set_extension(&change.key, change.extension(&change.key));
-        let size = |change: &Extended<Change>| serde_json::to_vec(change).map_or(0, |json| json.len());
-        let mut bytes = self.history_bytes.unwrap_or_else(|| self.extended_history().map(size).sum()) + size(&change);
+    fn set_mut(&mut self) -> &mut PolicySet {
+        self.released = Arc::default();
+        Arc::make_mut(&mut self.set)
+    }
+
+    /// Appends a change to the history.
+    fn keep(&mut self, change: Change) {
+        let size = |change: &Change| serde_json::to_vec(change).map_or(0, |json| json.len());
+        let mut bytes = self.history_bytes.unwrap_or_else(|| self.changes().map(size).sum()) + size(&change);
         self.history.push_back(Arc::new(change));
         while self.history.len() > HISTORY_LIMIT || bytes > HISTORY_BYTES {
             let Some(oldest) = self.history.pop_front() else { break };
@@ -255,7 +242,7 @@ mod tests {
 
     fn command(change: PolicyChange, expected_revision: Option<u64>) -> Command {
         let (owner, take_over, at) = (Owner::Admin, false, Timestamp::UNIX_EPOCH);
-        Command { change, expected_revision, owner, take_over, by: "ada".to_owned(), at }
+        Command { change, expected_revision, owner, take_over, by: "ada".to_owned(), at, verified: None }
     }
 
     fn of_kubernetes(cluster: &str, change: PolicyChange) -> Command {
@@ -269,49 +256,49 @@ mod tests {
     #[test]
     fn a_change_takes_the_log_index_as_its_revision_and_stays_in_the_history() {
         let mut machine = Machine::default();
-        assert_eq!(machine.apply(7, &apply(vec![drain("a", 10)], None)), Outcome::Applied { revision: 7 });
-        assert_eq!(machine.apply(9, &apply(vec![drain("a", 20)], None)), Outcome::Applied { revision: 9 });
-        let stored = &machine.set().objects["Drain/a"];
-        assert_eq!((stored.created, stored.revision, machine.set().revision), (7, 9, 9));
+        assert_eq!(machine.execute(7, &apply(vec![drain("a", 10)], None)), Outcome::Applied { revision: 7 });
+        assert_eq!(machine.execute(9, &apply(vec![drain("a", 20)], None)), Outcome::Applied { revision: 9 });
+        let stored = &machine.policy().objects["Drain/a"];
+        assert_eq!((stored.created, stored.revision, machine.policy().revision), (7, 9, 9));
         let removed = command(PolicyChange::Delete(vec!["Drain/a".to_owned()]), None);
-        assert_eq!(machine.apply(11, &removed), Outcome::Applied { revision: 11 });
-        let history: Vec<_> = machine.history().map(|change| (change.revision, change.object.is_some())).collect();
+        assert_eq!(machine.execute(11, &removed), Outcome::Applied { revision: 11 });
+        let history: Vec<_> = machine.changes().map(|change| (change.revision, change.object.is_some())).collect();
         assert_eq!(history, [(7, true), (9, true), (11, false)]);
     }
 
     #[test]
     fn what_is_so_already_writes_nothing() {
         let mut machine = Machine::default();
-        machine.apply(7, &apply(vec![drain("a", 10)], None));
-        assert_eq!(machine.apply(8, &apply(vec![drain("a", 10)], None)), Outcome::Unchanged { revision: 7 });
-        assert_eq!(machine.history().count(), 1);
+        machine.execute(7, &apply(vec![drain("a", 10)], None));
+        assert_eq!(machine.execute(8, &apply(vec![drain("a", 10)], None)), Outcome::Unchanged { revision: 7 });
+        assert_eq!(machine.changes().count(), 1);
     }
 
     #[test]
     fn an_expected_revision_is_compared_for_every_object_before_any_is_written() {
         let mut machine = Machine::default();
-        machine.apply(7, &apply(vec![drain("a", 10)], None));
-        let outcome = machine.apply(8, &apply(vec![drain("b", 10), drain("a", 20)], Some(0)));
+        machine.execute(7, &apply(vec![drain("a", 10)], None));
+        let outcome = machine.execute(8, &apply(vec![drain("b", 10), drain("a", 20)], Some(0)));
         assert_eq!(outcome, Outcome::Conflict { key: "Drain/a".to_owned(), found: 7 });
-        assert!(!machine.set().objects.contains_key("Drain/b"));
-        assert_eq!(machine.apply(9, &apply(vec![drain("a", 20)], Some(7))), Outcome::Applied { revision: 9 });
+        assert!(!machine.policy().objects.contains_key("Drain/b"));
+        assert_eq!(machine.execute(9, &apply(vec![drain("a", 20)], Some(7))), Outcome::Applied { revision: 9 });
     }
 
     #[test]
     fn removing_what_does_not_exist_says_which() {
         let mut machine = Machine::default();
-        machine.apply(7, &apply(vec![drain("a", 10)], None));
+        machine.execute(7, &apply(vec![drain("a", 10)], None));
         let keys = vec!["Drain/a".to_owned(), "Drain/zz".to_owned()];
-        let outcome = machine.apply(8, &command(PolicyChange::Delete(keys), None));
+        let outcome = machine.execute(8, &command(PolicyChange::Delete(keys), None));
         assert_eq!(outcome, Outcome::NotFound { key: "Drain/zz".to_owned() });
-        assert!(machine.set().objects.contains_key("Drain/a"));
+        assert!(machine.policy().objects.contains_key("Drain/a"));
     }
 
     #[test]
     fn an_object_of_another_owner_is_neither_changed_nor_removed() {
         let mut machine = Machine::default();
         let theirs = || PolicyChange::Apply(vec![drain("a", 10)]);
-        assert_eq!(machine.apply(7, &of_kubernetes("use1-a", theirs())), Outcome::Applied { revision: 7 });
+        assert_eq!(machine.execute(7, &of_kubernetes("use1-a", theirs())), Outcome::Applied { revision: 7 });
         let owned = Outcome::Owned { key: "Drain/a".to_owned(), owner: Owner::Kubernetes("use1-a".parse().unwrap()) };
         let removed = || PolicyChange::Delete(vec!["Drain/a".to_owned()]);
         for foreign in [
@@ -319,20 +306,20 @@ mod tests {
             command(removed(), None),
             of_kubernetes("euw1-a", theirs()),
         ] {
-            assert_eq!(machine.apply(8, &foreign), owned);
+            assert_eq!(machine.execute(8, &foreign), owned);
         }
-        assert_eq!(machine.set().objects.len(), 1);
-        assert_eq!(machine.apply(9, &of_kubernetes("use1-a", theirs())), Outcome::Unchanged { revision: 7 });
-        assert_eq!(machine.apply(10, &of_kubernetes("use1-a", removed())), Outcome::Applied { revision: 10 });
+        assert_eq!(machine.policy().objects.len(), 1);
+        assert_eq!(machine.execute(9, &of_kubernetes("use1-a", theirs())), Outcome::Unchanged { revision: 7 });
+        assert_eq!(machine.execute(10, &of_kubernetes("use1-a", removed())), Outcome::Applied { revision: 10 });
     }
 
     #[test]
     fn what_its_owner_cannot_speak_for_is_taken_over() {
         let mut machine = Machine::default();
-        machine.apply(7, &of_kubernetes("use1-a", PolicyChange::Apply(vec![drain("a", 10)])));
+        machine.execute(7, &of_kubernetes("use1-a", PolicyChange::Apply(vec![drain("a", 10)])));
         let taken = Command { take_over: true, ..apply(vec![drain("a", 10)], None) };
-        assert_eq!(machine.apply(8, &taken), Outcome::Applied { revision: 8 });
-        assert_eq!(machine.set().objects["Drain/a"].owner, Owner::Admin);
+        assert_eq!(machine.execute(8, &taken), Outcome::Applied { revision: 8 });
+        assert_eq!(machine.policy().objects["Drain/a"].owner, Owner::Admin);
     }
 
     #[test]
@@ -346,10 +333,10 @@ mod tests {
     fn the_history_is_bounded() {
         let mut machine = Machine::default();
         for revision in 1..=(HISTORY_LIMIT as u64 + 5) {
-            machine.apply(revision, &apply(vec![drain("a", 1 + u32::try_from(revision % 2).unwrap())], None));
+            machine.execute(revision, &apply(vec![drain("a", 1 + u32::try_from(revision % 2).unwrap())], None));
         }
-        assert_eq!(machine.history().count(), HISTORY_LIMIT);
-        assert_eq!(machine.history().next().unwrap().revision, 6);
+        assert_eq!(machine.changes().count(), HISTORY_LIMIT);
+        assert_eq!(machine.changes().next().unwrap().revision, 6);
     }
 
     proptest::proptest! {
@@ -365,13 +352,13 @@ mod tests {
                 } else {
                     PolicyChange::Apply(vec![drain(name, percent), drain("all", percent)])
                 };
-                machine.apply(revision, &command(change, None));
+                machine.execute(revision, &command(change, None));
                 if tell {
-                    copy.update(machine.since(copy.set().revision));
+                    copy.update(machine.since(copy.policy().revision));
                     proptest::prop_assert_eq!(&copy, &machine);
                 }
             }
-            copy.update(machine.since(copy.set().revision));
+            copy.update(machine.since(copy.policy().revision));
             proptest::prop_assert_eq!(copy, machine);
         }
     }

@@ -11,7 +11,6 @@ use openraft::raft::{
     VoteResponse,
 };
 use openraft::{LeaderId, LogId};
-use portolan_topology::policy::Extended;
 use serde::{Deserialize, Serialize};
 
 use super::group::Lineage;
@@ -79,14 +78,14 @@ pub(super) enum Request {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Proposal {
     #[serde(flatten)]
-    pub(super) command: Extended<Command>,
+    pub(super) command: Command,
     /// The leader rejects the command if a Drain was written after this revision. 0.1.0 and 0.1.1 ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) drains_as_of: Option<u64>,
 }
 
-impl From<Extended<Command>> for Proposal {
-    fn from(command: Extended<Command>) -> Self {
+impl From<Command> for Proposal {
+    fn from(command: Command) -> Self {
         Self { command, drains_as_of: None }
     }
 }

@@ -6,6 +6,7 @@
 
 mod access;
 mod caller;
+mod compat;
 mod copy;
 mod elections;
 #[cfg(any(test, feature = "fuzz"))]
@@ -38,13 +39,22 @@ mod tests;
 
 pub use access::{Policy, Reason, WriteError};
 pub use caller::{CallError, Courier};
+pub use compat::{Change, Command, PolicyChange};
 pub use copy::Copy;
 pub(crate) use copy::{Feed, ToSeat};
 pub use elections::Reach;
-pub use machine::{Change, Machine};
+pub use machine::Machine;
 pub use record::RecordError;
 pub use recovery::{Recovery, RecoveryError};
+pub(crate) use rights::Rights;
 pub use seat::{Config, HEARTBEAT_FLOOR, Seat, StartError};
 pub use status::{GroupPolicy, Progress, Standing};
-pub use types::{Command, Member, Outcome, PolicyChange};
+pub use types::{Member, Outcome};
 pub use voters::{Answers, Voter, VotersChanged};
+
+/// The types that hold policy objects with all fields, which Portolan's crates use. They may change in any release.
+#[doc(hidden)]
+pub mod model {
+    pub use super::machine::Change;
+    pub use super::types::{Command, PolicyChange};
+}

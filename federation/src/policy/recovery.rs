@@ -128,8 +128,8 @@ impl Seat {
                 whole_log(&instance)?.machine
             }
         };
-        (recovery.revision, recovery.objects) = (policy.set().revision, policy.set().objects.len());
-        recovery.changes = policy.history().count();
+        (recovery.revision, recovery.objects) = (policy.policy().revision, policy.policy().objects.len());
+        recovery.changes = policy.changes().count();
         if dry_run {
             return Ok(recovery);
         }
@@ -223,7 +223,7 @@ pub(super) async fn carry_out(old: &Instance, transition: Transition, rng: &mut 
     let (lineage, applied) = match transition {
         Transition::Found { backup, replaces, others } => {
             let machine = backup.unwrap_or(held.machine);
-            let index = machine.set().revision.max(held.last.map_or(0, |last| last.index)) + 1;
+            let index = machine.policy().revision.max(held.last.map_or(0, |last| last.index)) + 1;
             let last = Some(LogId::new(CommittedLeaderId::new(1, seat), index));
             let members = PLACEHOLDERS.zip(others).chain([(seat, old.context.own.to_string())]);
             let members: BTreeMap<_, _> = members.map(|(id, cluster)| (id, Member { cluster })).collect();
@@ -259,7 +259,7 @@ fn leave(storage: &Storage, held: &Machine, seat: u64) -> io::Result<Vec<Write>>
     let mut writes = storage.removals(ENTRIES, ENTRIES_END)?;
     writes.extend([VOTE, COMMITTED, PURGED, SNAPSHOT, GROUP, REPLACES].map(|key| (key.to_vec(), None)));
     writes.push(put(SEAT, &seat)?);
-    if held.set().revision > 0 {
+    if held.policy().revision > 0 {
         writes.push(put(REPLACED_POLICY, held)?);
     }
     Ok(writes)

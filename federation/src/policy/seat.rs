@@ -8,8 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use openraft::error::Fatal;
 use portolan_topology::names::ClusterName;
-use portolan_topology::policy::PolicySet;
-use portolan_topology::topology::{Extension, Topology};
+use portolan_topology::topology::Topology;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -18,9 +17,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::caller::Courier;
 use super::instance::{Context, Instance};
-use super::machine::Change;
 use super::record::RecordError;
 use super::recovery::{self, Transition};
+use super::rights::Rights;
 use super::server;
 use super::status::{Outputs, Published, Standing};
 use super::storage::Storage;
@@ -111,20 +110,21 @@ impl Seat {
         courier: Arc<dyn Courier>,
         rng: &mut StdRng,
     ) -> Result<Self, StartError> {
-        Self::start_with(config, watch::Sender::default().subscribe(), disk, courier, rng).await
+        let rights = Rights::Released(config.topology.clone(), watch::Sender::default().subscribe());
+        Self::start_with(config, rights, disk, courier, rng).await
     }
 
     /// Like [`Self::start`], with the topology's limit on which clusters may write.
     pub(crate) async fn start_with(
         config: Config,
-        extension: watch::Receiver<Arc<Extension>>,
+        rights: Rights,
         disk: &dyn Disk,
         courier: Arc<dyn Courier>,
         rng: &mut StdRng,
     ) -> Result<Self, StartError> {
         let store = open_store(disk, &config)?;
         let timing = Timing::new(&config.topology.borrow(), config.heartbeat_floor);
-        let context = Context { own: config.cluster, topology: config.topology, extension, timing, store, courier };
+        let context = Context { own: config.cluster, topology: config.topology, rights, timing, store, courier };
         let first = Instance::start(context, true, rng).await?;
         let outputs = Outputs::default();
         outputs.publish(Published::of(&first));
@@ -142,22 +142,10 @@ impl Seat {
         Ok(Self { outputs, instance, parts: Arc::default(), transitions, panicked, task })
     }
 
-    /// Watches the policy that this member has applied.
-    #[must_use]
-    pub fn set(&self) -> watch::Receiver<Arc<PolicySet>> {
-        self.outputs.set.subscribe()
-    }
-
     /// Watches this member's Raft status.
     #[must_use]
     pub fn standing(&self) -> watch::Receiver<Standing> {
         self.outputs.standing.subscribe()
-    }
-
-    /// The history of one object or of all, oldest first.
-    #[must_use]
-    pub fn history(&self, key: Option<&str>) -> Vec<Change> {
-        self.outputs.history(key)
     }
 
     /// Handles a request of another control plane. `from` is the cluster in its certificate.

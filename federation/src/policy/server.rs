@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use openraft::error::RaftError;
 use portolan_topology::names::ClusterName;
-use portolan_topology::policy::PolicyObject;
+use portolan_topology::policy::model::PolicyObject;
 use tokio::time::timeout;
 
 use super::elections;
@@ -146,7 +146,7 @@ async fn check_drains(instance: &Instance, revision: u64) -> Option<Reply> {
         return Some(Reply::Refused(Refusal::NotLeader));
     }
     let applied = instance.applied.borrow().clone();
-    let mut objects = applied.machine.set().objects.iter();
+    let mut objects = applied.machine.policy().objects.iter();
     let (key, newer) = objects.find(|(_, it)| it.revision > revision && matches!(it.object, PolicyObject::Drain(_)))?;
     let outcome = Outcome::Conflict { key: key.clone(), found: newer.revision };
     Some(Reply::Written { index: applied.last.map_or(0, |last| last.index), outcome })

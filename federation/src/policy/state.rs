@@ -40,9 +40,7 @@ impl Applied {
         self.last = Some(entry.log_id);
         match entry.payload {
             EntryPayload::Blank => Outcome::Nothing,
-            EntryPayload::Normal(command) => {
-                Arc::make_mut(&mut self.machine).apply_extended(entry.log_id.index, &command)
-            }
+            EntryPayload::Normal(command) => Arc::make_mut(&mut self.machine).execute(entry.log_id.index, &command),
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
                 Outcome::Nothing

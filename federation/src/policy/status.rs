@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use openraft::ServerState;
 use openraft::error::Fatal;
-use portolan_topology::policy::{Extended, PolicySet};
+use portolan_topology::policy::model::PolicySet;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::compat;
 use super::elections::Reach;
 use super::instance::Instance;
-use super::machine::{Change, Machine};
+use super::machine::Machine;
 use super::recovery::awaited;
 use super::voters::Voter;
 use crate::model::Role;
@@ -80,26 +81,20 @@ pub(super) struct Published {
 #[derive(Clone, Default)]
 pub(super) struct Outputs {
     pub(super) published: watch::Sender<Published>,
-    pub(super) set: watch::Sender<Arc<PolicySet>>,
-    pub(super) extended_set: watch::Sender<Arc<Extended<PolicySet>>>,
+    pub(super) policy: watch::Sender<Arc<PolicySet>>,
+    pub(super) released: Arc<compat::Channels>,
     pub(super) standing: watch::Sender<Standing>,
     pub(super) group_policy: watch::Sender<GroupPolicy>,
 }
 
 impl Outputs {
-    /// The history of one object or of all, oldest first.
-    pub(super) fn history(&self, key: Option<&str>) -> Vec<Change> {
-        let machine = Arc::clone(&self.published.borrow().machine);
-        machine.history().filter(|change| key.is_none_or(|key| change.key == key)).cloned().collect()
-    }
-
     /// Publishes `next`, waking only the readers of what changed. Only one task calls this at a time.
     pub(super) fn publish(&self, next: Published) {
         let last = self.published.borrow().clone();
         let same_policy = Arc::ptr_eq(&last.machine, &next.machine);
-        if !same_policy && last.machine.extended_set() != next.machine.extended_set() {
-            self.extended_set.send_replace(Arc::new(next.machine.extended_set().clone()));
-            self.set.send_replace(Arc::new(next.machine.set().clone()));
+        if !same_policy && last.machine.policy() != next.machine.policy() {
+            self.policy.send_replace(Arc::clone(next.machine.policy()));
+            self.released.publish(next.machine.policy());
         }
         if !same_policy || last.standing.group != next.standing.group {
             let (group, machine) = (next.standing.group.clone(), Arc::clone(&next.machine));
@@ -173,7 +168,7 @@ impl Published {
             group: applied.of_replaced_group.clone().or_else(|| instance.caller.group.id()),
             role,
             leader: leader.and_then(|seat| membership.get_node(&seat)).map(|member| member.cluster.clone()),
-            revision: applied.machine.set().revision,
+            revision: applied.machine.policy().revision,
             reach: Reach::of(&quorum.voters),
             voters: quorum.voters,
             ended: None,

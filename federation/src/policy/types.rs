@@ -3,13 +3,14 @@
 use std::io::Cursor;
 
 use jiff::Timestamp;
-use portolan_topology::policy::{Extended, Owner, PolicyObject};
+use portolan_topology::policy::model::PolicyObject;
+use portolan_topology::policy::{Owner, Verified};
 use serde::{Deserialize, Serialize};
 
 openraft::declare_raft_types!(
     /// Portolan's instance of Raft: commands on policy objects, members named by their cluster.
     pub PolicyRaft:
-        D = Extended<Command>,
+        D = Command,
         R = Outcome,
         NodeId = u64,
         Node = Member,
@@ -29,9 +30,9 @@ impl std::fmt::Display for Member {
     }
 }
 
-/// A change of policy, applied as a whole or not at all.
+/// A change of policy, applied as a whole or not at all. `compat` implements the serde traits.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(remote = "Self", rename_all = "camelCase")]
 pub struct Command {
     /// What is to change.
     pub change: PolicyChange,
@@ -47,6 +48,9 @@ pub struct Command {
     pub by: String,
     /// The request time, by the clock of the receiving replica. Informational, and never compared.
     pub at: Timestamp,
+    /// The authenticated author.
+    #[serde(skip)]
+    pub verified: Option<Box<Verified>>,
 }
 
 /// What a command does.

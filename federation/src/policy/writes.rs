@@ -3,7 +3,6 @@
 use std::io;
 use std::time::Duration;
 
-use portolan_topology::policy::Extended;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::access::{Reason, WriteError};
@@ -14,7 +13,7 @@ use super::message::{Proposal, Refusal, Reply, Request};
 use super::seat::Seat;
 use super::server::{self, COMMIT_LIMIT};
 use super::status::Published;
-use super::types::{Command, Outcome};
+use super::types::Outcome;
 use super::voters::VotersChanged;
 
 /// How long a request waits for an election, and a read for this member to catch up.
@@ -27,15 +26,11 @@ const RETRY: Duration = Duration::from_millis(250);
 impl Seat {
     /// Writes through the leader, and returns once this member has applied the write. A write that changes nothing is
     /// not appended to the log.
-    pub async fn write(&self, command: Command) -> Result<Outcome, WriteError> {
-        self.propose(Extended::from(command).into()).await
-    }
-
     pub(super) async fn propose(&self, proposal: Proposal) -> Result<Outcome, WriteError> {
         // The leader confirms its quorum first. Without one, the write is certain not to be applied later.
         let index = self.read_index().await?;
         let command = &proposal.command;
-        let without_change = || self.outputs.published.borrow().machine.extended_outcome_without_change(command);
+        let without_change = || self.outputs.published.borrow().machine.precheck(command);
         if without_change().is_some()
             && self.wait_applied(index, PATIENCE).await.is_ok()
             && let Some(outcome) = without_change()

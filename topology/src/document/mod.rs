@@ -175,6 +175,12 @@ impl Document {
         Some(Spanned { value: node.text()?, span: node.span })
     }
 
+    /// The position of the value at `path`, unless it is absent or null.
+    pub(crate) fn span_at(&self, path: &[&str]) -> Option<Span> {
+        let node = path.iter().try_fold(&self.root, |node, key| node.get(key))?;
+        (!matches!(node.value, node::Value::Null)).then_some(node.span)
+    }
+
     /// Its `kind`.
     #[must_use]
     pub fn kind(&self) -> Option<&str> {

@@ -30,7 +30,7 @@ pub struct EffectivePolicy {
     pub custom_name: Option<String>,
     /// Slow start for new endpoints; `None` leaves it to each client's own behavior.
     pub warmup: Option<Warmup>,
-    /// When clients eject an endpoint. After [`Self::apply_modes`], read it with [`Self::explicit_outlier_detection`].
+    /// When clients eject an endpoint; `None` means each client's default. [`Self::apply_modes`] changes it.
     pub outlier_detection: Option<OutlierDetection>,
     /// The drains in force, by name.
     pub drains: Vec<ActiveDrain>,

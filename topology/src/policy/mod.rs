@@ -1,18 +1,29 @@
 //! TrafficPolicy and Drain objects, and the effective policy that they produce for a service.
 
+mod compat;
 pub mod document;
 mod drain;
 mod effective;
-mod extension;
 mod modes;
 mod scope;
 mod set;
+mod spec;
 mod traffic;
 
+pub use compat::{
+    Extended, Extension, PolicyObject, PolicySet, StoredPolicy, TrafficPolicy, TrafficPolicySpec, conflicts,
+};
 pub use drain::{Drain, DrainSpec};
 pub use effective::{ActiveDrain, EffectivePolicy};
-pub use extension::{Extended, Extension, Verified};
 pub use modes::ModeDefaults;
 pub use scope::{Scope, ScopeError};
-pub use set::{Conflict, Owner, PolicyObject, PolicySet, StoredPolicy, conflicts};
+pub use set::{Conflict, Owner, Verified};
 pub use traffic::*;
+
+/// The policy types with all fields, which Portolan's crates use. They may change in any release.
+#[doc(hidden)]
+pub mod model {
+    pub use super::document::parse_model as parse;
+    pub use super::set::{PolicyObject, PolicySet, StoredPolicy, conflicts};
+    pub use super::spec::{Effective, GATES, Gate, TrafficPolicy, TrafficPolicySpec};
+}

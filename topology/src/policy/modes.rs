@@ -1,10 +1,8 @@
 //! Resolves `pathHealth` and `capacityEstimate` for a service port.
 
-use std::time::Duration;
-
-use super::{EffectivePolicy, Extended, Extension, OutlierDetection, PolicySet, Strategy};
+use super::Strategy;
+use super::spec::Effective;
 use crate::feedback::{Mode, Modes};
-use crate::names::ServiceId;
 
 /// A cluster's modes for the services whose policies set none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -24,74 +22,22 @@ impl ModeDefaults {
     }
 }
 
-impl Extended<PolicySet> {
-    /// The modes of the port of `service` that is called `port`. Each field is inherited as in [`PolicySet::effective`].
+impl Effective {
+    /// The modes under this policy in a cluster with `defaults`.
     ///
     /// A mode that a policy sets always applies. A default of `Enforce` only observes degradation and capacity in two
     /// cases: with an `old_cluster`, which prevents policies from setting these fields, and for a service that is routed
     /// by key or `sharded`, because a shift would remap its keys.
     #[must_use]
-    pub fn modes(
-        &self,
-        service: &ServiceId,
-        port: Option<&str>,
-        defaults: ModeDefaults,
-        old_cluster: bool,
-        sharded: bool,
-    ) -> Modes {
-        let (mut set, mut strategy) = (Extension::default(), Strategy::default());
-        for policy in self.applying(service, port) {
-            let own = self.extension(&super::set::traffic_key(policy));
-            set.path_health = own.path_health.or(set.path_health);
-            set.capacity_estimate = own.capacity_estimate.or(set.capacity_estimate);
-            strategy = policy.spec.load_balancer.as_ref().map_or(strategy, |balancer| balancer.strategy);
-        }
-        let keyed = sharded || matches!(strategy, Strategy::RingHash | Strategy::Maglev | Strategy::PrefixAffinity);
+    pub fn resolve_modes(&self, defaults: ModeDefaults, old_cluster: bool, sharded: bool) -> Modes {
+        let keyed =
+            sharded || matches!(self.strategy, Strategy::RingHash | Strategy::Maglev | Strategy::PrefixAffinity);
         let limited =
             |default| if default == Mode::Enforce && (old_cluster || keyed) { Mode::Observe } else { default };
         Modes {
-            unreachable: set.path_health.unwrap_or(defaults.path_health),
-            degraded: set.path_health.unwrap_or(limited(defaults.path_health)),
-            capacity: set.capacity_estimate.unwrap_or(limited(defaults.capacity_estimate)),
-        }
-    }
-}
-
-/// [`EffectivePolicy`] has no field for path health, which only selects the default outlier detection. These two values
-/// of `outlier_detection` record it instead. No policy can have them, because its interval and error count are positive.
-const OFF: OutlierDetection = OutlierDetection {
-    consecutive_errors: 0,
-    interval: Duration::ZERO,
-    base_ejection_time: Duration::ZERO,
-    max_ejection_percent: 0,
-    eject_whole_locality: false,
-};
-const OBSERVE: OutlierDetection = OutlierDetection { eject_whole_locality: true, ..OFF };
-
-impl EffectivePolicy {
-    /// Records the part of `modes` that selects the clients' default outlier detection.
-    pub fn apply_modes(&mut self, modes: Modes) {
-        self.outlier_detection = self.explicit_outlier_detection().or(match modes.degraded {
-            Mode::Enforce => None,
-            Mode::Observe => Some(OBSERVE),
-            Mode::Off => Some(OFF),
-        });
-    }
-
-    /// The `outlierDetection` that a policy sets.
-    #[must_use]
-    pub fn explicit_outlier_detection(&self) -> Option<OutlierDetection> {
-        self.outlier_detection.filter(|detection| ![OFF, OBSERVE].contains(detection))
-    }
-
-    /// The mode for degraded paths that selects the default outlier detection, or `None` if a policy sets its own.
-    #[must_use]
-    pub fn default_outlier_detection(&self) -> Option<Mode> {
-        match self.outlier_detection {
-            None => Some(Mode::Enforce),
-            Some(OBSERVE) => Some(Mode::Observe),
-            Some(OFF) => Some(Mode::Off),
-            Some(_) => None,
+            unreachable: self.path_health.unwrap_or(defaults.path_health),
+            degraded: self.path_health.unwrap_or(limited(defaults.path_health)),
+            capacity: self.capacity_estimate.unwrap_or(limited(defaults.capacity_estimate)),
         }
     }
 }
@@ -102,8 +48,9 @@ mod tests {
 
     use super::*;
     use crate::feedback::Mode::{Enforce, Observe, Off};
+    use crate::names::ServiceId;
     use crate::policy::document::parse_extended;
-    use crate::policy::{Owner, StoredPolicy};
+    use crate::policy::{Extended, OutlierDetection, Owner, PolicySet, StoredPolicy};
 
     const NAMESPACE: &str = "{kind: Namespace, name: shop}";
     const SERVICE: &str = "{kind: Service, name: checkout}";

@@ -6,7 +6,8 @@ use std::fmt;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Drain, EffectivePolicy, TargetRef, TrafficPolicy};
+use super::spec::{Effective, TrafficPolicy};
+use super::{Drain, TargetRef};
 use crate::names::{ClusterName, ServiceId};
 
 /// A policy object of any kind.
@@ -24,8 +25,8 @@ impl PolicyObject {
     #[must_use]
     pub fn key(&self) -> String {
         match self {
-            Self::TrafficPolicy(policy) => traffic_key(policy),
-            Self::Drain(drain) => format!("Drain/{}", drain.name),
+            Self::TrafficPolicy(policy) => traffic_key(&policy.namespace, &policy.name),
+            Self::Drain(drain) => drain_key(&drain.name),
         }
     }
 }
@@ -50,6 +51,18 @@ impl fmt::Display for Owner {
     }
 }
 
+/// The authenticated author of a change. The change's `by` field is only a claim.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Verified {
+    /// The cluster whose certificate sent the change to the Raft leader.
+    pub cluster: String,
+    /// The name of the admin API token that this cluster accepted, if it requires tokens.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+}
+
 /// An object with the metadata of its latest change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -69,9 +82,9 @@ pub struct StoredPolicy {
     pub at: Timestamp,
 }
 
-/// All policy objects at one revision.
+/// All policy objects at one revision. `compat` implements the serde traits around the derived functions.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(remote = "Self", rename_all = "camelCase")]
 pub struct PolicySet {
     /// The revision of the last change.
     pub revision: u64,
@@ -84,27 +97,9 @@ impl PolicySet {
     /// overrides its Service's, which overrides its Namespace's. Of two policies on one target, only the older applies.
     /// `port` is `None` for an unnamed port, and for a query about all ports.
     #[must_use]
-    pub fn effective(&self, service: &ServiceId, port: Option<&str>, now: Timestamp) -> EffectivePolicy {
-        let mut effective = EffectivePolicy::default();
-        // Later policies override earlier ones.
-        for policy in self.applying(service, port) {
-            let spec = &policy.spec;
-            if let Some(locality) = &spec.locality {
-                effective.locality = locality.clone();
-            }
-            effective.capacity = spec.capacity.or(effective.capacity);
-            effective.timeout = spec.timeout.or(effective.timeout);
-            effective.retry = spec.retry.clone().or(effective.retry);
-            effective.connection = spec.connection.unwrap_or(effective.connection);
-            // `loadBalancer` is replaced as a whole, so a block without `warmup` does not inherit it.
-            if let Some(balancer) = &spec.load_balancer {
-                (effective.strategy, effective.warmup) = (balancer.strategy, balancer.warmup);
-                effective.hash_header.clone_from(&balancer.hash_header);
-                effective.choice_count = balancer.choice_count;
-                effective.custom_name.clone_from(&balancer.custom_name);
-            }
-            effective.outlier_detection = spec.outlier_detection.or(effective.outlier_detection);
-        }
+    pub fn effective(&self, service: &ServiceId, port: Option<&str>, now: Timestamp) -> Effective {
+        let mut effective = Effective::default();
+        self.applying(service, port).for_each(|policy| effective.merge(&policy.spec));
         for stored in self.objects.values() {
             if let PolicyObject::Drain(drain) = &stored.object
                 && drain.spec.is_active(service, now)
@@ -116,7 +111,7 @@ impl PolicySet {
     }
 
     /// The policies that apply to a port: the Namespace's, the Service's, then the port's own.
-    pub(super) fn applying(&self, service: &ServiceId, port: Option<&str>) -> impl Iterator<Item = &TrafficPolicy> {
+    fn applying(&self, service: &ServiceId, port: Option<&str>) -> impl Iterator<Item = &TrafficPolicy> {
         let by_namespace = self
             .oldest(service, |target| matches!(target, TargetRef::Namespace { name } if name == service.namespace()));
         let by_name = |wanted: Option<&str>| {
@@ -174,15 +169,19 @@ pub fn conflicts(set: &PolicySet) -> BTreeMap<String, Vec<Conflict>> {
             let winner = *holders.entry((&policy.namespace, target)).or_insert(&policy.name);
             if winner != policy.name {
                 let conflict = Conflict { target: target.clone(), winner: winner.to_owned() };
-                conflicts.entry(traffic_key(policy)).or_default().push(conflict);
+                conflicts.entry(traffic_key(&policy.namespace, &policy.name)).or_default().push(conflict);
             }
         }
     }
     conflicts
 }
 
-pub(super) fn traffic_key(policy: &TrafficPolicy) -> String {
-    format!("TrafficPolicy/{}/{}", policy.namespace, policy.name)
+pub(super) fn traffic_key(namespace: &str, name: &str) -> String {
+    format!("TrafficPolicy/{namespace}/{name}")
+}
+
+pub(super) fn drain_key(name: &str) -> String {
+    format!("Drain/{name}")
 }
 
 #[cfg(test)]

@@ -1,7 +1,4 @@
-//! The validated `TrafficPolicy`: how a service's traffic is routed, balanced and protected.
-//!
-//! Every field of [`TrafficPolicySpec`] is optional. For each top-level field, a Service's policy overrides its
-//! Namespace's. A field that neither sets has the default documented here.
+//! The values of a `TrafficPolicy`'s fields: how a service's traffic is routed, balanced and protected.
 
 use std::time::Duration;
 
@@ -9,40 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::{ClusterName, RegionName};
 use crate::topology::WeightedRegion;
-
-/// A TrafficPolicy.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct TrafficPolicy {
-    /// Its namespace, which is also that of its targets.
-    pub namespace: String,
-    /// Its name, unique in the namespace.
-    pub name: String,
-    /// Its specification.
-    pub spec: TrafficPolicySpec,
-}
-
-/// The specification of a TrafficPolicy.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct TrafficPolicySpec {
-    /// The policy's targets; at least one.
-    pub target_refs: Vec<TargetRef>,
-    /// Where traffic goes.
-    pub locality: Option<LocalityPolicy>,
-    /// The capacity of one ready endpoint of weight 1.
-    pub capacity: Option<Capacity>,
-    /// The total time that a request may take, including retries.
-    pub timeout: Option<Duration>,
-    /// The retry policy.
-    pub retry: Option<Retry>,
-    /// The connect timeout and concurrency limits.
-    pub connection: Option<Connection>,
-    /// How endpoints are picked.
-    pub load_balancer: Option<LoadBalancer>,
-    /// When clients eject an endpoint.
-    pub outlier_detection: Option<OutlierDetection>,
-}
 
 /// The target of a policy.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]

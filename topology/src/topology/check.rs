@@ -1,9 +1,10 @@
 //! Validates the topology file. Validation continues after an error, so that one run reports all of them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use super::file::{API_VERSION, ClusterEntry, ControlPlaneEntry, FailoverEntry, File, LinkEntry, RegionEntry};
-use super::{Cluster, ControlPlane, DEFAULT_PEER_PORT, Extension, Link, Region, Topology, WeightedRegion};
+use super::{Cluster, ControlPlane, DEFAULT_PEER_PORT, FullTopology, Link, Region, Topology, WeightedRegion};
 use crate::address::HostPort;
 use crate::diagnostic::{Report, Span, one_of};
 use crate::document::{List, Spanned};
@@ -31,7 +32,7 @@ impl<'a> Checks<'a> {
         }
     }
 
-    pub(super) fn topology(mut self, file: File) -> (Topology, Extension) {
+    pub(super) fn topology(mut self, file: File) -> FullTopology {
         for (field, given, known) in [("apiVersion", &file.api_version, API_VERSION), ("kind", &file.kind, "Topology")]
         {
             if given.value != known {
@@ -48,14 +49,14 @@ impl<'a> Checks<'a> {
         let regions = self.regions(file.spec.regions);
         let links = self.links(&regions, file.spec.links);
         let failover = self.failover(&regions, file.spec.failover);
-        let mut topology = Topology { name: file.metadata.name.value, regions, links, failover, hash: 0 };
+        let topology = Topology { name: file.metadata.name.value, regions, links, failover, hash: 0 };
         let config = topology.config_clusters().map(|cluster| &cluster.name);
         let policy_writers = (!self.writers.is_empty()).then(|| self.writers.iter().chain(config).cloned().collect());
-        let extension = Extension { policy_writers };
-        topology.hash = topology.extended_hash(&extension);
+        let mut topology = FullTopology { base: Arc::new(topology), policy_writers };
+        Arc::make_mut(&mut topology.base).hash = topology.full_hash();
         self.voters(&topology, place);
         self.advice(&topology);
-        (topology, extension)
+        topology
     }
 
     fn regions(&mut self, entries: Spanned<List<RegionEntry>>) -> Vec<Region> {

@@ -1,11 +1,11 @@
-//! The format of the topology file, and its conversion to a validated [`Topology`].
+//! The format of the topology file, and its conversion to a validated [`FullTopology`].
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+use super::FullTopology;
 use super::check::Checks;
-use super::{Extension, Topology};
 use crate::diagnostic::{Diagnostics, Warning};
 use crate::document::{self, Fields, List, Spanned};
 use crate::duration::DurationText;
@@ -81,21 +81,16 @@ pub(super) struct FailoverEntry {
     pub(super) weight: u32,
 }
 
-impl Topology {
+impl FullTopology {
     /// Reads and checks a topology file, YAML or JSON. `file` is its name in messages.
     pub fn parse(file: &str, text: &str) -> Result<(Self, Vec<Warning>), Diagnostics> {
-        Self::parse_extended(file, text).map(|(topology, _, warnings)| (topology, warnings))
-    }
-
-    /// Like [`Topology::parse`], and also returns the fields that a `Topology` cannot hold.
-    pub fn parse_extended(file: &str, text: &str) -> Result<(Self, Extension, Vec<Warning>), Diagnostics> {
         let document = document::parse_one(file, text)?;
         let mut report = document.report();
         let topology =
             document.read_into(Fields::Known, &mut report).map(|file: File| Checks::new(&mut report).topology(file));
         let warnings = report.finish()?;
         match topology {
-            Some((topology, extension)) => Ok((topology, extension, warnings)),
+            Some(topology) => Ok((topology, warnings)),
             None => Err(document.refuse("the topology could not be read")),
         }
     }

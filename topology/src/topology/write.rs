@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Cluster, Extension, Link, Region, Topology, WeightedRegion};
+use super::{Cluster, FullTopology, Link, Region, Topology, WeightedRegion};
 use crate::address::HostPort;
 use crate::duration::DurationText;
 use crate::names::{ClusterName, NetworkName, RegionName, ZoneName};
@@ -112,7 +112,7 @@ impl<'a> File<'a> {
 }
 
 impl Topology {
-    /// The topology as a file, every default spelled out and without an [`Extension`].
+    /// The topology as a file, every default spelled out and without an [`Extension`](super::Extension).
     #[must_use]
     pub fn to_yaml(&self) -> String {
         // Serializing plain structs to a string cannot fail, and the parser would reject the empty fallback.
@@ -124,12 +124,14 @@ impl Topology {
     pub fn content_hash(&self) -> u64 {
         xxh3_64(&serde_json::to_vec(&File::of(self)).unwrap_or_default())
     }
+}
 
-    /// The content hash, combined with `extension` if that sets a field.
-    pub(super) fn extended_hash(&self, extension: &Extension) -> u64 {
-        if *extension == Extension::default() {
+impl FullTopology {
+    /// The content hash, combined with the fields that 0.1.0 lacks if any is set.
+    pub(super) fn full_hash(&self) -> u64 {
+        if serde_json::to_string(self).is_ok_and(|added| added == "{}") {
             return self.content_hash();
         }
-        xxh3_64(&serde_json::to_vec(&(File::of(self), extension)).unwrap_or_default())
+        xxh3_64(&serde_json::to_vec(&(File::of(self), self)).unwrap_or_default())
     }
 }

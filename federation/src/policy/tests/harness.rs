@@ -151,7 +151,8 @@ impl Group {
             Config { cluster: name.clone(), topology: self.topology.subscribe(), heartbeat_floor: self.heartbeat };
         let wire = Arc::new(Wire { from: name, wires: Arc::clone(&self.wires) });
         let mut rng = StdRng::seed_from_u64(self.seed);
-        let policy = Seat::start_with(config, self.extension.subscribe(), disk, wire, &mut rng).await?;
+        let rights = Rights::Released(config.topology.clone(), self.extension.subscribe());
+        let policy = Seat::start_with(config, rights, disk, wire, &mut rng).await?;
         self.wires.nodes.lock().insert(cluster.to_owned(), policy.clone());
         Ok(policy)
     }

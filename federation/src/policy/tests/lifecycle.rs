@@ -9,7 +9,8 @@ async fn of_writes_that_were_checked_against_the_same_drains_only_one_is_committ
     let checked = revision(&write_at_last(&nodes[0], command("old", 10)).await);
     let policies: Vec<_> = nodes.iter().cloned().map(Policy::Seat).collect();
     let writes = policies.iter().zip(NAMES);
-    let writes = writes.map(|(policy, name)| policy.write_unless_drains_changed(command(name, 100).into(), checked));
+    let drain = |name| serde_json::from_value(serde_json::json!(command(name, 100))).unwrap();
+    let writes = writes.map(|(policy, name)| policy.submit(drain(name), Some(checked)));
     let outcomes = futures::future::try_join_all(writes).await.unwrap();
     let winner = outcomes.iter().position(|outcome| matches!(outcome, Outcome::Applied { .. })).unwrap();
     let conflict = Outcome::Conflict { key: format!("Drain/{}", NAMES[winner]), found: revision(&outcomes[winner]) };

@@ -22,7 +22,7 @@ async fn the_leader_records_the_senders_cluster_whatever_the_sender_claims() {
         (verified.cluster, verified.token) = ("another".to_owned(), Some("ci".to_owned()));
         // The first release reads the same command.
         assert_eq!(record::decode::<Command>(&record::encode(&claimed).unwrap()).unwrap(), claimed.base);
-        node.propose(claimed.into()).await.unwrap();
+        Policy::Seat(node.clone()).write_extended(claimed).await.unwrap();
     }
     // The first release claims nothing.
     nodes[3].write(command("last", 10)).await.unwrap();

@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::{Extended, Extension, PolicyObject};
+pub use super::compat::{check_against, parse, parse_extended};
+use super::model::{GATES, PolicyObject};
 use crate::diagnostic::{Diagnostics, Report, Span, one_of};
 use crate::document::{self, Document, Fields, Spanned};
 use crate::names::{check_label, check_subdomain};
@@ -20,42 +21,34 @@ use crate::topology::{API_VERSION, Topology};
 
 /// Parses and validates all policy objects in `text`; `file` is its name in messages. With a topology, the regions,
 /// zones and clusters that they name must exist in it.
-pub fn parse_extended(
+#[doc(hidden)]
+pub fn parse_model(file: &str, text: &str, topology: Option<&Topology>) -> Result<Vec<PolicyObject>, Diagnostics> {
+    read(file, text, topology, |_| None)
+}
+
+/// Returns the end of the error message if the caller's types cannot hold a field.
+type Unreadable = fn(&str) -> Option<&'static str>;
+
+pub(super) fn read(
     file: &str,
     text: &str,
     topology: Option<&Topology>,
-) -> Result<Extended<Vec<PolicyObject>>, Diagnostics> {
-    read(file, text, topology, true)
-}
-
-/// Like [`parse_extended`], but rejects the fields of an [`Extension`], which its result cannot hold.
-pub fn parse(file: &str, text: &str, topology: Option<&Topology>) -> Result<Vec<PolicyObject>, Diagnostics> {
-    read(file, text, topology, false).map(|objects| objects.base)
-}
-
-fn read(
-    file: &str,
-    text: &str,
-    topology: Option<&Topology>,
-    extended: bool,
-) -> Result<Extended<Vec<PolicyObject>>, Diagnostics> {
+    unreadable: Unreadable,
+) -> Result<Vec<PolicyObject>, Diagnostics> {
     let documents: Vec<_> = document::parse(file, text)?.into_iter().flat_map(Document::items).collect();
-    let mut objects = Extended::from(Vec::new());
+    let mut objects = Vec::new();
     let mut refused: Option<Diagnostics> = None;
     let mut keys = BTreeSet::new();
     for document in &documents {
         let mut report = document.report();
-        let object = Checks { report: &mut report, topology, extended }.object(document);
-        if let Some((object, _)) = &object
+        let object = Checks { report: &mut report, topology, unreadable }.object(document);
+        if let Some(object) = &object
             && !keys.insert(object.key())
         {
             report.error(document.span(), format!("duplicate object {}", object.key()));
         }
         match (report.finish(), object) {
-            (Ok(_), Some((object, extension))) => {
-                objects.set_extension(&object.key(), extension);
-                objects.base.push(object);
-            }
+            (Ok(_), Some(object)) => objects.push(object),
             (Ok(_), None) => return Err(document.refuse("the object could not be read")),
             (Err(mistakes), _) => match &mut refused {
                 Some(refused) => refused.append(mistakes),
@@ -67,11 +60,6 @@ fn read(
         Some(refused) => Err(refused),
         None => Ok(objects),
     }
-}
-
-/// Checks that every name that `object` refers to exists in `topology`. Error positions refer to its serialized YAML.
-pub fn check_against(object: &PolicyObject, topology: &Topology) -> Result<(), Diagnostics> {
-    parse(&object.key(), &object.to_yaml(), Some(topology)).map(drop)
 }
 
 /// `metadata`, including the server-populated fields.
@@ -114,12 +102,11 @@ struct Object<S> {
 struct Checks<'a> {
     report: &'a mut Report,
     topology: Option<&'a Topology>,
-    /// Whether the fields of an [`Extension`] are accepted.
-    extended: bool,
+    unreadable: Unreadable,
 }
 
 impl Checks<'_> {
-    fn object(&mut self, document: &Document) -> Option<(PolicyObject, Extension)> {
+    fn object(&mut self, document: &Document) -> Option<PolicyObject> {
         match document.text_at(&["apiVersion"]) {
             None => {
                 self.report
@@ -143,16 +130,13 @@ impl Checks<'_> {
             Some(Spanned { value: "TrafficPolicy", .. }) => {
                 let object: Object<traffic::Spec> = document.read_into(Fields::Known, self.report)?;
                 let (name, namespace) = self.namespaced(&object.metadata);
-                let extension = self.extension(&object.spec);
-                Some((
-                    PolicyObject::TrafficPolicy(Box::new(self.traffic_policy(name, namespace, object.spec))),
-                    extension,
-                ))
+                self.readable(document);
+                Some(PolicyObject::TrafficPolicy(Box::new(self.traffic_policy(name, namespace, object.spec))))
             }
             Some(Spanned { value: "Drain", .. }) => {
                 let object: Object<drain::Spec> = document.read_into(Fields::Known, self.report)?;
                 let name = self.cluster_scoped(&object.metadata);
-                self.drain(name, object.spec).map(|drain| (PolicyObject::Drain(drain), Extension::default()))
+                self.drain(name, object.spec).map(PolicyObject::Drain)
             }
             Some(other) => {
                 self.report
@@ -160,6 +144,14 @@ impl Checks<'_> {
                     .expected(one_of(kinds))
                     .nearest(other.value, kinds);
                 None
+            }
+        }
+    }
+
+    fn readable(&mut self, document: &Document) {
+        for field in GATES.iter().flat_map(|gate| gate.fields) {
+            if let Some((hint, span)) = (self.unreadable)(field).zip(document.span_at(&["spec", field])) {
+                self.report.error(span, format!("this program cannot read `spec.{field}`{hint}"));
             }
         }
     }

@@ -8,8 +8,8 @@ use proptest::strategy::Strategy;
 
 use super::*;
 use crate::names::{RegionName, ServiceId};
-use crate::policy::Strategy as Balancer;
 use crate::policy::*;
+use crate::policy::{PolicyObject, Strategy as Balancer};
 use crate::topology::WeightedRegion;
 
 const TOPOLOGY: &str = include_str!("../../../../examples/three-regions/topology.yaml");
@@ -674,4 +674,22 @@ fn an_invalid_mode_is_reported_with_its_position_and_the_choices() {
 fn parse_does_not_drop_an_extension_silently() {
     let error = parse("p", &policy("  pathHealth: Off"), None).unwrap_err().to_string();
     assert!(error.contains("`spec.pathHealth`") && error.contains("parse_extended"), "{error}");
+}
+
+#[test]
+fn every_field_that_the_first_release_lacks_declares_its_peer_feature() {
+    // Some fields are not serialized with the spec, but `Debug` lists them all.
+    let fields = |spec: &dyn std::fmt::Debug| -> BTreeSet<String> {
+        format!("{spec:#?}").lines().filter_map(|line| Some(line.split_once(':')?.0.trim().replace('_', ""))).collect()
+    };
+    let added = &fields(&model::TrafficPolicySpec::default()) - &fields(&TrafficPolicySpec::default());
+    let declared = GATES.iter().flat_map(|gate| gate.fields).map(|field| field.to_lowercase());
+    assert_eq!(added, declared.collect(), "each added field must be in `GATES`");
+
+    let gated = |spec| {
+        let gates = model::parse("p", &policy(spec), None).unwrap()[0].gates();
+        Vec::from_iter(gates.into_iter().map(|(gate, fields)| (gate.feature, fields)))
+    };
+    assert_eq!(gated("  timeout: 1s"), []);
+    assert_eq!(gated("  capacityEstimate: Off"), [("policy-feedback-fields", vec!["capacityEstimate"])]);
 }

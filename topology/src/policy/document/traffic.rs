@@ -12,9 +12,10 @@ use crate::document::{List, Spanned};
 use crate::duration::DurationText;
 use crate::feedback::Mode;
 use crate::names::{ClusterName, RegionName, check_label};
+use crate::policy::model::{TrafficPolicy, TrafficPolicySpec};
 use crate::policy::{
-    Backoff, Capacity, Connection, Extension, Failback, LoadBalancer, LocalityPolicy, OutlierDetection, Preference,
-    Retry, RetryOn, Strategy, TargetRef, TrafficPolicy, TrafficPolicySpec, Warmup, WeightedCluster,
+    Backoff, Capacity, Connection, Failback, LoadBalancer, LocalityPolicy, OutlierDetection, Preference, Retry,
+    RetryOn, Strategy, TargetRef, Warmup, WeightedCluster,
 };
 use crate::topology::WeightedRegion;
 
@@ -216,23 +217,10 @@ impl Checks<'_> {
             connection: spec.connection.map(|connection| self.connection(&connection)),
             load_balancer: spec.load_balancer.map(|balancer| self.load_balancer(&balancer)),
             outlier_detection: spec.outlier_detection.map(|entry| self.outlier_detection(&entry)),
+            path_health: spec.path_health.map(|mode| mode.value.0),
+            capacity_estimate: spec.capacity_estimate.map(|mode| mode.value.0),
         };
         TrafficPolicy { namespace, name, spec }
-    }
-
-    pub(super) fn extension(&mut self, spec: &Spec) -> Extension {
-        let mut mode = |field: &str, given: &Option<Spanned<ModeEntry>>| {
-            let given = given.as_ref()?;
-            if !self.extended {
-                let message = format!("this program cannot read `spec.{field}`; it must use `parse_extended`");
-                self.report.error(given.span, message);
-            }
-            Some(given.value.0)
-        };
-        Extension {
-            path_health: mode("pathHealth", &spec.path_health),
-            capacity_estimate: mode("capacityEstimate", &spec.capacity_estimate),
-        }
     }
 
     fn target_refs(&mut self, namespace: &str, entries: Spanned<List<TargetRefEntry>>) -> Vec<TargetRef> {

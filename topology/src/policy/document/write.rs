@@ -4,10 +4,11 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::duration::DurationText;
+use crate::feedback::Mode;
 use crate::names::{RegionName, ServiceId};
+use crate::policy::model::{GATES, Gate, PolicyObject, TrafficPolicy};
 use crate::policy::{
-    self, Capacity, Drain, Extended, Extension, LocalityPolicy, PolicyObject, Preference, Retry, RetryOn, Scope,
-    TargetRef, TrafficPolicy, WeightedCluster,
+    self, Capacity, Drain, LocalityPolicy, Preference, Retry, RetryOn, Scope, TargetRef, WeightedCluster,
 };
 use crate::topology::{API_VERSION, WeightedRegion};
 
@@ -52,8 +53,10 @@ struct TrafficSpec<'a> {
     timeout: Option<DurationText>,
     #[serde(skip_serializing_if = "Option::is_none")]
     retry: Option<RetrySpec<'a>>,
-    #[serde(flatten)]
-    extension: Extension,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    path_health: Option<Mode>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    capacity_estimate: Option<Mode>,
 }
 
 #[derive(Serialize)]
@@ -263,7 +266,7 @@ impl OutlierDetection {
 }
 
 impl<'a> TrafficSpec<'a> {
-    fn of(policy: &'a TrafficPolicy, extension: Extension) -> Self {
+    fn of(policy: &'a TrafficPolicy) -> Self {
         let spec = &policy.spec;
         Self {
             target_refs: spec.target_refs.iter().map(Target::of).collect(),
@@ -274,7 +277,8 @@ impl<'a> TrafficSpec<'a> {
             outlier_detection: spec.outlier_detection.map(OutlierDetection::of),
             timeout: spec.timeout.map(DurationText),
             retry: spec.retry.as_ref().map(RetrySpec::of),
-            extension,
+            path_health: spec.path_health,
+            capacity_estimate: spec.capacity_estimate,
         }
     }
 }
@@ -297,14 +301,14 @@ impl<'a> DrainSpec<'a> {
 }
 
 impl<'a> Written<'a> {
-    fn of(object: &'a PolicyObject, extension: Extension) -> Self {
+    fn of(object: &'a PolicyObject) -> Self {
         let api_version = API_VERSION;
         match object {
             PolicyObject::TrafficPolicy(policy) => Self::TrafficPolicy(Box::new(Object {
                 api_version,
                 kind: "TrafficPolicy",
                 metadata: Metadata { name: &policy.name, namespace: Some(&policy.namespace) },
-                spec: TrafficSpec::of(policy, extension),
+                spec: TrafficSpec::of(policy),
             })),
             PolicyObject::Drain(drain) => Self::Drain(Object {
                 api_version,
@@ -314,41 +318,28 @@ impl<'a> Written<'a> {
             }),
         }
     }
-
-    fn yaml(&self) -> String {
-        // Serializing plain structs to a string cannot fail, and the empty fallback parses to no object.
-        serde_saphyr::to_string(self).unwrap_or_default()
-    }
-
-    fn json(&self) -> serde_json::Value {
-        serde_json::to_value(self).unwrap_or_default()
-    }
-}
-
-impl Extended<PolicyObject> {
-    /// The object as YAML; [`super::parse_extended`] reads an equal object from it.
-    #[must_use]
-    pub fn to_yaml(&self) -> String {
-        Written::of(self, self.extension(&self.key())).yaml()
-    }
-
-    /// The object as JSON, in the same shape.
-    #[must_use]
-    pub fn to_json(&self) -> serde_json::Value {
-        Written::of(self, self.extension(&self.key())).json()
-    }
 }
 
 impl PolicyObject {
-    /// The object as YAML; [`super::parse`] reads an equal object from it.
+    /// The object as YAML, which parses back to an equal object.
     #[must_use]
     pub fn to_yaml(&self) -> String {
-        Written::of(self, Extension::default()).yaml()
+        // Serializing plain structs to a string cannot fail, and the empty fallback parses to no object.
+        serde_saphyr::to_string(&Written::of(self)).unwrap_or_default()
     }
 
     /// The object as JSON, in the same shape.
     #[must_use]
     pub fn to_json(&self) -> serde_json::Value {
-        Written::of(self, Extension::default()).json()
+        serde_json::to_value(Written::of(self)).unwrap_or_default()
+    }
+
+    /// The gates of the fields that the object sets, each with those fields.
+    #[must_use]
+    pub fn gates(&self) -> Vec<(&'static Gate, Vec<&'static str>)> {
+        let document = self.to_json();
+        let set =
+            |gate: &Gate| Vec::from_iter(gate.fields.iter().copied().filter(|it| document["spec"].get(it).is_some()));
+        GATES.iter().map(|gate| (gate, set(gate))).filter(|(_, fields)| !fields.is_empty()).collect()
     }
 }

@@ -1,11 +1,11 @@
 use std::time::Duration;
 
 use super::*;
-use crate::policy::document;
+use crate::policy::model;
 
 /// A set of the objects of `text`, each written one revision after the one before.
 fn set(text: &str) -> PolicySet {
-    let objects = document::parse("policies", text, None).unwrap_or_else(|refused| panic!("{refused}"));
+    let objects = model::parse("policies", text, None).unwrap_or_else(|refused| panic!("{refused}"));
     let stored = (1..).zip(objects).map(|(revision, object)| {
         let at = Timestamp::UNIX_EPOCH;
         (
@@ -26,11 +26,11 @@ fn policy(name: &str, target: &str, spec: &str) -> String {
 const NAMESPACE: &str = "{kind: Namespace, name: shop}";
 const CHECKOUT: &str = "{kind: Service, name: checkout}";
 
-fn effective(set: &PolicySet) -> EffectivePolicy {
+fn effective(set: &PolicySet) -> Effective {
     of_port(set, None)
 }
 
-fn of_port(set: &PolicySet, port: Option<&str>) -> EffectivePolicy {
+fn of_port(set: &PolicySet, port: Option<&str>) -> Effective {
     set.effective(&"checkout.shop".parse().unwrap(), port, Timestamp::UNIX_EPOCH)
 }
 
@@ -43,7 +43,7 @@ fn a_service_beats_its_namespace_top_level_field_by_field() {
     for text in [format!("{namespace}{service}"), format!("{service}{namespace}")] {
         let effective = effective(&set(&text));
         assert_eq!(effective.timeout, Some(Duration::from_secs(2)));
-        assert_eq!(effective.retry.unwrap().attempts, 5);
+        assert_eq!(effective.retry.as_ref().unwrap().attempts, 5);
         assert_eq!(effective.connection.max_requests, 7);
         // There is no deep merge: the Service's `locality` replaces the Namespace's entirely.
         assert_eq!(effective.locality.target_utilization_percent, 80);
@@ -57,7 +57,7 @@ fn a_port_beats_its_service_and_leaves_the_other_ports_alone() {
     for text in [format!("{service}{port}"), format!("{port}{service}")] {
         let set = set(&text);
         let admin = of_port(&set, Some("admin"));
-        assert_eq!((admin.timeout, admin.retry.unwrap().attempts), (Some(Duration::from_secs(9)), 5));
+        assert_eq!((admin.timeout, admin.base.retry.unwrap().attempts), (Some(Duration::from_secs(9)), 5));
         for other in [None, Some("grpc")] {
             assert_eq!(of_port(&set, other).timeout, Some(Duration::from_secs(2)), "{other:?}");
         }
@@ -71,7 +71,7 @@ fn of_two_policies_on_one_target_only_the_older_holds() {
     let younger = policy("aa-younger", CHECKOUT, "timeout: 2s, retry: {attempts: 3}");
     let set = set(&format!("{older}{younger}"));
     let effective = effective(&set);
-    assert_eq!((effective.timeout, effective.retry), (Some(Duration::from_secs(1)), None));
+    assert_eq!((effective.timeout, effective.base.retry), (Some(Duration::from_secs(1)), None));
     let conflicts = conflicts(&set);
     assert_eq!(conflicts.keys().collect::<Vec<_>>(), ["TrafficPolicy/shop/aa-younger"]);
     assert_eq!(conflicts["TrafficPolicy/shop/aa-younger"][0].winner, "zz-older");
