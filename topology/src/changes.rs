@@ -135,10 +135,10 @@ mod tests {
     type Map = BTreeMap<i32, &'static str>;
 
     #[test]
-    fn what_came_went_or_changed_is_told_in_order() {
+    fn what_came_went_or_changed_is_reported_in_order() {
         let before = BTreeMap::from([(1, "a"), (2, "b"), (4, "d"), (9, "i")]);
         let now = BTreeMap::from([(0, "z"), (2, "b"), (3, "c"), (4, "D")]);
-        let told = |before: &Map, now: &Map| -> Vec<(i32, Option<&'static str>, Option<&'static str>)> {
+        let listed = |before: &Map, now: &Map| -> Vec<(i32, Option<&'static str>, Option<&'static str>)> {
             let changes = changes(before, now, |a, b| a == b);
             changes.map(|Change { key, before, now }| (*key, before.copied(), now.copied())).collect()
         };
@@ -149,8 +149,8 @@ mod tests {
             (4, Some("d"), Some("D")),
             (9, Some("i"), None),
         ];
-        assert_eq!(told(&before, &now), expected);
-        assert!(told(&now, &now).is_empty());
+        assert_eq!(listed(&before, &now), expected);
+        assert!(listed(&now, &now).is_empty());
     }
 
     #[test]

@@ -140,8 +140,8 @@ impl Diagnostics {
 impl fmt::Display for Diagnostics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&self.first, f)?;
-        for mistake in self.rest.iter().take(SHOWN - 1) {
-            write!(f, "\n{mistake}")?;
+        for error in self.rest.iter().take(SHOWN - 1) {
+            write!(f, "\n{error}")?;
         }
         match self.count().saturating_sub(SHOWN) {
             0 => Ok(()),
@@ -189,9 +189,9 @@ impl Source {
 
     /// Rejects the document with a single error.
     pub fn refuse(&self, span: Span, message: impl Into<String>) -> Diagnostics {
-        let mut mistakes = vec![self.diagnostic(Severity::Error, span, message.into())];
-        self.quote(&mut mistakes);
-        Diagnostics { first: Box::new(mistakes.remove(0)), rest: Vec::new(), omitted: 0 }
+        let mut errors = vec![self.diagnostic(Severity::Error, span, message.into())];
+        self.quote(&mut errors);
+        Diagnostics { first: Box::new(errors.remove(0)), rest: Vec::new(), omitted: 0 }
     }
 
     /// Sorts `diagnostics` by position and gives each its excerpt, in one pass over the text.
@@ -247,7 +247,7 @@ fn excerpt(span: Span, line: &str) -> String {
 #[derive(Debug, Clone)]
 pub struct Report {
     source: Source,
-    mistakes: Vec<Diagnostic>,
+    errors: Vec<Diagnostic>,
     warnings: Vec<Diagnostic>,
     omitted: usize,
 }
@@ -256,16 +256,16 @@ impl Report {
     /// An empty report.
     #[must_use]
     pub fn new(source: Source) -> Self {
-        Self { source, mistakes: Vec::new(), warnings: Vec::new(), omitted: 0 }
+        Self { source, errors: Vec::new(), warnings: Vec::new(), omitted: 0 }
     }
 
     /// Adds an error at `span`; complete it with [`Diagnostic::expected`] and [`Diagnostic::nearest`].
     pub fn error(&mut self, span: Span, message: impl Into<String>) -> &mut Diagnostic {
-        if self.mistakes.len() == KEPT {
-            self.mistakes.pop();
+        if self.errors.len() == KEPT {
+            self.errors.pop();
             self.omitted += 1;
         }
-        self.mistakes.push_mut(self.source.diagnostic(Severity::Error, span, message.into()))
+        self.errors.push_mut(self.source.diagnostic(Severity::Error, span, message.into()))
     }
 
     /// Adds a warning at `span`.
@@ -279,18 +279,18 @@ impl Report {
     /// Whether an error was reported.
     #[must_use]
     pub fn has_errors(&self) -> bool {
-        !self.mistakes.is_empty()
+        !self.errors.is_empty()
     }
 
     /// Returns all errors, or the warnings if there are no errors. Both are ordered by position.
     pub fn finish(mut self) -> Result<Vec<Warning>, Diagnostics> {
-        self.source.quote(&mut self.mistakes);
+        self.source.quote(&mut self.errors);
         self.source.quote(&mut self.warnings);
         // A document may be read more than once.
         self.warnings.dedup();
-        let mut mistakes = self.mistakes.into_iter();
-        match mistakes.next() {
-            Some(first) => Err(Diagnostics { first: Box::new(first), rest: mistakes.collect(), omitted: self.omitted }),
+        let mut errors = self.errors.into_iter();
+        match errors.next() {
+            Some(first) => Err(Diagnostics { first: Box::new(first), rest: errors.collect(), omitted: self.omitted }),
             None => Ok(self.warnings.into_iter().map(Warning).collect()),
         }
     }

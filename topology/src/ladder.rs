@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn every_zone_of_every_cluster_has_a_ladder_to_every_place() {
+    fn every_zone_of_every_cluster_has_a_ladder_to_every_locality() {
         let topology = topology(EXAMPLE);
         let ladders = ladders(&topology);
         assert_eq!(ladders.len(), 12);

@@ -199,7 +199,7 @@ impl EndpointCounts {
 
     /// The endpoints that are not terminating, ready or not. The ready fraction is measured against them, so that a
     /// scale-down does not count as a failure.
-    pub(crate) fn staying(&self) -> u32 {
+    pub(crate) fn not_terminating(&self) -> u32 {
         // Gossiped counts and endpoint lists arrive separately and may disagree. A ready endpoint is never terminating.
         self.total.saturating_sub(self.draining).max(self.ready.min(self.total))
     }

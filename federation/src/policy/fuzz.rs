@@ -55,17 +55,18 @@ pub(crate) fn raft_frame(body: &[u8]) {
     }
 }
 
-struct NoSeat;
+struct NoMember;
 
 #[async_trait::async_trait]
-impl ToSeat for NoSeat {
+impl ToSeat for NoMember {
     async fn call(&self, _: Vec<u8>) -> io::Result<Vec<u8>> {
         Err(io::ErrorKind::NotConnected.into())
     }
 }
 
 fn open_copy(disk: MemoryDisk) -> Copy {
-    Copy::open("0".parse().expect("it is a name"), Arc::new(NoSeat), Arc::new(disk)).expect("a damaged copy is ignored")
+    Copy::open("0".parse().expect("it is a name"), Arc::new(NoMember), Arc::new(disk))
+        .expect("a damaged copy is ignored")
 }
 
 pub(crate) async fn news(body: &[u8]) {

@@ -7,7 +7,7 @@ use std::ops::Range;
 use rand::{Rng, RngExt};
 use tokio::sync::watch;
 
-use super::storage::{GROUP, REPLACES, SEAT, Storage, Write, put};
+use super::storage::{GROUP, MEMBER_ID, REPLACES, Storage, Write, put};
 
 /// A group's id, and the groups that it has replaced by a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,11 +86,11 @@ impl Group {
 
 /// This member's id. It is created, durably, at the first start.
 pub(super) async fn seat(storage: &Storage, rng: &mut impl Rng) -> io::Result<u64> {
-    if let Some(seat) = storage.get(SEAT)? {
+    if let Some(seat) = storage.get(MEMBER_ID)? {
         return Ok(seat);
     }
-    let seat = new_seat(rng);
-    storage.commit(vec![put(SEAT, &seat)?]).await?;
+    let seat = new_member_id(rng);
+    storage.commit(vec![put(MEMBER_ID, &seat)?]).await?;
     Ok(seat)
 }
 
@@ -98,6 +98,6 @@ pub(super) async fn seat(storage: &Storage, rng: &mut impl Rng) -> io::Result<u6
 pub(super) const PLACEHOLDERS: Range<u64> = 1..1 << 12;
 
 /// 53 bits, because some JSON readers know no larger integer. 0 means no member.
-pub(super) fn new_seat(rng: &mut impl Rng) -> u64 {
+pub(super) fn new_member_id(rng: &mut impl Rng) -> u64 {
     rng.random_range(PLACEHOLDERS.end..1 << 53)
 }

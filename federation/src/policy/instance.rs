@@ -16,7 +16,7 @@ use super::caller::{Caller, Courier};
 use super::elections::{self, Quorum};
 use super::group::{Group, seat};
 use super::log::LogStore;
-use super::membership::Keeper;
+use super::membership::Reconciler;
 use super::network::Network;
 use super::recovery;
 use super::rights::Rights;
@@ -88,9 +88,9 @@ impl Instance {
 
     /// Does the background work for as long as it is polled.
     pub(super) async fn work(&self, outputs: &Outputs, rng: StdRng) {
-        let keeper = Keeper::new(self, rng).run();
+        let reconciler = Reconciler::new(self, rng).run();
         let check = rollback::check_after_restart(self, &self.at_start.1, &self.at_start.0);
-        tokio::join!(check, keeper, elections::guard(self), self.compact(), outputs.follow(self));
+        tokio::join!(check, reconciler, elections::guard(self), self.compact(), outputs.follow(self));
     }
 
     /// Stops Raft. Nothing of it writes to the store afterwards.

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::record;
 use super::rollback::without_leadership;
-use super::storage::{COMMITTED, ENTRIES, ENTRIES_END, PURGED, SEAT, Storage, VOTE, put};
+use super::storage::{COMMITTED, ENTRIES, ENTRIES_END, MEMBER_ID, PURGED, Storage, VOTE, put};
 use super::types::PolicyRaft;
 
 /// One append carries entries up to this many bytes, or a single larger one. gRPC accepts 4 MB a message.
@@ -185,7 +185,7 @@ impl RaftLogStorage<PolicyRaft> for LogStore {
 
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, StorageError<u64>> {
         let failed = |error| failed(ErrorSubject::Vote, ErrorVerb::Read, &error);
-        let member = self.storage.get(SEAT).map_err(failed)?;
+        let member = self.storage.get(MEMBER_ID).map_err(failed)?;
         Ok(self.vote().map_err(failed)?.map(|vote| without_leadership(vote, member)))
     }
 

@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn removing_what_does_not_exist_says_which() {
+    fn removing_what_does_not_exist_names_it() {
         let mut machine = Machine::default();
         machine.execute(7, &apply(vec![drain("a", 10)], None));
         let keys = vec!["Drain/a".to_owned(), "Drain/zz".to_owned()];
@@ -341,11 +341,11 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn a_copy_that_is_told_now_and_then_has_what_the_machine_has(
+        fn a_copy_that_is_updated_now_and_then_has_what_the_machine_has(
             commands in proptest::collection::vec((0_usize..4, 0_u32..3, proptest::bool::ANY, proptest::bool::ANY), 0..60),
         ) {
             let (mut machine, mut copy) = (Machine::default(), Machine::default());
-            for (revision, (name, percent, delete, tell)) in (1..).zip(commands) {
+            for (revision, (name, percent, delete, send)) in (1..).zip(commands) {
                 let name = ["a", "b", "c", "d"][name];
                 let change = if delete {
                     PolicyChange::Delete(vec![format!("Drain/{name}")])
@@ -353,7 +353,7 @@ mod tests {
                     PolicyChange::Apply(vec![drain(name, percent), drain("all", percent)])
                 };
                 machine.execute(revision, &command(change, None));
-                if tell {
+                if send {
                     copy.update(machine.since(copy.policy().revision));
                     proptest::prop_assert_eq!(&copy, &machine);
                 }

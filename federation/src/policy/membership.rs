@@ -49,7 +49,7 @@ pub(super) enum MembershipError {
 }
 
 /// The task that forms the group and maintains its membership.
-pub(super) struct Keeper<'a> {
+pub(super) struct Reconciler<'a> {
     instance: &'a Instance,
     rng: StdRng,
     /// The voter that group formation waits for, and why, as last logged.
@@ -73,7 +73,7 @@ pub(super) async fn introductions<'a>(
     .await
 }
 
-impl<'a> Keeper<'a> {
+impl<'a> Reconciler<'a> {
     pub(super) fn new(instance: &'a Instance, rng: StdRng) -> Self {
         Self { instance, rng, awaited: None, foreign: BTreeSet::new(), failure: None }
     }

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::caller::Introduction;
-use super::group::{Lineage, PLACEHOLDERS, new_seat};
+use super::group::{Lineage, PLACEHOLDERS, new_member_id};
 use super::instance::Instance;
 use super::machine::Machine;
 use super::membership::{LIMIT, introductions};
@@ -218,7 +218,7 @@ fn whole_log(instance: &Instance) -> io::Result<Applied> {
 /// Rewrites the store of the stopped instance `old` in one atomic step.
 pub(super) async fn carry_out(old: &Instance, transition: Transition, rng: &mut StdRng) -> io::Result<()> {
     let storage = Storage::new(Arc::clone(&old.context.store));
-    let (held, seat) = (whole_log(old)?, new_seat(rng));
+    let (held, seat) = (whole_log(old)?, new_member_id(rng));
     let mut writes = leave(&storage, &held.machine, seat)?;
     let (lineage, applied) = match transition {
         Transition::Found { backup, replaces, others } => {
@@ -250,15 +250,17 @@ pub(super) async fn carry_out(old: &Instance, transition: Transition, rng: &mut 
 
 /// Turns the store into that of a new member without a group.
 pub(super) async fn start_over(storage: &Storage, held: &Machine, rng: &mut StdRng) -> io::Result<()> {
-    storage.commit(leave(storage, held, new_seat(rng))?).await
+    storage.commit(leave(storage, held, new_member_id(rng))?).await
 }
 
 /// The writes that drop all Raft state, set the policy `held` aside, and make this the new member `seat`.
 fn leave(storage: &Storage, held: &Machine, seat: u64) -> io::Result<Vec<Write>> {
-    use storage::{COMMITTED, ENTRIES, ENTRIES_END, GROUP, PURGED, REPLACED_POLICY, REPLACES, SEAT, SNAPSHOT, VOTE};
+    use storage::{
+        COMMITTED, ENTRIES, ENTRIES_END, GROUP, MEMBER_ID, PURGED, REPLACED_POLICY, REPLACES, SNAPSHOT, VOTE,
+    };
     let mut writes = storage.removals(ENTRIES, ENTRIES_END)?;
     writes.extend([VOTE, COMMITTED, PURGED, SNAPSHOT, GROUP, REPLACES].map(|key| (key.to_vec(), None)));
-    writes.push(put(SEAT, &seat)?);
+    writes.push(put(MEMBER_ID, &seat)?);
     if held.policy().revision > 0 {
         writes.push(put(REPLACED_POLICY, held)?);
     }

@@ -159,7 +159,7 @@ async fn admit(instance: &Instance, from: &ClusterName, frame: &Frame<Request>) 
     if may_lead {
         group.observe(frame.lineage());
     }
-    let seats = match &frame.message {
+    let member_ids = match &frame.message {
         Request::Append { seat, request } => Some((*seat, request.vote.leader_id.voted_for())),
         Request::Vote { seat, request } => Some((*seat, request.vote.leader_id.voted_for())),
         Request::Snapshot { seat, request } => Some((*seat, request.vote.leader_id.voted_for())),
@@ -169,7 +169,7 @@ async fn admit(instance: &Instance, from: &ClusterName, frame: &Frame<Request>) 
     if group.is_fenced() {
         return Err(Refusal::Failed("its Raft group was replaced by a recovery".to_owned()));
     }
-    if let Some((to, speaker)) = seats {
+    if let Some((to, speaker)) = member_ids {
         if to != instance.seat {
             return Err(Refusal::AnotherSeat { seat: instance.seat });
         }
@@ -189,7 +189,7 @@ async fn admit(instance: &Instance, from: &ClusterName, frame: &Frame<Request>) 
     match (group.id(), frame.lineage()) {
         (Some(ours), Some(theirs)) if ours == theirs.id => rollback::admit(instance, from, &frame.message).await,
         // A new member learns its group from Raft's first request.
-        (None, Some(theirs)) if seats.is_some() => {
+        (None, Some(theirs)) if member_ids.is_some() => {
             group.join(theirs).await.map_err(|error| Refusal::Failed(format!("it cannot store the group id: {error}")))
         }
         (ours, _) => Err(Refusal::AnotherGroup { theirs: ours.unwrap_or_else(|| "none".to_owned()) }),

@@ -12,7 +12,7 @@ use super::watermark::Watermark;
 use crate::disk::Store;
 
 /// This member's Raft id.
-pub(super) const SEAT: &[u8] = b"meta/seat";
+pub(super) const MEMBER_ID: &[u8] = b"meta/seat";
 /// The group's id.
 pub(super) const GROUP: &[u8] = b"meta/group";
 /// The ids of the groups that this group has replaced.

@@ -83,7 +83,7 @@ pub(super) async fn change(
     let ours =
         Introduction { seat: metrics.id, topology_hash: topology.hash, group: caller.group.id(), ..Default::default() };
     answers.insert(own.as_str(), ours);
-    let mut seats: BTreeMap<u64, &str> = BTreeMap::new();
+    let mut member_ids: BTreeMap<u64, &str> = BTreeMap::new();
     for cluster in marked {
         let not_ready = |why: &str| Refusal::NotReady { cluster: cluster.to_owned(), why: why.to_owned() };
         let seat = match answers.get(cluster) {
@@ -94,11 +94,11 @@ pub(super) async fn change(
             // A temporarily unreachable voter keeps its member id.
             None => *voters.get(cluster).ok_or_else(|| not_ready("is unreachable"))?,
         };
-        seats.insert(seat, cluster);
+        member_ids.insert(seat, cluster);
     }
 
     let before = configs.first().cloned().unwrap_or_default();
-    let after: BTreeSet<u64> = seats.keys().copied().collect();
+    let after: BTreeSet<u64> = member_ids.keys().copied().collect();
     if configs.len() == 1 && before == after {
         return Ok(VotersChanged::default());
     }
@@ -110,7 +110,7 @@ pub(super) async fn change(
             return Err(Refusal::NoMajority { answering, voters });
         }
     }
-    let new: BTreeMap<u64, &str> = seats.into_iter().filter(|(seat, _)| !before.contains(seat)).collect();
+    let new: BTreeMap<u64, &str> = member_ids.into_iter().filter(|(seat, _)| !before.contains(seat)).collect();
     caught_up(raft, &new, metrics.last_log_index).await?;
 
     let changed = VotersChanged {
@@ -130,7 +130,7 @@ async fn introductions<'a>(caller: &Caller, clusters: BTreeSet<&'a str>) -> BTre
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Waits until the new voters have the log up to `newest`. The leader's `Keeper` adds them as learners.
+/// Waits until the new voters have the log up to `newest`. The leader's `Reconciler` adds them as learners.
 async fn caught_up(raft: &Raft<PolicyRaft>, new: &BTreeMap<u64, &str>, newest: Option<u64>) -> Result<(), Refusal> {
     let has_it = |metrics: &RaftMetrics<u64, Member>, seat: &u64| {
         let replicated = metrics.replication.as_ref().and_then(|replication| replication.get(seat));
@@ -153,7 +153,7 @@ async fn caught_up(raft: &Raft<PolicyRaft>, new: &BTreeMap<u64, &str>, newest: O
 /// Replaces the voters, in a separate task so that a cancelled caller cannot stop it between its two steps.
 ///
 /// Removed voters remain learners, and so learn of the change. One that still considered itself a voter would campaign
-/// against the next leader. If the leader is among them, its `Keeper` soon makes it step down.
+/// against the next leader. If the leader is among them, its `Reconciler` soon makes it step down.
 async fn replace(raft: Raft<PolicyRaft>, voters: BTreeSet<u64>) -> Result<(), Refusal> {
     let replacing = tokio::spawn(async move {
         loop {

@@ -11,7 +11,7 @@ use openraft::{Entry, LeaderId, LogId, SnapshotMeta, Vote};
 use serde::{Deserialize, Serialize};
 
 use super::record;
-use super::storage::{ENTRIES, ENTRIES_END, GROUP, PURGED, SEAT, SNAPSHOT, Storage, VOTE};
+use super::storage::{ENTRIES, ENTRIES_END, GROUP, MEMBER_ID, PURGED, SNAPSHOT, Storage, VOTE};
 use super::types::{Member, PolicyRaft};
 use crate::disk::Store;
 
@@ -44,7 +44,7 @@ impl Watermark {
         let entry = storage.store.last(ENTRIES, ENTRIES_END)?;
         let entry = entry.map(|(_, bytes)| record::decode::<Entry<PolicyRaft>>(&bytes)).transpose()?;
         Ok(Self {
-            member: storage.get(SEAT)?,
+            member: storage.get(MEMBER_ID)?,
             former_members: Vec::new(),
             vote: storage.get::<Vote<u64>>(VOTE)?.map(|vote| vote.leader_id),
             last: entry.map(|entry| entry.log_id).max(snapshot_end(storage)?),

@@ -17,20 +17,20 @@ use crate::diagnostic::{Report, Span, nearest, one_of};
 
 /// A deserialization error, with its position once that is known.
 #[derive(Debug)]
-pub(super) struct Mistake {
+pub(super) struct ReadError {
     span: Option<Span>,
     field: Option<String>,
     message: String,
     expected: Option<String>,
     suggestion: Option<String>,
     /// Whether it is already in the report, and only propagates to abort deserialization.
-    told: bool,
+    reported: bool,
 }
 
-impl Mistake {
+impl ReadError {
     fn new(message: impl Display) -> Self {
         let message = message.to_string();
-        Self { span: None, field: None, message, expected: None, suggestion: None, told: false }
+        Self { span: None, field: None, message, expected: None, suggestion: None, reported: false }
     }
 
     /// Sets the position unless one is set, so the innermost position wins.
@@ -46,8 +46,8 @@ impl Mistake {
         self
     }
 
-    pub(super) fn tell(self, report: &mut Report) {
-        if self.told {
+    pub(super) fn report_error(self, report: &mut Report) {
+        if self.reported {
             return;
         }
         let message = match self.field {
@@ -60,15 +60,15 @@ impl Mistake {
     }
 }
 
-impl Display for Mistake {
+impl Display for ReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Mistake {}
+impl std::error::Error for ReadError {}
 
-impl de::Error for Mistake {
+impl de::Error for ReadError {
     fn custom<T: Display>(message: T) -> Self {
         Self::new(message)
     }
@@ -103,8 +103,8 @@ pub(super) struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    fn tell(&self, mistake: Mistake) {
-        mistake.tell(&mut self.report.borrow_mut());
+    fn report_error(&self, error: ReadError) {
+        error.report_error(&mut self.report.borrow_mut());
     }
 }
 
@@ -120,12 +120,12 @@ impl<'a> NodeReader<'a> {
         Self { node, ..self }
     }
 
-    fn wrong(&self, expected: impl Into<String>) -> Mistake {
-        let mistake = Mistake::new(format!("found {}", self.node.value.found()));
-        Mistake { expected: Some(expected.into()), ..mistake }.at(self.node.span)
+    fn wrong(&self, expected: impl Into<String>) -> ReadError {
+        let error = ReadError::new(format!("found {}", self.node.value.found()));
+        ReadError { expected: Some(expected.into()), ..error }.at(self.node.span)
     }
 
-    fn text(&self, expected: &str) -> Result<&'a str, Mistake> {
+    fn text(&self, expected: &str) -> Result<&'a str, ReadError> {
         self.node.text().ok_or_else(|| match self.node.value {
             Value::Bool(_) | Value::Signed(_) | Value::Unsigned(_) | Value::Float(_) => {
                 self.wrong(format!("{expected}: put it in quotes"))
@@ -134,14 +134,14 @@ impl<'a> NodeReader<'a> {
         })
     }
 
-    fn entries(&self, expected: impl FnOnce() -> String) -> Result<&'a [(Key, Node)], Mistake> {
+    fn entries(&self, expected: impl FnOnce() -> String) -> Result<&'a [(Key, Node)], ReadError> {
         match &self.node.value {
             Value::Mapping(entries) => Ok(entries),
             _ => Err(self.wrong(expected())),
         }
     }
 
-    fn integer(&self, least: i64, most: u64) -> Result<Integer, Mistake> {
+    fn integer(&self, least: i64, most: u64) -> Result<Integer, ReadError> {
         match self.node.value {
             Value::Unsigned(value) if value <= most => Ok(Integer::Unsigned(value)),
             Value::Signed(value) if value >= least => Ok(Integer::Signed(value)),
@@ -162,7 +162,7 @@ enum Integer {
 
 macro_rules! integers {
     ($($method:ident $type:ty,)*) => {$(
-        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
             #[allow(clippy::unnecessary_cast, clippy::cast_lossless, reason = "one macro for every number: some casts do nothing")]
             match self.integer(<$type>::MIN as i64, <$type>::MAX as u64)? {
                 Integer::Signed(value) => visitor.visit_i64(value),
@@ -173,9 +173,9 @@ macro_rules! integers {
 }
 
 impl<'de> Deserializer<'de> for NodeReader<'_> {
-    type Error = Mistake;
+    type Error = ReadError;
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         match &self.node.value {
             Value::Null => visitor.visit_unit(),
             Value::Bool(value) => visitor.visit_bool(*value),
@@ -186,7 +186,7 @@ impl<'de> Deserializer<'de> for NodeReader<'_> {
             Value::List(_) => self.deserialize_seq(visitor),
             Value::Mapping(_) => self.deserialize_map(visitor),
         }
-        .map_err(|mistake: Mistake| mistake.at(self.node.span))
+        .map_err(|error: ReadError| error.at(self.node.span))
     }
 
     integers! {
@@ -194,18 +194,18 @@ impl<'de> Deserializer<'de> for NodeReader<'_> {
         deserialize_u8 u8, deserialize_u16 u16, deserialize_u32 u32, deserialize_u64 u64,
     }
 
-    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         match self.node.value {
             Value::Bool(value) => visitor.visit_bool(value),
             _ => Err(self.wrong("`true` or `false`")),
         }
     }
 
-    fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         self.deserialize_f64(visitor)
     }
 
-    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         match self.node.value {
             Value::Float(value) => visitor.visit_f64(value),
             Value::Signed(value) => visitor.visit_i64(value),
@@ -214,61 +214,61 @@ impl<'de> Deserializer<'de> for NodeReader<'_> {
         }
     }
 
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
-        visitor.visit_str(self.text("text")?).map_err(|mistake: Mistake| mistake.at(self.node.span))
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+        visitor.visit_str(self.text("text")?).map_err(|error: ReadError| error.at(self.node.span))
     }
 
-    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         self.deserialize_str(visitor)
     }
 
-    fn deserialize_char<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_char<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         self.deserialize_str(visitor)
     }
 
-    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         self.deserialize_str(visitor)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         match self.node.value {
             Value::Null => visitor.visit_none(),
             _ => visitor.visit_some(self),
         }
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Mistake> {
-        visitor.visit_newtype_struct(self).map_err(|mistake| mistake.at(self.node.span))
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, ReadError> {
+        visitor.visit_newtype_struct(self).map_err(|error| error.at(self.node.span))
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         match &self.node.value {
             Value::List(items) => visitor.visit_seq(Items { reader: self, items: items.iter() }),
             _ => Err(self.wrong("a list")),
         }
-        .map_err(|mistake: Mistake| mistake.at(self.node.span))
+        .map_err(|error: ReadError| error.at(self.node.span))
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, ReadError> {
         match &self.node.value {
             // Check the length first: a missing item would cause a second, misleading error.
             Value::List(items) if items.len() == length => {
                 visitor.visit_seq(Items { reader: self, items: items.iter() })
             }
             Value::List(items) => {
-                let found = Mistake::new(format!("found a list of {}", items.len()));
-                Err(Mistake { expected: Some(format!("a list of {length}")), ..found })
+                let found = ReadError::new(format!("found a list of {}", items.len()));
+                Err(ReadError { expected: Some(format!("a list of {length}")), ..found })
             }
             _ => Err(self.wrong(format!("a list of {length}"))),
         }
-        .map_err(|mistake: Mistake| mistake.at(self.node.span))
+        .map_err(|error: ReadError| error.at(self.node.span))
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         let entries = self.entries(|| "a mapping".to_owned())?;
         visitor
             .visit_map(Entries { reader: self, entries: entries.iter(), known: None, value: None })
-            .map_err(|mistake| mistake.at(self.node.span))
+            .map_err(|error| error.at(self.node.span))
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -276,7 +276,7 @@ impl<'de> Deserializer<'de> for NodeReader<'_> {
         name: &'static str,
         known: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Mistake> {
+    ) -> Result<V::Value, ReadError> {
         if name == SPANNED {
             let Span { line, column, length } = self.node.span;
             return visitor.visit_seq(SpannedParts { value: Some(self), place: [line, column, length].into_iter() });
@@ -284,10 +284,10 @@ impl<'de> Deserializer<'de> for NodeReader<'_> {
         let entries = self.entries(|| format!("a mapping with the fields {}", one_of(known.iter().copied())))?;
         for (key, _) in entries.iter().filter(|(key, _)| !known.contains(&key.name())) {
             if self.reading.strict {
-                let unknown = Mistake::new(format!("unknown field `{}`", key.name()));
+                let unknown = ReadError::new(format!("unknown field `{}`", key.name()));
                 let expected = Some(one_of(known.iter().copied()));
                 let suggestion = nearest(key.name(), known.iter().copied()).map(str::to_owned);
-                self.reading.tell(Mistake { expected, suggestion, ..unknown }.at(key.span()));
+                self.reading.report_error(ReadError { expected, suggestion, ..unknown }.at(key.span()));
             } else if let Some(meant) = known.iter().find(|known| letters(known).eq(letters(key.name()))) {
                 let message = format!("unknown field `{}` is ignored", key.name());
                 self.reading.report.borrow_mut().warning(key.span(), message).suggestion = Some((*meant).to_owned());
@@ -295,7 +295,7 @@ impl<'de> Deserializer<'de> for NodeReader<'_> {
         }
         visitor
             .visit_map(Entries { reader: self, entries: entries.iter(), known: Some(known), value: None })
-            .map_err(|mistake| mistake.at(self.node.span))
+            .map_err(|error| error.at(self.node.span))
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -303,7 +303,7 @@ impl<'de> Deserializer<'de> for NodeReader<'_> {
         _: &'static str,
         variants: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Mistake> {
+    ) -> Result<V::Value, ReadError> {
         match &self.node.value {
             Value::Text(text) => visitor.visit_enum(StrDeserializer::new(text)),
             Value::Mapping(entries) if let [(key, value)] = entries.as_slice() => {
@@ -311,10 +311,10 @@ impl<'de> Deserializer<'de> for NodeReader<'_> {
             }
             _ => Err(self.wrong(one_of(variants.iter().copied()))),
         }
-        .map_err(|mistake: Mistake| mistake.at(self.node.span))
+        .map_err(|error: ReadError| error.at(self.node.span))
     }
 
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         visitor.visit_unit()
     }
 
@@ -329,14 +329,14 @@ struct Items<'a> {
 }
 
 impl<'de> SeqAccess<'de> for Items<'_> {
-    type Error = Mistake;
+    type Error = ReadError;
 
     /// May be called again after an invalid item. [`super::List`] does so to find every error.
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Mistake> {
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ReadError> {
         let Some(item) = self.items.next() else { return Ok(None) };
-        seed.deserialize(self.reader.of(item)).map(Some).map_err(|mistake| {
-            self.reader.reading.tell(mistake.at(item.span));
-            Mistake { told: true, ..Mistake::new("invalid list item") }
+        seed.deserialize(self.reader.of(item)).map(Some).map_err(|error| {
+            self.reader.reading.report_error(error.at(item.span));
+            ReadError { reported: true, ..ReadError::new("invalid list item") }
         })
     }
 
@@ -354,9 +354,9 @@ struct Entries<'a> {
 }
 
 impl<'de> MapAccess<'de> for Entries<'_> {
-    type Error = Mistake;
+    type Error = ReadError;
 
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Mistake> {
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ReadError> {
         let lenient = self.reader.reading.fields != Fields::Known;
         for (key, value) in self.entries.by_ref() {
             let skipped = self.known.is_some_and(|known| {
@@ -365,21 +365,21 @@ impl<'de> MapAccess<'de> for Entries<'_> {
             });
             if !skipped {
                 self.value = Some((key, value));
-                return seed.deserialize(self.reader.of(&key.0)).map(Some).map_err(|mistake| mistake.at(key.span()));
+                return seed.deserialize(self.reader.of(&key.0)).map(Some).map_err(|error| error.at(key.span()));
             }
         }
         Ok(None)
     }
 
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Mistake> {
-        let (key, value) = self.value.take().ok_or_else(|| Mistake::new("a value was read before its key"))?;
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, ReadError> {
+        let (key, value) = self.value.take().ok_or_else(|| ReadError::new("a value was read before its key"))?;
         let outer = self.reader.reading;
         let strict = outer.strict || matches!(outer.fields, Fields::KnownWithin(name) if name == key.name());
         let reading = Reading { strict, ..*outer };
-        seed.deserialize(NodeReader { node: value, reading: &reading }).map_err(|mistake| match mistake.span {
+        seed.deserialize(NodeReader { node: value, reading: &reading }).map_err(|error| match error.span {
             // An error in a nested value already names its own field.
-            Some(span) if span != value.span => mistake,
-            _ => mistake.at(value.span).in_field(key),
+            Some(span) if span != value.span => error,
+            _ => error.at(value.span).in_field(key),
         })
     }
 }
@@ -390,35 +390,39 @@ struct Variant<'a> {
 }
 
 impl<'de> EnumAccess<'de> for Variant<'_> {
-    type Error = Mistake;
+    type Error = ReadError;
     type Variant = Self;
 
-    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Mistake> {
-        let key_reader: StrDeserializer<'_, Mistake> = self.key.name().into_deserializer();
-        let variant = seed.deserialize(key_reader).map_err(|mistake| mistake.at(self.key.span()))?;
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), ReadError> {
+        let key_reader: StrDeserializer<'_, ReadError> = self.key.name().into_deserializer();
+        let variant = seed.deserialize(key_reader).map_err(|error| error.at(self.key.span()))?;
         Ok((variant, self))
     }
 }
 
 impl<'de> VariantAccess<'de> for Variant<'_> {
-    type Error = Mistake;
+    type Error = ReadError;
 
-    fn unit_variant(self) -> Result<(), Mistake> {
+    fn unit_variant(self) -> Result<(), ReadError> {
         match self.content.node.value {
             Value::Null => Ok(()),
             _ => Err(self.content.wrong("nothing")),
         }
     }
 
-    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Mistake> {
-        seed.deserialize(self.content).map_err(|mistake| mistake.at(self.content.node.span).in_field(self.key))
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, ReadError> {
+        seed.deserialize(self.content).map_err(|error| error.at(self.content.node.span).in_field(self.key))
     }
 
-    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Mistake> {
+    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, ReadError> {
         self.content.deserialize_tuple(length, visitor)
     }
 
-    fn struct_variant<V: Visitor<'de>>(self, fields: &'static [&'static str], visitor: V) -> Result<V::Value, Mistake> {
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, ReadError> {
         self.content.deserialize_struct("", fields, visitor)
     }
 }
@@ -430,9 +434,9 @@ struct SpannedParts<'a> {
 }
 
 impl<'de> SeqAccess<'de> for SpannedParts<'_> {
-    type Error = Mistake;
+    type Error = ReadError;
 
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Mistake> {
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ReadError> {
         if let Some(value) = self.value.take() {
             return seed.deserialize(value).map(Some);
         }

@@ -202,7 +202,7 @@ impl Document {
         let reading = Reading { fields, strict: fields == Fields::Known, report: &shared };
         let result = T::deserialize(NodeReader { node: &self.root, reading: &reading });
         *report = shared.into_inner();
-        result.map_err(|mistake| mistake.tell(report)).ok()
+        result.map_err(|error| error.report_error(report)).ok()
     }
 
     /// Splits a Kubernetes `List` (or `ServiceList` and the like) into its items. Any other document is returned as is.

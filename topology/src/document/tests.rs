@@ -52,7 +52,7 @@ fn yaml_and_json_read_alike() {
 }
 
 #[test]
-fn every_mistake_has_its_place_and_what_was_expected() {
+fn every_error_has_its_position_and_what_was_expected() {
     check(
         "name: Pinta\nmastCount: 300\n",
         &["ship.yaml:2:12: `mastCount`: found the number 300; expected a whole number from 0 to 255"],
@@ -80,7 +80,7 @@ fn every_mistake_has_its_place_and_what_was_expected() {
 }
 
 #[test]
-fn all_mistakes_are_told_at_once() {
+fn all_errors_are_reported_at_once() {
     let text =
         "name: Pinta\nmastcount: 3\ncargo:\n- {of: salt, wieght: 7}\n- {of: 3, weight: 2}\n- {of: rum, weight: x}\n";
     check(
@@ -140,7 +140,7 @@ fn nesting_is_read_up_to_the_stated_limit() {
 }
 
 #[test]
-fn the_items_of_a_list_are_documents_with_places_of_their_own() {
+fn the_items_of_a_list_are_documents_with_positions_of_their_own() {
     let text = "kind: List\nitems:\n- {kind: A}\n- {kind: B}\n---\nkind: C\n";
     let documents: Vec<_> = parse("a", text).unwrap().into_iter().flat_map(Document::items).collect();
     let found: Vec<_> = documents.iter().map(|document| (document.kind().unwrap(), document.span().line)).collect();
@@ -173,7 +173,7 @@ fn a_long_line_is_cut_and_control_characters_are_replaced() {
 }
 
 #[test]
-fn mistakes_without_end_are_counted_not_kept() {
+fn errors_without_end_are_counted_not_kept() {
     let text = format!("{{{}}}", (0..5000).map(|n| format!("k{n}: 1")).collect::<Vec<_>>().join(", "));
     let refused = read_one::<Ship>("a", &text, Fields::Known).unwrap_err();
     assert_eq!(refused.count(), 5001);

@@ -7,7 +7,7 @@ use super::flow::{Flow, Offer, Stream};
 use super::readiness::spread;
 use super::reroute::reroute;
 use super::spoilt;
-use super::tiers::Rung;
+use super::tiers::TierGroups;
 
 /// A site keeps an excess of up to this much utilization: moving it would gain too little.
 pub(super) const TOLERANCE: f64 = 0.05;
@@ -84,8 +84,8 @@ fn levels(streams: &[Stream<'_>], pinned: &[f64], capacity: &[f64], target: f64)
             *room *= level * (1.0 + MARGIN);
         }
         let stream = |(sites, demand): &(Vec<usize>, f64)| {
-            let rungs = vec![Cow::Owned(Rung::flat(sites.clone()))];
-            Stream { demand: *demand, rungs, weights: capacity }
+            let tiers = vec![Cow::Owned(TierGroups::flat(sites.clone()))];
+            Stream { demand: *demand, tiers, weights: capacity }
         };
         let streams: Vec<_> = demands.iter().map(stream).collect();
         let mut flow = Flow::new(&streams, vec![0.0; capacity.len()]);

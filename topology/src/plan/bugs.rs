@@ -33,7 +33,7 @@ pub(super) enum Bug {
     /// The first priority has no locality.
     LeavesAGap,
     /// The nearest locality is a fallback for itself.
-    PlacesTwice,
+    LocalityTwice,
     /// The last priority is left out.
     LosesAPriority,
     /// The order depends on how often the planner was called.
@@ -123,7 +123,7 @@ impl Spoil for Plan {
                 self.priorities.retain(|priority| !priority.is_empty());
             }
             Bug::LeavesAGap => self.priorities.insert(0, Vec::new()),
-            Bug::PlacesTwice => {
+            Bug::LocalityTwice => {
                 let again = self.priorities.first().cloned();
                 self.priorities.extend(again);
             }

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use super::tiers::{Rank, Rung, only};
+use super::tiers::{Rank, TierGroups, only};
 
 /// The fraction of a stream's demand that is rounding error.
 const UNPLACED: f64 = 1e-9;
@@ -18,7 +18,7 @@ pub(super) struct Stream<'a> {
     /// Requests per second, above 0.
     pub(super) demand: f64,
     /// The destination tiers, nearest first.
-    pub(super) rungs: Vec<Cow<'a, Rung>>,
+    pub(super) tiers: Vec<Cow<'a, TierGroups>>,
     /// How the sites of a group split its load. One with weight 0 is not used.
     pub(super) weights: &'a [f64],
 }
@@ -26,16 +26,16 @@ pub(super) struct Stream<'a> {
 impl Stream<'_> {
     /// The sites that it may use.
     pub(super) fn sites(&self) -> impl Iterator<Item = usize> + Clone {
-        self.rungs.iter().flat_map(|rung| rung.sites()).filter(|site| self.weights[*site] > 0.0)
+        self.tiers.iter().flat_map(|tier| tier.sites()).filter(|site| self.weights[*site] > 0.0)
     }
 
     /// In all tiers but the first, keeps only the sites to `keep`, up to rank `farthest`.
     pub(super) fn restrict(&mut self, farthest: Rank, keep: impl Fn(usize) -> bool) {
-        for rung in self.rungs.split_off(1).into_iter().take_while(|rung| rung.rank <= farthest) {
-            if rung.sites().all(&keep) {
-                self.rungs.push(rung);
+        for tier in self.tiers.split_off(1).into_iter().take_while(|tier| tier.rank <= farthest) {
+            if tier.sites().all(&keep) {
+                self.tiers.push(tier);
             } else {
-                self.rungs.extend(only(&[rung.into_owned()], &keep).into_iter().map(Cow::Owned));
+                self.tiers.extend(only(&[tier.into_owned()], &keep).into_iter().map(Cow::Owned));
             }
         }
     }
@@ -54,7 +54,7 @@ pub(super) struct Flow<'a> {
 
 /// The streams that offer load to the same tier. They are treated as one.
 pub(super) struct Offer<'a> {
-    rung: &'a Rung,
+    tier: &'a TierGroups,
     weights: &'a [f64],
     streams: Vec<usize>,
     load: f64,
@@ -63,7 +63,7 @@ pub(super) struct Offer<'a> {
 impl Offer<'_> {
     /// Adds to `offered` what each site would get if all had room.
     pub(super) fn add_to(&self, offered: &mut [f64]) {
-        self.rung.split(self.weights, |_| true, |site, fraction| offered[site] += self.load * fraction);
+        self.tier.split(self.weights, |_| true, |site, fraction| offered[site] += self.load * fraction);
     }
 }
 
@@ -90,20 +90,20 @@ impl<'a> Flow<'a> {
     /// Like `fill`, but computes the room for each rank from that rank's offers and the sites' load so far.
     pub(super) fn fill_with(&mut self, mut room: impl FnMut(&[Offer<'_>], &[f64]) -> Vec<f64>) {
         let streams = self.streams;
-        let mut waiting: Vec<_> = streams.iter().map(|stream| stream.rungs.iter().peekable()).enumerate().collect();
-        while let Some(rank) = waiting.iter_mut().filter_map(|(_, rungs)| Some(rungs.peek()?.rank)).min() {
+        let mut waiting: Vec<_> = streams.iter().map(|stream| stream.tiers.iter().peekable()).enumerate().collect();
+        while let Some(rank) = waiting.iter_mut().filter_map(|(_, tiers)| Some(tiers.peek()?.rank)).min() {
             let mut offers: Vec<Offer<'a>> = Vec::new();
-            for (stream, rungs) in &mut waiting {
-                let Some(rung) = rungs.next_if(|rung| rung.rank == rank) else { continue };
+            for (stream, tiers) in &mut waiting {
+                let Some(tier) = tiers.next_if(|tier| tier.rank == rank) else { continue };
                 let (weights, load) = (streams[*stream].weights, self.left[*stream]);
                 // Streams are sorted by locality, so those with the same tier are close together.
                 let mut recent = offers.iter_mut().rev().take(4);
-                match recent.find(|offer| std::ptr::eq(offer.weights, weights) && *offer.rung == **rung) {
+                match recent.find(|offer| std::ptr::eq(offer.weights, weights) && *offer.tier == **tier) {
                     Some(offer) => {
                         offer.streams.push(*stream);
                         offer.load += load;
                     }
-                    None => offers.push(Offer { rung, weights, streams: vec![*stream], load }),
+                    None => offers.push(Offer { tier, weights, streams: vec![*stream], load }),
                 }
             }
             let room = room(&offers, &self.load);
@@ -126,10 +126,10 @@ impl<'a> Flow<'a> {
             /// What has flowed by time t is `offset + rate × t`.
             offset: f64,
         }
-        let mut edges: Vec<_> = offers.iter().map(|offer| vec![Edge::default(); offer.rung.sites().count()]).collect();
+        let mut edges: Vec<_> = offers.iter().map(|offer| vec![Edge::default(); offer.tier.sites().count()]).collect();
         let mut offers_to = vec![Vec::new(); free.len()];
         for (index, offer) in offers.iter().enumerate() {
-            offer.rung.sites().filter(|site| free[*site] > 0.0).for_each(|site| offers_to[site].push(index));
+            offer.tier.sites().filter(|site| free[*site] > 0.0).for_each(|site| offers_to[site].push(index));
         }
         let mut open: Vec<usize> = (0..free.len()).filter(|site| !offers_to[*site].is_empty()).collect();
         let mut rates = vec![0.0; free.len()];
@@ -143,7 +143,7 @@ impl<'a> Flow<'a> {
                     rates[site] += (rate - edge.rate) * offer.load;
                     *edge = Edge { rate, offset: edge.offset + (edge.rate - rate) * time };
                 };
-                offer.rung.split(offer.weights, |site| free[site] > 0.0, give);
+                offer.tier.split(offer.weights, |site| free[site] > 0.0, give);
             }
             let fills_in = |site: &usize| if rates[*site] > 0.0 { free[*site] / rates[*site] } else { f64::INFINITY };
             let step = open.iter().map(fills_in).fold(f64::INFINITY, f64::min);
@@ -165,7 +165,7 @@ impl<'a> Flow<'a> {
         for (offer, edges) in offers.iter().zip(&edges) {
             for &stream in &offer.streams {
                 let offered = self.left[stream];
-                for (site, edge) in offer.rung.sites().zip(edges) {
+                for (site, edge) in offer.tier.sites().zip(edges) {
                     self.send(stream, site, offered * (edge.offset + edge.rate).max(0.0));
                 }
             }

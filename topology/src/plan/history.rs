@@ -151,7 +151,7 @@ impl History {
     /// Updates the history with a new observation.
     pub(super) fn see(&mut self, sight: &Sight<'_>, failback: Failback, now: Duration) {
         if sight.ready && !sight.worse {
-            self.see_well(sight, failback, now);
+            self.see_healthy(sight, failback, now);
         } else {
             self.see_lost(now);
         }
@@ -189,7 +189,7 @@ impl History {
         self.recovery = Some(Recovery::Down { since: now });
     }
 
-    fn see_well(&mut self, sight: &Sight<'_>, failback: Failback, now: Duration) {
+    fn see_healthy(&mut self, sight: &Sight<'_>, failback: Failback, now: Duration) {
         let back = now.saturating_sub(sight.recovering.unwrap_or_default());
         self.recovery = match self.recovery {
             Some(Recovery::Down { .. }) if sight.better => Some(Recovery::Held { since: back }),

@@ -10,7 +10,7 @@ use super::reroute::reroute;
 use super::sites::World;
 use super::source::{Rule, Source, reach, spilling};
 use super::target::NO_SHARE;
-use super::tiers::{Rank, Rung, only};
+use super::tiers::{Rank, TierGroups, only};
 use crate::feedback::{Feedback, Limit};
 use crate::names::Locality;
 use crate::policy::EffectivePolicy;
@@ -55,15 +55,15 @@ impl<'a> Capped<'a> {
         let mut capped = Self { source, shares, excess: Vec::new(), from: 0, closed, displaced: 0.0 };
         capped.cut();
         capped.excess = before.iter().zip(&*capped.shares).map(|(before, after)| before - after).collect();
-        let cut = source.rungs().iter().find(|rung| rung.sites().any(|site| capped.excess[site] > 0.0));
-        Self { from: cut.map_or(0, |rung| rung.rank), ..capped }
+        let cut = source.tiers().iter().find(|tier| tier.sites().any(|site| capped.excess[site] > 0.0));
+        Self { from: cut.map_or(0, |tier| tier.rank), ..capped }
     }
 
     /// Moves the shares above the caps to `displaced`. Returns whether there were any.
     fn cut(&mut self) -> bool {
         let mut units: BTreeMap<usize, (f64, Vec<usize>)> = BTreeMap::new();
         for (site, cap) in self.source.caps() {
-            if let Some(seen) = &self.source.ladder.seen[site] {
+            if let Some(seen) = &self.source.failover_order.seen[site] {
                 units.entry(seen.unit).or_insert((cap, Vec::new())).1.push(site);
             }
         }
@@ -80,10 +80,10 @@ impl<'a> Capped<'a> {
     }
 
     /// The sites that may take the displaced load.
-    fn receivers(&self, world: &World<'_>) -> Vec<Rung> {
-        let rungs = self.source.rungs();
-        let within = rungs.partition_point(|rung| rung.rank <= reach(self.from));
-        only(&rungs[..within], |site| {
+    fn receivers(&self, world: &World<'_>) -> Vec<TierGroups> {
+        let tiers = self.source.tiers();
+        let within = tiers.partition_point(|tier| tier.rank <= reach(self.from));
+        only(&tiers[..within], |site| {
             !self.closed[site]
                 && world.sites[site].drain.is_none()
                 && self.source.limit(site) != Some(Limit::Unreachable)
@@ -117,23 +117,23 @@ pub(super) fn enforce<'a>(
     while moving {
         let receivers: Vec<_> = sources.iter().map(|capped| capped.receivers(world)).collect();
         // First tier by tier, up to the target utilization.
-        let streams = sources.iter().zip(&receivers).map(|(capped, rungs)| {
-            let rungs = &rungs[rungs.partition_point(|rung| rung.rank < capped.from)..];
+        let streams = sources.iter().zip(&receivers).map(|(capped, tiers)| {
+            let tiers = &tiers[tiers.partition_point(|tier| tier.rank < capped.from)..];
             let demand = capped.displaced_rate();
             match capped.source.rule(world, capacities) {
                 Rule::Configuration => {
-                    vec![Stream { demand, rungs: rungs.iter().map(Cow::Borrowed).collect(), weights: by_capacity }]
+                    vec![Stream { demand, tiers: tiers.iter().map(Cow::Borrowed).collect(), weights: by_capacity }]
                 }
-                _ => spilling(rungs, &by_readiness(world, rungs, supply).shares, demand, &supply.weight),
+                _ => spilling(tiers, &by_readiness(world, tiers, supply).shares, demand, &supply.weight),
             }
         });
         let streams = streams.collect();
         place(&mut sources, streams, &room(world.target, &|_| capacities.known), &mut load);
         // Then evenly up to saturation, and beyond it where the capacity is only an estimate.
         for room in [room(1.0, &|_| capacities.known), room(1.0, &|site| capacities.is_configured(site))] {
-            let streams = sources.iter().zip(&receivers).map(|(capped, rungs)| {
-                let rungs = vec![Cow::Owned(Rung::flat(rungs.iter().flat_map(Rung::sites).collect()))];
-                vec![Stream { demand: capped.displaced_rate(), rungs, weights: by_capacity }]
+            let streams = sources.iter().zip(&receivers).map(|(capped, tiers)| {
+                let tiers = vec![Cow::Owned(TierGroups::flat(tiers.iter().flat_map(TierGroups::sites).collect()))];
+                vec![Stream { demand: capped.displaced_rate(), tiers, weights: by_capacity }]
             });
             let streams = streams.collect();
             place(&mut sources, streams, &room, &mut load);

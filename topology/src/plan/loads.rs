@@ -90,7 +90,7 @@ impl Solution<'_> {
             let requests_per_second = sources.values().fold(0.0, |sum, rps| sum + rps);
             let inflow = |(source, rps): (&Locality, f64)| Inflow { source: source.clone(), requests_per_second: rps };
             let (capacity, capacity_source) = self.capacities.figures[at].unzip();
-            let short = fraction(self.world.policy, f64::from(site.ready), f64::from(site.staying)) < 1.0;
+            let short = fraction(self.world.policy, f64::from(site.ready), f64::from(site.not_terminating)) < 1.0;
             let constraints = [
                 (site.weight == 0.0, Constraint::Unavailable),
                 (site.drain.is_some(), Constraint::Drain),

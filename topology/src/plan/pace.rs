@@ -126,9 +126,9 @@ struct Spot<'a> {
     after: Option<(usize, &'a PlannedLocality)>,
     /// The time since it came back, if its own cluster reports it as recovering.
     recovering: Option<Duration>,
-    /// The number of ready endpoints, and (`staying`) of those that are not terminating.
+    /// The number of ready endpoints, and (`not_terminating`) of those that are not terminating.
     ready: f64,
-    staying: f64,
+    not_terminating: f64,
     /// The drains whose scope includes it.
     drains: Vec<&'a ActiveDrain>,
     /// Of those, the drain in effect in each of its drained zones. Only a cluster behind gateways has several.
@@ -256,7 +256,7 @@ impl<'a> Pacer<'a> {
                 after,
                 recovering: serving.map(|(_, facts)| facts.recovering).min().flatten(),
                 ready: sum(|counts| counts.ready),
-                staying: sum(EndpointCounts::staying),
+                not_terminating: sum(EndpointCounts::not_terminating),
                 drains: policy.drains.iter().filter(reaches).collect(),
                 in_force: within.iter().filter_map(|(place, _)| drain_at(policy, place)).cloned().collect(),
                 stale: view.liveness_of(&locality.cluster) == Liveness::Stale,
@@ -366,7 +366,7 @@ impl<'a> Pacer<'a> {
             (spot.ready * 100.0 / f64::from(target_utilization_percent.max(1)), spot.ready)
         } else {
             let bears = spot.ready * f64::from(overprovisioning_percent) / 100.0;
-            (bears, bears.min(spot.staying))
+            (bears, bears.min(spot.not_terminating))
         };
         Sight {
             served,

@@ -2,7 +2,7 @@
 
 use super::capacity::Supply;
 use super::sites::{World, fraction};
-use super::tiers::{Group, Rung};
+use super::tiers::{Group, TierGroups};
 
 /// A remaining load up to this fraction is rounding error.
 const NOTHING: f64 = 1e-9;
@@ -16,20 +16,20 @@ pub(super) struct Allocation {
 }
 
 /// The readiness rule: a group carries `min(1, overprovisioning × ready/staying)` of what reaches it.
-pub(super) fn by_readiness(world: &World<'_>, rungs: &[Rung], supply: &Supply) -> Allocation {
-    allocate(rungs, &supply.weight, |group, _| {
-        let staying = group.sites.iter().map(|site| f64::from(world.sites[*site].staying)).sum();
-        fraction(world.policy, group.sum(&supply.ready), staying)
+pub(super) fn by_readiness(world: &World<'_>, tiers: &[TierGroups], supply: &Supply) -> Allocation {
+    allocate(tiers, &supply.weight, |group, _| {
+        let not_terminating = group.sites.iter().map(|site| f64::from(world.sites[*site].not_terminating)).sum();
+        fraction(world.policy, group.sum(&supply.ready), not_terminating)
     })
 }
 
 /// Offers the load to each tier in turn. `carries` returns the fraction that a group keeps of its offered share. The
 /// excess goes to the tier's groups that keep everything, or else to the next tier. Sites split a share by `weights`.
-pub(super) fn allocate(rungs: &[Rung], weights: &[f64], carries: impl Fn(&Group, f64) -> f64) -> Allocation {
+pub(super) fn allocate(tiers: &[TierGroups], weights: &[f64], carries: impl Fn(&Group, f64) -> f64) -> Allocation {
     let mut shares = vec![0.0; weights.len()];
     let mut load = 1.0;
-    for rung in rungs {
-        let live = || rung.groups.iter().filter(|group| group.sites.iter().any(|site| weights[*site] > 0.0));
+    for tier in tiers {
+        let live = || tier.groups.iter().filter(|group| group.sites.iter().any(|site| weights[*site] > 0.0));
         let total: f64 = live().map(|group| group.weight).sum();
         let offered = |group: &Group| load * group.weight / total;
         let kept: Vec<_> = live().map(|group| (group, carries(group, offered(group)))).collect();
@@ -46,7 +46,7 @@ pub(super) fn allocate(rungs: &[Rung], weights: &[f64], carries: impl Fn(&Group,
             return Allocation { shares, overload: false };
         }
     }
-    spread(&mut shares, rungs.iter().flat_map(Rung::sites), weights, load);
+    spread(&mut shares, tiers.iter().flat_map(TierGroups::sites), weights, load);
     Allocation { shares, overload: true }
 }
 

@@ -88,8 +88,8 @@ impl Graph {
         let used = vec![Sites::new(count, std::iter::empty()); flow.streams.len()];
         let mut graph = Self { usable, used, users: vec![Vec::new(); count] };
         for (index, stream) in flow.streams.iter().enumerate() {
-            for rung in &stream.rungs {
-                rung.sites().for_each(|site| graph.update(flow, index, site, rung.rank));
+            for tier in &stream.tiers {
+                tier.sites().for_each(|site| graph.update(flow, index, site, tier.rank));
             }
         }
         graph
@@ -138,11 +138,11 @@ impl Graph {
                     continue;
                 }
                 let takes = |site: usize| open(site) && stream.weights[site] > 0.0;
-                let Some(rung) = stream.rungs.iter().find(|rung| rung.sites().any(takes)) else { continue };
-                rung.split(stream.weights, open, |site, fraction| {
+                let Some(tier) = stream.tiers.iter().find(|tier| tier.sites().any(takes)) else { continue };
+                tier.split(stream.weights, open, |site, fraction| {
                     if fraction > 0.0 {
                         arriving[site] += rates[index] * fraction;
-                        moves.push(Move { stream: index, site, rank: rung.rank, rate: rates[index] * fraction });
+                        moves.push(Move { stream: index, site, rank: tier.rank, rate: rates[index] * fraction });
                     }
                 });
             }

@@ -25,7 +25,7 @@ pub(super) struct Site<'a> {
     pub(super) ready: u32,
     pub(super) total: u32,
     /// The endpoints that are not terminating: the denominator of the ready fraction.
-    pub(super) staying: u32,
+    pub(super) not_terminating: u32,
     /// The ready endpoints' total weight, reduced for warm-up but not for drains; 0 if none takes traffic.
     pub(super) weight: f64,
     /// The configured requests per second that saturate it, ignoring drains.
@@ -77,7 +77,7 @@ impl<'a> World<'a> {
                 cluster: topology.cluster(&locality.cluster),
                 ready,
                 total: counts.total,
-                staying: counts.staying(),
+                not_terminating: counts.not_terminating(),
                 weight,
                 capacity: capacity.map(|capacity| capacity.clamp(LEAST, MOST)),
                 drain: drain_at(policy, locality),
@@ -100,7 +100,7 @@ fn warm(weight: f64, cold: f64) -> f64 {
 }
 
 /// `overprovisioning × ready/staying`, at most 1: the fraction of its load that a locality or a group carries.
-pub(super) fn fraction(policy: &EffectivePolicy, ready: f64, staying: f64) -> f64 {
+pub(super) fn fraction(policy: &EffectivePolicy, ready: f64, not_terminating: f64) -> f64 {
     let overprovisioning = f64::from(policy.locality.overprovisioning_percent) / 100.0;
-    if staying > 0.0 { (overprovisioning * ready / staying).min(1.0) } else { 0.0 }
+    if not_terminating > 0.0 { (overprovisioning * ready / not_terminating).min(1.0) } else { 0.0 }
 }

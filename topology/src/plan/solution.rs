@@ -200,7 +200,7 @@ fn by_capacity(
             Freedom::Free => source.streams(world, capacities),
             Freedom::Yielding(before, degraded) => {
                 let uses = |site: usize| before.shares[site] > NO_SHARE;
-                let farthest = source.rungs().iter().rfind(|rung| rung.sites().any(uses)).map_or(0, |rung| rung.rank);
+                let farthest = source.tiers().iter().rfind(|tier| tier.sites().any(uses)).map_or(0, |tier| tier.rank);
                 let (allocation, mut streams) = source.streams(world, capacities);
                 streams
                     .iter_mut()

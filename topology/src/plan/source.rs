@@ -7,7 +7,7 @@ use super::flow::Stream;
 use super::limits::limits_of;
 use super::readiness::{Allocation, by_readiness};
 use super::sites::{MOST, World};
-use super::tiers::{FAILOVER, Group, Ladder, Layout, Rank, Rung, only};
+use super::tiers::{FAILOVER, FailoverOrder, Group, Layout, Rank, TierGroups, only};
 use crate::feedback::{CapacitySource, Feedback, Limit};
 use crate::names::Locality;
 
@@ -21,11 +21,11 @@ pub(super) struct Source {
     pub(super) demand: Option<f64>,
     /// Whether these are calls to the cluster-local name, which the solver does not move.
     pub(super) cluster_local: bool,
-    pub(super) ladder: Ladder,
+    pub(super) failover_order: FailoverOrder,
     /// The path limits by site; empty if there are none.
     limits: Vec<Option<Limit>>,
     /// The tiers without the unreachable sites, if there are such sites and another site is ready.
-    reachable: Option<Vec<Rung>>,
+    reachable: Option<Vec<TierGroups>>,
     /// Whether it obeys drains. It ignores them if they would leave it no destination.
     pub(super) drains: bool,
 }
@@ -50,33 +50,34 @@ impl Source {
         demand: Option<f64>,
         cluster_local: bool,
     ) -> Self {
-        let mut ladder = layout.ladder(world, locality);
+        let mut failover_order = layout.failover_order(world, locality);
         if cluster_local {
-            ladder.rungs = only(&ladder.rungs, |site| world.sites[site].locality.cluster == locality.cluster);
+            failover_order.tiers =
+                only(&failover_order.tiers, |site| world.sites[site].locality.cluster == locality.cluster);
         }
         let mut limits = Vec::new();
         for (destination, limit) in limits_of(feedback, world.policy, locality) {
             limits.resize(world.sites.len(), None);
             let named = layout.units.partition_point(|unit| unit.locality < *destination)..layout.units.len();
             for unit in named.take_while(|unit| layout.units[*unit].locality == *destination) {
-                let used = |site: &&usize| ladder.seen[**site].as_ref().is_some_and(|seen| seen.unit == unit);
+                let used = |site: &&usize| failover_order.seen[**site].as_ref().is_some_and(|seen| seen.unit == unit);
                 layout.units[unit].sites.iter().filter(used).for_each(|site| limits[*site] = Some(limit));
             }
         }
         let is_ready = |site: usize| world.sites[site].weight > 0.0;
         let reachable = limits
             .contains(&Some(Limit::Unreachable))
-            .then(|| only(&ladder.rungs, |site| limits[site] != Some(Limit::Unreachable)))
-            .filter(|rungs| rungs.iter().flat_map(Rung::sites).any(is_ready));
-        let sites = || reachable.as_ref().unwrap_or(&ladder.rungs).iter().flat_map(Rung::sites);
+            .then(|| only(&failover_order.tiers, |site| limits[site] != Some(Limit::Unreachable)))
+            .filter(|tiers| tiers.iter().flat_map(TierGroups::sites).any(is_ready));
+        let sites = || reachable.as_ref().unwrap_or(&failover_order.tiers).iter().flat_map(TierGroups::sites);
         let drains = sites().any(|site| is_ready(site) && world.sites[site].undrained() > 0.0);
         let demand = demand.filter(|demand| *demand >= 0.0).map(|demand| demand.min(MOST));
-        Self { locality: locality.clone(), demand, cluster_local, ladder, limits, reachable, drains }
+        Self { locality: locality.clone(), demand, cluster_local, failover_order, limits, reachable, drains }
     }
 
     /// The tiers that may get a share.
-    pub(super) fn rungs(&self) -> &[Rung] {
-        self.reachable.as_ref().unwrap_or(&self.ladder.rungs)
+    pub(super) fn tiers(&self) -> &[TierGroups] {
+        self.reachable.as_ref().unwrap_or(&self.failover_order.tiers)
     }
 
     pub(super) fn limit(&self, site: usize) -> Option<Limit> {
@@ -107,7 +108,7 @@ impl Source {
     pub(super) fn rule(&self, world: &World<'_>, capacities: &Capacities) -> Rule {
         let weights = &capacities.supply(self.drains).weight;
         let ready = |site: &usize| weights[*site] > 0.0;
-        let nearest = self.rungs().iter().find(|rung| rung.sites().any(|site| ready(&site)));
+        let nearest = self.tiers().iter().find(|tier| tier.sites().any(|site| ready(&site)));
         let Some(nearest) = nearest.filter(|_| capacities.known && self.demand.is_some() && !self.cluster_local) else {
             return Rule::Readiness;
         };
@@ -124,7 +125,7 @@ impl Source {
     /// may have been misread, is then no reason to leave the region.
     fn has_untried_room(&self, capacities: &Capacities) -> bool {
         let weights = &capacities.supply(self.drains).weight;
-        let at_home = self.rungs().iter().take_while(|rung| rung.rank < FAILOVER).flat_map(Rung::sites);
+        let at_home = self.tiers().iter().take_while(|tier| tier.rank < FAILOVER).flat_map(TierGroups::sites);
         let figures = at_home.filter(|site| weights[*site] > 0.0 && self.limit(*site).is_none());
         let sources = figures.filter_map(|site| Some(capacities.figures[site]?.1));
         sources.clone().any(|it| it == CapacitySource::Inferred)
@@ -133,7 +134,7 @@ impl Source {
     }
 
     pub(super) fn by_readiness(&self, world: &World<'_>, capacities: &Capacities) -> Allocation {
-        by_readiness(world, self.rungs(), capacities.supply(self.drains))
+        by_readiness(world, self.tiers(), capacities.supply(self.drains))
     }
 
     /// Splits its load into a fixed allocation and the streams that the solver places.
@@ -148,22 +149,22 @@ impl Source {
             Rule::Readiness => (self.by_readiness(world, capacities), Vec::new()),
             Rule::Estimates => {
                 let Allocation { shares, overload } = self.by_readiness(world, capacities);
-                let mut streams = spilling(self.rungs(), &shares, self.rate(), &supply.weight);
+                let mut streams = spilling(self.tiers(), &shares, self.rate(), &supply.weight);
                 if self.has_untried_room(capacities) {
-                    let at_home = streams.iter_mut().filter(|stream| stream.rungs[0].rank < FAILOVER);
+                    let at_home = streams.iter_mut().filter(|stream| stream.tiers[0].rank < FAILOVER);
                     at_home.for_each(|stream| stream.restrict(FAILOVER - 1, |_| true));
                 }
                 (nothing(overload), streams)
             }
             Rule::Configuration => {
-                let ready = self.rungs().iter().skip_while(|rung| rung.sites().all(|site| supply.weight[site] == 0.0));
-                let mut rungs: Vec<_> = ready.map(Cow::Borrowed).collect();
+                let ready = self.tiers().iter().skip_while(|tier| tier.sites().all(|site| supply.weight[site] == 0.0));
+                let mut tiers: Vec<_> = ready.map(Cow::Borrowed).collect();
                 // It may go anywhere, unless an estimate could be what sends it to a distant region.
-                let near = rungs.partition_point(|rung| rung.rank <= reach(rungs[0].rank));
-                if rungs[..near].iter().any(|rung| rung.sites().any(|site| capacities.is_estimated(site))) {
-                    rungs.truncate(near);
+                let near = tiers.partition_point(|tier| tier.rank <= reach(tiers[0].rank));
+                if tiers[..near].iter().any(|tier| tier.sites().any(|site| capacities.is_estimated(site))) {
+                    tiers.truncate(near);
                 }
-                (nothing(false), vec![Stream { demand: self.rate(), rungs, weights: &supply.capacity }])
+                (nothing(false), vec![Stream { demand: self.rate(), tiers, weights: &supply.capacity }])
             }
         }
     }
@@ -175,18 +176,23 @@ pub(super) fn reach(rank: Rank) -> Rank {
 }
 
 /// One stream for each tier that has some of `shares`. It starts with those shares, and can only spill outward.
-pub(super) fn spilling<'a>(rungs: &'a [Rung], shares: &[f64], demand: f64, weights: &'a [f64]) -> Vec<Stream<'a>> {
-    let stream = |(at, rung): (usize, &Rung)| {
-        let used = rung.groups.iter().map(|group| (group, group.sum(shares))).filter(|(_, share)| *share > 0.0);
+pub(super) fn spilling<'a>(
+    tiers: &'a [TierGroups],
+    shares: &[f64],
+    demand: f64,
+    weights: &'a [f64],
+) -> Vec<Stream<'a>> {
+    let stream = |(at, tier): (usize, &TierGroups)| {
+        let used = tier.groups.iter().map(|group| (group, group.sum(shares))).filter(|(_, share)| *share > 0.0);
         let mut groups: Vec<_> = used.map(|(group, weight)| Group { weight, sites: group.sites.clone() }).collect();
         let share: f64 = groups.iter().map(|group| group.weight).sum();
         (share > 0.0).then(|| {
             groups.iter_mut().for_each(|group| group.weight /= share);
-            let farther = rungs[at + 1..].iter().take_while(|farther| farther.rank <= reach(rung.rank));
-            let first = Cow::Owned(Rung { rank: rung.rank, groups });
-            let rungs = std::iter::once(first).chain(farther.map(Cow::Borrowed)).collect();
-            Stream { demand: demand * share, rungs, weights }
+            let farther = tiers[at + 1..].iter().take_while(|farther| farther.rank <= reach(tier.rank));
+            let first = Cow::Owned(TierGroups { rank: tier.rank, groups });
+            let tiers = std::iter::once(first).chain(farther.map(Cow::Borrowed)).collect();
+            Stream { demand: demand * share, tiers, weights }
         })
     };
-    rungs.iter().enumerate().filter_map(stream).collect()
+    tiers.iter().enumerate().filter_map(stream).collect()
 }

@@ -7,7 +7,7 @@ use super::readiness::{Allocation, allocate, by_readiness};
 use super::sites::fraction;
 use super::solution::{Pressure, Solution, Solved};
 use super::source::{Rule, Source};
-use super::tiers::{self, Group, Rank, Rung, Seen, only};
+use super::tiers::{self, Group, Rank, Seen, TierGroups, only};
 use super::{Carries, Omitted, Plan, PlannedLocality, Reason, Tier, spoilt};
 use crate::feedback::Limit;
 
@@ -58,17 +58,17 @@ impl<'a> Planner<'a> {
         if source.has_limits() {
             for (admits, drains) in [(healthy, true), (reachable, true), (reachable, false), (any, true), (any, false)]
             {
-                let rungs = only(&source.ladder.rungs, |site| admits(source.limit(site)));
-                self.standbys(&rungs, drains, farthest, &mut priorities);
+                let tiers = only(&source.failover_order.tiers, |site| admits(source.limit(site)));
+                self.standbys(&tiers, drains, farthest, &mut priorities);
             }
         } else {
             for drains in [true, false] {
-                self.standbys(&source.ladder.rungs, drains, farthest, &mut priorities);
+                self.standbys(&source.failover_order.tiers, drains, farthest, &mut priorities);
             }
         }
         priorities.push(self.unhealthy());
         priorities.retain(|priority| !priority.is_empty());
-        let omitted = source.ladder.omitted.iter();
+        let omitted = source.failover_order.omitted.iter();
         let omitted = omitted.map(|(cluster, because)| Omitted { cluster: cluster.clone(), because: because.clone() });
         let service = self.solution.world.view.service.clone();
         spoilt(Plan { service, client: source.locality.clone(), priorities, omitted: omitted.collect() })
@@ -80,7 +80,7 @@ impl<'a> Planner<'a> {
 
     /// The units that have some of `shares`, nearest first. They count as placed from now on.
     fn take(&mut self, shares: &[f64]) -> Vec<Taken<'a>> {
-        let sites = shares.iter().zip(&self.source.ladder.seen).filter(|(share, _)| **share > NO_SHARE);
+        let sites = shares.iter().zip(&self.source.failover_order.seen).filter(|(share, _)| **share > NO_SHARE);
         let mut taken: Vec<Taken<'a>> = Vec::with_capacity(shares.iter().filter(|share| **share > NO_SHARE).count());
         taken.extend(sites.filter_map(|(share, seen)| Some((seen.as_ref()?, *share))));
         taken.sort_by_key(|(seen, _)| (seen.rank, seen.unit));
@@ -104,10 +104,10 @@ impl<'a> Planner<'a> {
         planned.collect()
     }
 
-    /// Adds priorities for the ready sites of `rungs`, each weighted as if all higher priorities had failed.
+    /// Adds priorities for the ready sites of `tiers`, each weighted as if all higher priorities had failed.
     fn standbys(
         &mut self,
-        mut rungs: &[Rung],
+        mut tiers: &[TierGroups],
         drains: bool,
         farthest: Rank,
         priorities: &mut Vec<Vec<PlannedLocality>>,
@@ -120,9 +120,9 @@ impl<'a> Planner<'a> {
             (supply.ready[site], supply.weight[site], supply.capacity[site]) = (0.0, 0.0, 0.0);
         };
         (0..self.placed.len()).filter(|site| self.placed[*site]).for_each(|site| remove(&mut supply, site));
-        while let Some(nearest) = rungs.iter().position(|rung| rung.sites().any(|site| supply.weight[site] > 0.0)) {
-            rungs = &rungs[nearest..];
-            let taken = self.take(&self.standby_shares(rungs, &supply));
+        while let Some(nearest) = tiers.iter().position(|tier| tier.sites().any(|site| supply.weight[site] > 0.0)) {
+            tiers = &tiers[nearest..];
+            let taken = self.take(&self.standby_shares(tiers, &supply));
             if taken.is_empty() {
                 break;
             }
@@ -133,16 +133,16 @@ impl<'a> Planner<'a> {
     }
 
     /// Assumes that other sources do not move, because a real failure triggers a new solve.
-    fn standby_shares(&self, rungs: &[Rung], supply: &Supply) -> Vec<f64> {
+    fn standby_shares(&self, tiers: &[TierGroups], supply: &Supply) -> Vec<f64> {
         let world = &self.solution.world;
         let Some(solved) = self.solved.filter(|_| self.rule == Rule::Configuration) else {
-            return by_readiness(world, rungs, supply).shares;
+            return by_readiness(world, tiers, supply).shares;
         };
         let spare = |site: &usize| (supply.capacity[*site] * world.target - solved.load[*site]).max(0.0);
         let carries = |group: &Group, offered: f64| {
             (group.sites.iter().map(spare).sum::<f64>() / (offered * self.source.rate())).min(1.0)
         };
-        allocate(rungs, &supply.capacity, carries).shares
+        allocate(tiers, &supply.capacity, carries).shares
     }
 
     /// The last priority, which holds the unusable localities.
@@ -164,8 +164,8 @@ impl<'a> Planner<'a> {
         let supply = capacities.supply(true);
         let carries = match self.rule {
             Rule::Readiness => {
-                let staying = sites().map(|site| f64::from(site.staying)).sum();
-                Carries::FractionOfLoad(fraction(world.policy, sum(&supply.ready), staying))
+                let not_terminating = sites().map(|site| f64::from(site.not_terminating)).sum();
+                Carries::FractionOfLoad(fraction(world.policy, sum(&supply.ready), not_terminating))
             }
             Rule::Estimates | Rule::Configuration => Carries::RequestsPerSecond(sum(&supply.capacity) * world.target),
         };
@@ -246,13 +246,13 @@ impl<'a> Planner<'a> {
         if !matches!(seen.tier, Tier::Failover { .. } | Tier::Weighted { .. }) {
             return None;
         }
-        let rung = self.source.rungs().iter().find(|rung| rung.rank == seen.rank)?;
-        let group = rung.groups.iter().find(|group| group.sites.contains(&self.sites(seen)[0]))?;
+        let tier = self.source.tiers().iter().find(|tier| tier.rank == seen.rank)?;
+        let group = tier.groups.iter().find(|group| group.sites.contains(&self.sites(seen)[0]))?;
         let weights = &self.solution.capacities.supply(self.source.drains).weight;
-        let live = rung.groups.iter().filter(|group| group.sites.iter().any(|site| weights[*site] > 0.0));
+        let live = tier.groups.iter().filter(|group| group.sites.iter().any(|site| weights[*site] > 0.0));
         let shares = &self.allocation.shares;
-        let rung_share: f64 = rung.groups.iter().map(|group| group.sum(shares)).sum();
-        let part = rung_share * group.weight / live.map(|group| group.weight).sum::<f64>();
+        let tier_share: f64 = tier.groups.iter().map(|group| group.sum(shares)).sum();
+        let part = tier_share * group.weight / live.map(|group| group.weight).sum::<f64>();
         Some(match group.sum(shares) {
             given if given < part - NO_SHARE => self.full(seen),
             given if given > part + NO_SHARE => Reason::TakesExcess,

@@ -22,9 +22,9 @@ pub(super) const FAILOVER: Rank = 3;
 const DISTANT: Rank = 4;
 
 /// One client's failover order.
-pub(super) struct Ladder {
+pub(super) struct FailoverOrder {
     /// The tiers, nearest first. None is empty, and a site is in at most one.
-    pub(super) rungs: Vec<Rung>,
+    pub(super) tiers: Vec<TierGroups>,
     /// How the client sees each site; `None` for one it may not use.
     pub(super) seen: Vec<Option<Seen>>,
     /// The clusters left out.
@@ -33,13 +33,13 @@ pub(super) struct Ladder {
 
 /// A tier: sites that fill together.
 #[derive(Clone, PartialEq)]
-pub(super) struct Rung {
+pub(super) struct TierGroups {
     pub(super) rank: Rank,
     /// The groups split the tier's load by weight. Within a group, load splits by ready capacity.
     pub(super) groups: Vec<Group>,
 }
 
-impl Rung {
+impl TierGroups {
     /// A tier with one group.
     pub(super) fn flat(sites: Vec<usize>) -> Self {
         Self { rank: ZONE, groups: vec![Group { weight: 1.0, sites }] }
@@ -62,15 +62,15 @@ impl Rung {
     }
 }
 
-/// `rungs` with only the sites to `keep`.
-pub(super) fn only(rungs: &[Rung], keep: impl Fn(usize) -> bool) -> Vec<Rung> {
+/// `tiers` with only the sites to `keep`.
+pub(super) fn only(tiers: &[TierGroups], keep: impl Fn(usize) -> bool) -> Vec<TierGroups> {
     let group = |group: &Group| {
         let sites: Vec<_> = group.sites.iter().copied().filter(|site| keep(*site)).collect();
         (!sites.is_empty()).then_some(Group { weight: group.weight, sites })
     };
-    let rungs =
-        rungs.iter().map(|rung| Rung { rank: rung.rank, groups: rung.groups.iter().filter_map(group).collect() });
-    rungs.filter(|rung| !rung.groups.is_empty()).collect()
+    let tiers =
+        tiers.iter().map(|tier| TierGroups { rank: tier.rank, groups: tier.groups.iter().filter_map(group).collect() });
+    tiers.filter(|tier| !tier.groups.is_empty()).collect()
 }
 
 /// A part of a tier: a failover region, a weighted cluster, or the whole tier.
@@ -185,7 +185,7 @@ impl<'a> Layout<'a> {
         Self { units, access, regions, networks, charts }
     }
 
-    pub(super) fn ladder(&self, world: &World<'_>, client: &Locality) -> Ladder {
+    pub(super) fn failover_order(&self, world: &World<'_>, client: &Locality) -> FailoverOrder {
         let uncached = OnceLock::new();
         let chart = self.charts.get(&client.region).unwrap_or(&uncached);
         let chart = chart.get_or_init(|| self.chart(world, &client.region));
@@ -216,14 +216,14 @@ impl<'a> Layout<'a> {
             seen.push(Some(Seen { unit, tier, rank }));
         }
         groups.sort_by_key(|(key, _)| *key);
-        let mut rungs: Vec<Rung> = Vec::new();
+        let mut tiers: Vec<TierGroups> = Vec::new();
         for ((rank, _), group) in groups {
-            match rungs.last_mut().filter(|rung| rung.rank == rank) {
-                Some(rung) => rung.groups.push(group),
-                None => rungs.push(Rung { rank, groups: vec![group] }),
+            match tiers.last_mut().filter(|tier| tier.rank == rank) {
+                Some(tier) => tier.groups.push(group),
+                None => tiers.push(TierGroups { rank, groups: vec![group] }),
             }
         }
-        Ladder { rungs, seen, omitted }
+        FailoverOrder { tiers, seen, omitted }
     }
 
     /// The position of each region for the clients in `home`.

@@ -45,7 +45,7 @@ impl<'a> Checks<'a> {
         if let Err(error) = check_subdomain("topology", &file.metadata.name) {
             self.report.error(file.metadata.name.span, error.to_string());
         }
-        let place = file.spec.regions.span;
+        let span = file.spec.regions.span;
         let regions = self.regions(file.spec.regions);
         let links = self.links(&regions, file.spec.links);
         let failover = self.failover(&regions, file.spec.failover);
@@ -54,7 +54,7 @@ impl<'a> Checks<'a> {
         let policy_writers = (!self.writers.is_empty()).then(|| self.writers.iter().chain(config).cloned().collect());
         let mut topology = FullTopology { base: Arc::new(topology), policy_writers };
         Arc::make_mut(&mut topology.base).hash = topology.full_hash();
-        self.voters(&topology, place);
+        self.voters(&topology, span);
         self.advice(&topology);
         topology
     }
@@ -182,21 +182,21 @@ impl<'a> Checks<'a> {
             {
                 self.report.error(cost.span, format!("the cost is {}", *cost)).expected("0 or more");
             }
-            let place = entry.between.span;
+            let span = entry.between.span;
             let [from, to] = &entry.between.value;
             let (from, to) = (self.known_region(regions, from), self.known_region(regions, to));
             let (Some(from), Some(to)) = (from, to) else { continue };
             if from == to {
-                self.report.error(place, format!("the link connects `{from}` to itself"));
+                self.report.error(span, format!("the link connects `{from}` to itself"));
                 continue;
             }
             let symmetric = entry.symmetric.unwrap_or(true);
             let back = symmetric.then(|| (to.clone(), from.clone()));
             for direction in std::iter::once((from.clone(), to.clone())).chain(back) {
-                if let Some(first) = directions.insert(direction, place)
-                    && first != place
+                if let Some(first) = directions.insert(direction, span)
+                    && first != span
                 {
-                    self.twice("link between", &format!("{from}` and `{to}"), place, first);
+                    self.twice("link between", &format!("{from}` and `{to}"), span, first);
                     break;
                 }
             }
@@ -235,19 +235,19 @@ impl<'a> Checks<'a> {
         failover
     }
 
-    fn voters(&mut self, topology: &Topology, place: Span) {
+    fn voters(&mut self, topology: &Topology, span: Span) {
         let voters = topology.voters();
         let count = voters.len();
         if count == 0 {
             if topology.clusters().next().is_some() {
                 let message = "no cluster is a Raft voter";
-                self.report.error(place, message).expected("`voter: true` on at least one cluster, preferably three");
+                self.report.error(span, message).expected("`voter: true` on at least one cluster, preferably three");
             }
             return;
         }
         if count.is_multiple_of(2) {
             let message = format!("an even number of voters: {count} tolerate no more failures than {}", count - 1);
-            self.report.warning(place, message);
+            self.report.warning(span, message);
         }
         for region in topology.regions.iter().filter(|_| topology.regions.len() > 1) {
             let here = voters.iter().filter(|cluster| cluster.region == region.name).count();
@@ -257,7 +257,7 @@ impl<'a> Checks<'a> {
                      read-only",
                     region.name
                 );
-                self.report.warning(self.regions.get(&region.name).copied().unwrap_or(place), message);
+                self.report.warning(self.regions.get(&region.name).copied().unwrap_or(span), message);
             }
         }
     }
@@ -265,15 +265,15 @@ impl<'a> Checks<'a> {
     /// Warns about settings that are valid but probably unintended.
     fn advice(&mut self, topology: &Topology) {
         for region in &topology.regions {
-            let place = self.regions.get(&region.name).copied().unwrap_or_default();
+            let span = self.regions.get(&region.name).copied().unwrap_or_default();
             if topology.regions.len() > 1 && !topology.failover.contains_key(&region.name) {
                 let message =
                     format!("region `{}` has no failover targets: its traffic fails over by distance", region.name);
-                self.report.warning(place, message);
+                self.report.warning(span, message);
             }
             for zone in &region.zones {
                 if !region.clusters.iter().any(|cluster| cluster.zones.contains(zone)) {
-                    self.report.warning(place, format!("no cluster spans zone `{zone}`"));
+                    self.report.warning(span, format!("no cluster spans zone `{zone}`"));
                 }
             }
         }

@@ -37,7 +37,7 @@ fn check(part: &str, by: &str, expected: &[&str]) {
     assert!(GOOD.contains(part), "{part} is not in the good file");
     let text = GOOD.replacen(part, by, 1);
     let refused = Topology::parse("t", &text).expect_err(&text);
-    let found: Vec<_> = refused.iter().map(|mistake| mistake.headline()[2..].to_owned()).collect();
+    let found: Vec<_> = refused.iter().map(|error| error.headline()[2..].to_owned()).collect();
     assert_eq!(found, expected, "for:\n{text}");
 }
 
@@ -77,7 +77,7 @@ fn the_example_has_no_warnings() {
 }
 
 #[test]
-fn a_mistake_shows_its_line_with_a_caret() {
+fn an_error_shows_its_line_with_a_caret() {
     let text = GOOD.replace("us-east: [{region: us-west", "us-east: [{region: us-wset");
     assert_eq!(
         Topology::parse("topology.yaml", &text).unwrap_err().to_string(),
@@ -332,7 +332,7 @@ fn wrong_failover() {
 }
 
 #[test]
-fn many_mistakes_are_told_in_one_run() {
+fn many_errors_are_reported_in_one_run() {
     let text = GOOD
         .replace("name: use1-b", "nmae: use1-b")
         .replace("[us-west-2a]", "[us west]")

@@ -50,7 +50,7 @@ async fn no_group_is_born_before_every_voter_answers_with_the_same_topology() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_at_any_node_is_applied_there_when_it_returns_and_everywhere_soon() {
+async fn a_write_at_any_member_is_applied_there_when_it_returns_and_everywhere_soon() {
     let mut group = Group::of(THREE);
     let nodes = group.start_all().await;
     joined(&nodes).await;
@@ -116,7 +116,7 @@ async fn acknowledged_survives(stores: impl Fn() -> CrashStore) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_of_every_node_loses_nothing_acknowledged() {
+async fn a_crash_of_every_member_loses_nothing_acknowledged() {
     assert!(acknowledged_survives(CrashStore::default).await);
 }
 
@@ -138,8 +138,8 @@ async fn a_voter_that_was_cut_off_comes_back_without_a_new_term() {
     until(&nodes[cut], |standing| standing.reach.answering == 1).await;
     // Long enough for many elections, if they were enabled.
     let mut standing = nodes[cut].standing();
-    let stands = timeout(Duration::from_secs(60), standing.wait_for(|standing| standing.role == Some(Role::Leader)));
-    assert!(stands.await.is_err());
+    let elected = timeout(Duration::from_secs(60), standing.wait_for(|standing| standing.role == Some(Role::Leader)));
+    assert!(elected.await.is_err());
     group.wires.cut.lock().clear();
     until(&nodes[cut], |standing| standing.reach.answering == 3).await;
     write_at_last(&nodes[cut], command("after", 10)).await;
@@ -148,7 +148,7 @@ async fn a_voter_that_was_cut_off_comes_back_without_a_new_term() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_minority_reads_the_last_policy_and_says_that_it_is_read_only() {
+async fn a_minority_reads_the_last_policy_and_reports_that_it_is_read_only() {
     let mut group = Group::of(THREE);
     let nodes = group.start_all().await;
     joined(&nodes).await;
@@ -169,7 +169,7 @@ async fn a_minority_reads_the_last_policy_and_says_that_it_is_read_only() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_starts_alone_serves_the_last_write_that_it_had_applied() {
+async fn a_member_that_starts_alone_serves_the_last_write_that_it_had_applied() {
     let mut group = Group::of(THREE);
     let nodes = group.start_all().await;
     joined(&nodes).await;
@@ -182,7 +182,7 @@ async fn a_node_that_starts_alone_serves_the_last_write_that_it_had_applied() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_voter_whose_disk_is_full_says_so_and_is_not_counted_until_it_is_restarted() {
+async fn a_voter_whose_disk_is_full_reports_it_and_is_not_counted_until_it_is_restarted() {
     let mut group = Group::of(THREE);
     let nodes = group.start_all().await;
     let leader = joined(&nodes).await[0].leader.clone().unwrap();
@@ -204,7 +204,7 @@ async fn a_voter_whose_disk_is_full_says_so_and_is_not_counted_until_it_is_resta
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_learner_whose_disk_was_wiped_follows_again_under_a_new_seat() {
+async fn a_learner_whose_disk_was_wiped_follows_again_under_a_new_member_id() {
     let mut group = Group::of(THREE);
     let nodes = group.start_all().await;
     joined(&nodes).await;
@@ -217,7 +217,7 @@ async fn a_learner_whose_disk_was_wiped_follows_again_under_a_new_seat() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_group_another_seat_and_another_clusters_seat_are_refused() {
+async fn another_group_another_member_id_and_another_clusters_member_id_are_refused() {
     let mut group = Group::of(THREE);
     let nodes = group.start_all().await;
     let ours = joined(&nodes).await[0].group.clone();

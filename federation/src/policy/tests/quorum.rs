@@ -30,12 +30,12 @@ async fn without_quorum(leader_survives: bool) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_without_a_quorum_says_so_and_refuses_writes() {
+async fn a_leader_without_a_quorum_reports_it_and_refuses_writes() {
     without_quorum(true).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_without_a_quorum_says_so_and_refuses_writes() {
+async fn a_follower_without_a_quorum_reports_it_and_refuses_writes() {
     without_quorum(false).await;
 }
 

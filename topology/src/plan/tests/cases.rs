@@ -227,7 +227,7 @@ pub(super) fn priorities_are_contiguous(plan: &Plan) -> TestCaseResult {
     Ok(())
 }
 
-pub(super) fn no_locality_stands_twice(plan: &Plan) -> TestCaseResult {
+pub(super) fn no_locality_is_listed_twice(plan: &Plan) -> TestCaseResult {
     let mut names: Vec<_> = all(plan).map(|place| &place.locality).collect();
     let before = names.len();
     names.sort();

@@ -86,7 +86,7 @@ fn served_priorities_are_contiguous() {
 
 #[test]
 fn no_served_locality_stands_twice() {
-    holds_and_catches(Bug::PlacesTwice, &lives(), |life| always(life, cases::no_locality_stands_twice));
+    holds_and_catches(Bug::LocalityTwice, &lives(), |life| always(life, cases::no_locality_is_listed_twice));
 }
 
 #[test]
@@ -184,9 +184,9 @@ fn a_recovery_is_never_faster_than_its_ramp() {
             run.now += Duration::from_millis(poll);
             run.world.endpoints("us-east-1b/us-east-a", ready, 10);
             run.pace();
-            let well = (run.now - back).as_secs_f64();
-            let most = if well < 10.0 { 0.0 } else { ((well - 10.0) / 20.0).max(0.01) };
-            prop_assert!(run.share(ZONE) <= most + 0.001, "{} after {well} s", run.share(ZONE));
+            let healthy_for = (run.now - back).as_secs_f64();
+            let most = if healthy_for < 10.0 { 0.0 } else { ((healthy_for - 10.0) / 20.0).max(0.01) };
+            prop_assert!(run.share(ZONE) <= most + 0.001, "{} after {healthy_for} s", run.share(ZONE));
         }
         Ok(())
     });
@@ -247,14 +247,14 @@ fn each_flap_doubles_the_hold_down() {
             for poll in polls {
                 run.now += Duration::from_millis(poll);
                 run.pace();
-                let well = (run.now - back).as_secs_f64();
+                let healthy_for = (run.now - back).as_secs_f64();
                 if run.share(ZONE) > 0.0 {
                     returned = true;
-                    prop_assert!(well >= needs, "back after {well} s and {flaps} flaps");
+                    prop_assert!(healthy_for >= needs, "back after {healthy_for} s and {flaps} flaps");
                 }
             }
-            let well = (run.now - back).as_secs_f64();
-            if well >= 2.0 * needs + ramp {
+            let healthy_for = (run.now - back).as_secs_f64();
+            if healthy_for >= 2.0 * needs + ramp {
                 flaps = 0;
             } else if returned {
                 flaps = (flaps + 1).min(3);

@@ -231,7 +231,7 @@ fn a_drain_ramps_out_and_back() {
 }
 
 #[test]
-fn a_drained_place_that_dies_is_left_at_once() {
+fn a_drained_locality_that_dies_is_left_at_once() {
     let mut run = Run::new(World::new());
     run.world.drain("zone=us-east-1a", 100);
     run.pace();
@@ -241,7 +241,7 @@ fn a_drained_place_that_dies_is_left_at_once() {
 }
 
 #[test]
-fn a_draining_place_that_loses_some_keeps_what_the_others_bear() {
+fn a_draining_locality_that_loses_some_keeps_what_the_others_bear() {
     let mut run = Run::new(World::new());
     run.world.drain("zone=us-east-1a", 100);
     run.pace();
@@ -513,7 +513,7 @@ fn a_drain_ends_in_time_where_demand_is_known() {
 }
 
 #[test]
-fn a_place_without_a_share_recovers_unwatched() {
+fn a_locality_without_a_share_recovers_unwatched() {
     let mut run = Run::new(World::new());
     run.world.endpoints(WEST, 0, 10);
     run.pace();

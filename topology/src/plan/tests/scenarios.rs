@@ -13,7 +13,7 @@ fn check(world: &World, expected: &[&[&str]]) {
 }
 
 #[test]
-fn everything_well() {
+fn everything_healthy() {
     let world = World::new();
     check(
         &world,

@@ -26,9 +26,9 @@ fn priorities_are_contiguous() {
 }
 
 #[test]
-fn no_locality_stands_twice() {
-    holds_and_catches(Bug::PlacesTwice, &worlds(Knows::Whatever), |world| {
-        cases::no_locality_stands_twice(&world.plan())
+fn no_locality_is_listed_twice() {
+    holds_and_catches(Bug::LocalityTwice, &worlds(Knows::Whatever), |world| {
+        cases::no_locality_is_listed_twice(&world.plan())
     });
 }
 
@@ -52,7 +52,7 @@ fn the_unhealthy_come_last_and_are_marked() {
 }
 
 #[test]
-fn every_place_is_planned_or_its_cluster_omitted() {
+fn every_locality_is_planned_or_its_cluster_omitted() {
     holds_and_catches(Bug::LosesAPriority, &worlds(Knows::Whatever), |world| {
         let plan = world.plan();
         for place in world.view.localities.iter().filter(|(_, facts)| facts.endpoints.total > 0).map(|(place, _)| place)
@@ -68,7 +68,7 @@ fn every_place_is_planned_or_its_cluster_omitted() {
 }
 
 #[test]
-fn drained_places_rest_while_others_are_ready() {
+fn drained_localities_rest_while_others_are_ready() {
     holds_and_catches(Bug::IgnoresDrains, &worlds(Knows::Whatever), |world| {
         let plan = world.plan();
         let drained = |place: &crate::names::Locality| {

@@ -50,9 +50,9 @@ pub(super) fn read(
         match (report.finish(), object) {
             (Ok(_), Some(object)) => objects.push(object),
             (Ok(_), None) => return Err(document.refuse("the object could not be read")),
-            (Err(mistakes), _) => match &mut refused {
-                Some(refused) => refused.append(mistakes),
-                None => refused = Some(mistakes),
+            (Err(errors), _) => match &mut refused {
+                Some(refused) => refused.append(errors),
+                None => refused = Some(errors),
             },
         }
     }
@@ -190,9 +190,9 @@ impl Checks<'_> {
         self.name(metadata)
     }
 
-    fn not_yet(&mut self, field: &str, place: Option<Span>) {
-        if let Some(place) = place {
-            self.report.error(place, format!("`spec.{field}` is not supported yet"));
+    fn not_yet(&mut self, field: &str, span: Option<Span>) {
+        if let Some(span) = span {
+            self.report.error(span, format!("`spec.{field}` is not supported yet"));
         }
     }
 
@@ -205,12 +205,12 @@ impl Checks<'_> {
     }
 
     /// Reports an error if `given` is not in the topology.
-    fn known<'n>(&mut self, kind: &str, given: &str, place: Span, names: impl Fn(&Topology) -> Vec<String> + 'n) {
+    fn known<'n>(&mut self, kind: &str, given: &str, span: Span, names: impl Fn(&Topology) -> Vec<String> + 'n) {
         let Some(topology) = self.topology else { return };
         let names = names(topology);
         if !names.iter().any(|name| name == given) {
             let known = || names.iter().map(String::as_str);
-            let diagnostic = self.report.error(place, format!("unknown {kind} `{given}`")).nearest(given, known());
+            let diagnostic = self.report.error(span, format!("unknown {kind} `{given}`")).nearest(given, known());
             // A federation may have hundreds of zones. The closest match is then more useful than the full list.
             if names.len() <= 10 {
                 diagnostic.expected(one_of(known()));
@@ -218,27 +218,27 @@ impl Checks<'_> {
         }
     }
 
-    fn known_region(&mut self, given: &str, place: Span) {
-        self.known("region", given, place, |topology| {
+    fn known_region(&mut self, given: &str, span: Span) {
+        self.known("region", given, span, |topology| {
             topology.regions.iter().map(|region| region.name.to_string()).collect()
         });
     }
 
-    fn known_cluster(&mut self, given: &str, place: Span) {
-        self.known("cluster", given, place, |topology| {
+    fn known_cluster(&mut self, given: &str, span: Span) {
+        self.known("cluster", given, span, |topology| {
             topology.clusters().map(|cluster| cluster.name.to_string()).collect()
         });
     }
 
-    fn known_zone(&mut self, given: &str, place: Span) {
+    fn known_zone(&mut self, given: &str, span: Span) {
         let Some(topology) = self.topology else { return };
         let found: Vec<_> =
             topology.find_zones(given).map(|(region, zone)| format!("{}:{zone}", region.name)).collect();
         if found.is_empty() {
-            self.known("zone", given, place, Topology::zone_references);
+            self.known("zone", given, span, Topology::zone_references);
         } else if found.len() > 1 {
             let message = format!("zone `{given}` is in several regions");
-            self.report.error(place, message).expected(one_of(found.iter().map(String::as_str)));
+            self.report.error(span, message).expected(one_of(found.iter().map(String::as_str)));
         }
     }
 }

@@ -33,7 +33,7 @@ fn drain(spec: &str) -> String {
 
 fn check(text: &str, expected: &[&str]) {
     let refused = parse("p", text, Some(&topology())).expect_err(text);
-    let found: Vec<_> = refused.iter().map(|mistake| mistake.headline()[2..].to_owned()).collect();
+    let found: Vec<_> = refused.iter().map(|error| error.headline()[2..].to_owned()).collect();
     assert_eq!(found, expected, "for:\n{text}");
 }
 
@@ -97,7 +97,7 @@ status: {revision: 42, conditions: [{type: Accepted}]}",
 }
 
 #[test]
-fn what_a_policy_does_not_say_has_the_documented_defaults() {
+fn what_a_policy_omits_has_the_documented_defaults() {
     let PolicyObject::TrafficPolicy(policy) = one(&policy(
         "  locality: {}\n  retry: {}\n  connection: {}\n  loadBalancer: {warmup: {}}\n  outlierDetection: {}",
     )) else {
@@ -126,7 +126,7 @@ fn what_does_not_exist_yet_is_refused_as_such() {
 }
 
 #[test]
-fn settings_that_nobody_would_obey_are_refused() {
+fn settings_that_would_have_no_effect_are_refused() {
     check(
         &policy("  loadBalancer: {type: PeakEwma, leastRequest: {}}"),
         &["6:48: `leastRequest` does not apply to load balancer type PeakEwma; expected `type: LeastRequest`, \

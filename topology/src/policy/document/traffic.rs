@@ -187,13 +187,13 @@ struct BackoffEntry {
 /// gRPC libraries clamp a larger `choiceCount` to this value (proposal A48).
 const MOST_CHOICES: u32 = 10;
 
-fn place<T>(given: &Option<Spanned<T>>) -> Option<crate::diagnostic::Span> {
+fn span<T>(given: &Option<Spanned<T>>) -> Option<crate::diagnostic::Span> {
     given.as_ref().map(|given| given.span)
 }
 
 impl Checks<'_> {
     pub(super) fn traffic_policy(&mut self, name: String, namespace: String, spec: Spec) -> TrafficPolicy {
-        self.not_yet("rollout", place(&spec.rollout));
+        self.not_yet("rollout", span(&spec.rollout));
         if let Some(timeout) = spec.timeout
             && timeout.0.is_zero()
         {
@@ -340,7 +340,7 @@ impl Checks<'_> {
     }
 
     fn capacity(&mut self, entry: &Spanned<CapacityEntry>) -> Option<Capacity> {
-        self.not_yet("capacity.concurrentRequests", place(&entry.concurrent_requests));
+        self.not_yet("capacity.concurrentRequests", span(&entry.concurrent_requests));
         match entry.requests_per_second {
             Some(given) if given.is_finite() && given.value > 0.0 => Some(Capacity::RequestsPerSecond(given.value)),
             Some(given) => {
@@ -360,10 +360,10 @@ impl Checks<'_> {
     fn load_balancer(&mut self, entry: &LoadBalancerEntry) -> LoadBalancer {
         let strategy = entry.kind.as_ref().map_or(Strategy::default(), |kind| self.strategy(kind));
         for (field, of, given) in [
-            ("leastRequest", Strategy::LeastRequest, place(&entry.least_request)),
-            ("ringHash", Strategy::RingHash, place(&entry.ring_hash)),
-            ("maglev", Strategy::Maglev, place(&entry.maglev)),
-            ("custom", Strategy::Custom, place(&entry.custom)),
+            ("leastRequest", Strategy::LeastRequest, span(&entry.least_request)),
+            ("ringHash", Strategy::RingHash, span(&entry.ring_hash)),
+            ("maglev", Strategy::Maglev, span(&entry.maglev)),
+            ("custom", Strategy::Custom, span(&entry.custom)),
         ] {
             if let Some(block) = given.filter(|_| of != strategy) {
                 let message = format!("`{field}` does not apply to load balancer type {}", strategy.as_str());
@@ -384,7 +384,7 @@ impl Checks<'_> {
             ("requestCost", &entry.request_cost),
             ("prefixAffinity", &entry.prefix_affinity),
         ] {
-            self.not_yet(&format!("loadBalancer.{field}"), place(given));
+            self.not_yet(&format!("loadBalancer.{field}"), span(given));
         }
         let choice_count = entry.least_request.as_ref().and_then(|block| block.choice_count);
         LoadBalancer {

@@ -35,7 +35,7 @@ fn of_port(set: &PolicySet, port: Option<&str>) -> Effective {
 }
 
 #[test]
-fn a_service_beats_its_namespace_top_level_field_by_field() {
+fn a_service_overrides_its_namespace_top_level_field_by_field() {
     let namespace =
         policy("all", NAMESPACE, "timeout: 9s, retry: {attempts: 5}, locality: {targetUtilizationPercent: 50}");
     let service = policy("one", CHECKOUT, "timeout: 2s, locality: {preference: Region}, connection: {maxRequests: 7}");
@@ -51,7 +51,7 @@ fn a_service_beats_its_namespace_top_level_field_by_field() {
 }
 
 #[test]
-fn a_port_beats_its_service_and_leaves_the_other_ports_alone() {
+fn a_port_overrides_its_service_and_leaves_the_other_ports_alone() {
     let service = policy("one", CHECKOUT, "timeout: 2s, retry: {attempts: 5}");
     let port = policy("port", "{kind: Service, name: checkout, sectionName: admin}", "timeout: 9s");
     for text in [format!("{service}{port}"), format!("{port}{service}")] {
@@ -103,7 +103,7 @@ fn a_drain_is_in_force_between_its_times_and_for_its_services() {
 }
 
 #[test]
-fn a_record_of_a_newer_peer_reads_with_fields_that_nobody_here_knows() {
+fn a_record_of_a_newer_peer_reads_with_unknown_fields() {
     let set = set(&policy("one", CHECKOUT, "timeout: 2s, retry: {attempts: 3}, locality: {preference: None}"));
     let mut record = serde_json::to_value(&set).unwrap();
     let read: PolicySet = serde_json::from_value(record.clone()).unwrap();
