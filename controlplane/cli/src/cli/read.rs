@@ -1,0 +1,177 @@
+//! The read-only commands: `status`, `clients`, `services`, `endpoints`, `loads` and `explain`.
+
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use clap::Args;
+use portolan_server::admin::model::{
+    Clients, ClusterExplained, Endpoints, Explained, Extended, Loads, PlanBasis, ServiceTotals, Services, Status,
+};
+use portolan_topology::names::ClusterName;
+use portolan_topology::policy::Scope;
+use portolan_xds::resources::target::Target;
+use serde::de::DeserializeOwned;
+
+use super::admin_client::{At, Parameters};
+use super::format::{self, Format, Output};
+use super::{Failure, output, recovery, render};
+
+#[derive(Debug, Args)]
+pub(super) struct Read {
+    #[command(flatten)]
+    at: At,
+    #[command(flatten)]
+    output: Output,
+}
+
+impl Read {
+    /// Fetches `path` and prints the response. The second argument of `table` is whether `-o wide` is set.
+    fn show<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        parameters: Parameters,
+        table: fn(&T, bool) -> String,
+    ) -> Result<(), Failure> {
+        let answer = self.at.get(path, parameters)?;
+        let read = |answer| {
+            let unexpected = || format!("{}: this version of portolan cannot parse the response", self.at);
+            serde_json::from_value(answer).with_context(unexpected)
+        };
+        output::print(&match self.output.format {
+            Format::Json => format::json(&answer),
+            Format::Yaml => format::yaml(&answer)?,
+            Format::Table => table(&read(answer)?, false),
+            Format::Wide => table(&read(answer)?, true),
+        });
+        Ok(())
+    }
+
+    pub(super) fn status(&self) -> Result<(), Failure> {
+        self.show::<Extended<Status>>("/api/v1/status", Parameters::default(), render::status)
+    }
+
+    pub(super) fn clients(&self) -> Result<(), Failure> {
+        self.show::<Clients>("/api/v1/clients", Parameters::default(), render::clients)
+    }
+
+    pub(super) fn services(&self) -> Result<(), Failure> {
+        self.show::<Extended<Services, ServiceTotals>>("/api/v1/services", Parameters::default(), render::services)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct EndpointsOf {
+    /// The service, such as checkout.shop, or checkout.shop:grpc for one of its ports
+    #[arg(value_parser = service)]
+    service: String,
+    /// Show the endpoints as clients in this zone see them
+    #[arg(long, value_name = "ZONE")]
+    from: Option<String>,
+    #[command(flatten)]
+    read: Read,
+}
+
+impl EndpointsOf {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        let parameters = Parameters::default().with("from", self.from.as_ref());
+        self.read.show::<Endpoints>(&format!("/api/v1/endpoints/{}", self.service), parameters, render::endpoints)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct LoadsOf {
+    /// The service, such as checkout.shop
+    #[arg(value_parser = service)]
+    service: String,
+    #[command(flatten)]
+    read: Read,
+}
+
+impl LoadsOf {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        self.read.show::<Loads>(&format!("/api/v1/loads/{}", self.service), Parameters::default(), render::loads)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Explain {
+    /// A service, such as checkout.shop, or cluster=NAME
+    #[arg(value_parser = subject)]
+    what: Subject,
+    /// The client's zone, or REGION:ZONE; required for a service
+    #[arg(long, value_name = "ZONE")]
+    from: Option<String>,
+    /// The client's cluster, if several clusters span the zone
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// Instead, save the input of the last minutes' path health decisions, for a bug report
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["from", "cluster"])]
+    record: Option<PathBuf>,
+    #[command(flatten)]
+    read: Read,
+}
+
+/// The subject of `portolan explain`.
+#[derive(Debug, Clone)]
+enum Subject {
+    Service(String),
+    Cluster(ClusterName),
+}
+
+/// Checks the form of a service's name. The control plane resolves it, because it knows the cluster's DNS domain.
+pub(super) fn service(text: &str) -> Result<String, String> {
+    let domain = text.split_once(".svc.").and_then(|(_, rest)| rest.split(':').next()).unwrap_or_default();
+    let domain = if domain == "clusterset.local" { "" } else { domain.trim_end_matches('.') };
+    let target = Target::resolve(text, domain, None).map_err(|error| error.to_string())?;
+    let is_plain = text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.:".contains(&b));
+    Ok(if is_plain { text.to_owned() } else { target.name.to_string() })
+}
+
+fn subject(text: &str) -> Result<Subject, String> {
+    if !text.contains('=') {
+        return service(text).map(Subject::Service);
+    }
+    match text.parse::<Scope>() {
+        Ok(Scope::Cluster(name)) => Ok(Subject::Cluster(name)),
+        Ok(_) => Err("expected a service or cluster=NAME".to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+impl Explain {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        let service = match &self.what {
+            Subject::Service(service) => service,
+            Subject::Cluster(_) if self.record.is_some() => {
+                return Err(Failure::Usage("--record needs a service, such as checkout.shop".into()));
+            }
+            Subject::Cluster(name) => {
+                let path = format!("/api/v1/explain/cluster/{name}");
+                return self.read.show::<Extended<ClusterExplained>>(
+                    &path,
+                    Parameters::default(),
+                    render::explain_cluster,
+                );
+            }
+        };
+        if let Some(file) = &self.record {
+            let recording = self.read.at.get(&format!("/api/v1/recordings/{service}"), Parameters::default())?;
+            let saved = recovery::save(file, recording.to_string().as_bytes());
+            saved.with_context(|| format!("{}: cannot write the file", file.display()))?;
+            let steps = recording["frames"].as_array().map_or(0, Vec::len);
+            output::print(&format!("saved {steps} steps of {service} to {}\n", file.display()));
+            return Ok(());
+        }
+        if self.from.is_none() {
+            return Err(Failure::Usage(
+                "the client's zone is required: add --from ZONE, such as --from us-east-1a".into(),
+            ));
+        }
+        let parameters = Parameters::default().with("from", self.from.as_ref()).with("cluster", self.cluster.as_ref());
+        self.read.show::<Extended<Explained, PlanBasis>>(
+            &format!("/api/v1/explain/{service}"),
+            parameters,
+            render::explain,
+        )
+    }
+}

@@ -1,0 +1,21 @@
+//! Gateway API support. Gateways of class `portolan` and their HTTPRoutes and GRPCRoutes become Envoy configuration
+//! plans. Routes with a Service parent become routes for that service's clients. Problems are reported as conditions.
+//!
+//! [`planner`] is a pure function from objects and backend state to plans and conditions. [`live`] feeds it and
+//! publishes the results. This module does no network I/O and does not depend on xDS.
+
+mod backends;
+pub mod conditions;
+#[doc(hidden)]
+pub mod extension;
+#[doc(hidden)]
+pub mod grants;
+pub mod hostname;
+pub mod listeners;
+mod mesh;
+pub mod objects;
+pub mod plan;
+pub mod planner;
+mod re2;
+mod route;
+mod rules;

@@ -1,0 +1,43 @@
+//! Validates a route independently of its parents.
+
+use super::backends::{Access, shares};
+use super::conditions::Fault;
+use super::hostname::Hostname;
+use super::objects::{ObjectName, RouteSpec};
+use super::plan::{Backend, Known};
+use super::rules::{AnyRule, Rule, RuleAction};
+use crate::gateway::extension::Extended;
+
+/// A route's validation results, which apply to all of its parents.
+pub(super) struct JudgedRoute {
+    /// The route's hostnames.
+    pub(super) hostnames: Result<Vec<Hostname>, Fault>,
+    /// The route's rules.
+    pub(super) rules: Result<Vec<Rule>, Fault>,
+    /// The first error among the route's backend references.
+    pub(super) resolved: Option<Fault>,
+}
+
+/// Validates the route `name`. `known` looks up a backend's state.
+pub(super) fn judge_route<R: AnyRule>(
+    name: &ObjectName,
+    spec: &RouteSpec<R>,
+    objects: Extended<'_>,
+    access: Access,
+    known: &dyn Fn(&Backend) -> Known,
+) -> JudgedRoute {
+    let hostnames = spec.hostnames.iter().map(|host| Hostname::read(Some(host)));
+    let hostnames = hostnames.collect::<Result<Vec<_>, _>>().map_err(|message| Fault::new("UnsupportedValue", message));
+    let mut resolved = None;
+    let rules = spec.rules.iter().map(|rule| {
+        let mut judged = rule.judge()?;
+        if let RuleAction::Forward(forward) = &mut judged.action {
+            let (found, fault) = shares((R::KIND, name), rule.backend_refs(), objects, access, known);
+            forward.shares = found;
+            resolved = resolved.take().or(fault);
+        }
+        Ok(judged)
+    });
+    let rules = rules.collect();
+    JudgedRoute { hostnames, rules, resolved }
+}

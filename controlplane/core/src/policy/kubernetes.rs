@@ -1,0 +1,46 @@
+//! Validates and writes policy from Kubernetes custom resources, and reports its status. The checks are those of the
+//! admin API, and this cluster is the owner.
+
+use std::collections::BTreeMap;
+
+use portolan_federation::policy::PolicyChange;
+use portolan_topology::policy::document::parse_extended;
+use portolan_topology::policy::{Extended, Owner, PolicyObject};
+use serde_json::Value;
+
+use super::refusal::without_places;
+use super::{PolicyService, Refusal, WriteOptions, Writer};
+
+impl PolicyService {
+    /// Parses a custom resource and validates it against the topology in effect.
+    pub fn read_object(&self, key: &str, object: &Value) -> Result<Extended<PolicyObject>, Refusal> {
+        let topology = self.topology.borrow().clone();
+        let objects =
+            parse_extended(key, &object.to_string(), Some(&topology)).map_err(|mistakes| without_places(&mistakes))?;
+        match objects.as_slice() {
+            [object] => Ok(objects.extend(object)),
+            _ => Err(Refusal::invalid(format!("{} objects where one was expected", objects.len()))),
+        }
+    }
+
+    /// Writes or deletes objects with this cluster's Kubernetes as their owner.
+    pub async fn write_for_kubernetes(&self, change: Extended<PolicyChange>) -> Result<(), Refusal> {
+        let owner = Owner::Kubernetes(self.cluster.clone());
+        let by = owner.to_string();
+        let writer = || Writer { owner: owner.clone(), by: by.clone(), token: None };
+        // Dry run first: an object with another owner is retried every few seconds, and must not load the Raft leader.
+        let foretold = WriteOptions { dry_run: true, ..WriteOptions::default() };
+        self.write(change.clone(), &foretold, writer()).await?;
+        self.write(change, &WriteOptions::default(), writer()).await.map(drop)
+    }
+
+    /// The status of each object by key, as `portolan policy get` shows it.
+    pub async fn policy_statuses(&self) -> BTreeMap<String, Value> {
+        let statuses = self.read(false, |known| {
+            let statuses = known.all().into_iter().map(|object| object["status"].clone());
+            known.set.objects.keys().cloned().zip(statuses).collect()
+        });
+        // A local read does not contact the leader, so it cannot fail.
+        statuses.await.unwrap_or_default()
+    }
+}

@@ -1,0 +1,84 @@
+//! The policy service: validates, writes and reports on TrafficPolicies and Drains for the admin API and the Kubernetes
+//! controllers. Replication and storage are in [`portolan_federation::policy`].
+
+pub mod agreement;
+pub mod backup;
+pub mod difference;
+pub mod drain;
+mod kubernetes;
+pub(crate) mod preview;
+pub mod refusal;
+mod response;
+mod status;
+pub mod voters;
+mod write;
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use portolan_federation::Federation;
+use portolan_federation::policy::Policy;
+use portolan_topology::names::ClusterName;
+use portolan_topology::topology::Topology;
+use tokio::sync::watch;
+
+use self::agreement::Agreement;
+use self::refusal::Class;
+pub use self::refusal::Refusal;
+use self::status::Known;
+pub use self::write::{WriteOptions, Writer, Written};
+use crate::catalog::LiveCatalog;
+use crate::catalog::exports::Exports;
+use crate::catalog::timings::Timings;
+use crate::overrides::Overrides;
+
+/// Reads and writes policy.
+#[derive(Clone)]
+pub struct PolicyService {
+    pub cluster: ClusterName,
+    pub topology: watch::Receiver<Arc<Topology>>,
+    pub catalog: Arc<LiveCatalog>,
+    pub exports: watch::Receiver<Arc<Exports>>,
+    pub federation: Arc<Federation>,
+    pub overrides: Overrides,
+    pub agreement: Agreement,
+    pub timings: Arc<Timings>,
+}
+
+impl PolicyService {
+    /// The replicated store.
+    pub fn raft(&self) -> &Policy {
+        self.federation.policy()
+    }
+
+    /// Fails unless the topology lets this cluster change policy. The Raft leader also checks this.
+    fn check_writer(&self) -> Result<(), Refusal> {
+        let extension = self.federation.topology_extension();
+        if extension.may_write_policy(&self.cluster) {
+            return Ok(());
+        }
+        let writers: Vec<String> = extension.policy_writers.iter().flatten().map(ToString::to_string).collect();
+        let error = format!(
+            "cluster {} may not change policy: the topology does not mark it `writer: true`. Nothing was written. Send the \
+             request to {}",
+            self.cluster,
+            writers.join(" or ")
+        );
+        Err(Refusal::new(Class::Forbidden, "NotWriter", error).with("clusters", writers))
+    }
+
+    /// Reads the policy that this replica has applied.
+    pub async fn read<T>(&self, consistent: bool, read: impl FnOnce(Known<'_>) -> T) -> Result<T, Refusal> {
+        let policy = self.raft();
+        if consistent {
+            policy.read_barrier().await?;
+        }
+        let set = policy.extended_set().borrow().clone();
+        let inputs = self.catalog.inputs();
+        let exported = self.exports.borrow().of(&inputs.local);
+        let history = |key: &str| policy.history(Some(key));
+        let (nacked, now) = (self.federation.nacked(), Timestamp::now());
+        let mismatches = &self.agreement.clusters();
+        Ok(read(Known { set: &set, history: &history, inputs: &inputs, exported: &exported, mismatches, nacked, now }))
+    }
+}

@@ -1,0 +1,443 @@
+//! Validates policy changes against the current state and writes them through Raft.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use jiff::Timestamp;
+use portolan_federation::fleet::{Fleet, POLICY_FEEDBACK_FIELDS, POLICY_ZONE_NAMES};
+use portolan_federation::policy::{Command, Outcome, PolicyChange};
+use portolan_topology::document::decode;
+use portolan_topology::names::{ClusterName, ServiceId};
+use portolan_topology::policy::document::parse_extended;
+use portolan_topology::policy::{
+    Drain, Extended, Extension, Owner, PolicyObject, PolicySet, Scope, StoredPolicy, conflicts,
+};
+use portolan_topology::view::Liveness;
+use serde::{Deserialize, Serialize};
+
+use super::drain::reach::{stranded, unknown_services};
+use super::{PolicyService, Refusal, status};
+use crate::catalog::Inputs;
+
+/// The largest change, as JSON. Version 0.1.0 receives it in one message, and gRPC accepts 4 MB.
+const LARGEST_CHANGE: usize = 2 << 20;
+
+/// How many times a Drain is validated when others commit first. One concurrent write succeeds in each round.
+const ATTEMPTS: usize = 100;
+
+/// The options of a policy write.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct WriteOptions {
+    /// Checks everything and writes nothing.
+    pub dry_run: bool,
+    /// The revision that every object must have; 0: it must not exist.
+    pub expect_revision: Option<u64>,
+    /// The body's name in messages.
+    pub file: Option<String>,
+}
+
+/// The identity behind a write.
+#[derive(Clone)]
+pub struct Writer {
+    /// The owner of the written objects. No other owner may change them.
+    pub owner: Owner,
+    /// The requester, as recorded in the history.
+    pub by: String,
+    /// The name of the admin API token that was verified, if tokens are required.
+    pub token: Option<String>,
+}
+
+/// The result of a write, or the predicted result of a dry run.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Written {
+    /// The policy revision after the write.
+    pub(super) revision: u64,
+    dry_run: bool,
+    objects: Vec<WrittenObject>,
+    /// Problems that did not prevent the write.
+    warnings: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct WrittenObject {
+    key: String,
+    change: &'static str,
+}
+
+impl PolicyService {
+    /// Parses `body`, YAML or JSON, and writes all of its objects or none.
+    pub async fn apply(&self, body: &[u8], options: &WriteOptions, writer: Writer) -> Result<Written, Refusal> {
+        let file = options.file.as_deref().unwrap_or("body");
+        let text = decode(file, body)?;
+        let topology = self.topology.borrow().clone();
+        let objects = parse_extended(file, &text, Some(&topology))?;
+        if objects.is_empty() {
+            return Err(Refusal::invalid(format!("{file}: no objects found; expected a TrafficPolicy or a Drain")));
+        }
+        self.write(objects.map(PolicyChange::Apply), options, writer).await
+    }
+
+    /// Validates a change against the current state, and writes it.
+    pub async fn write(
+        &self,
+        change: impl Into<Extended<PolicyChange>>,
+        options: &WriteOptions,
+        writer: Writer,
+    ) -> Result<Written, Refusal> {
+        self.check_writer()?;
+        let change = change.into();
+        for _ in 0..ATTEMPTS {
+            if let Some(written) = self.try_write(change.clone(), options, writer.clone()).await? {
+                return Ok(written);
+            }
+        }
+        Err(Refusal::conflict("Conflict", "other Drains keep changing, so this one cannot be checked; try again"))
+    }
+
+    /// `None`: nothing was written, because the change was checked against Drains that have changed since.
+    async fn try_write(
+        &self,
+        change: Extended<PolicyChange>,
+        options: &WriteOptions,
+        writer: Writer,
+    ) -> Result<Option<Written>, Refusal> {
+        let (Writer { owner, by, token }, at) = (writer, Timestamp::now());
+        let policy = self.raft();
+        let before = policy.extended_set().borrow().clone();
+        let after = preview(&before, &change);
+        let (mut warnings, mut unforced) = (Vec::new(), Vec::new());
+        if let PolicyChange::Apply(objects) = &change.base {
+            warnings = self.check_reach(&after, objects, at)?;
+            unforced.extend(drains(objects).filter(|drain| !drain.spec.force).cloned());
+            let conflicts = conflicts(&after);
+            for (key, conflict) in objects.iter().filter_map(|object| conflicts.get_key_value(&object.key())) {
+                let said = conflict.iter().map(status::conflict);
+                warnings.extend(said.map(|said| format!("{key} is Conflicted: {said}")));
+            }
+        }
+        let unchanged = |key: &str| {
+            let (old, new) = (before.objects.get(key), after.objects.get(key));
+            old.zip(new).is_some_and(|(old, new)| old.object == new.object)
+                && before.extension(key) == change.extension(key)
+        };
+        let fleet = self.federation.fleet().borrow().clone();
+        for (key, extension) in change.extensions.iter().filter(|(key, _)| !unchanged(key)) {
+            check_readable(key, *extension, &fleet)?;
+        }
+        if let PolicyChange::Apply(objects) = &change.base {
+            let mut changed = objects.iter().filter(|object| !unchanged(&object.key()));
+            changed.try_for_each(|object| check_zone(object, &fleet))?;
+        }
+        let objects = change.keys().into_iter().map(|key| {
+            let change = match (before.objects.get(&key), after.objects.get(&key)) {
+                (None, Some(_)) => "created",
+                _ if unchanged(&key) => "unchanged",
+                (_, Some(_)) => "changed",
+                (_, None) => "deleted",
+            };
+            WrittenObject { key, change }
+        });
+        let objects = objects.collect();
+        let dry_run = options.dry_run;
+        let take_over = self.are_abandoned(&before, &change, &owner);
+        let expected_revision = options.expect_revision;
+        let mut command = change.map(|change| Command { change, expected_revision, owner, take_over, by, at });
+        // The leader adds the cluster's identity.
+        command.verified.get_or_insert_default().token = token;
+        check_size(&command)?;
+        let outcome = if dry_run {
+            policy
+                .machine()
+                .extended_outcome_without_change(&command)
+                .unwrap_or(Outcome::Unchanged { revision: before.revision })
+        } else {
+            let began = tokio::time::Instant::now();
+            let outcome = if unforced.is_empty() {
+                policy.write_extended(command).await?
+            } else {
+                policy.write_unless_drains_changed(command, before.revision).await?
+            };
+            if matches!(outcome, Outcome::Applied { .. }) {
+                self.timings.commit.observe(began.elapsed().as_secs_f64());
+            }
+            outcome
+        };
+        match outcome {
+            Outcome::Applied { revision } | Outcome::Unchanged { revision } => {
+                warnings.extend(self.concurrent_drain_warning(&unforced, before.revision + 1..revision, at));
+                Ok(Some(Written { revision, dry_run, objects, warnings }))
+            }
+            Outcome::Conflict { found, .. } if !unforced.is_empty() && found > before.revision => Ok(None),
+            Outcome::NotFound { key } => Err(self.no_such(&key)),
+            Outcome::Owned { key, owner } => Err(owned(&key, &owner)),
+            Outcome::Conflict { key, found } => Err(conflict(&key, found, options.expect_revision)),
+            Outcome::Nothing => {
+                Err(Refusal::conflict("Nothing", "the Raft leader did not treat the request as a policy change"))
+            }
+        }
+    }
+
+    /// Whether `change` touches objects of other owners, all of which have given up ownership.
+    fn are_abandoned(&self, set: &PolicySet, change: &PolicyChange, writer: &Owner) -> bool {
+        let inputs = self.catalog.inputs();
+        let abandoned = |owner: &Owner| match owner {
+            Owner::Admin => false,
+            Owner::Kubernetes(cluster) => has_given_up(&inputs, cluster),
+        };
+        let keys = change.keys();
+        let owners = keys.iter().filter_map(|key| set.objects.get(key)).map(|stored| &stored.owner);
+        let mut others = owners.filter(|owner| *owner != writer).peekable();
+        // Request no takeover if there is nothing to take over, so that a concurrent write keeps its owner.
+        others.peek().is_some() && others.all(abandoned)
+    }
+
+    /// Rejects Drains that would leave a service without ready endpoints. Forced Drains only get a warning.
+    fn check_reach(&self, after: &PolicySet, objects: &[PolicyObject], now: Timestamp) -> Result<Vec<String>, Refusal> {
+        let inputs = self.catalog.inputs();
+        let (forced, careful): (Vec<&Drain>, Vec<&Drain>) = drains(objects).partition(|drain| drain.spec.force);
+        let refused = self.stranded(after, &careful, now);
+        if !refused.is_empty() {
+            let services: Vec<String> = refused.keys().map(ToString::to_string).collect();
+            let error = format!("{}; use --force or `force: true` to drain anyway", left_nothing(&refused));
+            return Err(Refusal::conflict("LeavesNothing", error).with("services", services));
+        }
+        let left = self.stranded(after, &forced, now);
+        let mut warnings: Vec<String> = (!left.is_empty()).then(|| left_nothing(&left)).into_iter().collect();
+        for drain in drains(objects) {
+            let unknown = unknown_services(&inputs, &drain.spec);
+            warnings.extend(unknown.iter().map(|service| format!("no cluster has a service {service}")));
+        }
+        Ok(warnings)
+    }
+
+    /// The services that `drains` leave without endpoints, each with its description in a message.
+    fn stranded(&self, after: &PolicySet, drains: &[&Drain], now: Timestamp) -> BTreeMap<ServiceId, String> {
+        if drains.is_empty() {
+            return BTreeMap::new();
+        }
+        let inputs = self.catalog.inputs();
+        let exported = self.exports.borrow().of(&inputs.local);
+        let local = self.stranded_beside_local_drains(after, drains, now).into_iter().map(|(service, cluster)| {
+            let described = format!("{service} (for clients in {cluster}, which has a local drain)");
+            (service, described)
+        });
+        let everywhere = stranded(&inputs, &exported, after, drains, now);
+        local.chain(everywhere.iter().map(|it| (it.service.clone(), it.to_string()))).collect()
+    }
+
+    /// A leader that runs 0.1.0 or 0.1.1 commits `drains` although another Drain was written at a revision `between` their
+    /// check and their commit. They are then checked again.
+    fn concurrent_drain_warning(&self, drains: &[Drain], between: Range<u64>, now: Timestamp) -> Option<String> {
+        let set = self.raft().set().borrow().clone();
+        let mut all = set.objects.iter().filter(|(_, it)| matches!(it.object, PolicyObject::Drain(_)));
+        let (other, _) = all.find(|(_, stored)| between.contains(&stored.revision))?;
+        let stranded = self.stranded(&set, &Vec::from_iter(drains), now);
+        let problem = (!stranded.is_empty()).then(|| left_nothing(&stranded))?;
+        Some(format!("{other} was written at the same time, and with it {problem}; end one of them"))
+    }
+
+    pub fn no_such(&self, key: &str) -> Refusal {
+        let set = self.raft().set().borrow().clone();
+        let nearest = portolan_topology::diagnostic::nearest(key, set.objects.keys().map(String::as_str));
+        let hint = nearest.map_or(String::new(), |nearest| format!("; did you mean `{nearest}`?"));
+        Refusal::not_found(format!("{key} not found{hint}"))
+    }
+}
+
+/// Whether `cluster` has stopped being a config cluster and knows it. A live cluster with a different topology may
+/// still act as one, and the two owners would take the objects from each other until their topologies match.
+fn has_given_up(inputs: &Inputs, cluster: &ClusterName) -> bool {
+    let topology = &inputs.topology;
+    let agrees = || match inputs.remote.clusters.get(cluster) {
+        _ if *cluster == inputs.cluster => true,
+        Some(other) => other.liveness == Liveness::Failed || other.topology_hash == Some(topology.hash),
+        None => false,
+    };
+    !topology.is_config(cluster) && (topology.cluster(cluster).is_none() || agrees())
+}
+
+fn drains(objects: &[PolicyObject]) -> impl Iterator<Item = &Drain> {
+    objects.iter().filter_map(|object| match object {
+        PolicyObject::Drain(drain) => Some(drain),
+        PolicyObject::TrafficPolicy(_) => None,
+    })
+}
+
+fn left_nothing(stranded: &BTreeMap<ServiceId, String>) -> String {
+    let names: Vec<String> = stranded.values().cloned().collect();
+    let which = if let [only] = names.as_slice() {
+        only.clone()
+    } else {
+        format!("{} services ({})", names.len(), names.join(", "))
+    };
+    format!("the drain leaves {which} without other ready endpoints, so the drained endpoints would keep serving")
+}
+
+/// The set after `change`. A new object counts as newer than all existing ones.
+pub(super) fn preview(before: &PolicySet, change: &PolicyChange) -> PolicySet {
+    let mut after = before.clone();
+    match change {
+        PolicyChange::Apply(objects) => {
+            for object in objects {
+                let created = before.objects.get(&object.key()).map_or(u64::MAX, |stored| stored.created);
+                let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);
+                let (key, object, owner) = (object.key(), object.clone(), Owner::default());
+                after.objects.insert(key, StoredPolicy { object, owner, created, revision: u64::MAX, by, at });
+            }
+        }
+        PolicyChange::Delete(keys) => {
+            for key in keys {
+                after.objects.remove(key);
+            }
+        }
+    }
+    after
+}
+
+/// Rejects an extension unless every cluster is known to read it. An older one would store the object without it.
+fn check_readable(key: &str, extension: Extension, fleet: &Fleet) -> Result<(), Refusal> {
+    let what = format!("sets `{}`", extension.fields().join("` and `"));
+    let instead = "set the default of each cluster with `serve --path-health` and `--capacity-estimate`";
+    check_feature(key, POLICY_FEEDBACK_FIELDS, &what, instead, fleet)
+}
+
+/// Rejects a Drain of a zone whose name some cluster may be unable to read. Its Raft log would stop at that entry.
+fn check_zone(object: &PolicyObject, fleet: &Fleet) -> Result<(), Refusal> {
+    let PolicyObject::Drain(drain) = object else { return Ok(()) };
+    match &drain.spec.scope {
+        Scope::Zone(zone) if !zone.is_dns_label() => {
+            let what = format!("names the zone `{zone}`");
+            check_feature(&object.key(), POLICY_ZONE_NAMES, &what, "drain a cluster or a region", fleet)
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_feature(key: &str, feature: &str, what: &str, instead: &str, fleet: &Fleet) -> Result<(), Refusal> {
+    let lacking = fleet.lacking(feature);
+    if lacking.is_empty() {
+        return Ok(());
+    }
+    let describe = |cluster: &ClusterName| match fleet.clusters.get(cluster).and_then(|status| status.build.as_ref()) {
+        Some(build) => format!("{cluster} (version {})", Vec::from_iter(build.versions.iter().cloned()).join(" and ")),
+        None => format!("{cluster} (not heard from)"),
+    };
+    let error = format!(
+        "{key} {what}, which these clusters are not known to support: {}. Nothing was written. Upgrade all of their \
+         replicas, or {instead}",
+        lacking.iter().map(describe).collect::<Vec<_>>().join(", ")
+    );
+    let clusters: Vec<String> = lacking.iter().map(ToString::to_string).collect();
+    Err(Refusal::conflict("UnsupportedField", error).with("key", key).with("clusters", clusters))
+}
+
+fn check_size(command: &Extended<Command>) -> Result<(), Refusal> {
+    if serde_json::to_vec(command).map_err(Refusal::invalid)?.len() <= LARGEST_CHANGE {
+        return Ok(());
+    }
+    Err(Refusal::invalid(format!("the change is larger than {} MiB: split the file", LARGEST_CHANGE >> 20)))
+}
+
+fn owned(key: &str, owner: &Owner) -> Refusal {
+    let mend = match owner {
+        Owner::Admin => format!("release it with `portolan policy delete {key}`"),
+        Owner::Kubernetes(_) => "change or delete the object there, with kubectl".to_owned(),
+    };
+    let error = format!("{key} is owned by {owner} and can be changed only there: {mend}");
+    Refusal::conflict("Owned", error).with("key", key).with("owner", owner.to_string())
+}
+
+fn conflict(key: &str, found: u64, expected: Option<u64>) -> Refusal {
+    let is = if found == 0 { format!("{key} does not exist") } else { format!("{key} is at revision {found}") };
+    let wanted = match expected {
+        Some(0) => "but was expected not to exist".to_owned(),
+        Some(expected) => format!("but revision {expected} was expected"),
+        None => "but another was expected".to_owned(),
+    };
+    let error = format!("{is}, {wanted}; nothing was written. Read the object again and retry");
+    Refusal::conflict("Conflict", error).with("key", key).with("found", found)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use portolan_federation::fleet::{Build, ClusterStatus, FEATURES};
+    use portolan_topology::feedback::Mode;
+
+    use super::super::drain::fixtures::inputs;
+    use super::*;
+
+    #[test]
+    fn a_cluster_has_given_up_its_objects_once_it_knows_that_it_is_no_config_cluster() {
+        let mut inputs = inputs(&["use1-b/a", "usw1-a/d"], &["usw1-a"]);
+        let gave_up = |inputs: &Inputs| {
+            let names = ["use1-a", "use1-b", "euw1-a", "usw1-a", "gone"];
+            names.into_iter().filter(|name| has_given_up(inputs, &name.parse().unwrap())).collect::<Vec<_>>()
+        };
+        // The local cluster, a failed one, and one that is not in the topology.
+        assert_eq!(gave_up(&inputs), ["use1-a", "usw1-a", "gone"]);
+        let hash = Some(inputs.topology.hash);
+        for other in Arc::make_mut(&mut inputs.remote).clusters.values_mut() {
+            Arc::make_mut(other).topology_hash = hash;
+        }
+        assert_eq!(gave_up(&inputs), ["use1-a", "use1-b", "usw1-a", "gone"]);
+    }
+
+    #[test]
+    fn a_field_is_refused_until_every_cluster_is_known_to_read_it() {
+        let status = |build: Option<(&str, &[&str])>| {
+            let mut status = ClusterStatus::default();
+            status.build = build.map(|(version, features)| {
+                let mut build = Build::default();
+                build.versions.insert(version.to_owned());
+                build.features.extend(features.iter().map(ToString::to_string));
+                build
+            });
+            status
+        };
+        let mut extension = Extension::default();
+        extension.path_health = Some(Mode::Off);
+        let mut fleet = Fleet::default();
+        fleet.clusters.insert("new".parse().unwrap(), status(Some(("0.2.0", FEATURES))));
+        check_readable("TrafficPolicy/shop/p", extension, &fleet).unwrap();
+        fleet.clusters.insert("old".parse().unwrap(), status(Some(("0.1.0", &[]))));
+        fleet.clusters.insert("silent".parse().unwrap(), status(None));
+        let refusal = check_readable("TrafficPolicy/shop/p", extension, &fleet).unwrap_err();
+        let wanted = "TrafficPolicy/shop/p sets `pathHealth`, which these clusters are not known to support: \
+                      old (version 0.1.0), silent (not heard from).";
+        assert!(refusal.to_string().starts_with(wanted), "{refusal}");
+        assert_eq!(refusal.details[1], ("clusters", ["old", "silent"].as_slice().into()));
+    }
+
+    #[test]
+    fn a_zone_name_that_is_no_dns_label_is_refused_while_a_cluster_may_not_read_it() {
+        let check = |zone: &str, fleet: &Fleet| {
+            let text = format!(
+                "{{apiVersion: portolan.dev/v1alpha1, kind: Drain, metadata: {{name: d}}, \
+                 spec: {{scope: {{zone: '{zone}'}}, reason: r}}}}"
+            );
+            check_zone(&parse_extended("test", &text, None).unwrap()[0], fleet).map_err(|refusal| refusal.reason())
+        };
+        let mut fleet = Fleet::default();
+        assert_eq!(check("AD_1", &fleet), Ok(()));
+        fleet.clusters.insert("silent".parse().unwrap(), ClusterStatus::default());
+        let checked = ["ad-1", "AD_1", "east:ad-1"].map(|zone| check(zone, &fleet));
+        assert_eq!(checked, [Ok(()), Err("UnsupportedField"), Err("UnsupportedField")]);
+    }
+
+    #[test]
+    fn a_change_that_does_not_fit_into_one_message_is_refused() {
+        let check = |length| {
+            let change = PolicyChange::Delete(vec!["x".repeat(length)]);
+            let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);
+            let command = Command { change, expected_revision: None, owner: Owner::Admin, take_over: false, by, at };
+            check_size(&command.into()).map_err(|refused| refused.to_string())
+        };
+        assert_eq!(check(LARGEST_CHANGE - 1_000), Ok(()));
+        assert_eq!(check(LARGEST_CHANGE), Err("the change is larger than 2 MiB: split the file".to_owned()));
+    }
+}

@@ -1,0 +1,219 @@
+//! The read-only `/api/v1` routes for status, clients, services, endpoints, loads and plans.
+
+use std::sync::Arc;
+
+use axum::extract::{Path, Query as Parameters, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::response::IntoResponse;
+use axum::routing::get;
+use axum::{Json, Router};
+use portolan_core::catalog::served::Query;
+use portolan_core::policy::Refusal;
+use portolan_topology::diagnostic::{nearest, one_of};
+use portolan_topology::names::{ClusterName, Locality};
+use portolan_xds::resources::target::Target;
+use serde::Deserialize;
+
+use super::Admin;
+use super::model::{
+    Clients, ClusterExplained, Endpoints, EndpointsOf, Explained, Extended, Loads, PlanBasis, ServiceTotals, Services,
+    Status,
+};
+
+pub(super) fn router(admin: Arc<Admin>) -> Router {
+    Router::new()
+        .route("/api/v1/status", get(status))
+        .route("/api/v1/clients", get(clients))
+        .route("/api/v1/services", get(services))
+        .route("/api/v1/endpoints/{service}", get(endpoints))
+        .route("/api/v1/loads/{service}", get(loads))
+        .route("/api/v1/explain/{service}", get(explain))
+        .route("/api/v1/recordings/{service}", get(recording))
+        .route("/api/v1/explain/cluster/{name}", get(explain_cluster))
+        .with_state(admin)
+}
+
+async fn status(State(admin): State<Arc<Admin>>) -> Json<Extended<Status>> {
+    Json(admin.status())
+}
+
+async fn clients(State(admin): State<Arc<Admin>>) -> Json<Clients> {
+    Json(admin.clients())
+}
+
+async fn services(State(admin): State<Arc<Admin>>) -> Json<Extended<Services, ServiceTotals>> {
+    Json(admin.services())
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct From {
+    /// The client's zone.
+    from: Option<String>,
+    /// The client's cluster, if several clusters span the zone.
+    cluster: Option<String>,
+}
+
+async fn endpoints(
+    State(admin): State<Arc<Admin>>,
+    Path(service): Path<String>,
+    Parameters(from): Parameters<From>,
+) -> Result<Json<Endpoints>, Refusal> {
+    let query = admin.query(&service, &from)?;
+    let listed = admin.catalog.endpoints(&query).ok_or_else(|| admin.unknown_service(&service, &query))?;
+    let localities = listed.endpoints.into_iter();
+    Ok(Json(Endpoints {
+        service: query.service,
+        port: listed.port,
+        client: query.client,
+        localities: localities.map(|(locality, endpoints)| EndpointsOf { locality, endpoints }).collect(),
+        waiting: listed.waiting,
+    }))
+}
+
+async fn loads(State(admin): State<Arc<Admin>>, Path(service): Path<String>) -> Result<Json<Loads>, Refusal> {
+    let query = admin.own_query(&service)?;
+    if admin.catalog.endpoints(&query).is_none() {
+        return Err(admin.unknown_service(&service, &query));
+    }
+    Ok(Json(super::loads::of(query.service, admin.loads.snapshot())))
+}
+
+pub(super) async fn explain(
+    State(admin): State<Arc<Admin>>,
+    Path(service): Path<String>,
+    Parameters(from): Parameters<From>,
+) -> Result<Json<Extended<Explained, PlanBasis>>, Refusal> {
+    if from.from.is_none() {
+        return Err(Refusal::invalid("the client's zone is required: add `from`, such as ?from=us-east-1a"));
+    }
+    let query = admin.query(&service, &from)?;
+    let explained = admin.catalog.explain(&query).ok_or_else(|| admin.unknown_service(&service, &query))?;
+    let routes = admin.xds.services().routes(&query.service).filter(|_| query.client.cluster == admin.cluster);
+    let routes = routes.and_then(|routes| Some(routes.of(explained.port, query.scope)?.len()));
+    let extension = admin.basis(&query, explained.port);
+    let base = Explained {
+        routes: routes.unwrap_or_default(),
+        service: query.service,
+        port: explained.port,
+        client: query.client,
+        watched: explained.watched,
+        plan: explained.plan,
+        duplicates: explained.duplicates,
+        waiting: explained.waiting,
+    };
+    Ok(Json(Extended { base, extension }))
+}
+
+async fn recording(State(admin): State<Arc<Admin>>, Path(service): Path<String>) -> Result<impl IntoResponse, Refusal> {
+    let query = admin.own_query(&service)?;
+    let port = admin.catalog.endpoints(&query).ok_or_else(|| admin.unknown_service(&service, &query))?.port;
+    let recorded = admin.feedback.recordings.lock().of(&query.service, port, query.scope);
+    recorded.map(|json| ([(CONTENT_TYPE, "application/json")], json)).ok_or_else(|| {
+        Refusal::not_found(format!(
+            "this replica has no recording of `{service}`. Recordings are made in the clients' cluster, by the replica that \
+             `portolan status` names as its publisher, while a path is not healthy"
+        ))
+    })
+}
+
+async fn explain_cluster(
+    State(admin): State<Arc<Admin>>,
+    Path(name): Path<String>,
+) -> Result<Json<Extended<ClusterExplained>>, Refusal> {
+    let known = ClusterName::new(&name).ok().and_then(|name| admin.explain_cluster(&name));
+    known.map(Json).ok_or_else(|| {
+        let topology = admin.topology.borrow();
+        let names = topology.clusters().map(|cluster| cluster.name.as_str());
+        Refusal::not_found(format!("unknown cluster `{name}`{}", meant(&name, names)))
+    })
+}
+
+impl Admin {
+    /// The query for `service` of a client in this cluster.
+    pub(super) fn own_query(&self, service: &str) -> Result<Query, Refusal> {
+        self.query(service, &From { from: None, cluster: None })
+    }
+
+    fn query(&self, service: &str, from: &From) -> Result<Query, Refusal> {
+        let Target { name, host } = self.xds.services().resolve(service, None).map_err(Refusal::invalid)?;
+        if host.is_some() {
+            return Err(Refusal::invalid(format!(
+                "`{service}` names a single Pod; expected a service, such as `{name}`"
+            )));
+        }
+        Ok(name.query(self.client(from)?))
+    }
+
+    /// Resolves `from` to a locality. If several clusters span the zone and none is named, the local one is preferred.
+    fn client(&self, from: &From) -> Result<Locality, Refusal> {
+        let topology = self.topology.borrow().clone();
+        let named = match &from.cluster {
+            None => None,
+            Some(name) => {
+                let names = topology.clusters().map(|cluster| cluster.name.as_str());
+                let unknown = || Refusal::not_found(format!("unknown cluster `{name}`{}", meant(name, names)));
+                let known = topology.clusters().find(|cluster| cluster.name.as_str() == name).ok_or_else(unknown)?;
+                Some(known.name.clone())
+            }
+        };
+        let Some(zone) = &from.from else {
+            let cluster = named.as_ref().unwrap_or(&self.cluster);
+            return topology.locality(cluster, None).ok_or_else(|| self.left_the_topology());
+        };
+        let mut found: Vec<_> = topology.find_zones(zone).collect();
+        if found.len() > 1
+            && let Some(named) = named.as_ref().and_then(|name| topology.cluster(name))
+        {
+            found.retain(|(region, _)| region.name == named.region);
+        }
+        let (region, zone) = match found[..] {
+            [only] => only,
+            [] => {
+                let meant = meant(zone, topology.zone_references().iter().map(String::as_str));
+                return Err(Refusal::not_found(format!("the topology has no zone `{zone}`{meant}")));
+            }
+            _ => {
+                let names: Vec<_> = found.iter().map(|(region, zone)| format!("{}:{zone}", region.name)).collect();
+                let expected = one_of(names.iter().map(String::as_str));
+                return Err(Refusal::invalid(format!("zone `{zone}` is in several regions; expected {expected}")));
+            }
+        };
+        let spans = |name: &&ClusterName| region.clusters.iter().any(|it| it.name == **name && it.zones.contains(zone));
+        let cluster = match &named {
+            Some(named) if spans(&named) => Some(named),
+            Some(named) => return Err(Refusal::invalid(format!("cluster `{named}` does not span the zone `{zone}`"))),
+            None => Some(&self.cluster).filter(spans).or_else(|| topology.clusters().map(|it| &it.name).find(spans)),
+        };
+        let cluster = cluster.ok_or_else(|| Refusal::not_found(format!("no cluster spans the zone `{zone}`")))?;
+        topology.locality(cluster, Some(zone)).ok_or_else(|| self.left_the_topology())
+    }
+
+    fn left_the_topology(&self) -> Refusal {
+        Refusal::not_found(format!("cluster `{}` is no longer in the topology", self.cluster))
+    }
+
+    pub(super) fn unknown_service(&self, name: &str, query: &Query) -> Refusal {
+        let services = self.services().base.services;
+        let known: Vec<String> = services.iter().map(|service| service.service.to_string()).collect();
+        let host = &query.service.to_string();
+        let notes = self.notes(&query.service);
+        if known.contains(host) {
+            let error = format!("the service `{host}` has no such port, or none in that scope: `{name}`");
+            return Refusal::not_found([vec![error], notes].concat().join("; "));
+        }
+        if !notes.is_empty() {
+            return Refusal::not_found(format!("`{host}` is not served: {}", notes.join("; ")));
+        }
+        let mend = match meant(host, known.iter().map(String::as_str)) {
+            none if none.is_empty() => "; `portolan services` lists the known services".to_owned(),
+            meant => meant,
+        };
+        Refusal::not_found(format!("unknown service `{host}`{mend}"))
+    }
+}
+
+/// ``; did you mean `X`?``, or nothing.
+fn meant<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+    nearest(given, known).map_or(String::new(), |meant| format!("; did you mean `{meant}`?"))
+}

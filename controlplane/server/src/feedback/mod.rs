@@ -1,0 +1,76 @@
+//! The feedback stage: turns load reports and probes into demand, path health and capacity estimates for the catalog.
+//!
+//! Each cluster's publisher runs the estimators on the reports of all replicas. The other replicas serve its results,
+//! and run the estimators themselves while they cannot reach it.
+
+mod gossip;
+mod outflow;
+pub mod paths;
+mod port;
+mod probes;
+mod recordings;
+mod records;
+mod replicas;
+mod stage;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use portolan_core::catalog::{Demand, LiveCatalog};
+use portolan_core::overrides::Overrides;
+use portolan_core::tasks;
+use portolan_federation::Federation;
+use portolan_federation::disk::Disk;
+use portolan_federation::net::Net;
+use portolan_topology::names::{ClusterName, NodeName, ServiceId};
+use portolan_topology::policy::ModeDefaults;
+use portolan_topology::topology::Topology;
+use portolan_xds::lrs::feed::Feed;
+use portolan_xds::xds_common::subscribers::Subscribers;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use xxhash_rust::xxh3::xxh3_64;
+
+use self::paths::PathShown;
+use self::recordings::Recordings;
+use self::stage::Stage;
+
+/// The stage's dependencies.
+pub(crate) struct Inputs {
+    pub(crate) cluster: ClusterName,
+    pub(crate) node: NodeName,
+    pub(crate) topology: watch::Receiver<Arc<Topology>>,
+    pub(crate) catalog: Arc<LiveCatalog>,
+    pub(crate) federation: Arc<Federation>,
+    pub(crate) subscribers: Arc<Subscribers>,
+    pub(crate) defaults: ModeDefaults,
+    pub(crate) overrides: Overrides,
+    pub(crate) net: Arc<dyn Net>,
+    pub(crate) disk: Arc<dyn Disk>,
+}
+
+/// A note on each service whose calls keep leaving the region.
+pub(crate) type Outflows = BTreeMap<ServiceId, String>;
+
+/// The outputs of the running stage, and its input feed of load reports.
+#[derive(Clone)]
+pub(crate) struct Feedback {
+    pub(crate) feed: Arc<Feed>,
+    /// The demand of this replica's clients that may leave the cluster.
+    pub(crate) demand: watch::Receiver<Arc<Demand>>,
+    /// The paths of this cluster's clients that are not healthy.
+    pub(crate) paths: watch::Receiver<Arc<Vec<PathShown>>>,
+    pub(crate) outflows: watch::Receiver<Outflows>,
+    pub(crate) recordings: Arc<Mutex<Recordings>>,
+}
+
+/// Restores the saved state into the catalog, then runs the stage until `shutdown`. The state is on disk when the task ends.
+pub(crate) fn start(inputs: Inputs, shutdown: CancellationToken) -> (Feedback, AbortOnDropHandle<()>) {
+    let replicated = inputs.federation.nodes().len() > 1;
+    let first_caller = xxh3_64(inputs.node.as_str().as_bytes());
+    let feed = Arc::new(Feed::new(inputs.cluster.clone(), inputs.subscribers.clone(), replicated, first_caller));
+    let (stage, feedback) = Stage::new(inputs, feed, replicated);
+    (feedback, tasks::spawn("feedback", stage.run(shutdown)))
+}

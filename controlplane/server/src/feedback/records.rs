@@ -1,0 +1,141 @@
+//! The stage's two records in the data directory: the state of each port, and demand. Only what has changed is written.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use portolan_core::catalog::memory::{self, FORMAT, Record, Writer, logged};
+use portolan_federation::disk::Disk;
+use portolan_federation::exchange::Entries;
+use portolan_topology::changes::{Selection, differing};
+use portolan_xds::lrs::demand::{DemandKey, Rates};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use tokio::task::JoinHandle;
+
+use super::port::{PortKey, State};
+
+const PORTS: Record =
+    Record { name: "feedback", lost: "after a restart, path health and capacity estimates are learned again" };
+const DEMAND: Record = Record { name: "demand", lost: "after a restart, demand is unknown until clients report" };
+
+/// The shortest time between two writes.
+const WRITE_EVERY: Duration = Duration::from_secs(2);
+
+/// All states, or those that have changed; `null` removes one.
+#[derive(Serialize, Deserialize)]
+struct Ports<T> {
+    format: u32,
+    ports: BTreeMap<String, Option<T>>,
+}
+
+/// All demand, or the series that have changed.
+#[derive(Serialize, Deserialize)]
+struct Demand {
+    format: u32,
+    demand: Vec<(DemandKey, f64)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    removed: Vec<DemandKey>,
+}
+
+pub(super) struct Records {
+    disk: Arc<dyn Disk>,
+    /// Whether the ports have changed since the last write.
+    pub(super) ports_changed: bool,
+    /// The demand, if it has changed since the last write.
+    pub(super) demand: Option<Rates>,
+    next_write: Duration,
+    /// Locked by the write in progress.
+    written: Arc<Mutex<Written>>,
+    writing: Option<JoinHandle<()>>,
+}
+
+/// Each record's writer, and what it wrote.
+struct Written {
+    ports: (Writer, Entries),
+    demand: (Writer, Rates),
+}
+
+impl Written {
+    fn write_ports(&mut self, disk: &dyn Disk, all: Entries) {
+        let (writer, before) = &mut self.ports;
+        let whole = writer.needs_whole();
+        let names: Vec<String> =
+            if whole { all.keys().cloned().collect() } else { differing(before, &all, &Selection::all()) };
+        let ports = names.iter().map(|name| (name.clone(), all.get(name).and_then(raw)));
+        logged(writer.write(disk, whole, &Ports { format: FORMAT, ports: ports.collect() }));
+        *before = all;
+    }
+
+    fn write_demand(&mut self, disk: &dyn Disk, all: Rates) {
+        let (writer, before) = &mut self.demand;
+        let whole = writer.needs_whole();
+        let keys = if whole { all.keys().cloned().collect() } else { differing(before, &all, &Selection::all()) };
+        let demand = keys.iter().filter_map(|key| Some((key.clone(), *all.get(key)?))).collect();
+        let removed = keys.into_iter().filter(|key| !all.contains_key(key)).collect();
+        logged(writer.write(disk, whole, &Demand { format: FORMAT, demand, removed }));
+        *before = all;
+    }
+}
+
+impl Records {
+    pub(super) fn new(disk: Arc<dyn Disk>) -> Self {
+        let written =
+            Written { ports: (Writer::new(PORTS), Entries::new()), demand: (Writer::new(DEMAND), Rates::new()) };
+        let written = Arc::new(Mutex::new(written));
+        Self { disk, ports_changed: false, demand: None, next_write: Duration::ZERO, written, writing: None }
+    }
+
+    pub(super) fn load_ports(&self) -> Vec<(PortKey, State)> {
+        let records = logged(memory::read_all::<Ports<State>>(&*self.disk, PORTS)).unwrap_or_default();
+        let mut ports = BTreeMap::new();
+        records.into_iter().for_each(|record| ports.extend(record.ports));
+        ports.into_iter().filter_map(|(name, state)| Some((PortKey::parse(&name)?, state?))).collect()
+    }
+
+    pub(super) fn load_demand(&self) -> Rates {
+        let mut rates = Rates::new();
+        for Demand { demand, removed, .. } in logged(memory::read_all(&*self.disk, DEMAND)).unwrap_or_default() {
+            removed.iter().for_each(|key| _ = rates.remove(key));
+            rates.extend(demand.into_iter().filter(|(_, rate)| *rate >= 0.0));
+        }
+        rates
+    }
+
+    /// Starts to write what has changed, unless a write is recent or still running. `ports` has each state as JSON.
+    pub(super) fn save(&mut self, ports: &Entries, now: Duration) {
+        let is_free = now >= self.next_write && self.writing.as_ref().is_none_or(JoinHandle::is_finished);
+        if !is_free || (!self.ports_changed && self.demand.is_none()) {
+            return;
+        }
+        let ports = std::mem::take(&mut self.ports_changed).then(|| ports.clone());
+        let (disk, written, demand) = (self.disk.clone(), self.written.clone(), self.demand.take());
+        self.next_write = now + WRITE_EVERY;
+        self.writing = Some(tokio::task::spawn_blocking(move || {
+            let mut written = written.lock();
+            ports.into_iter().for_each(|ports| written.write_ports(&*disk, ports));
+            demand.into_iter().for_each(|demand| written.write_demand(&*disk, demand));
+        }));
+    }
+
+    /// Writes the remaining changes, and waits for the write to finish.
+    pub(super) async fn close(mut self, ports: &Entries) {
+        self.finish().await;
+        self.save(ports, self.next_write);
+        self.finish().await;
+    }
+
+    async fn finish(&mut self) {
+        if let Some(writing) = self.writing.take()
+            && let Err(error) = writing.await
+        {
+            tracing::error!(%error, "cannot save path health and demand");
+        }
+    }
+}
+
+fn raw(json: &Bytes) -> Option<&RawValue> {
+    serde_json::from_slice(json).ok()
+}

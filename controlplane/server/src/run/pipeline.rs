@@ -1,0 +1,367 @@
+//! Starts the stages from the source to the xDS resources, and connects each one's output to the next.
+
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use portolan_core::catalog::exports::Exports;
+use portolan_core::catalog::{LiveCatalog, Streams};
+use portolan_core::overrides::Overrides;
+use portolan_core::policy::PolicyService;
+use portolan_core::policy::agreement::Agreement;
+use portolan_core::readiness::Readiness;
+use portolan_core::tasks::changed;
+use portolan_core::tasks::{self, Tasks};
+use portolan_federation::disk::Disk;
+use portolan_federation::model::Wanted;
+use portolan_federation::net::Net;
+use portolan_federation::tls::Credentials;
+use portolan_federation::{Federation, policy};
+use portolan_kube::kube::api::Notes;
+use portolan_kube::kube::api::config::KubeConfig;
+use portolan_kube::kube::api::mirror::Forbidden;
+use portolan_kube::kube::controllers::mcs::exports;
+use portolan_kube::kube::controllers::{Context, Controllers};
+use portolan_kube::source::files::FilesSource;
+use portolan_kube::source::kube::KubeSource;
+use portolan_kube::source::{self, Changes, Source, damp};
+use portolan_topology::changes::Selection;
+use portolan_topology::names::{ClusterName, NodeName, ServicePort};
+use portolan_topology::policy::PolicySet;
+use portolan_topology::service::LocalServices;
+use portolan_topology::topology::{Extension, Topology};
+use portolan_xds::gateway::{self, live::Gateways};
+use portolan_xds::lrs::evidence;
+use portolan_xds::lrs::store::LoadStore;
+use portolan_xds::xds::server::XdsServer;
+use portolan_xds::xds_common::Settings;
+use portolan_xds::xds_common::place::NodeZones;
+use rand::rngs::StdRng;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::StartError;
+use crate::admin::liveness::Liveness;
+use crate::config::{Options, SourceFrom, TopologyFrom};
+use crate::events::{self, History};
+use crate::feedback::{self, Feedback};
+use crate::run::local_state;
+use crate::topology_file::{TopologyFile, TopologyStatus};
+
+/// The watched topology, certificate and source.
+pub(super) struct Inputs {
+    pub(super) topology: watch::Receiver<Arc<Topology>>,
+    pub(super) topology_extension: watch::Receiver<Arc<Extension>>,
+    pub(super) topology_status: watch::Receiver<Arc<TopologyStatus>>,
+    pub(super) trust_domain: Arc<str>,
+    pub(super) source: Source,
+    /// The services of `source`, with their changes.
+    services: Changes,
+    source_extension: source::Extension,
+    /// Set if the source is Kubernetes: the controllers then run against the same API server.
+    pub(super) kubernetes: Option<(KubeConfig, watch::Receiver<Arc<Notes>>)>,
+    zones: Option<NodeZones>,
+    _watchers: Vec<Box<dyn Send + Sync>>,
+}
+
+impl Inputs {
+    pub(super) async fn start(
+        cluster: &ClusterName,
+        topology: TopologyFrom,
+        source: SourceFrom,
+        credentials: &Arc<Credentials>,
+        rng: &mut StdRng,
+    ) -> Result<Self, StartError> {
+        let mut watchers: Vec<Box<dyn Send + Sync>> = Vec::new();
+        let (topology, topology_extension, topology_status) = match topology {
+            TopologyFrom::File(path) => {
+                let file = TopologyFile::start(path, cluster.clone())?;
+                let streams = (file.topology(), file.extension(), file.status());
+                watchers.push(Box::new(file));
+                streams
+            }
+            TopologyFrom::Given(topology) => {
+                (topology, watch::channel(Arc::default()).1, watch::channel(Arc::default()).1)
+            }
+        };
+        let trust_domain: Arc<str> = topology.borrow().name.as_str().into();
+        credentials.check(&trust_domain, cluster)?;
+        watchers.push(Box::new(tasks::spawn_file_reader("certificate watcher", credentials.clone().keep_current())));
+        let (mut kubernetes, mut zones) = (None, None);
+        let mut source_extension = source::Extension::default();
+        let source = match source {
+            SourceFrom::Files(folder) => {
+                let files = FilesSource::start(folder).await?;
+                let source = files.source();
+                source_extension = files.extension();
+                watchers.push(Box::new(files));
+                source
+            }
+            SourceFrom::Kube(kube) => {
+                let running = KubeSource::start(&kube, topology.clone(), rng);
+                let source = running.source();
+                source_extension = running.extension();
+                zones = Some(running.zones.clone());
+                kubernetes = Some((kube, running.notes()));
+                watchers.push(Box::new(running));
+                source
+            }
+            SourceFrom::Given(source) => source,
+        };
+        let (source, services) = damp(source, source_extension.services.take());
+        Ok(Self {
+            topology,
+            topology_extension,
+            topology_status,
+            trust_domain,
+            source,
+            services,
+            source_extension,
+            kubernetes,
+            zones,
+            _watchers: watchers,
+        })
+    }
+}
+
+/// The running stages.
+pub(super) struct Pipeline {
+    pub(super) cluster: ClusterName,
+    pub(super) node: NodeName,
+    pub(super) inputs: Inputs,
+    pub(super) federation: Arc<Federation>,
+    pub(super) overrides: Overrides,
+    pub(super) readiness: Readiness,
+    pub(super) catalog: Arc<LiveCatalog>,
+    pub(super) catalog_task: AbortOnDropHandle<()>,
+    pub(super) feedback: Feedback,
+    pub(super) feedback_task: AbortOnDropHandle<()>,
+    pub(super) events: watch::Receiver<History>,
+    pub(super) events_task: AbortOnDropHandle<()>,
+    pub(super) policy: PolicyService,
+    pub(super) gateways: Gateways,
+    pub(super) xds: XdsServer,
+    pub(super) loads: Arc<LoadStore>,
+    pub(super) forbidden: Forbidden,
+    pub(super) tasks: Tasks,
+    /// The endpoint lists that ServiceImports need.
+    imported: watch::Sender<BTreeSet<ServicePort>>,
+}
+
+impl Pipeline {
+    #[expect(clippy::too_many_arguments, reason = "each is the output of an earlier step of the start")]
+    pub(super) fn start(
+        cluster: ClusterName,
+        node: NodeName,
+        options: &Options,
+        mut inputs: Inputs,
+        federation: Arc<Federation>,
+        overrides: Overrides,
+        net: Arc<dyn Net>,
+        disk: Arc<dyn Disk>,
+        shutdown: &CancellationToken,
+    ) -> Self {
+        let stored = portolan_core::catalog::memory::stored_services(&*disk);
+        inputs.services = source::starting::leave_out(inputs.services, stored, federation.exchange());
+        inputs.source.services = inputs.services.snapshots();
+        let Inputs { topology, source, .. } = &inputs;
+        let loads = Arc::new(LoadStore::default());
+        let (hanging_slot, hanging) = watch::channel(BTreeSet::new());
+        federation.heed(hanging);
+        tasks::spawn("hanging calls", evidence::run(loads.clone(), hanging_slot)).detach();
+        let streams = Streams {
+            topology: topology.clone(),
+            local: source.services.clone(),
+            remote: federation.remote(),
+            policy: loaded_policy(federation.policy(), topology.clone()),
+            demand: federation.demand(),
+        };
+        let forbidden = Forbidden::default();
+        let exports = match &inputs.kubernetes {
+            Some((kube, _)) => exports::follow(&kube.client, kube.exporting, &forbidden),
+            None => watch::channel(Arc::new(Exports::everything())).1,
+        };
+        let catalog = LiveCatalog::new(cluster.clone(), &streams, disk.clone(), Timestamp::now);
+        let (imported, imports) = watch::channel(BTreeSet::new());
+        federation.want_from(both(catalog.wanted_from(), imports));
+        let (local, remote) = (inputs.services.clone(), federation.remote_changes());
+        let catalog_task =
+            tasks::spawn("catalog", catalog.clone().follow(streams, local, remote, net.clone(), shutdown.clone()));
+        let readiness = Readiness::new();
+        synced(source.services.clone(), &readiness);
+        readiness.wait_for_publisher(&federation);
+
+        let settings = Settings::new(options.xds.clone(), inputs.zones.clone());
+        let xds = XdsServer::with(catalog.clone(), topology.clone(), cluster.clone(), settings);
+        xds.services().follow_source(options.cluster_domain.as_deref(), inputs.source_extension.details.clone());
+        catalog.observe(xds.services().timings().clone());
+        let feedback = feedback::Inputs {
+            cluster: cluster.clone(),
+            node: node.clone(),
+            topology: topology.clone(),
+            catalog: catalog.clone(),
+            federation: federation.clone(),
+            subscribers: xds.subscribers().clone(),
+            defaults: options.modes,
+            overrides: overrides.clone(),
+            net,
+            disk: disk.clone(),
+        };
+        let (feedback, feedback_task) = feedback::start(feedback, shutdown.clone());
+        let events = events::Inputs {
+            catalog: catalog.clone(),
+            federation: federation.clone(),
+            topology: topology.clone(),
+            overrides: overrides.active(),
+            paths: feedback.paths.clone(),
+            nacks: xds.nacks().clone(),
+            disk,
+        };
+        let (events, events_task) = events::start(events, shutdown.clone());
+        let (nacked_slot, nacked) = watch::channel(0);
+        tasks::spawn("NACK counter", local_state::count_nacked(xds.clients().clone(), nacked_slot)).detach();
+        federation.publish_services(local_state::exported(inputs.services.clone(), exports.clone()));
+        federation.publish(local_state::start(local_state::Inputs {
+            exports: exports.clone(),
+            demand: feedback.demand.clone(),
+            nacked,
+            topology: topology.clone(),
+            policy: federation.policy().standing(),
+        }));
+        let gateways = gateway::live::Inputs {
+            cluster: cluster.clone(),
+            topology: topology.clone(),
+            objects: source.gateways.clone(),
+            catalog: catalog.clone(),
+            book: xds.gateways().clone(),
+            services: xds.services().clone(),
+        };
+        let gateways = Gateways::start_extended(gateways, inputs.source_extension.gateways.clone());
+        let policy = PolicyService {
+            cluster: cluster.clone(),
+            topology: topology.clone(),
+            catalog: catalog.clone(),
+            exports,
+            federation: federation.clone(),
+            overrides: overrides.clone(),
+            agreement: Agreement::start(federation.clone()),
+            timings: xds.services().timings().clone(),
+        };
+        Self {
+            cluster,
+            node,
+            inputs,
+            federation,
+            overrides,
+            readiness,
+            catalog,
+            catalog_task,
+            feedback,
+            feedback_task,
+            events,
+            events_task,
+            policy,
+            gateways,
+            xds,
+            loads,
+            forbidden,
+            tasks: Tasks::current(),
+            imported,
+        }
+    }
+
+    /// Checks the stages for stalls.
+    pub(super) fn liveness(&self) -> Liveness {
+        Liveness { tasks: self.tasks.clone(), federation: self.federation.clone() }
+    }
+
+    /// Starts the Kubernetes controllers, if the source is Kubernetes.
+    pub(super) fn start_controllers(&self, rng: &mut StdRng) -> Option<Controllers> {
+        let (kube, notes) = self.inputs.kubernetes.as_ref()?;
+        let context = Context {
+            cluster: self.cluster.clone(),
+            node: self.node.clone(),
+            topology: self.inputs.topology.clone(),
+            local: self.inputs.source.services.clone(),
+            remote: self.federation.remote(),
+            exports: self.policy.exports.clone(),
+            gateways: self.gateways.statuses(),
+            forbidden: self.forbidden.clone(),
+            policy: self.policy.clone(),
+        };
+        Some(Controllers::start(&context, kube, self.imported.clone(), notes.clone(), rng))
+    }
+}
+
+/// Makes readiness wait for the local source to sync. Readiness never waits for a remote cluster.
+fn synced(mut services: watch::Receiver<Arc<LocalServices>>, readiness: &Readiness) {
+    let task = readiness.task("source: waiting for the initial sync");
+    tokio::spawn(async move {
+        if services.wait_for(|services| services.synced).await.is_err() {
+            // The source stopped before it synced, so this replica never becomes ready.
+            pending::<()>().await;
+        }
+        drop(task);
+    });
+}
+
+/// Merges the endpoint lists that clients need with those that ServiceImports need.
+fn both(
+    mut asked: watch::Receiver<Wanted>,
+    mut imported: watch::Receiver<BTreeSet<ServicePort>>,
+) -> watch::Receiver<Wanted> {
+    let (slot, receiver) = watch::channel(Wanted::new());
+    tasks::spawn("wanted endpoint lists", async move {
+        loop {
+            let mut wanted = asked.borrow_and_update().clone();
+            wanted.extend(imported.borrow_and_update().iter().map(|port| (port.clone(), Selection::all())));
+            slot.send_if_modified(|before| {
+                let changed = *before != wanted;
+                *before = wanted;
+                changed
+            });
+            tokio::select! {
+                () = changed(&mut asked) => {}
+                () = changed(&mut imported) => {}
+                () = slot.closed() => return,
+            }
+        }
+    })
+    .detach();
+    receiver
+}
+
+/// The policy in effect. It is `None` until this replica has joined the Raft group, unless the topology has no voters.
+fn loaded_policy(
+    policy: &policy::Policy,
+    mut topology: watch::Receiver<Arc<Topology>>,
+) -> watch::Receiver<Option<Arc<PolicySet>>> {
+    let (mut set, mut standing) = (policy.set(), policy.standing());
+    let (slot, receiver) = watch::channel(None);
+    tasks::spawn("policy loader", async move {
+        loop {
+            let belongs = standing.borrow_and_update().group.is_some();
+            let loaded = belongs || topology.borrow_and_update().voters().is_empty();
+            let policy = loaded.then(|| set.borrow_and_update().clone());
+            slot.send_if_modified(|current: &mut Option<Arc<PolicySet>>| {
+                let same = match (&*current, &policy) {
+                    (Some(a), Some(b)) => Arc::ptr_eq(a, b),
+                    (None, None) => true,
+                    _ => false,
+                };
+                *current = policy;
+                !same
+            });
+            tokio::select! {
+                () = changed(&mut set) => {}
+                () = changed(&mut standing) => {}
+                () = changed(&mut topology) => {}
+                () = slot.closed() => return,
+            }
+        }
+    })
+    .detach();
+    receiver
+}

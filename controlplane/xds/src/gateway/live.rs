@@ -1,0 +1,407 @@
+//! Keeps gateway plans and service routes current: watches the Gateway API objects and each backend's catalog state,
+//! and publishes the results to the resource caches.
+
+#[cfg(test)]
+mod fault_tests;
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use portolan_core::catalog::served::{Catalog, PortRef, Query, Served};
+use portolan_core::gateway::conditions::Statuses;
+use portolan_core::gateway::extension::{Extended, Extension};
+use portolan_core::gateway::grants::Grants;
+use portolan_core::gateway::listeners::{CertificateState, Certificates};
+use portolan_core::gateway::objects::{Certificate, GROUP, GatewayObjects, ObjectName};
+use portolan_core::gateway::plan::{Backend, GatewayPlan, Known};
+use portolan_core::gateway::planner::{Planned, plan_extended};
+use portolan_core::tasks::changed;
+use portolan_core::tasks::{self, Tasks};
+use portolan_federation::tls::check_pair;
+use portolan_topology::names::{ClusterName, Locality};
+use portolan_topology::policy::EffectivePolicy;
+use portolan_topology::topology::Topology;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::resources::cache::ResourceCache;
+use crate::resources::gateway::GatewayResources;
+use crate::resources::gateway::book::{GatewayBook, ServedGateways};
+
+/// The longest wait for the first complete listing before services are served as if none had routes.
+const SETTLE: Duration = Duration::from_secs(30);
+/// The longest wait for a newly referenced backend. A Service created together with its route arrives later.
+const ARRIVAL: Duration = Duration::from_secs(1);
+
+/// The inputs and outputs of the gateway planner.
+pub struct Inputs {
+    /// The local cluster.
+    pub cluster: ClusterName,
+    /// The current topology.
+    pub topology: watch::Receiver<Arc<Topology>>,
+    /// The Gateway API objects.
+    pub objects: watch::Receiver<Arc<GatewayObjects>>,
+    /// Provides the state of backends.
+    pub catalog: Arc<dyn Catalog>,
+    /// The gateway resource cache, which receives each gateway's resources.
+    pub book: Arc<GatewayBook>,
+    /// The service resource cache, which receives the routes of services.
+    pub services: ResourceCache,
+}
+
+/// The running gateway planner. Dropping it stops the task.
+#[derive(Debug)]
+pub struct Gateways {
+    statuses: watch::Receiver<Arc<Statuses>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Gateways {
+    /// Starts the planner. Services' RouteConfigurations are withheld until it is known which services have routes.
+    #[must_use]
+    pub fn start(inputs: Inputs) -> Self {
+        Self::start_extended(inputs, watch::channel(Arc::default()).1)
+    }
+
+    /// Like [`Gateways::start`]. The source must update `extension` before the objects.
+    #[doc(hidden)]
+    pub fn start_extended(inputs: Inputs, extension: watch::Receiver<Arc<Extension>>) -> Self {
+        inputs.services.withhold_routes();
+        let (slot, statuses) = watch::channel(Arc::default());
+        Self { statuses, _task: tasks::spawn("gateway planner", run(inputs, extension, slot)) }
+    }
+
+    /// The statuses of Gateways and routes.
+    #[must_use]
+    pub fn statuses(&self) -> watch::Receiver<Arc<Statuses>> {
+        self.statuses.clone()
+    }
+}
+
+async fn run(
+    mut inputs: Inputs,
+    mut extension: watch::Receiver<Arc<Extension>>,
+    statuses: watch::Sender<Arc<Statuses>>,
+) {
+    let mut stage = Stage::default();
+    let mut settle = pin!(sleep(SETTLE));
+    let mut withheld = true;
+    loop {
+        let topology = inputs.topology.borrow_and_update().clone();
+        let objects = inputs.objects.borrow_and_update().clone();
+        stage.extension = extension.borrow_and_update().clone();
+        // Wait for the first complete listing, because a partial one could delete resources that Envoys hold.
+        if let Some(place) = topology.locality(&inputs.cluster, None).filter(|_| objects.synced) {
+            let mut planned = stage.plan(&objects, inputs.catalog.as_ref(), &place);
+            if !withheld && stage.wait_for_new_backends().await {
+                planned = stage.plan(&objects, inputs.catalog.as_ref(), &place);
+            }
+            let said = Arc::new(planned.statuses.clone());
+            inputs.services.replace_routes(&inputs.cluster, planned.services.clone());
+            withheld = false;
+            inputs.book.replace(stage.serve(planned));
+            statuses.send_if_modified(|before| {
+                let differs = **before != *said;
+                *before = said;
+                differs
+            });
+        }
+        tokio::select! {
+            () = changed(&mut inputs.topology) => {}
+            () = changed(&mut inputs.objects) => {}
+            () = changed(&mut extension) => {}
+            () = stage.news.notified() => {}
+            // The listing is overdue. Serve services without routes instead of blocking their clients.
+            () = settle.as_mut(), if withheld => {
+                withheld = false;
+                inputs.services.replace_routes(&inputs.cluster, BTreeMap::new());
+            }
+        }
+    }
+}
+
+#[derive(Default)]
+struct Stage {
+    extension: Arc<Extension>,
+    /// The validation result for the last seen content of each Secret.
+    certificates: Certificates,
+    seen: BTreeMap<ObjectName, Arc<Certificate>>,
+    backends: BTreeMap<Backend, Followed>,
+    /// The catalog watches of the backends that the last plan added.
+    new_backends: Vec<watch::Receiver<Served>>,
+    place: Option<Locality>,
+    served: BTreeMap<ObjectName, Made>,
+    /// Notified when a backend's state or policy changes.
+    news: Arc<Notify>,
+}
+
+/// A gateway's resources and the inputs they were built from.
+struct Made {
+    plan: GatewayPlan,
+    /// The effective policy of each backend, or `None` if the backend's state is not known yet.
+    policies: BTreeMap<Backend, Option<Arc<EffectivePolicy>>>,
+    resources: Arc<GatewayResources>,
+}
+
+/// Encodes the resources of `plan`. See [`Made::policies`] for `policies`.
+fn encode(plan: &GatewayPlan, policies: &BTreeMap<Backend, Option<Arc<EffectivePolicy>>>) -> Arc<GatewayResources> {
+    let pending = policies.iter().filter(|(_, policy)| policy.is_none()).map(|(backend, _)| backend.clone());
+    let policy_of = |backend: &Backend| policies.get(backend).cloned().flatten().unwrap_or_default();
+    Arc::new(GatewayResources::new(plan, &pending.collect(), &policy_of))
+}
+
+/// The service's effective policy, or the default if the service is absent or not known yet.
+fn policy(served: &Served) -> Arc<EffectivePolicy> {
+    match served {
+        Served::Present(service) => service.policy.clone(),
+        Served::NotYet | Served::Absent => Arc::default(),
+    }
+}
+
+/// A catalog watch on a backend.
+struct Followed {
+    slot: watch::Receiver<Served>,
+    _follower: AbortOnDropHandle<()>,
+}
+
+impl Followed {
+    fn new(catalog: &dyn Catalog, backend: &Backend, place: &Locality, news: &Arc<Notify>) -> Self {
+        let Backend { service, port, scope } = backend.clone();
+        let slot = catalog.watch(Query { service, port, scope, client: place.clone() });
+        let (mut follower, news) = (slot.clone(), news.clone());
+        // Read the baseline before spawning, so that a change before the task first runs still triggers planning.
+        let look = |served: &Served| (known(served), policy(served));
+        let mut before = look(&follower.borrow_and_update());
+        let follower = Tasks::current().spawn_finite("gateway backend watch", async move {
+            while follower.changed().await.is_ok() {
+                let now = look(&follower.borrow_and_update());
+                if now != before {
+                    news.notify_one();
+                }
+                before = now;
+            }
+        });
+        Self { slot, _follower: follower }
+    }
+}
+
+fn known(served: &Served) -> Known {
+    match served {
+        Served::NotYet => Known::NotYet,
+        Served::Absent => Known::Absent,
+        Served::Present(service) if !service.is_usable() => Known::Idle,
+        Served::Present(_) => Known::Present,
+    }
+}
+
+impl Stage {
+    fn plan(&mut self, objects: &GatewayObjects, catalog: &dyn Catalog, place: &Locality) -> Planned {
+        self.look_at_certificates(objects);
+        self.withdraw(objects);
+        self.new_backends.clear();
+        if self.place.as_ref() != Some(place) {
+            self.backends.clear();
+            self.place = Some(place.clone());
+        }
+        loop {
+            let of =
+                |backend: &Backend| self.backends.get(backend).map_or(Known::NotYet, |it| known(&it.slot.borrow()));
+            let planned = plan_extended(Extended { base: objects, extension: &self.extension }, &self.certificates, of);
+            self.backends.retain(|backend, _| planned.backends.contains(backend));
+            let new: Vec<_> = planned.backends.iter().filter(|it| !self.backends.contains_key(it)).cloned().collect();
+            if new.is_empty() {
+                return planned;
+            }
+            for backend in new {
+                let followed = Followed::new(catalog, &backend, place, &self.news);
+                self.new_backends.push(followed.slot.clone());
+                self.backends.insert(backend, followed);
+            }
+        }
+    }
+
+    /// Waits up to [`ARRIVAL`] until the backends that the last plan added exist. Returns whether it added any.
+    async fn wait_for_new_backends(&mut self) -> bool {
+        let arrivals = self.new_backends.drain(..).map(|mut slot| async move {
+            let _ = slot.wait_for(|served| matches!(served, Served::Present(_))).await;
+        });
+        !timeout(ARRIVAL, join_all(arrivals)).await.is_ok_and(|arrived| arrived.is_empty())
+    }
+
+    /// Validates the certificates that changed. If one is invalid, the last valid one stays in use.
+    fn look_at_certificates(&mut self, objects: &GatewayObjects) {
+        self.certificates.retain(|name, _| objects.certificates.contains_key(name));
+        self.seen.retain(|name, _| objects.certificates.contains_key(name));
+        for (name, certificate) in &objects.certificates {
+            if self.seen.get(name) == Some(certificate) {
+                continue;
+            }
+            self.seen.insert(name.clone(), certificate.clone());
+            let last = match self.certificates.remove(name) {
+                Some(CertificateState::Usable(last)) => Some(last),
+                Some(CertificateState::Broken(_, last)) => last,
+                None => None,
+            };
+            let state = match check_pair(&certificate.chain, &certificate.key) {
+                Ok(()) => CertificateState::Usable(certificate.clone()),
+                Err(why) => CertificateState::Broken(why, last),
+            };
+            self.certificates.insert(name.clone(), state);
+        }
+    }
+
+    /// Withdraws keys whose Secret or grant is gone, and backends that a BackendTLSPolicy covers. This also applies to
+    /// gateways that are served from their last valid plan.
+    fn withdraw(&mut self, objects: &GatewayObjects) {
+        for (name, made) in &mut self.served {
+            let allowed = |secret: &ObjectName| {
+                objects.certificates.contains_key(secret)
+                    && Grants(objects).allow((GROUP, "Gateway", &*name.namespace), ("", "Secret", secret))
+            };
+            let plain_text = |Backend { service, port, .. }: &Backend| {
+                let name = ObjectName::new(service.namespace(), service.name());
+                !matches!(port, PortRef::Number(port) if self.extension.tls_policy(&name, *port).is_some())
+            };
+            if made.plan.withdraw_secrets(allowed) | made.plan.withdraw_backends(plain_text) {
+                made.resources = encode(&made.plan, &made.policies);
+            }
+        }
+    }
+
+    /// The resources to serve for each gateway. A rejected gateway keeps its last valid resources, and a gateway with
+    /// unchanged inputs is not encoded again.
+    fn serve(&mut self, planned: Planned) -> ServedGateways {
+        let Planned { gateways, refused, pending, .. } = planned;
+        self.served.retain(|name, _| refused.contains(name) || gateways.contains_key(name));
+        for (name, plan) in gateways {
+            let in_force = |backend: &Backend| {
+                let followed = self.backends.get(backend).filter(|_| !pending.contains(backend))?;
+                Some(policy(&followed.slot.borrow()))
+            };
+            let backends = plan.upstreams().into_iter().map(|upstream| &upstream.backend);
+            let policies: BTreeMap<_, _> = backends.map(|backend| (backend.clone(), in_force(backend))).collect();
+            if self.served.get(&name).is_some_and(|made| made.plan == plan && made.policies == policies) {
+                continue;
+            }
+            let resources = encode(&plan, &policies);
+            self.served.insert(name, Made { plan, policies, resources });
+        }
+        // After a restart, a rejected gateway's last valid resources are unknown, but its Envoys may still hold them.
+        let mut all: ServedGateways = refused.into_iter().map(|name| (name, None)).collect();
+        all.extend(self.served.iter().map(|(name, made)| (name.clone(), Some(made.resources.clone()))));
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use portolan_core::catalog::served::{NameScope, ServedService};
+    use portolan_core::fixtures::{Told, place, served, topology};
+    use portolan_kube::fixtures::{GATEWAY, extension, objects};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_backend_that_comes_before_its_follower_has_begun_is_news() {
+        let (told, news) = (Told::default(), Arc::new(Notify::new()));
+        told.say("checkout.shop", &Served::Absent);
+        let backend =
+            Backend { service: "checkout.shop".parse().unwrap(), port: PortRef::First, scope: NameScope::Federation };
+        let followed = Followed::new(&told, &backend, &place("a"), &news);
+        // The watch task has not run yet when the first change arrives.
+        for (says, found) in
+            [(Served::Absent, Known::Absent), (served(&["10.0.0.1:80"]), Known::Present), (served(&[]), Known::Idle)]
+        {
+            if found != Known::Absent {
+                told.say("checkout.shop", &says);
+                let planned = tokio::time::timeout(Duration::from_secs(5), news.notified()).await;
+                planned.expect("the plan is made anew");
+            }
+            assert_eq!(known(&followed.slot.borrow()), found);
+        }
+    }
+
+    /// A gateway with a route to the service of its own name.
+    fn gateway(name: &str) -> String {
+        let gateway = GATEWAY.replace("name: edge", &format!("name: {name}"));
+        format!(
+            "{gateway}---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {{name: {name}, namespace: shop}}
+spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: {name}, port: 80}}]}}]}}
+"
+        )
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_route_waits_a_moment_for_a_backend_that_is_created_with_it() {
+        for (arrives_after, is_missing) in [(ARRIVAL / 2, false), (ARRIVAL * 2, true)] {
+            let catalog = Arc::new(Told::default());
+            catalog.say("edge.shop", &Served::Absent);
+            let (source, objects_slot) = watch::channel(Arc::new(objects(GATEWAY)));
+            let stage = Gateways::start(Inputs {
+                cluster: place("a").cluster,
+                topology: watch::channel(Arc::new(topology())).1,
+                objects: objects_slot,
+                catalog: catalog.clone(),
+                book: Arc::default(),
+                services: ResourceCache::new(catalog.clone()),
+            });
+            let mut statuses = stage.statuses();
+            statuses.wait_for(|statuses| statuses.synced).await.unwrap();
+            source.send_replace(Arc::new(objects(&gateway("edge"))));
+            let arrives = async {
+                sleep(arrives_after).await;
+                catalog.say("edge.shop", &served(&["10.0.0.1:80"]));
+            };
+            let first = async { statuses.wait_for(|it| !it.routes.is_empty()).await.unwrap().troubles() };
+            let (troubles, ()) = tokio::join!(first, arrives);
+            assert_eq!(troubles.len(), usize::from(is_missing), "{troubles:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_change_encodes_what_it_concerns_and_nothing_else() {
+        let (told, book, mut stage) = (Told::default(), GatewayBook::default(), Stage::default());
+        let mut encodes = |text: &str| {
+            let before = book.encodes();
+            let planned = stage.plan(&objects(text), &told, &place("a"));
+            book.replace(stage.serve(planned));
+            book.encodes() - before
+        };
+        let (one, both) = (gateway("edge"), [gateway("edge"), gateway("inner")].join("---"));
+        assert_eq!(encodes(&one), 1, "the listener: of its routes nothing can be said yet");
+        told.say("edge.shop", &served(&["10.0.0.1:80"]));
+        assert_eq!(encodes(&one), 2, "and the routes");
+        told.say("edge.shop", &served(&["10.0.0.2:80"]));
+        assert_eq!(encodes(&one), 0, "endpoints are no part of a gateway");
+        told.say("inner.shop", &served(&["10.0.0.3:80"]));
+        assert_eq!(encodes(&both), 2, "one gateway comes, and the other stays as it is");
+        let Served::Present(service) = served(&["10.0.0.2:80"]) else { panic!("it is there") };
+        let policy = EffectivePolicy { timeout: Some(Duration::from_secs(9)), ..EffectivePolicy::default() };
+        let service = ServedService { policy: Arc::new(policy), ..(*service).clone() };
+        told.say("edge.shop", &Served::Present(Arc::new(service)));
+        assert_eq!(encodes(&both), 2, "a policy holds for the routes that lead to its service");
+    }
+
+    #[tokio::test]
+    async fn a_backend_tls_policy_also_applies_to_a_gateway_that_keeps_its_last_valid_plan() {
+        let (catalog, mut stage) = (Told::default(), Stage::default());
+        catalog.say("edge.shop", &served(&["10.0.0.1:80"]));
+        let mut backends = |text: &str| {
+            stage.extension = Arc::new(extension(text));
+            let planned = stage.plan(&objects(text), &catalog, &place("a"));
+            stage.serve(planned);
+            stage.served[&ObjectName::new("shop", "edge")].plan.upstreams().len()
+        };
+        let invalid = gateway("edge").replace("  listeners:", "  infrastructure: {}\n  listeners:");
+        let policy = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: BackendTLSPolicy,
+            metadata: {name: p, namespace: shop}, spec: {targetRefs: [{name: edge}]}}";
+        assert_eq!([gateway("edge"), invalid.clone(), invalid + policy].map(|text| backends(&text)), [1, 1, 0]);
+    }
+}

@@ -1,0 +1,507 @@
+//! Builds and encodes each resource once per key, keeps it current while it is watched, and notifies only its watchers
+//! when its content changes.
+//!
+//! A *topic* is one catalog query and all resources built from its result and from the service's routes. A change to
+//! either costs one build per resource that it may affect, and one call per watcher of the resources that changed.
+
+use std::collections::{BTreeMap, HashMap};
+use std::future::poll_fn;
+use std::ops::Bound;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::Poll;
+
+use parking_lot::Mutex;
+use portolan_core::catalog::details::Details;
+use portolan_core::catalog::served::{Catalog, Query, Served};
+use portolan_core::catalog::timings::Timings;
+use portolan_core::gateway::plan::ServiceRoutes;
+use portolan_core::tasks::Tasks;
+use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::build::{Routes, build, build_target, is_unmoved};
+use super::class::ClientClass;
+use super::name::ResourceNameError;
+use super::target::{Target, only_host};
+use super::{Kind, Lookup};
+
+/// How many watchers are notified before yielding to the tasks they woke. Small enough that neither the next change nor
+/// the last watcher waits for thousands of tasks, and that responses are sent while still in the CPU cache. Large
+/// enough for a connection's streams to batch their writes.
+const PORTION: usize = 64;
+
+/// Receives resource changes. It is called from the task that made the change, so it must not block.
+pub trait Watcher: Send + Sync + 'static {
+    /// Reports that the resource `name` of `kind` changed to `lookup`.
+    fn changed(&self, kind: Kind, name: &Arc<str>, lookup: Lookup);
+
+    /// Like [`Watcher::changed`]. For endpoints, `origin` is when the cause of the change reached the catalog.
+    fn changed_since(&self, kind: Kind, name: &Arc<str>, lookup: Lookup, origin: Option<Instant>) {
+        let _ = origin;
+        self.changed(kind, name, lookup);
+    }
+}
+
+/// Encoded resources by kind, name, client locality and client class. Clones share the cache.
+#[derive(Clone)]
+pub struct ResourceCache {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    catalog: Arc<dyn Catalog>,
+    topics: Mutex<HashMap<Query, Arc<Topic>>>,
+    routes: Mutex<RoutesKnown>,
+    /// The cluster's DNS domain.
+    domain: Mutex<Arc<str>>,
+    details: Mutex<Arc<Details>>,
+    encodes: AtomicU64,
+    watches: AtomicU64,
+    timings: Arc<Timings>,
+    /// Supervises the topics, which are created from the unsupervised tasks of client connections.
+    tasks: Tasks,
+}
+
+/// The routes of services, as far as they are known.
+enum RoutesKnown {
+    NotYet,
+    /// The routes for this cluster's clients. Clients of other clusters get the services without routes.
+    Of(Option<ClusterName>, BTreeMap<ServiceId, Arc<ServiceRoutes>>),
+}
+
+impl RoutesKnown {
+    fn of(&self, query: &Query) -> Routes {
+        match self {
+            Self::NotYet => Routes::NotYet,
+            Self::Of(Some(cluster), services) if *cluster == query.client.cluster => {
+                services.get(&query.service).map_or(Routes::None, |routes| Routes::These(routes.clone()))
+            }
+            Self::Of(..) => Routes::None,
+        }
+    }
+}
+
+struct Topic {
+    query: Query,
+    cache: Weak<Shared>,
+    /// The routes or the hostnames of its service may have changed.
+    rerouted: Arc<Notify>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// `None` until the first watcher queries the catalog.
+    source: Option<Source>,
+    resources: HashMap<Key, Resource>,
+    /// When the cause of the latest result reached the catalog. `None` for the first result.
+    origin: Option<Instant>,
+    /// Whether the topic lost its last watcher and was removed from the cache.
+    closed: bool,
+}
+
+struct Source {
+    latest: Served,
+    routes: Routes,
+    _follower: AbortOnDropHandle<()>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Key {
+    kind: Kind,
+    name: Arc<str>,
+    class: ClientClass,
+}
+
+struct Resource {
+    parsed: Target,
+    current: Lookup,
+    /// Incremented each time `current` changes.
+    revision: u64,
+    /// In subscription order, which tends to keep the streams of one connection adjacent.
+    watchers: BTreeMap<u64, Listening>,
+    /// The next watcher to notify. The round-robin order is kept even if the resource changes mid-round.
+    next: u64,
+    /// Whether some watchers may not have received the current revision.
+    telling: bool,
+}
+
+struct Listening {
+    watcher: Arc<dyn Watcher>,
+    /// The last revision that the watcher received.
+    heard: u64,
+}
+
+/// A request for a resource.
+#[derive(Debug, Clone, Copy)]
+pub struct Wanted<'a> {
+    /// Its kind.
+    pub kind: Kind,
+    /// The name as the client requested it.
+    pub name: &'a Arc<str>,
+    /// The client's locality.
+    pub client: &'a Locality,
+    /// The client's class.
+    pub class: ClientClass,
+}
+
+/// A subscription. Its watcher is notified until it is dropped.
+pub struct Watch {
+    /// Whether the resource was built for this watch.
+    pub(crate) first: bool,
+    topic: Arc<Topic>,
+    key: Key,
+    number: u64,
+}
+
+impl ResourceCache {
+    /// Creates a cache of resources built from `catalog`.
+    #[must_use]
+    pub fn new(catalog: Arc<dyn Catalog>) -> Self {
+        let shared = Shared {
+            catalog,
+            topics: Mutex::default(),
+            routes: Mutex::new(RoutesKnown::Of(None, BTreeMap::new())),
+            domain: Mutex::new("cluster.local".into()),
+            details: Mutex::default(),
+            encodes: AtomicU64::new(0),
+            watches: AtomicU64::new(0),
+            timings: Arc::default(),
+            tasks: Tasks::current(),
+        };
+        Self { shared: Arc::new(shared) }
+    }
+
+    /// Resolves names in the DNS domain `domain` too, and the hostnames of endpoints by `details`.
+    #[doc(hidden)]
+    pub fn follow_source(&self, domain: Option<&str>, mut details: watch::Receiver<Arc<Details>>) {
+        if let Some(domain) = domain {
+            *self.shared.domain.lock() = domain.trim().trim_matches('.').to_ascii_lowercase().into();
+        }
+        self.shared.replace_details(&details.borrow_and_update());
+        let shared = Arc::downgrade(&self.shared);
+        let follow = async move {
+            while details.changed().await.is_ok()
+                && let Some(shared) = shared.upgrade()
+            {
+                shared.replace_details(&details.borrow_and_update());
+            }
+        };
+        self.shared.tasks.spawn_finite("service details", follow).detach();
+    }
+
+    /// The histograms. Changes are timed once these observe the catalog.
+    #[doc(hidden)]
+    pub fn timings(&self) -> &Arc<Timings> {
+        &self.shared.timings
+    }
+
+    /// The source's latest details.
+    #[doc(hidden)]
+    pub fn details(&self) -> Arc<Details> {
+        self.shared.details.lock().clone()
+    }
+
+    /// What `asked` means to a client in `namespace`.
+    #[doc(hidden)]
+    pub fn resolve(&self, asked: &str, namespace: Option<&str>) -> Result<Target, ResourceNameError> {
+        let domain = self.shared.domain.lock().clone();
+        Target::resolve(asked, &domain, namespace)
+    }
+
+    /// Marks routes as unknown. RouteConfigurations are then withheld, and clients keep the ones they have.
+    pub fn withhold_routes(&self) {
+        self.shared.reroute(RoutesKnown::NotYet);
+    }
+
+    /// Replaces the routes of all services, for the clients of `cluster`. There are none before the first call.
+    pub fn replace_routes(&self, cluster: &ClusterName, routes: BTreeMap<ServiceId, Arc<ServiceRoutes>>) {
+        self.shared.reroute(RoutesKnown::Of(Some(cluster.clone()), routes));
+    }
+
+    /// The routes of a service, as served to the local cluster's clients.
+    #[must_use]
+    pub fn routes(&self, service: &ServiceId) -> Option<Arc<ServiceRoutes>> {
+        match &*self.shared.routes.lock() {
+            RoutesKnown::NotYet => None,
+            RoutesKnown::Of(_, services) => services.get(service).cloned(),
+        }
+    }
+
+    /// Returns the current state of `wanted`, and notifies `watcher` of changes until the [`Watch`] is dropped. There
+    /// is no `Watch` if the name is not a valid service name, because the result can never change.
+    pub fn watch(&self, wanted: Wanted<'_>, watcher: &Arc<dyn Watcher>) -> (Lookup, Option<Watch>) {
+        self.watch_in(wanted, None, watcher)
+    }
+
+    /// Like [`ResourceCache::watch`], for a client in `namespace`: it may dial a Service there by its name alone.
+    pub(crate) fn watch_in(
+        &self,
+        wanted: Wanted<'_>,
+        namespace: Option<&str>,
+        watcher: &Arc<dyn Watcher>,
+    ) -> (Lookup, Option<Watch>) {
+        let Wanted { kind, name, client, class } = wanted;
+        let Ok(parsed) = self.resolve(name, namespace.filter(|_| kind == Kind::Lds)) else {
+            return (build(kind, name, None, &Served::Absent, &Routes::None, class), None);
+        };
+        let query = parsed.name.query(client.clone());
+        // All classes get the same endpoints.
+        let class = if kind == Kind::Eds { ClientClass::Unknown } else { class };
+        let key = Key { kind, name: name.clone(), class };
+        loop {
+            let topic = self.shared.topic(&query);
+            let mut state = topic.state.lock();
+            if state.closed {
+                continue;
+            }
+            let source = state.source.get_or_insert_with(|| topic.ask(&self.shared));
+            let (served, routes) = (source.latest.clone(), source.routes.clone());
+            let resource = state.resources.entry(key.clone()).or_insert_with(|| {
+                let current = self.shared.build(&key, &parsed, &served, &routes);
+                Resource { parsed, current, revision: 0, watchers: BTreeMap::new(), next: 0, telling: false }
+            });
+            let lookup = resource.current.clone();
+            let number = self.shared.watches.fetch_add(1, Ordering::Relaxed);
+            let first = resource.watchers.is_empty();
+            resource.watchers.insert(number, Listening { watcher: watcher.clone(), heard: resource.revision });
+            drop(state);
+            return (lookup, Some(Watch { topic, key, number, first }));
+        }
+    }
+
+    /// How many resources were encoded since the start.
+    #[must_use]
+    pub fn encodes(&self) -> u64 {
+        self.shared.encodes.load(Ordering::Relaxed)
+    }
+
+    /// The number of watched resources.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        let topics: Vec<_> = self.shared.topics.lock().values().cloned().collect();
+        topics.iter().map(|topic| topic.state.lock().resources.len()).sum()
+    }
+
+    /// Whether no resource is watched.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+}
+
+impl Shared {
+    fn topic(self: &Arc<Self>, query: &Query) -> Arc<Topic> {
+        let mut topics = self.topics.lock();
+        if let Some(topic) = topics.get(query) {
+            return topic.clone();
+        }
+        let topic = Topic {
+            query: query.clone(),
+            cache: Arc::downgrade(self),
+            rerouted: Arc::default(),
+            state: Mutex::default(),
+        };
+        topics.entry(query.clone()).or_insert(Arc::new(topic)).clone()
+    }
+
+    /// Replaces the routes and wakes the topics whose routes changed.
+    fn reroute(&self, now: RoutesKnown) {
+        let before = std::mem::replace(&mut *self.routes.lock(), now);
+        // A topic created after this snapshot reads the new routes from the start.
+        let topics: Vec<_> = self.topics.lock().values().cloned().collect();
+        for topic in topics {
+            if before.of(&topic.query) != self.routes.lock().of(&topic.query) {
+                topic.rerouted.notify_one();
+            }
+        }
+    }
+
+    /// Wakes the topics whose hostnames may have changed.
+    fn replace_details(&self, now: &Arc<Details>) {
+        let before = std::mem::replace(&mut *self.details.lock(), now.clone());
+        for (Query { service, .. }, topic) in &*self.topics.lock() {
+            if before.synced != now.synced || before.services.get(service) != now.services.get(service) {
+                topic.rerouted.notify_one();
+            }
+        }
+    }
+
+    fn build(&self, key: &Key, parsed: &Target, served: &Served, routes: &Routes) -> Lookup {
+        let one = parsed.host.as_ref().map(|host| {
+            let details = self.details.lock().clone();
+            only_host(served, host, &details)
+        });
+        // The routes of a service do not apply to calls to one of its endpoints.
+        let (served, routes) = one.as_ref().map_or((served, routes), |one| (one, &Routes::None));
+        let lookup = build_target(key.kind, &key.name, Some(parsed), served, routes, key.class);
+        if matches!(lookup, Lookup::Present(_) | Lookup::Absent(Some(_))) {
+            self.encodes.fetch_add(1, Ordering::Relaxed);
+        }
+        lookup
+    }
+}
+
+impl Topic {
+    fn ask(self: &Arc<Self>, cache: &Shared) -> Source {
+        let mut slot = cache.catalog.watch(self.query.clone());
+        let latest = slot.borrow_and_update().clone();
+        let routes = cache.routes.lock().of(&self.query);
+        let follower =
+            cache.tasks.spawn_finite("xDS resource cache", follow(Arc::downgrade(self), slot, self.rerouted.clone()));
+        Source { latest, routes, _follower: follower }
+    }
+
+    /// Applies a new catalog result and the current routes, and rebuilds the affected resources.
+    fn take(&self, served: Served) {
+        let Some(cache) = self.cache.upgrade() else { return };
+        let mut state = self.state.lock();
+        let State { source: Some(source), resources, origin, .. } = &mut *state else { return };
+        let routes = cache.routes.lock().of(&self.query);
+        let before = std::mem::replace(&mut source.latest, served);
+        if let (Served::Present(before), Served::Present(now)) = (&before, &source.latest) {
+            *origin = if Arc::ptr_eq(before, now) { None } else { cache.timings.origin(&self.query.service) };
+        } else {
+            *origin = None;
+        }
+        let same_routes = std::mem::replace(&mut source.routes, routes) == source.routes;
+        for (key, resource) in resources.iter_mut() {
+            let same = is_unmoved(key.kind, &before, &source.latest) && (same_routes || key.kind != Kind::Rds);
+            if same && resource.parsed.host.is_none() {
+                continue;
+            }
+            let current = cache.build(key, &resource.parsed, &source.latest, &source.routes);
+            // Most changes leave most resources unchanged. Their watchers then keep sharing the old bytes.
+            if current != resource.current {
+                resource.current = current;
+                resource.revision += 1;
+                resource.telling = true;
+            }
+        }
+    }
+
+    /// Notifies a batch of the watchers that are out of date. Returns whether more may remain.
+    fn tell(&self) -> bool {
+        // If several kinds changed, do not yield: a stream should get both a cluster and its endpoints before it
+        // responds.
+        let mut all_at_once = false;
+        loop {
+            let (news, more, origin) = {
+                let mut state = self.state.lock();
+                let telling = state.resources.iter_mut().filter(|(_, resource)| resource.telling);
+                let told = telling.map(|(key, resource)| (key.clone(), resource.current.clone(), resource.portion()));
+                (told.collect::<Vec<_>>(), state.resources.values().any(|resource| resource.telling), state.origin)
+            };
+            // Notify outside the topic's lock. The same task handles the next change, so order is preserved.
+            for (key, current, portion) in &news {
+                for watcher in portion {
+                    watcher.changed_since(
+                        key.kind,
+                        &key.name,
+                        current.clone(),
+                        origin.filter(|_| key.kind == Kind::Eds),
+                    );
+                }
+            }
+            all_at_once |= news.windows(2).any(|pair| pair[0].0.kind != pair[1].0.kind);
+            if !more || !all_at_once {
+                return more;
+            }
+        }
+    }
+}
+
+impl Resource {
+    /// Takes the next batch of watchers that have not received the current revision.
+    fn portion(&mut self) -> Vec<Arc<dyn Watcher>> {
+        let mut portion = Vec::new();
+        let next = self.next;
+        for range in [(Bound::Included(next), Bound::Unbounded), (Bound::Unbounded, Bound::Excluded(next))] {
+            let behind = self.watchers.range_mut(range).filter(|(_, listening)| listening.heard != self.revision);
+            for (number, listening) in behind.take(PORTION - portion.len()) {
+                listening.heard = self.revision;
+                self.next = number + 1;
+                portion.push(listening.watcher.clone());
+            }
+        }
+        self.telling = portion.len() == PORTION;
+        portion
+    }
+}
+
+async fn follow(topic: Weak<Topic>, mut slot: watch::Receiver<Served>, rerouted: Arc<Notify>) {
+    let mut telling = false;
+    loop {
+        // Let the notified watchers run first. A change that arrives meanwhile goes straight to the remaining ones.
+        let changed = tokio::select! {
+            biased;
+            () = changed(&mut slot) => true,
+            () = rerouted.notified() => true,
+            () = behind_the_others(), if telling => false,
+        };
+        let Some(topic) = topic.upgrade() else { return };
+        if changed {
+            topic.take(slot.borrow_and_update().clone());
+        }
+        telling = topic.tell();
+    }
+}
+
+/// Yields until all currently runnable tasks have run. Under load, tokio's `yield_now` resumes earlier than that.
+async fn behind_the_others() {
+    let mut waited = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut waited, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+/// Waits for the next value. If the catalog dropped the sender, this never completes and the last value stays.
+async fn changed(slot: &mut watch::Receiver<Served>) {
+    if slot.changed().await.is_err() {
+        std::future::pending().await
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        let is_empty = {
+            let mut state = self.topic.state.lock();
+            if let Some(resource) = state.resources.get_mut(&self.key) {
+                resource.watchers.remove(&self.number);
+                if resource.watchers.is_empty() {
+                    state.resources.remove(&self.key);
+                }
+            }
+            state.resources.is_empty()
+        };
+        let Some(cache) = self.topic.cache.upgrade().filter(|_| is_empty) else { return };
+        let mut topics = cache.topics.lock();
+        let mut state = self.topic.state.lock();
+        // Another watcher may have subscribed while the lock was released.
+        if state.resources.is_empty() && !state.closed {
+            state.closed = true;
+            state.source = None;
+            topics.remove(&self.topic.query);
+        }
+    }
+}
+
+impl std::fmt::Debug for ResourceCache {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ResourceCache").field("resources", &self.len()).finish_non_exhaustive()
+    }
+}
+
+impl std::fmt::Debug for Watch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Watch").field("key", &self.key).finish_non_exhaustive()
+    }
+}

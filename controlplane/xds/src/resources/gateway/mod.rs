@@ -1,0 +1,128 @@
+//! Encodes a plan from [`portolan_core::gateway`] as Listeners, RouteConfigurations and Secrets, once for all of a gateway's
+//! Envoys. Clusters and endpoints are the services' own resources, and are only referenced by name.
+
+pub mod book;
+mod listener;
+mod route;
+mod secret;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use portolan_core::gateway::objects::ObjectName;
+use portolan_core::gateway::plan::{Backend, GatewayPlan, PortPlan, Site, Upstream};
+use portolan_topology::policy::EffectivePolicy;
+use prost::Message;
+
+use super::name::ResourceName;
+use super::{Encoded, Kind, Lookup};
+
+/// Looks up the effective policy of a backend.
+pub type PolicyOf<'a> = &'a dyn Fn(&Backend) -> Arc<EffectivePolicy>;
+
+/// Everything that the Envoys of one gateway are served.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct GatewayResources {
+    /// Listeners, routes and secrets.
+    own: BTreeMap<(Kind, Arc<str>), Lookup>,
+    /// The clusters that its routes lead to.
+    clusters: BTreeSet<Arc<str>>,
+}
+
+impl GatewayResources {
+    /// Encodes `plan`. A RouteConfiguration that refers to a `pending` backend is withheld, so Envoys keep the one they
+    /// have. Where a rule sets no timeout or retries, the policy of its first backend applies.
+    #[must_use]
+    pub fn new(plan: &GatewayPlan, pending: &BTreeSet<Backend>, policy_of: PolicyOf<'_>) -> Self {
+        let mut resources = Self::default();
+        for (port, served) in &plan.ports {
+            let name = listener_name(&plan.name, *port);
+            resources.add(Kind::Lds, &name, &listener::listener(&name, plan, *port, served));
+            match served {
+                PortPlan::Http(site) => resources.add_site(&name, site, pending, policy_of),
+                PortPlan::Https(sites) => {
+                    for tls in sites {
+                        let name = tls_routes_name(&name, &tls.listener);
+                        resources.add_site(&name, &tls.site, pending, policy_of);
+                        for secret in tls.certificates.iter().filter(|it| !plan.certificates.contains_key(*it)) {
+                            // An Envoy keeps the certificate that it has.
+                            resources.own.insert((Kind::Sds, secret_name(secret).into()), Lookup::Unknown);
+                        }
+                    }
+                }
+            }
+        }
+        for (secret, certificate) in &plan.certificates {
+            let name = secret_name(secret);
+            resources.add(Kind::Sds, &name, &secret::secret(&name, certificate));
+        }
+        resources.clusters = plan.upstreams().into_iter().map(|upstream| cluster_name(upstream).into()).collect();
+        resources
+    }
+
+    fn add(&mut self, kind: Kind, name: &str, message: &impl Message) {
+        let name: Arc<str> = name.into();
+        let encoded = Encoded::new(kind, name.clone(), &message.encode_to_vec());
+        self.own.insert((kind, name), Lookup::Present(encoded));
+    }
+
+    fn add_site(&mut self, name: &str, site: &Site, pending: &BTreeSet<Backend>, policy_of: PolicyOf<'_>) {
+        if site.upstreams().any(|upstream| pending.contains(&upstream.backend)) {
+            self.own.insert((Kind::Rds, name.into()), Lookup::Unknown);
+        } else {
+            self.add(Kind::Rds, name, &route::configuration(name, site, policy_of));
+        }
+    }
+
+    /// How many resources were encoded for it.
+    fn encodes(&self) -> u64 {
+        self.own.values().map(|lookup| u64::from(matches!(lookup, Lookup::Present(_)))).sum()
+    }
+
+    /// The names that a wildcard subscription to `kind` covers.
+    #[must_use]
+    pub fn members(&self, kind: Kind) -> BTreeSet<Arc<str>> {
+        if kind == Kind::Cds {
+            return self.clusters.clone();
+        }
+        self.own.keys().filter(|(of, _)| *of == kind).map(|(_, name)| name.clone()).collect()
+    }
+
+    /// Looks up a resource.
+    #[must_use]
+    pub fn lookup(&self, kind: Kind, name: &Arc<str>) -> Lookup {
+        self.own.get(&(kind, name.clone())).cloned().unwrap_or(Lookup::Absent(None))
+    }
+}
+
+/// Whether the name belongs to a gateway's resource. A service's LDS and RDS names have no slash, except in `xdstp:`.
+#[must_use]
+pub fn is_own(kind: Kind, name: &str) -> bool {
+    kind == Kind::Sds || (matches!(kind, Kind::Lds | Kind::Rds) && name.contains('/') && !name.contains(':'))
+}
+
+fn listener_name(gateway: &ObjectName, port: u16) -> String {
+    format!("{gateway}/{port}")
+}
+
+fn tls_routes_name(listener: &str, section: &str) -> String {
+    format!("{listener}/{section}")
+}
+
+fn secret_name(secret: &ObjectName) -> String {
+    secret.to_string()
+}
+
+fn cluster_name(upstream: &Upstream) -> String {
+    let Upstream { backend, http2 } = upstream;
+    let name = ResourceName {
+        service: backend.service.clone(),
+        port: backend.port.clone(),
+        scope: backend.scope,
+        authority: None,
+        http1: !http2,
+    };
+    name.of_kind(Kind::Cds)
+}
