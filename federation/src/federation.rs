@@ -190,6 +190,13 @@ impl Federation {
         self.shared.links.tunnels()
     }
 
+    /// The current topology with all fields.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn full_topology(&self) -> Arc<FullTopology> {
+        self.rights.topology()
+    }
+
     /// The current value of [`Options::topology`].
     #[must_use]
     pub fn topology_extension(&self) -> Arc<Extension> {

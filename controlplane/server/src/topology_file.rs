@@ -10,7 +10,7 @@ use portolan_core::tasks;
 use portolan_topology::diagnostic::{Diagnostics, Warning, nearest, one_of};
 use portolan_topology::document;
 use portolan_topology::names::ClusterName;
-use portolan_topology::topology::{Extension, Topology};
+use portolan_topology::topology::{Extension, FullTopology, Topology};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -72,6 +72,7 @@ pub struct TopologyStatus {
 /// The watched file; dropping it ends the watch.
 #[derive(Debug)]
 pub struct TopologyFile {
+    full: watch::Receiver<Arc<FullTopology>>,
     topology: watch::Receiver<Arc<Topology>>,
     extension: watch::Receiver<Arc<Extension>>,
     status: watch::Receiver<Arc<TopologyStatus>>,
@@ -83,10 +84,11 @@ impl TopologyFile {
     pub fn start(file: PathBuf, cluster: ClusterName) -> Result<Self, TopologyError> {
         let name = file.display().to_string();
         let mut text = read(&file)?;
-        let (topology, extension, warnings) = check_extended(&name, &text, &cluster)?;
-        let (extension_slot, extension) = watch::channel(Arc::new(extension));
+        let (topology, warnings) = check_full(&name, &text, &cluster)?;
+        let (extension_slot, extension) = watch::channel(Arc::new(topology.extension()));
+        let (full_slot, full) = watch::channel(Arc::new(topology.clone()));
         let status = status(&name, None, &warnings);
-        let (topology_slot, topology) = watch::channel(Arc::new(topology));
+        let (topology_slot, topology) = watch::channel(topology.base);
         let (status_slot, status) = watch::channel(Arc::new(status));
         let task = tasks::spawn_file_reader("topology watcher", async move {
             let mut refused = None;
@@ -94,21 +96,22 @@ impl TopologyFile {
                 tokio::time::sleep(LOOK).await;
                 let looked = match read(&file) {
                     Ok(new) if new == text && refused.is_none() => continue,
-                    Ok(new) => check_extended(&name, &new, &cluster).and_then(|(topology, extension, warnings)| {
+                    Ok(new) => check_full(&name, &new, &cluster).and_then(|(topology, warnings)| {
                         keeps_name(&name, &topology, &topology_slot.borrow())?;
-                        Ok((new, (topology, extension, warnings)))
+                        Ok((new, (topology, warnings)))
                     }),
                     Err(error) => Err(error),
                 };
                 match looked {
-                    Ok((new, (topology, extension, warnings))) => {
+                    Ok((new, (topology, warnings))) => {
                         text = new;
                         refused = None;
                         status_slot.send_replace(Arc::new(self::status(&name, None, &warnings)));
-                        if **topology_slot.borrow() != topology {
+                        if **full_slot.borrow() != topology {
                             tracing::info!(hash = topology.short_hash(), "topology reloaded");
-                            extension_slot.send_replace(Arc::new(extension));
-                            topology_slot.send_replace(Arc::new(topology));
+                            full_slot.send_replace(Arc::new(topology.clone()));
+extension_slot.send_replace(Arc::new(topology.extension()));
+                            topology_slot.send_replace(topology.base);
                         }
                     }
                     Err(error) => {
@@ -124,7 +127,12 @@ impl TopologyFile {
                 }
             }
         });
-        Ok(Self { topology, extension, status, _task: task })
+        Ok(Self { full, topology, extension, status, _task: task })
+    }
+
+    /// The topology in effect, with all fields. The other channels carry parts of it.
+    pub(crate) fn full_topology(&self) -> watch::Receiver<Arc<FullTopology>> {
+        self.full.clone()
     }
 
     /// The topology in effect.
@@ -148,15 +156,15 @@ impl TopologyFile {
 
 /// Reads and checks a topology file. `cluster` must be in it.
 pub fn check(file: &str, text: &str, cluster: &ClusterName) -> Result<(Topology, Vec<Warning>), TopologyError> {
-    check_extended(file, text, cluster).map(|(topology, _, warnings)| (topology, warnings))
+    check_full(file, text, cluster).map(|(topology, warnings)| (Arc::unwrap_or_clone(topology.base), warnings))
 }
 
-fn check_extended(
+fn check_full(
     file: &str,
     text: &str,
     cluster: &ClusterName,
-) -> Result<(Topology, Extension, Vec<Warning>), TopologyError> {
-    let (topology, extension, warnings) = Topology::parse_extended(file, text)?;
+) -> Result<(FullTopology, Vec<Warning>), TopologyError> {
+    let (topology, warnings) = FullTopology::parse(file, text)?;
     if topology.cluster(cluster).is_none() {
         let names = || topology.clusters().map(|cluster| cluster.name.as_str());
         let mut known = one_of(names());
@@ -165,7 +173,7 @@ fn check_extended(
         }
         return Err(TopologyError::NotOurs { file: file.to_owned(), cluster: cluster.clone(), known });
     }
-    Ok((topology, extension, warnings))
+    Ok((topology, warnings))
 }
 
 /// Rejects a change of the topology's name at run time, because certificates and gossip depend on it.

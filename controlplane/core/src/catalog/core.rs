@@ -16,6 +16,7 @@ use portolan_topology::feedback::Modes;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::plan::{Paced, Plan, pace_with, target};
 use portolan_topology::policy::EffectivePolicy;
+use portolan_topology::policy::model::Effective;
 use portolan_topology::service::{Endpoint, LocalServices};
 use portolan_topology::view::{Liveness, ServiceView};
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,7 @@ use tokio::sync::watch;
 use self::reconcile::Rotation;
 use super::assemble::{Assembled, Waiting, assemble};
 use super::backlog::{Backlog, Priority};
+use super::compat::Slot;
 use super::distinct::Duplicate;
 use super::findings::{Controls, Findings};
 use super::horizon::{self, Horizon};
@@ -32,7 +34,8 @@ use super::observer::{Observer, Replanned};
 use super::planner::{Basis, Planner, Prepared};
 use super::plans::{Planned, Plans};
 use super::resolve::{FIRST_ANSWER, Meaning, SETTLE, all_heard, resolve};
-use super::served::{NameScope, Query, Served, ServedService};
+use super::model::{Served, ServedService};
+use super::served::{NameScope, Query};
 use super::{policies, schedule};
 
 /// A batch of planning ends once its plans have this many localities together, which takes about 10 ms. Subscriptions and
@@ -131,7 +134,7 @@ pub(super) struct Core {
     /// When queries without subscribers are next removed.
     sweep: Duration,
     /// The subscribed queries, each with the channel for its answer.
-    slots: BTreeMap<ServiceId, HashMap<Query, watch::Sender<Served>>>,
+    slots: BTreeMap<ServiceId, HashMap<Query, Slot>>,
     pub(super) plans: Plans,
     remembered: HashMap<PlanKey, Remembered>,
     backlog: Backlog,
@@ -274,11 +277,9 @@ impl Core {
     }
 
     pub(super) fn set_controls(&mut self, controls: Controls, now: Duration) {
-        let before = self.planner.replace_controls(controls.clone());
+        let before = std::mem::replace(&mut self.planner.controls, controls.clone());
         if (before.old_cluster, &before.overrides) != (controls.old_cluster, &controls.overrides) {
             self.queue_all(|_| true, now);
-        } else if !Arc::ptr_eq(&before.policy, &controls.policy) {
-            self.queue_all(policies::concerned(&before.policy, &controls.policy), now);
         }
         self.work(now);
     }
@@ -302,7 +303,7 @@ impl Core {
         let services = std::mem::take(&mut self.planned);
         let subscription = |query: &Query| {
             let planned = self.plans.get(&plan_key(query, self.port_of(query, now)?))?;
-            Some(Subscription { query: query.clone(), served: planned.served.clone(), modes: planned.modes })
+            Some(Subscription { query: query.clone(), served: planned.served.clone(), modes: planned.served.policy.modes })
         };
         let of =
             |service| self.slots.get(service).into_iter().flat_map(HashMap::keys).filter_map(subscription).collect();
@@ -371,8 +372,8 @@ impl Core {
     pub(super) fn watch(&mut self, query: Query, now: Duration) -> watch::Receiver<Served> {
         let slot = self.slots.get(&query.service).and_then(|slots| slots.get(&query));
         // A query that has lost all subscribers is planned again below, and keeps its ramp state.
-        if let Some(slot) = slot.filter(|slot| slot.receiver_count() > 0) {
-            return slot.subscribe();
+        if let Some(slot) = slot.filter(|slot| slot.is_watched()) {
+            return slot.sender.subscribe();
         }
         // The replan below updates only this query, so first apply pending changes to the service's other queries.
         self.queue_due(now);
@@ -387,9 +388,15 @@ impl Core {
             Some(slots) => self.update_answers(slots.iter().filter(|(other, _)| other.client == query.client), now),
             None => self.rotation.add(query.service.clone()),
         }
-        let (slot, receiver) = watch::channel(served);
+        let slot = Slot::new(served);
+        let receiver = slot.sender.subscribe();
         self.slots.entry(query.service.clone()).or_default().insert(query, slot);
         receiver
+    }
+
+    /// The channel of a subscribed query.
+    pub(super) fn slot(&mut self, query: &Query) -> Option<&mut Slot> {
+        self.slots.get_mut(&query.service)?.get_mut(query)
     }
 
     /// The lists that plans need: the watched ports, as far as their numbers are known.
@@ -475,12 +482,11 @@ impl Core {
 
     fn update_answers<'a>(
         &self,
-        slots: impl IntoIterator<Item = (&'a Query, &'a watch::Sender<Served>)>,
+        slots: impl IntoIterator<Item = (&'a Query, &'a Slot)>,
         now: Duration,
     ) {
         for (query, slot) in slots {
-            let served = self.answer(query, now);
-            slot.send_if_modified(|current| std::mem::replace(current, served) != *current);
+            slot.publish(self.answer(query, now));
         }
     }
 
@@ -579,7 +585,7 @@ impl Core {
         awaits_share: bool,
         now: Duration,
     ) -> Planned {
-        let Prepared { assembled, policy, modes, feedback, duplicates, changes_in, .. } = prepared;
+        let Prepared { assembled, policy, feedback, duplicates, changes_in, .. } = prepared;
         let target = reconcile::digest(wanted, &horizon);
         // No client has seen a plan that was withheld, so nothing ramps from it.
         let before = self.plans.get(key).filter(|planned| !planned.unanswered);
@@ -625,7 +631,6 @@ impl Core {
             paced,
             wake,
             served: Arc::new(served),
-            modes: *modes,
             duplicates: duplicates.clone(),
             waiting,
             other_ports: assembled.other_ports.clone(),
@@ -636,7 +641,7 @@ impl Core {
     /// Removes queries without subscribers, and plans that no query uses.
     fn forget(&mut self, now: Duration) {
         for (service, slots) in &mut self.slots {
-            if slots.extract_if(|_, slot| slot.receiver_count() == 0).count() > 0 {
+            if slots.extract_if(|_, slot| !slot.is_watched()).count() > 0 {
                 self.planned.insert(service.clone());
             }
         }
@@ -674,7 +679,7 @@ fn serve(
     key: &PlanKey,
     mut plan: Plan,
     assembled: &Assembled,
-    policy: &EffectivePolicy,
+    policy: &Effective,
     before: Option<&ServedService>,
 ) -> ServedService {
     // The share of an omitted locality is redistributed to the others immediately.

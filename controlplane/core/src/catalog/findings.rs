@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use portolan_topology::feedback::{Estimate, Feedback, Limit, Mode, Modes};
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ZoneName};
-use portolan_topology::policy::{Extended, ModeDefaults, PolicySet};
+use portolan_topology::policy::{ModeDefaults};
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 
 use super::core::PlanKey;
 use super::inputs::Inputs;
-use super::policies::Index;
 use super::served::NameScope;
 use crate::overrides::Active;
 
@@ -43,25 +42,13 @@ pub struct PortFindings {
     pub estimates: Vec<(Locality, Estimate)>,
 }
 
-/// What decides the [`Modes`] and the local drains of a service.
+/// What decides the [`Modes`] and the local drains of a service, besides policy.
 #[derive(Debug, Clone, Default)]
 pub struct Controls {
-    pub policy: Arc<Extended<PolicySet>>,
     pub defaults: ModeDefaults,
     /// Whether some cluster is known to be too old for the policy fields that set the modes.
     pub old_cluster: bool,
     pub overrides: Arc<Active>,
-}
-
-impl Controls {
-    /// The modes of a service port. `index` must be the index of [`Controls::policy`].
-    pub(super) fn modes(&self, index: &Index, service: &ServiceId, port: Option<&str>, sharded: bool) -> Modes {
-        let mut relevant = Extended::from(index.relevant(&self.policy, service));
-        let extensions =
-            relevant.objects.keys().filter_map(|key| Some((key.clone(), *self.policy.extensions.get(key)?)));
-        relevant.extensions = extensions.collect();
-        self.overrides.modes(service, relevant.modes(service, port, self.defaults, self.old_cluster, sharded))
-    }
 }
 
 /// The findings of all clusters, including this one.

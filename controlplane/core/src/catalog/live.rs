@@ -13,7 +13,7 @@ use portolan_federation::net::Net;
 use portolan_federation::tracked;
 use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
-use portolan_topology::policy::PolicySet;
+use portolan_topology::policy::model::{PolicySet};
 use portolan_topology::service::{LocalService, LocalServices};
 use portolan_topology::topology::Topology;
 use tokio::sync::{Notify, watch};
@@ -27,9 +27,11 @@ use super::memory::{Last, logged};
 use super::observer::Observer;
 use super::planner::{Basis, Planner};
 use super::saver::Saver;
-use super::served::{Catalog, Query, Served};
+use super::model::{Answers, Served};
+use super::served::{Catalog, Query};
 use super::usage::Usages;
-use super::{Demand, Inputs, gateways, memory};
+use super::model::{Inputs};
+use super::{Demand, gateways, memory};
 use crate::tasks::changed;
 use crate::tasks::{self, Tasks};
 
@@ -117,9 +119,9 @@ impl Clock {
 }
 
 impl LiveCatalog {
-    /// Creates a catalog from the streams' current values, and restores plans and local services from `disk`. `wall`
-    /// reads the wall clock. The catalog follows its inputs and timers only while [`LiveCatalog::run`] is running.
-    pub fn new(
+    /// Like [`LiveCatalog::new`], with all policy fields.
+    #[doc(hidden)]
+    pub fn open(
         cluster: ClusterName,
         streams: &Streams,
         disk: Arc<dyn Disk>,
@@ -197,7 +199,8 @@ impl LiveCatalog {
 
     /// The snapshots that answers are made from.
     #[must_use]
-    pub fn inputs(&self) -> Inputs {
+    #[doc(hidden)]
+    pub fn snapshot(&self) -> Inputs {
         self.lock().inputs().clone()
     }
 
@@ -291,12 +294,6 @@ impl LiveCatalog {
             }
             result
         })
-    }
-
-    /// Updates the answers whenever an input changes, until `shutdown`. Plans are on disk when it returns.
-    pub async fn run(self: Arc<Self>, streams: Streams, net: Arc<dyn Net>, shutdown: CancellationToken) {
-        let (local, remote) = (streams.local.clone().into(), streams.remote.clone().into());
-        self.follow(streams, local, remote, net, shutdown).await;
     }
 
     /// Like [`LiveCatalog::run`], with the changes of the local services and of the remote state.
@@ -405,10 +402,23 @@ fn completed(shown: Arc<LocalServices>, last: &mut Option<Last>) -> Arc<LocalSer
     Arc::new(LocalServices { synced: false, services })
 }
 
-impl Catalog for LiveCatalog {
-    fn watch(&self, query: Query) -> watch::Receiver<Served> {
+impl LiveCatalog {
+    /// Subscribes to `query`. The receiver always holds the latest answer, and keeps the subscription alive.
+    #[doc(hidden)]
+    pub fn subscribe(&self, query: Query) -> watch::Receiver<Served> {
         let receiver = self.step(|core, now| core.watch(query, now));
         self.asked.notify_one();
         receiver
+    }
+}
+
+impl Catalog for LiveCatalog {
+    fn watch(&self, query: Query) -> watch::Receiver<super::served::Served> {
+        let _subscription = self.subscribe(query.clone());
+        self.core.lock().slot(&query).expect("a query with a subscriber has a slot").subscribe_released()
+    }
+
+    fn answers(&self, query: Query) -> Answers {
+        Answers::Model(self.subscribe(query))
     }
 }

@@ -3,9 +3,11 @@
 //!
 //! [`core`] is pure and synchronous; [`live`] supplies its inputs and timers.
 
+mod answer;
 mod arrivals;
 mod assemble;
 mod backlog;
+mod compat;
 mod core;
 #[doc(hidden)]
 pub mod details;
@@ -46,12 +48,23 @@ pub mod usage;
 pub mod what_if;
 
 pub use distinct::Duplicate;
-pub use inputs::{Demand, Inputs};
-pub use live::{LiveCatalog, Streams};
+pub use compat::{Inputs, Streams, intended, port_name};
+pub use inputs::Demand;
+pub use live::LiveCatalog;
 #[doc(hidden)]
 pub use planner::Basis;
-pub use resolve::port_name;
 
 #[doc(hidden)]
 pub use self::core::Subscription;
-pub use self::core::{Explanation, Listed, PlanKey, intended};
+pub use self::core::{Explanation, Listed, PlanKey};
+
+/// The catalog's inputs and answers with all policy fields, which Portolan's crates use. They may change in any release.
+#[doc(hidden)]
+pub mod model {
+    pub use super::answer::{Served, ServedService};
+    pub use super::compat::Answers;
+    pub use super::core::intended;
+    pub use super::inputs::Inputs;
+    pub use super::live::Streams;
+    pub use super::resolve::port_name;
+}

@@ -7,7 +7,8 @@ use std::time::Duration;
 use portolan_topology::feedback::{Feedback, Limit, Mode, Modes};
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::plan::{Load, Plan, Solution, target};
-use portolan_topology::policy::{EffectivePolicy, Extended, PolicySet, Warmup};
+use portolan_topology::policy::model::{Effective, PolicySet};
+use portolan_topology::policy::Warmup;
 use portolan_topology::topology::Topology;
 
 use super::arrivals::Arrivals;
@@ -43,8 +44,7 @@ pub struct Basis {
 /// The planner's inputs. Without duplicate addresses, they are the same for all clients of one cluster.
 pub(super) struct Prepared {
     pub(super) assembled: Assembled,
-    pub(super) policy: EffectivePolicy,
-    pub(super) modes: Modes,
+    pub(super) policy: Effective,
     pub(super) feedback: Feedback,
     /// The demand for the cluster-local name, by source, unless it is in the view.
     pub(super) local_demand: BTreeMap<Locality, f64>,
@@ -79,16 +79,15 @@ pub struct Planner {
     pub(super) arrivals: Arrivals,
     /// The last wall clock reading, and the catalog time at which it was taken.
     pub(super) wall: (Duration, Duration),
-    /// The indexes of the policy in `inputs` and of that in `controls`, which arrive separately.
+    /// The index of the policy in `inputs`.
     index: Arc<Index>,
-    mode_index: Arc<Index>,
 }
 
 impl Planner {
     pub(super) fn new(inputs: Inputs, now: Duration) -> Self {
         let index = Arc::new(inputs.policy.as_deref().map(Index::of).unwrap_or_default());
-        let (findings, controls, arrivals, mode_index) = Default::default();
-        Self { inputs, findings, controls, arrivals, wall: (now, now), index, mode_index }
+        let (findings, controls, arrivals) = Default::default();
+        Self { inputs, findings, controls, arrivals, wall: (now, now), index }
     }
 
     /// Replaces the policy objects, and returns the previous ones.
@@ -97,27 +96,13 @@ impl Planner {
         std::mem::replace(&mut self.inputs.policy, policy)
     }
 
-    /// Replaces the controls, and returns the previous ones.
-    pub(super) fn replace_controls(&mut self, controls: Controls) -> Controls {
-        if !Arc::ptr_eq(&self.controls.policy, &controls.policy) {
-            self.mode_index = Arc::new(Index::of(&controls.policy));
-        }
-        std::mem::replace(&mut self.controls, controls)
-    }
-
-    /// Replaces the policy objects together with their extensions.
-    pub(super) fn set_policy(&mut self, policy: Arc<Extended<PolicySet>>) {
-        self.replace_policy(Some(Arc::new(policy.base.clone())));
-        self.replace_controls(Controls { policy, ..self.controls.clone() });
-    }
-
     /// What the wall clock shows at `now`.
     pub(super) fn wall_at(&self, now: Duration) -> Duration {
         let (wall, read) = self.wall;
         wall + now.saturating_sub(read)
     }
 
-    fn policy(&self, service: &ServiceId, port: Option<&str>, now: Duration) -> EffectivePolicy {
+    fn policy(&self, service: &ServiceId, port: Option<&str>, now: Duration) -> Effective {
         let relevant = self.inputs.policy.as_ref().map(|set| self.index.relevant(set, service));
         relevant.map(|set| set.effective(service, port, timestamp(self.wall_at(now)))).unwrap_or_default()
     }
@@ -135,9 +120,9 @@ impl Planner {
         }
         let mut assembled = assemble(&self.inputs, key, waiting);
         let sharded = assembled.endpoints.values().flatten().any(|endpoint| endpoint.shard.is_some());
-        let modes = self.controls.modes(&self.mode_index, &key.service, port, sharded);
-        policy.apply_modes(modes);
-        let feedback = self.findings.feedback(&self.inputs, key, modes);
+        let Controls { defaults, old_cluster, overrides } = &self.controls;
+        policy.modes = overrides.modes(&key.service, policy.resolve_modes(*defaults, *old_cluster, sharded));
+        let feedback = self.findings.feedback(&self.inputs, key, policy.modes);
         let mut local_demand = self.findings.local_demand(&self.inputs, &key.service);
         if key.scope == NameScope::Cluster {
             // This view has one cluster, and all of that cluster's calls compete for it.
@@ -162,7 +147,6 @@ impl Planner {
         Prepared {
             assembled,
             policy,
-            modes,
             feedback,
             local_demand,
             duplicates,
@@ -201,7 +185,7 @@ impl Planner {
     pub(super) fn basis(&self, key: &PlanKey, further_regions: usize, now: Duration) -> Basis {
         let mut prepared = self.prepare(key, now, Waiting::Counted);
         let mut loads = prepared.solve(&self.inputs.topology).loads();
-        if prepared.modes.capacity == Mode::Observe {
+        if prepared.policy.modes.capacity == Mode::Observe {
             // The plan ignores the estimates, but they are shown.
             prepared.feedback.estimates = self.findings.estimates(&self.inputs, &key.service, Some(key.port));
             let estimated = prepared.solve(&self.inputs.topology).loads();
@@ -210,10 +194,10 @@ impl Planner {
                 load.utilization = load.capacity.filter(|it| *it > 0.0).map(|it| load.requests_per_second / it);
             }
         }
-        let Prepared { assembled, modes, feedback, terminating, .. } = prepared;
+        let Prepared { assembled, policy, feedback, terminating, .. } = prepared;
         let limits = feedback.limits.get(&key.client).cloned().unwrap_or_default();
         let demand = assembled.view.demand.get(&key.client).copied();
-        Basis { modes, demand, loads, limits, terminating, further_regions }
+        Basis { modes: policy.modes, demand, loads, limits, terminating, further_regions }
     }
 
     pub(super) fn usages(&self, now: Duration) -> Usages {

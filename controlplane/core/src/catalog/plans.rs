@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use portolan_federation::model::Wanted;
 use portolan_topology::changes::Selection;
-use portolan_topology::feedback::Modes;
 use portolan_topology::names::{ClusterName, Locality, RegionName, ServiceId, ServicePort};
 use portolan_topology::plan::Paced;
 use tokio::sync::watch;
 
 use super::core::PlanKey;
 use super::distinct::Duplicate;
-use super::served::{NameScope, ServedService};
+use super::model::{ServedService};
+use super::served::{NameScope};
 
 /// A plan and the answer that is served from it.
 pub(super) struct Planned {
@@ -24,7 +24,6 @@ pub(super) struct Planned {
     /// When it must be planned again even if nothing changes.
     pub(super) wake: Option<Duration>,
     pub(super) served: Arc<ServedService>,
-    pub(super) modes: Modes,
     pub(super) duplicates: Vec<Duplicate>,
     pub(super) waiting: BTreeSet<Locality>,
     /// The regions that are served, and how many others have endpoints.

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_topology::policy::{Drain, DrainSpec, PolicyObject, PolicySet, Scope, StoredPolicy};
+use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
+use portolan_topology::policy::{Drain, DrainSpec, Scope};
 use portolan_topology::service::{LocalService, LocalServices, Port};
 
-use super::Inputs;
+use super::model::{Inputs};
 use super::core::{Core, Remembered};
-use super::served::{NameScope, PortRef, Query, Served};
+use super::model::{Served};
+use super::served::{NameScope, PortRef, Query};
 use crate::fixtures::{place, ready, topology};
 
 const START: Duration = Duration::from_secs(1_000_000);

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use portolan_topology::policy::{PolicyObject, PolicySet};
+use portolan_topology::policy::model::{PolicyObject, PolicySet};
 
 use super::core::since_epoch;
 

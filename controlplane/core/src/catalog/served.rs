@@ -73,20 +73,36 @@ impl ServedService {
     /// Whether it has an endpoint that may take traffic.
     #[must_use]
     pub fn is_usable(&self) -> bool {
-        let healthy = self.plan.priorities.iter().flatten().filter(|planned| !planned.unhealthy);
-        let mut listed = healthy.filter_map(|planned| self.endpoints.get(&planned.locality));
-        listed.any(|endpoints| endpoints.iter().any(|endpoint| endpoint.health == Health::Ready))
+        is_usable(&self.plan, &self.endpoints)
     }
 
     /// Whether any endpoint has a shard.
     #[must_use]
     pub fn is_sharded(&self) -> bool {
-        self.endpoints.values().any(|endpoints| endpoints.iter().any(|endpoint| endpoint.shard.is_some()))
+        is_sharded(&self.endpoints)
     }
+}
+
+type Endpoints = BTreeMap<Locality, Arc<Vec<Endpoint>>>;
+
+pub(super) fn is_usable(plan: &Plan, endpoints: &Endpoints) -> bool {
+        let healthy = plan.priorities.iter().flatten().filter(|planned| !planned.unhealthy);
+        let mut listed = healthy.filter_map(|planned| endpoints.get(&planned.locality));
+        listed.any(|endpoints| endpoints.iter().any(|endpoint| endpoint.health == Health::Ready))
+}
+
+pub(super) fn is_sharded(endpoints: &Endpoints) -> bool {
+        endpoints.values().any(|endpoints| endpoints.iter().any(|endpoint| endpoint.shard.is_some()))
 }
 
 /// Answers queries, and updates the answers as the inputs change.
 pub trait Catalog: Send + Sync + 'static {
     /// Subscribes to `query`. The receiver always holds the latest answer, and keeps the subscription alive.
     fn watch(&self, query: Query) -> watch::Receiver<Served>;
+
+    /// Like [`Self::watch`], with all policy fields if the catalog has them.
+    #[doc(hidden)]
+    fn answers(&self, query: Query) -> super::model::Answers {
+        super::model::Answers::Released(self.watch(query))
+    }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
-use portolan_topology::policy::{Extended, PolicySet};
+use portolan_topology::policy::model::{PolicySet};
 use portolan_topology::service::LocalServices;
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
@@ -22,7 +22,8 @@ pub(crate) use self::cases::check_scope;
 use self::model::{Case, Figures, LostDemand, Outcome, Prediction, Row, ServicePrediction};
 use self::service::Service;
 use super::planner::Planner;
-use super::{Inputs, LiveCatalog};
+use super::model::{Inputs};
+use super::{LiveCatalog};
 use crate::overrides::{Active, Effect, LocalOverride};
 
 /// The changes to evaluate.
@@ -34,7 +35,7 @@ pub struct Question {
     pub demand: Option<f64>,
     pub lost_demand: LostDemand,
     /// Replaces the policy in effect.
-    pub policy: Option<Arc<Extended<PolicySet>>>,
+    pub policy: Option<Arc<PolicySet>>,
     /// Replaces the topology in effect.
     pub topology: Option<Arc<Topology>>,
     /// The services to evaluate; empty for all.
@@ -94,7 +95,7 @@ fn predict(
     }
     let mut future = present.clone();
     if let Some(policy) = &question.policy {
-        future.set_policy(policy.clone());
+        future.replace_policy(Some(policy.clone()));
     }
     if let Some(topology) = &question.topology {
         future.inputs.topology = topology.clone();

@@ -88,7 +88,7 @@ async fn publish(federation: Arc<Federation>, own: watch::Sender<Option<Fingerpr
     let (mut policy, mut hasher) = (federation.policy().group_policy(), Hasher::default());
     loop {
         let GroupPolicy { group, machine, .. } = policy.borrow_and_update().clone();
-        let revision = machine.set().revision;
+        let revision = machine.policy().revision;
         let hash = hasher.hash(machine).await;
         let fingerprint = group.map(|group| Fingerprint { group, revision, hash });
         let payload = fingerprint.as_ref().map(|it| (TOPIC.to_owned(), json!(it).to_string().into()));
@@ -110,18 +110,17 @@ struct Hasher {
 
 impl Hasher {
     async fn hash(&mut self, machine: Arc<Machine>) -> u64 {
-        let (before, set) = (self.last.extended_set(), machine.extended_set());
+        let (before, set) = (self.last.policy(), machine.policy());
         let mut known = before.objects.iter().zip(&self.hashes).peekable();
         let mut hashes = Vec::with_capacity(set.objects.len());
         for (key, stored) in &set.objects {
             while known.next_if(|((old, _), _)| *old < key).is_some() {}
-            let extension = set.extension(key);
-            hashes.push(match known.next_if(|(old, _)| *old == (key, stored) && before.extension(key) == extension) {
+            hashes.push(match known.next_if(|(old, _)| *old == (key, stored)) {
                 Some((_, hash)) => *hash,
                 None => {
                     // The first call may encode thousands of objects.
                     tokio::task::consume_budget().await;
-                    let object = json!([key, stored.revision, stored.owner, stored.object, extension]);
+                    let object = json!([key, stored.revision, stored.owner, stored.object, stored.object.extension()]);
                     xxh3_64(canonical(object).to_string().as_bytes())
                 }
             });
@@ -150,14 +149,14 @@ mod tests {
     use jiff::Timestamp;
     use portolan_federation::policy::{Command, PolicyChange};
     use portolan_topology::policy::Owner;
-    use portolan_topology::policy::document::parse;
+    use portolan_topology::policy::document::{parse};
 
     use super::*;
 
     fn apply(machine: &mut Machine, change: PolicyChange) {
         let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);
         let command = Command { change, expected_revision: None, owner: Owner::Admin, take_over: false, by, at };
-        machine.apply(machine.set().revision + 1, &command);
+        machine.apply(machine.policy().revision + 1, &command);
     }
 
     fn put(kind: &str, name: &str, spec: &str) -> PolicyChange {

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use portolan_federation::policy::{Change, Machine, Recovery};
+use portolan_federation::policy::model::{Change};
+use portolan_federation::policy::{Machine, Recovery};
 use portolan_topology::document::decode;
-use portolan_topology::policy::document::parse;
-use portolan_topology::policy::{Extended, PolicySet};
+use portolan_topology::policy::model::{parse};
+use portolan_topology::policy::model::{PolicySet};
+use portolan_topology::policy::Extended;
 use portolan_topology::topology::API_VERSION;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -48,9 +50,13 @@ fn complete<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<Machine>, 
     #[derive(Deserialize)]
     struct Parts {
         set: Extended<PolicySet>,
-        history: Vec<Extended<Change>>,
+        history: Vec<Change>,
     }
-    Parts::deserialize(deserializer).map(|Parts { set, history }| Arc::new(Machine::from_extended_parts(set, history)))
+    let Parts { set, history } = Parts::deserialize(deserializer)?;
+    if let Some(key) = set.extensions.keys().find(|key| !set.objects.contains_key(*key)) {
+        return Err(serde::de::Error::custom(format!("it has fields of {key:?}, but not that object")));
+    }
+    Ok(Arc::new(Machine::new(PolicySet::from_extended(set), history)))
 }
 
 impl PolicyService {
@@ -84,7 +90,7 @@ impl PolicyService {
         let file = options.file.as_deref().unwrap_or("body");
         let backup = body.map(read).transpose().map_err(|error| Refusal::invalid(format!("{file}: {error}")))?;
         let current = self.raft().machine();
-        let differences = backup.as_ref().map(|it| difference::between(current.extended_set(), it.extended_set()));
+        let differences = backup.as_ref().map(|it| difference::between(current.policy(), it.policy()));
         let recovery = self.raft().recover(backup, options.dry_run).await?;
         if !options.dry_run {
             let (from_backup, revision) = (body.is_some(), recovery.revision);
@@ -102,9 +108,9 @@ fn read(bytes: &[u8]) -> Result<Arc<Machine>, String> {
     if (backup.api_version.as_str(), backup.kind.as_str()) != (API_VERSION, KIND) {
         return Err(format!("expected apiVersion {API_VERSION} and kind {KIND}; was it taken with a newer version?"));
     }
-    let set = backup.policy.set();
+    let set = backup.policy.policy();
     // The log continues after this revision, and JSON parsers cannot represent integers above 2^53 exactly.
-    if set.revision >= 1 << 52 || backup.policy.history().any(|change| change.revision > set.revision) {
+    if set.revision >= 1 << 52 || backup.policy.changes().any(|change| change.revision > set.revision) {
         return Err("its revisions are inconsistent; use an unmodified backup".to_owned());
     }
     for (key, stored) in &set.objects {
@@ -113,9 +119,6 @@ fn read(bytes: &[u8]) -> Result<Arc<Machine>, String> {
         }
         let parsed = parse(key, &stored.object.to_json().to_string(), None);
         parsed.map_err(|errors| format!("{key:?} is invalid: {}", without_places(&errors)))?;
-    }
-    if let Some(key) = backup.policy.extended_set().extensions.keys().find(|key| !set.objects.contains_key(*key)) {
-        return Err(format!("it has fields of {key:?}, but not that object; use an unmodified backup"));
     }
     Ok(backup.policy)
 }
@@ -133,7 +136,7 @@ mod tests {
     #[test]
     fn a_backup_reads_the_same_however_it_was_saved() {
         let plain = read(BACKUP.as_bytes()).unwrap();
-        assert_eq!(plain.set().objects["Drain/x"].by, "Zoë");
+        assert_eq!(plain.policy().objects["Drain/x"].by, "Zoë");
         let marked = format!("\u{feff}{}", BACKUP.replace('\n', "\r\n"));
         let utf16 = |unit: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(unit).collect::<Vec<_>>();
         for bytes in [marked.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {

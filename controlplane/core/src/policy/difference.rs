@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use portolan_topology::policy::{Extended, PolicyObject, PolicySet};
+use portolan_topology::policy::model::{PolicyObject, PolicySet};
 use serde::{Deserialize, Serialize};
 
 /// One object that differs.
@@ -17,13 +17,13 @@ pub struct Difference {
 }
 
 /// The objects that differ. Drains come first, because they move the most traffic.
-pub fn between(before: &Extended<PolicySet>, after: &Extended<PolicySet>) -> Vec<Difference> {
+pub fn between(before: &PolicySet, after: &PolicySet) -> Vec<Difference> {
     let keys: BTreeSet<&String> = before.objects.keys().chain(after.objects.keys()).collect();
     let difference = |key: &String| {
         let (change, stored) = match (before.objects.get(key), after.objects.get(key)) {
             (Some(old), Some(new)) => {
                 let same =
-                    (&old.object, &old.owner, before.extension(key)) == (&new.object, &new.owner, after.extension(key));
+                    (&old.object, &old.owner) == (&new.object, &new.owner);
                 (!same).then_some(("changed", new))?
             }
             (Some(old), None) => ("removed", old),

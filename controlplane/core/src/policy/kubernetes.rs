@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use portolan_federation::policy::PolicyChange;
-use portolan_topology::policy::document::parse_extended;
-use portolan_topology::policy::{Extended, Owner, PolicyObject};
+use portolan_federation::policy::model::{PolicyChange};
+use portolan_topology::policy::model::{parse};
+use portolan_topology::policy::model::{PolicyObject};
+use portolan_topology::policy::{Owner};
 use serde_json::Value;
 
 use super::refusal::without_places;
@@ -13,18 +14,18 @@ use super::{PolicyService, Refusal, WriteOptions, Writer};
 
 impl PolicyService {
     /// Parses a custom resource and validates it against the topology in effect.
-    pub fn read_object(&self, key: &str, object: &Value) -> Result<Extended<PolicyObject>, Refusal> {
+    pub fn read_object(&self, key: &str, object: &Value) -> Result<PolicyObject, Refusal> {
         let topology = self.topology.borrow().clone();
         let objects =
-            parse_extended(key, &object.to_string(), Some(&topology)).map_err(|mistakes| without_places(&mistakes))?;
+            parse(key, &object.to_string(), Some(&topology)).map_err(|mistakes| without_places(&mistakes))?;
         match objects.as_slice() {
-            [object] => Ok(objects.extend(object)),
+            [object] => Ok(object.clone()),
             _ => Err(Refusal::invalid(format!("{} objects where one was expected", objects.len()))),
         }
     }
 
     /// Writes or deletes objects with this cluster's Kubernetes as their owner.
-    pub async fn write_for_kubernetes(&self, change: Extended<PolicyChange>) -> Result<(), Refusal> {
+    pub async fn write_for_kubernetes(&self, change: PolicyChange) -> Result<(), Refusal> {
         let owner = Owner::Kubernetes(self.cluster.clone());
         let by = owner.to_string();
         let writer = || Writer { owner: owner.clone(), by: by.clone(), token: None };

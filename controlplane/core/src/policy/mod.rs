@@ -53,11 +53,11 @@ impl PolicyService {
 
     /// Fails unless the topology lets this cluster change policy. The Raft leader also checks this.
     fn check_writer(&self) -> Result<(), Refusal> {
-        let extension = self.federation.topology_extension();
-        if extension.may_write_policy(&self.cluster) {
+        let topology = self.federation.full_topology();
+        if topology.may_write_policy(&self.cluster) {
             return Ok(());
         }
-        let writers: Vec<String> = extension.policy_writers.iter().flatten().map(ToString::to_string).collect();
+        let writers: Vec<String> = topology.policy_writers.iter().flatten().map(ToString::to_string).collect();
         let error = format!(
             "cluster {} may not change policy: the topology does not mark it `writer: true`. Nothing was written. Send the \
              request to {}",
@@ -73,10 +73,10 @@ impl PolicyService {
         if consistent {
             policy.read_barrier().await?;
         }
-        let set = policy.extended_set().borrow().clone();
-        let inputs = self.catalog.inputs();
+        let set = policy.applied().borrow().clone();
+        let inputs = self.catalog.snapshot();
         let exported = self.exports.borrow().of(&inputs.local);
-        let history = |key: &str| policy.history(Some(key));
+        let history = |key: &str| policy.machine().changes().filter(|change| change.key == key).cloned().collect();
         let (nacked, now) = (self.federation.nacked(), Timestamp::now());
         let mismatches = &self.agreement.clusters();
         Ok(read(Known { set: &set, history: &history, inputs: &inputs, exported: &exported, mismatches, nacked, now }))

@@ -1,9 +1,9 @@
 //! The policy as it would be after a write, for `what-if`.
 
 use jiff::Timestamp;
-use portolan_federation::policy::PolicyChange;
-use portolan_topology::policy::document::parse_extended;
-use portolan_topology::policy::{Extended, PolicyObject, PolicySet, conflicts};
+use portolan_federation::policy::model::{PolicyChange};
+use portolan_topology::policy::model::{parse};
+use portolan_topology::policy::model::{PolicyObject, PolicySet, conflicts};
 use portolan_topology::topology::Topology;
 
 use super::{PolicyService, Refusal, status, write};
@@ -15,16 +15,16 @@ impl PolicyService {
         file: &str,
         text: &str,
         topology: &Topology,
-    ) -> Result<(Extended<PolicySet>, Vec<String>), Refusal> {
-        let objects = parse_extended(file, text, Some(topology))?;
+    ) -> Result<(PolicySet, Vec<String>), Refusal> {
+        let objects = parse(file, text, Some(topology))?;
         if objects.is_empty() {
             return Err(Refusal::invalid(format!("{file}: no objects found; expected a TrafficPolicy or a Drain")));
         }
-        let before = self.raft().extended_set().borrow().clone();
+        let before = self.raft().applied().borrow().clone();
         let after = with_objects(&before, &objects);
         let (conflicts, now) = (conflicts(&after), Timestamp::now());
         let mut notes = Vec::new();
-        for object in objects.iter() {
+        for object in &objects {
             let key = object.key();
             let lost = conflicts.get(&key).into_iter().flatten();
             notes.extend(lost.map(|conflict| format!("{key} is Conflicted: {}.", status::conflict(conflict))));
@@ -38,9 +38,6 @@ impl PolicyService {
     }
 }
 
-pub(crate) fn with_objects(set: &Extended<PolicySet>, objects: &Extended<Vec<PolicyObject>>) -> Extended<PolicySet> {
-    let mut after = Extended::from(write::preview(set, &PolicyChange::Apply(objects.base.clone())));
-    after.extensions.clone_from(&set.extensions);
-    objects.iter().map(PolicyObject::key).for_each(|key| after.set_extension(&key, objects.extension(&key)));
-    after
+pub(crate) fn with_objects(set: &PolicySet, objects: &[PolicyObject]) -> PolicySet {
+    write::preview(set, &PolicyChange::Apply(objects.to_vec()))
 }

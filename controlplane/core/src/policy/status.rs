@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use portolan_federation::policy::Change;
+use portolan_federation::policy::model::{Change};
 use portolan_topology::names::ClusterName;
-use portolan_topology::policy::document::check_against;
-use portolan_topology::policy::{
-    Conflict, DrainSpec, Extended, Owner, PolicyObject, PolicySet, StoredPolicy, TargetRef, conflicts,
-};
+use portolan_topology::policy::model::parse;
+use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy, conflicts};
+use portolan_topology::policy::{Conflict, DrainSpec, Owner, TargetRef};
 use portolan_topology::service::LocalServices;
 use portolan_topology::view::Liveness;
 use serde::Serialize;
@@ -16,13 +15,13 @@ use serde_json::Value;
 
 use super::agreement::Mismatch;
 use super::drain::progress::{Phase, Progress, drains_since, progress};
-use crate::catalog::Inputs;
+use crate::catalog::model::{Inputs};
 
 /// What an object's status is made from.
 pub struct Known<'a> {
     /// The policy that this cluster has applied.
     #[doc(hidden)]
-    pub set: &'a Extended<PolicySet>,
+    pub set: &'a PolicySet,
     /// The changes of an object, by its key, oldest first.
     pub(super) history: &'a dyn Fn(&str) -> Vec<Change>,
     pub(super) inputs: &'a Inputs,
@@ -122,7 +121,7 @@ impl Known<'_> {
             conditions,
             clusters,
         };
-        let mut object = self.set.extend(&stored.object).to_json();
+        let mut object = stored.object.to_json();
         object["status"] = serde_json::to_value(status).unwrap_or_default();
         object
     }
@@ -147,7 +146,7 @@ impl Known<'_> {
 
     /// The topology may have changed since the object was checked.
     fn unknown_names(&self, object: &PolicyObject) -> Option<Condition> {
-        let mistakes = check_against(object, &self.inputs.topology).err()?;
+        let mistakes = parse(&object.key(), &object.to_yaml(), Some(&self.inputs.topology)).err()?;
         let said: Vec<_> = mistakes.iter().map(|mistake| mistake.message.clone()).collect();
         Some(Condition {
             kind: "ResolvedRefs",
@@ -240,7 +239,6 @@ mod tests {
     use std::time::Duration;
 
     use portolan_federation::model::{PolicyStanding, Remote, RemoteCluster, Role};
-    use portolan_topology::policy::document::parse;
     use portolan_topology::topology::Topology;
     use serde_json::json;
 

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use jiff::Timestamp;
-use portolan_federation::fleet::{Fleet, POLICY_FEEDBACK_FIELDS, POLICY_ZONE_NAMES};
-use portolan_federation::policy::{Command, Outcome, PolicyChange};
+use portolan_federation::fleet::{Fleet, POLICY_ZONE_NAMES};
+use portolan_federation::policy::model::{Command, PolicyChange};
+use portolan_federation::policy::{Outcome};
 use portolan_topology::document::decode;
 use portolan_topology::names::{ClusterName, ServiceId};
-use portolan_topology::policy::document::parse_extended;
-use portolan_topology::policy::{
-    Drain, Extended, Extension, Owner, PolicyObject, PolicySet, Scope, StoredPolicy, conflicts,
-};
+use portolan_topology::policy::model::{parse};
+use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy, conflicts};
+use portolan_topology::policy::{Drain, Owner, Scope, Verified};
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 
 use super::drain::reach::{stranded, unknown_services};
 use super::{PolicyService, Refusal, status};
-use crate::catalog::Inputs;
+use crate::catalog::model::{Inputs};
 
 /// The largest change, as JSON. Version 0.1.0 receives it in one message, and gRPC accepts 4 MB.
 const LARGEST_CHANGE: usize = 2 << 20;
@@ -73,22 +73,21 @@ impl PolicyService {
         let file = options.file.as_deref().unwrap_or("body");
         let text = decode(file, body)?;
         let topology = self.topology.borrow().clone();
-        let objects = parse_extended(file, &text, Some(&topology))?;
+        let objects = parse(file, &text, Some(&topology))?;
         if objects.is_empty() {
             return Err(Refusal::invalid(format!("{file}: no objects found; expected a TrafficPolicy or a Drain")));
         }
-        self.write(objects.map(PolicyChange::Apply), options, writer).await
+        self.write(PolicyChange::Apply(objects), options, writer).await
     }
 
     /// Validates a change against the current state, and writes it.
     pub async fn write(
         &self,
-        change: impl Into<Extended<PolicyChange>>,
+        change: PolicyChange,
         options: &WriteOptions,
         writer: Writer,
     ) -> Result<Written, Refusal> {
         self.check_writer()?;
-        let change = change.into();
         for _ in 0..ATTEMPTS {
             if let Some(written) = self.try_write(change.clone(), options, writer.clone()).await? {
                 return Ok(written);
@@ -100,16 +99,16 @@ impl PolicyService {
     /// `None`: nothing was written, because the change was checked against Drains that have changed since.
     async fn try_write(
         &self,
-        change: Extended<PolicyChange>,
+        change: PolicyChange,
         options: &WriteOptions,
         writer: Writer,
     ) -> Result<Option<Written>, Refusal> {
         let (Writer { owner, by, token }, at) = (writer, Timestamp::now());
         let policy = self.raft();
-        let before = policy.extended_set().borrow().clone();
+        let before = policy.applied().borrow().clone();
         let after = preview(&before, &change);
         let (mut warnings, mut unforced) = (Vec::new(), Vec::new());
-        if let PolicyChange::Apply(objects) = &change.base {
+        if let PolicyChange::Apply(objects) = &change {
             warnings = self.check_reach(&after, objects, at)?;
             unforced.extend(drains(objects).filter(|drain| !drain.spec.force).cloned());
             let conflicts = conflicts(&after);
@@ -121,15 +120,11 @@ impl PolicyService {
         let unchanged = |key: &str| {
             let (old, new) = (before.objects.get(key), after.objects.get(key));
             old.zip(new).is_some_and(|(old, new)| old.object == new.object)
-                && before.extension(key) == change.extension(key)
         };
         let fleet = self.federation.fleet().borrow().clone();
-        for (key, extension) in change.extensions.iter().filter(|(key, _)| !unchanged(key)) {
-            check_readable(key, *extension, &fleet)?;
-        }
-        if let PolicyChange::Apply(objects) = &change.base {
+        if let PolicyChange::Apply(objects) = &change {
             let mut changed = objects.iter().filter(|object| !unchanged(&object.key()));
-            changed.try_for_each(|object| check_zone(object, &fleet))?;
+            changed.try_for_each(|object| check_readable(object, &fleet).and_then(|()| check_zone(object, &fleet)))?;
         }
         let objects = change.keys().into_iter().map(|key| {
             let change = match (before.objects.get(&key), after.objects.get(&key)) {
@@ -144,22 +139,19 @@ impl PolicyService {
         let dry_run = options.dry_run;
         let take_over = self.are_abandoned(&before, &change, &owner);
         let expected_revision = options.expect_revision;
-        let mut command = change.map(|change| Command { change, expected_revision, owner, take_over, by, at });
         // The leader adds the cluster's identity.
-        command.verified.get_or_insert_default().token = token;
+        let mut verified = Box::<Verified>::default();
+        verified.token = token;
+        let command = Command { change, expected_revision, owner, take_over, by, at, verified: Some(verified) };
         check_size(&command)?;
         let outcome = if dry_run {
             policy
                 .machine()
-                .extended_outcome_without_change(&command)
+                .precheck(&command)
                 .unwrap_or(Outcome::Unchanged { revision: before.revision })
         } else {
             let began = tokio::time::Instant::now();
-            let outcome = if unforced.is_empty() {
-                policy.write_extended(command).await?
-            } else {
-                policy.write_unless_drains_changed(command, before.revision).await?
-            };
+            let outcome = policy.submit(command, (!unforced.is_empty()).then_some(before.revision)).await?;
             if matches!(outcome, Outcome::Applied { .. }) {
                 self.timings.commit.observe(began.elapsed().as_secs_f64());
             }
@@ -182,7 +174,7 @@ impl PolicyService {
 
     /// Whether `change` touches objects of other owners, all of which have given up ownership.
     fn are_abandoned(&self, set: &PolicySet, change: &PolicyChange, writer: &Owner) -> bool {
-        let inputs = self.catalog.inputs();
+        let inputs = self.catalog.snapshot();
         let abandoned = |owner: &Owner| match owner {
             Owner::Admin => false,
             Owner::Kubernetes(cluster) => has_given_up(&inputs, cluster),
@@ -196,7 +188,7 @@ impl PolicyService {
 
     /// Rejects Drains that would leave a service without ready endpoints. Forced Drains only get a warning.
     fn check_reach(&self, after: &PolicySet, objects: &[PolicyObject], now: Timestamp) -> Result<Vec<String>, Refusal> {
-        let inputs = self.catalog.inputs();
+        let inputs = self.catalog.snapshot();
         let (forced, careful): (Vec<&Drain>, Vec<&Drain>) = drains(objects).partition(|drain| drain.spec.force);
         let refused = self.stranded(after, &careful, now);
         if !refused.is_empty() {
@@ -218,7 +210,7 @@ impl PolicyService {
         if drains.is_empty() {
             return BTreeMap::new();
         }
-        let inputs = self.catalog.inputs();
+        let inputs = self.catalog.snapshot();
         let exported = self.exports.borrow().of(&inputs.local);
         let local = self.stranded_beside_local_drains(after, drains, now).into_iter().map(|(service, cluster)| {
             let described = format!("{service} (for clients in {cluster}, which has a local drain)");
@@ -231,7 +223,7 @@ impl PolicyService {
     /// A leader that runs 0.1.0 or 0.1.1 commits `drains` although another Drain was written at a revision `between` their
     /// check and their commit. They are then checked again.
     fn concurrent_drain_warning(&self, drains: &[Drain], between: Range<u64>, now: Timestamp) -> Option<String> {
-        let set = self.raft().set().borrow().clone();
+        let set = self.raft().applied().borrow().clone();
         let mut all = set.objects.iter().filter(|(_, it)| matches!(it.object, PolicyObject::Drain(_)));
         let (other, _) = all.find(|(_, stored)| between.contains(&stored.revision))?;
         let stranded = self.stranded(&set, &Vec::from_iter(drains), now);
@@ -240,7 +232,7 @@ impl PolicyService {
     }
 
     pub fn no_such(&self, key: &str) -> Refusal {
-        let set = self.raft().set().borrow().clone();
+        let set = self.raft().applied().borrow().clone();
         let nearest = portolan_topology::diagnostic::nearest(key, set.objects.keys().map(String::as_str));
         let hint = nearest.map_or(String::new(), |nearest| format!("; did you mean `{nearest}`?"));
         Refusal::not_found(format!("{key} not found{hint}"))
@@ -297,11 +289,12 @@ pub(super) fn preview(before: &PolicySet, change: &PolicyChange) -> PolicySet {
     after
 }
 
-/// Rejects an extension unless every cluster is known to read it. An older one would store the object without it.
-fn check_readable(key: &str, extension: Extension, fleet: &Fleet) -> Result<(), Refusal> {
-    let what = format!("sets `{}`", extension.fields().join("` and `"));
-    let instead = "set the default of each cluster with `serve --path-health` and `--capacity-estimate`";
-    check_feature(key, POLICY_FEEDBACK_FIELDS, &what, instead, fleet)
+/// Rejects a field unless every cluster is known to read it. An older one would store the object without it.
+fn check_readable(object: &PolicyObject, fleet: &Fleet) -> Result<(), Refusal> {
+    object.gates().into_iter().try_for_each(|(gate, fields)| {
+        let what = format!("sets `{}`", fields.join("` and `"));
+        check_feature(&object.key(), gate.feature, &what, gate.instead, fleet)
+    })
 }
 
 /// Rejects a Drain of a zone whose name some cluster may be unable to read. Its Raft log would stop at that entry.
@@ -334,7 +327,7 @@ fn check_feature(key: &str, feature: &str, what: &str, instead: &str, fleet: &Fl
     Err(Refusal::conflict("UnsupportedField", error).with("key", key).with("clusters", clusters))
 }
 
-fn check_size(command: &Extended<Command>) -> Result<(), Refusal> {
+fn check_size(command: &Command) -> Result<(), Refusal> {
     if serde_json::to_vec(command).map_err(Refusal::invalid)?.len() <= LARGEST_CHANGE {
         return Ok(());
     }
@@ -366,7 +359,6 @@ mod tests {
     use std::sync::Arc;
 
     use portolan_federation::fleet::{Build, ClusterStatus, FEATURES};
-    use portolan_topology::feedback::Mode;
 
     use super::super::drain::fixtures::inputs;
     use super::*;
@@ -399,14 +391,15 @@ mod tests {
             });
             status
         };
-        let mut extension = Extension::default();
-        extension.path_health = Some(Mode::Off);
+        let text = "{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {name: p, namespace: shop}, \
+                    spec: {targetRefs: [{kind: Namespace, name: shop}], pathHealth: Off}}";
+        let object = parse("test", text, None).unwrap().remove(0);
         let mut fleet = Fleet::default();
         fleet.clusters.insert("new".parse().unwrap(), status(Some(("0.2.0", FEATURES))));
-        check_readable("TrafficPolicy/shop/p", extension, &fleet).unwrap();
+        check_readable(&object, &fleet).unwrap();
         fleet.clusters.insert("old".parse().unwrap(), status(Some(("0.1.0", &[]))));
         fleet.clusters.insert("silent".parse().unwrap(), status(None));
-        let refusal = check_readable("TrafficPolicy/shop/p", extension, &fleet).unwrap_err();
+        let refusal = check_readable(&object, &fleet).unwrap_err();
         let wanted = "TrafficPolicy/shop/p sets `pathHealth`, which these clusters are not known to support: \
                       old (version 0.1.0), silent (not heard from).";
         assert!(refusal.to_string().starts_with(wanted), "{refusal}");
@@ -420,7 +413,7 @@ mod tests {
                 "{{apiVersion: portolan.dev/v1alpha1, kind: Drain, metadata: {{name: d}}, \
                  spec: {{scope: {{zone: '{zone}'}}, reason: r}}}}"
             );
-            check_zone(&parse_extended("test", &text, None).unwrap()[0], fleet).map_err(|refusal| refusal.reason())
+            check_zone(&parse("test", &text, None).unwrap()[0], fleet).map_err(|refusal| refusal.reason())
         };
         let mut fleet = Fleet::default();
         assert_eq!(check("AD_1", &fleet), Ok(()));
@@ -434,8 +427,8 @@ mod tests {
         let check = |length| {
             let change = PolicyChange::Delete(vec!["x".repeat(length)]);
             let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);
-            let command = Command { change, expected_revision: None, owner: Owner::Admin, take_over: false, by, at };
-            check_size(&command.into()).map_err(|refused| refused.to_string())
+            let command = Command { change, expected_revision: None, owner: Owner::Admin, take_over: false, by, at, verified: None };
+            check_size(&command).map_err(|refused| refused.to_string())
         };
         assert_eq!(check(LARGEST_CHANGE - 1_000), Ok(()));
         assert_eq!(check(LARGEST_CHANGE), Err("the change is larger than 2 MiB: split the file".to_owned()));

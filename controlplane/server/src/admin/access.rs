@@ -143,7 +143,7 @@ async fn security(
         admin_loopback: gate.loopback,
         admin_tokens: gate.access.admin_tokens.is_some(),
         admin_tls: gate.access.admin_tls,
-        writers_limited: admin.federation.topology_extension().policy_writers.is_some(),
+        writers_limited: admin.federation.full_topology().policy_writers.is_some(),
     })
 }
 

@@ -31,7 +31,7 @@ struct StartOptions {
 }
 
 async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
-    let (set, topology) = (admin.policy.raft().set().borrow().clone(), admin.topology.borrow().clone());
+    let (set, topology) = (admin.policy.raft().applied().borrow().clone(), admin.topology.borrow().clone());
     Json(Status {
         id: running(&set, Timestamp::now()).map(|(stored, _)| stored.created),
         clusters: topology.clusters().map(|cluster| admin.drill_loads.of(&cluster.name)).collect(),

@@ -10,9 +10,9 @@ use axum::http::request::Parts;
 use axum::routing::get;
 use axum::{Json, Router};
 use portolan_core::policy::{Refusal, WriteOptions, Writer, Written};
-use portolan_federation::policy::{Change, PolicyChange};
+use portolan_federation::policy::model::{Change, PolicyChange};
 use portolan_topology::document::MAX_BYTES;
-use portolan_topology::policy::{Extended, Owner};
+use portolan_topology::policy::{Owner};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -85,17 +85,17 @@ async fn delete(
 }
 
 async fn history(State(admin): State<Arc<Admin>>, Query(options): Query<HistoryOptions>) -> Json<Value> {
-    let shown = |change: &Extended<Change>| {
-        let Change { revision, key, by, at, object } = &change.base;
-        let object = object.as_ref().map(|object| change.extend(object).to_json());
+    let shown = |change: &Change| {
+        let Change { revision, key, by, at, object, verified } = change;
+        let object = object.as_ref().map(|object| object.to_json());
         let mut shown = json!({"revision": revision, "key": key, "by": by, "at": at, "object": object});
-        if let Some(verified) = &change.verified {
+        if let Some(verified) = verified {
             shown["verified"] = json!(verified);
         }
         shown
     };
     let machine = admin.policy.raft().machine();
-    let changes = machine.extended_history().filter(|change| options.key.as_ref().is_none_or(|key| change.key == *key));
+    let changes = machine.changes().filter(|change| options.key.as_ref().is_none_or(|key| change.key == *key));
     Json(json!({"changes": changes.map(shown).collect::<Vec<_>>()}))
 }
 

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use portolan_core::catalog::served::Query;
 use portolan_core::catalog::usage::Usages;
-use portolan_core::catalog::{Basis, Inputs, PlanKey, notes};
+use portolan_core::catalog::model::{Inputs};
+use portolan_core::catalog::{Basis, PlanKey, notes};
 use portolan_federation::fleet::Fleet;
 use portolan_federation::model::{PolicyStanding, RemoteCluster, Role, Unreachable};
 use portolan_federation::policy::Progress;
@@ -29,7 +30,7 @@ pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 impl Admin {
     pub(super) fn status(&self) -> Extended<Status> {
         let Extended { mut base, mut extension } = self.summary();
-        extension.service_notes = notes::all(&self.catalog.inputs(), &self.xds.services().details());
+        extension.service_notes = notes::all(&self.catalog.snapshot(), &self.xds.services().details());
         for (service, note) in self.feedback.outflows.borrow().iter() {
             extension.service_notes.entry(service.clone()).or_default().push(note.clone());
         }
@@ -44,7 +45,7 @@ impl Admin {
 
     /// The status without notes, utilization and gateways. At rest, its cost does not depend on the number of services.
     pub(super) fn summary(&self) -> Extended<Status> {
-        let inputs = self.catalog.inputs();
+        let inputs = self.catalog.snapshot();
         let mut extension = Extension { tunnels: self.federation.tunnels(), ..self.extension(&inputs) };
         extension.problems = self.problems(&inputs, &extension.overrides);
         let standing = self.federation.policy().standing().borrow().clone();
@@ -119,7 +120,7 @@ impl Admin {
     }
 
     pub(super) fn notes(&self, service: &ServiceId) -> Vec<String> {
-        notes::of(&self.catalog.inputs(), &self.xds.services().details(), service)
+        notes::of(&self.catalog.snapshot(), &self.xds.services().details(), service)
     }
 
     fn certificate(&self) -> CertificateShown {
@@ -172,7 +173,7 @@ impl Admin {
     }
 
     pub(super) fn explain_cluster(&self, name: &ClusterName) -> Option<Extended<ClusterExplained>> {
-        let inputs = self.catalog.inputs();
+        let inputs = self.catalog.snapshot();
         let extension = self.extension(&inputs);
         let mut cluster = self.clusters(&inputs, &extension).into_iter().find(|cluster| cluster.name == *name)?;
         cluster.utilization_percent = utilization(&self.catalog.usages(), name);
@@ -200,7 +201,7 @@ impl Admin {
     }
 
     pub(super) fn services(&self) -> Extended<Services, ServiceTotals> {
-        let (inputs, usages) = (self.catalog.inputs(), self.catalog.usages());
+        let (inputs, usages) = (self.catalog.snapshot(), self.catalog.usages());
         let mut services: BTreeMap<ServiceId, ServiceShown> = BTreeMap::new();
         let watched: BTreeSet<ServiceId> = self.catalog.watched();
         let mut add = |id: &ServiceId, ports: &[Port], cluster: &ClusterName, counts: ReadyOfTotal| {

@@ -52,7 +52,7 @@ impl DrillLoads {
 }
 
 async fn run(cluster: ClusterName, federation: Arc<Federation>, loads: Arc<LoadStore>, latest: Arc<Latest>) {
-    let (exchange, mut policy) = (federation.exchange(), federation.policy().set());
+    let (exchange, mut policy) = (federation.exchange(), federation.policy().applied());
     let mut current: Option<(Meter, Instant)> = None;
     let mut seen = Arc::<Snapshot<ClusterName>>::default();
     loop {

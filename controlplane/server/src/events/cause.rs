@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use portolan_core::catalog::served::ServedService;
+use portolan_core::catalog::model::{ServedService};
 use portolan_topology::names::{ClusterName, Locality};
 use portolan_topology::plan::{Carries, PlannedLocality, Reason, Route};
 use portolan_topology::policy::{ActiveDrain, Scope};

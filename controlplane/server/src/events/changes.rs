@@ -9,10 +9,12 @@ use portolan_core::overrides::Active;
 use portolan_core::policy::difference;
 use portolan_federation::fleet::Fleet;
 use portolan_federation::model::Remote;
-use portolan_federation::policy::{Change, GroupPolicy, Machine};
+use portolan_federation::policy::model::{Change};
+use portolan_federation::policy::{GroupPolicy, Machine};
 use portolan_topology::estimate::PathState;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
-use portolan_topology::policy::{PolicyObject, TargetRef};
+use portolan_topology::policy::model::{PolicyObject};
+use portolan_topology::policy::{TargetRef};
 use portolan_topology::view::Liveness;
 use portolan_xds::xds::nacks::Nack;
 use tokio::time::Instant;
@@ -133,13 +135,13 @@ pub(super) fn overrides(before: &Active, after: &Active, at: Timestamp) -> Vec<E
 
 /// An event if the whole policy was loaded from another Raft group, as after a restore or recovery.
 pub(super) fn group(before: &GroupPolicy, after: &GroupPolicy, at: Timestamp) -> Option<Event> {
-    let (group, revision) = (after.group.as_ref()?, after.machine.set().revision);
+    let (group, revision) = (after.group.as_ref()?, after.machine.policy().revision);
     let what = match &before.group {
         Some(old) if old != group => "a restore or recovery replaced policy with",
         None if revision > 0 => "policy was loaded:",
         _ => return None,
     };
-    let differences = difference::between(before.machine.extended_set(), after.machine.extended_set());
+    let differences = difference::between(before.machine.policy(), after.machine.policy());
     let named: Vec<_> = differences.iter().take(MAX_OBJECTS).map(|it| format!("{} {}", it.change, it.key)).collect();
     let objects = match differences.len() {
         0 => "no object changed".to_owned(),
@@ -153,7 +155,7 @@ pub(super) fn group(before: &GroupPolicy, after: &GroupPolicy, at: Timestamp) ->
 pub(super) fn policy(machine: &Machine, mark: &mut Option<PolicyMark>, at: Timestamp) -> Vec<Event> {
     // After a recovery of the Raft group, revisions may be lower than before.
     let is_new = |change: &&Change| mark.is_none_or(|(revision, at)| change.revision > revision || change.at > at);
-    let new: Vec<&Change> = machine.history().rev().take_while(is_new).collect();
+    let new: Vec<&Change> = machine.changes().rev().take_while(is_new).collect();
     *mark = new.first().map(|last| (last.revision, last.at)).or(*mark);
     let revisions = new.chunk_by(|a, b| a.revision == b.revision).take(MAX_REVISIONS);
     let mut events: Vec<_> = revisions.map(|changes| revision(changes, at)).collect();

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use portolan_core::catalog::PlanKey;
-use portolan_core::catalog::served::{NameScope, ServedService};
+use portolan_core::catalog::model::{ServedService};
+use portolan_core::catalog::served::{NameScope};
 use portolan_core::fixtures::{place, place_in, planned, service};
 use portolan_federation::disk::{Disk, MemoryDisk};
 use portolan_topology::plan::{PlannedLocality, Reason, Tier};

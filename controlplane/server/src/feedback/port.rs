@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_core::catalog::findings::PortFindings;
-use portolan_core::catalog::served::{NameScope, PortRef, ServedService};
+use portolan_core::catalog::model::{ServedService};
+use portolan_core::catalog::served::{NameScope, PortRef};
 use portolan_core::catalog::{PlanKey, Subscription};
 use portolan_core::overrides::Mechanism;
 use portolan_topology::estimate::replay::Recorder;

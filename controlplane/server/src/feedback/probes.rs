@@ -178,7 +178,8 @@ mod tests {
     use async_trait::async_trait;
     use parking_lot::Mutex;
     use portolan_core::catalog::Subscription;
-    use portolan_core::catalog::served::{NameScope, Served};
+    use portolan_core::catalog::model::{Served};
+    use portolan_core::catalog::served::{NameScope};
     use portolan_core::fixtures::{place, served, topology};
     use portolan_federation::net::{BoxStream, Listener};
     use portolan_topology::feedback::Modes;

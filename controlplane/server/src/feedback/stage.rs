@@ -8,7 +8,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use portolan_core::catalog::Demand;
 use portolan_core::catalog::findings::{Controls, Findings};
-use portolan_core::catalog::served::{Catalog as _, NameScope, PortRef, Query, Served};
+use portolan_core::catalog::model::{Served};
+use portolan_core::catalog::served::{NameScope, PortRef, Query};
 use portolan_core::overrides::Mechanism;
 use portolan_core::tasks::changed;
 use portolan_federation::exchange::Entries;
@@ -137,7 +138,7 @@ impl Stage {
     pub(super) async fn run(mut self, shutdown: CancellationToken) {
         let mut steps = tokio::time::interval(STEP);
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut policy, mut fleet) = (self.inputs.federation.policy().extended_set(), self.inputs.federation.fleet());
+        let mut fleet = self.inputs.federation.fleet();
         let mut overrides = self.inputs.overrides.active();
         self.update_controls();
         loop {
@@ -145,7 +146,6 @@ impl Stage {
                 () = shutdown.cancelled() => break,
                 _ = steps.tick() => self.step(self.now()),
                 finished = self.probes.next() => self.probed(finished, self.now()),
-                () = changed(&mut policy) => self.update_controls(),
                 () = changed(&mut fleet) => self.update_controls(),
                 () = changed(&mut overrides) => self.update_controls(),
             }
@@ -165,9 +165,8 @@ impl Stage {
         let fleet = federation.fleet().borrow().clone();
         let mut builds = fleet.clusters.values().filter_map(|cluster| cluster.build.as_ref());
         let old_cluster = builds.any(|build| !build.features.contains(POLICY_FEEDBACK_FIELDS));
-        let (policy, overrides) =
-            (federation.policy().extended_set().borrow().clone(), overrides.active().borrow().clone());
-        catalog.set_controls(Controls { policy, defaults: *defaults, old_cluster, overrides });
+        let overrides = overrides.active().borrow().clone();
+        catalog.set_controls(Controls { defaults: *defaults, old_cluster, overrides });
     }
 
     fn step(&mut self, now: Duration) {
@@ -249,7 +248,7 @@ impl Stage {
         for service in clients {
             let others = self.replicas.clients(&service).into_iter().filter(|_| self.replicas.publishes());
             let queries: BTreeSet<Query> = others.flat_map(|clients| clients.queries).collect();
-            let held: Vec<_> = queries.into_iter().map(|query| self.inputs.catalog.watch(query)).collect();
+            let held: Vec<_> = queries.into_iter().map(|query| self.inputs.catalog.subscribe(query)).collect();
             drop(if held.is_empty() { self.held.remove(&service) } else { self.held.insert(service.clone(), held) });
             self.dirty.services.insert(service);
         }

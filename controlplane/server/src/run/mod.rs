@@ -217,7 +217,7 @@ async fn start_stages(
         nodes: Nodes { all: nodes, election },
     };
     let mut federation_options = portolan_federation::Options::default();
-    federation_options.topology = inputs.topology_extension.clone();
+    federation_options.full_topology = inputs.full_topology.clone();
     let federation = portolan_federation::start_with(federation, federation_options, net.clone(), disk.clone(), rng);
     let federation = Arc::new(federation.await?);
     let shutdown = CancellationToken::new();

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use portolan_core::catalog::exports::Exports;
-use portolan_core::catalog::{LiveCatalog, Streams};
+use portolan_core::catalog::model::{Streams};
+use portolan_core::catalog::{LiveCatalog};
 use portolan_core::overrides::Overrides;
 use portolan_core::policy::PolicyService;
 use portolan_core::policy::agreement::Agreement;
@@ -28,9 +29,9 @@ use portolan_kube::source::kube::KubeSource;
 use portolan_kube::source::{self, Changes, Source, damp};
 use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, NodeName, ServicePort};
-use portolan_topology::policy::PolicySet;
+use portolan_topology::policy::model::{PolicySet};
 use portolan_topology::service::LocalServices;
-use portolan_topology::topology::{Extension, Topology};
+use portolan_topology::topology::{FullTopology, Topology};
 use portolan_xds::gateway::{self, live::Gateways};
 use portolan_xds::lrs::evidence;
 use portolan_xds::lrs::store::LoadStore;
@@ -53,7 +54,7 @@ use crate::topology_file::{TopologyFile, TopologyStatus};
 /// The watched topology, certificate and source.
 pub(super) struct Inputs {
     pub(super) topology: watch::Receiver<Arc<Topology>>,
-    pub(super) topology_extension: watch::Receiver<Arc<Extension>>,
+    pub(super) full_topology: Option<watch::Receiver<Arc<FullTopology>>>,
     pub(super) topology_status: watch::Receiver<Arc<TopologyStatus>>,
     pub(super) trust_domain: Arc<str>,
     pub(super) source: Source,
@@ -75,15 +76,15 @@ impl Inputs {
         rng: &mut StdRng,
     ) -> Result<Self, StartError> {
         let mut watchers: Vec<Box<dyn Send + Sync>> = Vec::new();
-        let (topology, topology_extension, topology_status) = match topology {
+        let (topology, full_topology, topology_status) = match topology {
             TopologyFrom::File(path) => {
                 let file = TopologyFile::start(path, cluster.clone())?;
-                let streams = (file.topology(), file.extension(), file.status());
+                let streams = (file.topology(), Some(file.full_topology()), file.status());
                 watchers.push(Box::new(file));
                 streams
             }
             TopologyFrom::Given(topology) => {
-                (topology, watch::channel(Arc::default()).1, watch::channel(Arc::default()).1)
+                (topology, None, watch::channel(Arc::default()).1)
             }
         };
         let trust_domain: Arc<str> = topology.borrow().name.as_str().into();
@@ -113,7 +114,7 @@ impl Inputs {
         let (source, services) = damp(source, source_extension.services.take());
         Ok(Self {
             topology,
-            topology_extension,
+            full_topology,
             topology_status,
             trust_domain,
             source,
@@ -183,7 +184,7 @@ impl Pipeline {
             Some((kube, _)) => exports::follow(&kube.client, kube.exporting, &forbidden),
             None => watch::channel(Arc::new(Exports::everything())).1,
         };
-        let catalog = LiveCatalog::new(cluster.clone(), &streams, disk.clone(), Timestamp::now);
+        let catalog = LiveCatalog::open(cluster.clone(), &streams, disk.clone(), Timestamp::now);
         let (imported, imports) = watch::channel(BTreeSet::new());
         federation.want_from(both(catalog.wanted_from(), imports));
         let (local, remote) = (inputs.services.clone(), federation.remote_changes());
@@ -338,7 +339,7 @@ fn loaded_policy(
     policy: &policy::Policy,
     mut topology: watch::Receiver<Arc<Topology>>,
 ) -> watch::Receiver<Option<Arc<PolicySet>>> {
-    let (mut set, mut standing) = (policy.set(), policy.standing());
+    let (mut set, mut standing) = (policy.applied(), policy.standing());
     let (slot, receiver) = watch::channel(None);
     tasks::spawn("policy loader", async move {
         loop {

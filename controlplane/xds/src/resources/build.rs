@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use portolan_core::catalog::served::{Served, ServedService};
+use portolan_core::catalog::model::{Served, ServedService};
+use portolan_core::catalog::served;
 use portolan_core::gateway::plan::ServiceRoutes;
-use portolan_topology::policy::EffectivePolicy;
+use portolan_topology::policy::model::Effective;
 use prost::Message;
 
 use super::class::ClientClass;
@@ -30,12 +31,12 @@ pub fn build(
     kind: Kind,
     asked: &Arc<str>,
     name: Option<&ResourceName>,
-    served: &Served,
+    served: &served::Served,
     routes: &Routes,
     class: ClientClass,
 ) -> Lookup {
     let target = name.map(|name| Target { name: name.clone(), host: None });
-    build_target(kind, asked, target.as_ref(), served, routes, class)
+    build_target(kind, asked, target.as_ref(), &served.to_model(), routes, class)
 }
 
 /// Like [`build`], for a name that may mean a single endpoint.
@@ -75,7 +76,7 @@ fn unnamed(kind: Kind, asked: &Arc<str>, class: ClientClass) -> Lookup {
 /// The Cluster `asked`, pointing at the empty `no-backend` assignment.
 fn deserted(asked: &Arc<str>, class: ClientClass) -> Encoded {
     let assignment = nowhere(authority_of(asked), Kind::Eds);
-    cluster::present(asked, assignment, false, false, &EffectivePolicy::default(), class)
+    cluster::present(asked, assignment, false, false, &Effective::default(), class)
 }
 
 /// Builds a service's RouteConfiguration. It is withheld while any backend's state is unknown, because one unanswered
@@ -118,7 +119,11 @@ pub fn absent(kind: Kind, asked: &Arc<str>, class: ClientClass) -> Lookup {
 
 /// Whether two states of a service are known to give the same resource of `kind`, without building it.
 #[must_use]
-pub fn is_unmoved(kind: Kind, before: &Served, now: &Served) -> bool {
+pub fn is_unmoved(kind: Kind, before: &served::Served, now: &served::Served) -> bool {
+    is_unchanged(kind, &before.to_model(), &now.to_model())
+}
+
+pub(super) fn is_unchanged(kind: Kind, before: &Served, now: &Served) -> bool {
     match (before, now) {
         (Served::NotYet, Served::NotYet) | (Served::Absent, Served::Absent) => true,
         (Served::Present(before), Served::Present(now)) => {

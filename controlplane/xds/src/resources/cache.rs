@@ -13,7 +13,8 @@ use std::task::Poll;
 
 use parking_lot::Mutex;
 use portolan_core::catalog::details::Details;
-use portolan_core::catalog::served::{Catalog, Query, Served};
+use portolan_core::catalog::model::{Answers, Served};
+use portolan_core::catalog::served::{Catalog, Query};
 use portolan_core::catalog::timings::Timings;
 use portolan_core::gateway::plan::ServiceRoutes;
 use portolan_core::tasks::Tasks;
@@ -22,7 +23,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::build::{Routes, build, build_target, is_unmoved};
+use super::build::{Routes, build_target, is_unchanged};
 use super::class::ClientClass;
 use super::name::ResourceNameError;
 use super::target::{Target, only_host};
@@ -246,7 +247,7 @@ impl ResourceCache {
     ) -> (Lookup, Option<Watch>) {
         let Wanted { kind, name, client, class } = wanted;
         let Ok(parsed) = self.resolve(name, namespace.filter(|_| kind == Kind::Lds)) else {
-            return (build(kind, name, None, &Served::Absent, &Routes::None, class), None);
+            return (build_target(kind, name, None, &Served::Absent, &Routes::None, class), None);
         };
         let query = parsed.name.query(client.clone());
         // All classes get the same endpoints.
@@ -347,8 +348,8 @@ impl Shared {
 
 impl Topic {
     fn ask(self: &Arc<Self>, cache: &Shared) -> Source {
-        let mut slot = cache.catalog.watch(self.query.clone());
-        let latest = slot.borrow_and_update().clone();
+        let mut slot = cache.catalog.answers(self.query.clone());
+        let latest = slot.latest();
         let routes = cache.routes.lock().of(&self.query);
         let follower =
             cache.tasks.spawn_finite("xDS resource cache", follow(Arc::downgrade(self), slot, self.rerouted.clone()));
@@ -369,7 +370,7 @@ impl Topic {
         }
         let same_routes = std::mem::replace(&mut source.routes, routes) == source.routes;
         for (key, resource) in resources.iter_mut() {
-            let same = is_unmoved(key.kind, &before, &source.latest) && (same_routes || key.kind != Kind::Rds);
+            let same = is_unchanged(key.kind, &before, &source.latest) && (same_routes || key.kind != Kind::Rds);
             if same && resource.parsed.host.is_none() {
                 continue;
             }
@@ -432,19 +433,19 @@ impl Resource {
     }
 }
 
-async fn follow(topic: Weak<Topic>, mut slot: watch::Receiver<Served>, rerouted: Arc<Notify>) {
+async fn follow(topic: Weak<Topic>, mut slot: Answers, rerouted: Arc<Notify>) {
     let mut telling = false;
     loop {
         // Let the notified watchers run first. A change that arrives meanwhile goes straight to the remaining ones.
         let changed = tokio::select! {
             biased;
-            () = changed(&mut slot) => true,
+            () = slot.changed() => true,
             () = rerouted.notified() => true,
             () = behind_the_others(), if telling => false,
         };
         let Some(topic) = topic.upgrade() else { return };
         if changed {
-            topic.take(slot.borrow_and_update().clone());
+            topic.take(slot.latest());
         }
         telling = topic.tell();
     }
@@ -463,12 +464,6 @@ async fn behind_the_others() {
     .await;
 }
 
-/// Waits for the next value. If the catalog dropped the sender, this never completes and the last value stays.
-async fn changed(slot: &mut watch::Receiver<Served>) {
-    if slot.changed().await.is_err() {
-        std::future::pending().await
-    }
-}
 
 impl Drop for Watch {
     fn drop(&mut self) {

@@ -25,7 +25,7 @@ use envoy_types::pb::envoy::r#type::v3::Percent;
 use envoy_types::pb::google::protobuf::value::Kind as ValueKind;
 use envoy_types::pb::google::protobuf::{Any, UInt32Value, Value};
 use envoy_types::util::pack_any;
-use portolan_topology::policy::EffectivePolicy;
+use portolan_topology::policy::model::Effective;
 use prost::Message;
 
 use super::class::ClientClass;
@@ -48,7 +48,7 @@ pub(super) fn present(
     assignment: String,
     http1: bool,
     sharded: bool,
-    policy: &EffectivePolicy,
+    policy: &Effective,
     class: ClientClass,
 ) -> Encoded {
     let (lb_policy, load_balancing_policy) = balancing::present(class, policy, sharded);
@@ -149,7 +149,7 @@ struct OrderedStruct {
 }
 
 impl ClusterMetadata {
-    fn new(policy: &EffectivePolicy) -> Self {
+    fn new(policy: &Effective) -> Self {
         let failback = policy.locality.failback;
         let milliseconds = |duration: std::time::Duration| {
             // Exact up to 2^53 ms; nothing in a policy is as long.
@@ -161,7 +161,7 @@ impl ClusterMetadata {
             ("failbackRampMs".to_owned(), milliseconds(failback.ramp)),
             ("failbackHoldDownMs".to_owned(), milliseconds(failback.hold_down)),
         ]);
-        if let Some(detection) = policy.explicit_outlier_detection() {
+        if let Some(detection) = policy.outlier_detection {
             let whole = Value { kind: Some(ValueKind::BoolValue(detection.eject_whole_locality)) };
             fields.insert("ejectWholeLocality".to_owned(), whole);
         }

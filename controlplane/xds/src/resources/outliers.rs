@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use envoy_types::pb::envoy::config::cluster::v3::OutlierDetection;
 use portolan_topology::feedback::Mode;
-use portolan_topology::policy::{EffectivePolicy, OutlierDetection as Detection};
+use portolan_topology::policy::OutlierDetection as Detection;
+use portolan_topology::policy::model::Effective;
 
 use super::class::ClientClass;
 use super::cluster::u32_value;
@@ -20,12 +21,12 @@ const FAILURE_PERCENT: u32 = 85;
 const TIMEOUT_PERCENT: u32 = 30;
 
 /// The settings for a client of `class`. Without any, the Rust client uses its own defaults and gRPC ejects nothing.
-pub(super) fn present(policy: &EffectivePolicy, class: ClientClass) -> Option<OutlierDetection> {
-    let Some(mode) = policy.default_outlier_detection() else {
-        return policy.explicit_outlier_detection().map(|given| explicit(given, class));
-    };
+pub(super) fn present(policy: &Effective, class: ClientClass) -> Option<OutlierDetection> {
+    if let Some(given) = policy.outlier_detection {
+        return Some(explicit(given, class));
+    }
     // A canary's errors must stay visible, and path health does not act on them.
-    let mode = if policy.locality.cluster_weights.is_some() { Mode::Off } else { mode };
+    let mode = if policy.locality.cluster_weights.is_some() { Mode::Off } else { policy.modes.degraded };
     let keyed = policy.strategy.keyed_by().is_some();
     match class {
         ClientClass::Envoy if mode == Mode::Enforce => Some(envoy_default()),
@@ -108,7 +109,7 @@ fn explicit(given: Detection, class: ClientClass) -> OutlierDetection {
 #[cfg(test)]
 mod tests {
     use portolan_topology::feedback::Modes;
-    use portolan_topology::policy::Strategy;
+    use portolan_topology::policy::{EffectivePolicy, Strategy};
 
     use super::super::tests::CLASSES;
     use super::*;
@@ -117,7 +118,7 @@ mod tests {
         let mut modes = Modes::default();
         modes.degraded = mode;
         policy.apply_modes(modes);
-        present(&policy, class)
+        present(&policy.into(), class)
     }
 
     /// What version 0.1.0 serves without a policy.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use portolan_core::catalog::details::Details;
-use portolan_core::catalog::served::{Served, ServedService};
+use portolan_core::catalog::model::{Served, ServedService};
 use portolan_topology::plan::PlannedLocality;
 use portolan_topology::service::Endpoint;
 

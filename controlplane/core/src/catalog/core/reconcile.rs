@@ -99,7 +99,7 @@ impl Core {
             keys.iter().zip(&fresh).find_map(differs)
         });
         plans
-            .or_else(|| slots.iter().any(|(query, slot)| *slot.borrow() != self.answer(query, now)).then_some("answer"))
+            .or_else(|| slots.iter().any(|(query, slot)| *slot.sender.borrow() != self.answer(query, now)).then_some("answer"))
     }
 }
 
@@ -112,7 +112,7 @@ fn compare(held: &Planned, fresh: &Planned) -> Option<&'static str> {
         let before = held.paced.plan.priorities.iter().flatten().find(|it| it.locality == place.locality);
         (before.map_or(0.0, |before| before.share) - place.share).abs() > SHARE_TOLERANCE
     };
-    if (&held.served.policy, held.modes) != (&fresh.served.policy, fresh.modes) {
+    if held.served.policy != fresh.served.policy {
         Some("policy")
     } else if endpoints.any(|(locality, fresh)| held.served.endpoints.get(locality).is_some_and(|held| held != fresh)) {
         Some("endpoints")
@@ -146,7 +146,7 @@ mod tests {
     use portolan_topology::view::Liveness;
 
     use super::*;
-    use crate::catalog::served::Served;
+    use crate::catalog::model::{Served};
     use crate::catalog::tests::world::{World, cluster, list, local_service, port, query, service, shown, zones};
 
     /// What is served after `lose` has bypassed the notifications and a batch has run, which must repair it exactly once.
@@ -197,7 +197,7 @@ mod tests {
     #[test]
     fn a_missed_answer_is_repaired() {
         let served = repaired(|world| {
-            world.core.slots[&service("a.shop")].values().for_each(|slot| drop(slot.send_replace(Served::Absent)));
+            world.core.slots[&service("a.shop")].values().for_each(|slot| slot.publish(Served::Absent));
         });
         assert_eq!(served[0], "0 e1/east-b 100% 10.1.0.1:80");
     }

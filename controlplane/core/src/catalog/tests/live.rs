@@ -7,11 +7,15 @@ use portolan_federation::disk::{Disk, MemoryDisk};
 use portolan_federation::model::Remote;
 use portolan_federation::net::TokioNet;
 use portolan_topology::policy::PolicySet;
+use portolan_topology::feedback::Mode;
+use portolan_topology::policy::ModeDefaults;
 use portolan_topology::service::LocalServices;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::super::served::{Catalog, Served};
+use super::super::findings::Controls;
+use super::super::model::{Served};
+use super::super::served::{self, Catalog};
 use super::super::{Demand, LiveCatalog, Streams, memory};
 use super::world::{World, cluster, present, query, shown, topology};
 
@@ -44,7 +48,7 @@ async fn changes_reach_whoever_watches_and_plans_outlive_the_process() {
     let end = CancellationToken::new();
     let running = tokio::spawn(catalog.clone().run(inputs, Arc::new(TokioNet), end.clone()));
 
-    let mut answer = catalog.watch(query("a.shop", "e1/east-a"));
+    let mut answer = catalog.subscribe(query("a.shop", "e1/east-a"));
     assert_eq!(shown(&answer.borrow_and_update()), ["0 e1/east-a 100% 10.0.0.1:80"]);
 
     world.facts("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
@@ -81,7 +85,7 @@ async fn a_remote_change_that_is_undone_before_the_next_turn_leaves_no_trace() {
 
     world.remote("west-a", "a.shop", &[("w1", &["10.2.0.2:80"])]);
     slots.remote.send_replace(world.inputs.remote.clone());
-    let answer = catalog.watch(query("a.shop", "e1/east-a"));
+    let answer = catalog.subscribe(query("a.shop", "e1/east-a"));
     slots.remote.send_replace(lasting);
     tokio::time::sleep(super::seconds(1)).await;
     assert_eq!(shown(&answer.borrow()), ["0 w1/west-a 100% 10.2.0.1:80"]);
@@ -95,7 +99,7 @@ async fn a_change_that_is_never_announced_is_served_within_a_minute_and_counted(
     let ((slots, inputs), disk) = (streams(&world), Arc::new(MemoryDisk::default()));
     let catalog = LiveCatalog::new(cluster("east-a"), &inputs, disk, || Timestamp::UNIX_EPOCH);
     let _running = tokio::spawn(catalog.clone().run(inputs, Arc::new(TokioNet), CancellationToken::new()));
-    let answer = catalog.watch(query("a.shop", "e1/east-a"));
+    let answer = catalog.subscribe(query("a.shop", "e1/east-a"));
     tokio::time::sleep(super::seconds(60)).await;
     assert_eq!(catalog.reconciliation_repairs(), 0);
 
@@ -148,14 +152,14 @@ async fn after_a_restart_the_own_services_are_served_as_they_were_until_the_sour
     world.inputs.local = Arc::default();
     let (slots, catalog, end) = start(&world);
     assert_eq!(catalog.remembered_from(), Some(wall));
-    let mut answer = catalog.watch(query("a.shop", "e1/east-a"));
+    let mut answer = catalog.subscribe(query("a.shop", "e1/east-a"));
     let served = ["0 e1/east-a 100% 10.0.0.1:80 10.0.0.2:80 10.0.0.3:80 10.0.0.4:80!", "1 w1/west-a 0% 10.2.0.1:80"];
     assert_eq!(shown(&answer.borrow_and_update()), served);
     // Stopping before the source has synced must not erase the stored services.
     end.await;
     drop(slots);
     let (slots, catalog, end) = start(&world);
-    let mut answer = catalog.watch(query("a.shop", "e1/east-a"));
+    let mut answer = catalog.subscribe(query("a.shop", "e1/east-a"));
     assert_eq!(shown(&answer.borrow_and_update()), served);
     slots.local.send_replace(local);
     while catalog.remembered_from().is_some() {
@@ -165,4 +169,27 @@ async fn after_a_restart_the_own_services_are_served_as_they_were_until_the_sour
     slots.local.send_replace(Arc::new(LocalServices { synced: true, services: Default::default() }));
     answer.wait_for(|served| shown(served) == ["0 w1/west-a 100% 10.2.0.1:80"]).await.unwrap();
     end.await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_path_health_mode_does_not_appear_as_outlier_detection() {
+    let mut world = World::new();
+    world.local("a.shop", &[("e1", &["10.0.0.1:80"])]);
+    let (slots, inputs) = streams(&world);
+    let catalog = LiveCatalog::new(cluster("east-a"), &inputs, Arc::new(MemoryDisk::default()), Timestamp::now);
+    catalog.set_controls(Controls { defaults: ModeDefaults::new(Mode::Off, Mode::Off), ..Controls::default() });
+    let _running = tokio::spawn(catalog.clone().run(inputs, Arc::new(TokioNet), CancellationToken::new()));
+
+    let mut released = catalog.watch(query("a.shop", "e1/east-a"));
+    let served::Served::Present(service) = released.borrow_and_update().clone() else { panic!("it exists") };
+    assert_eq!(service.policy.outlier_detection, None);
+    let answer = catalog.answers(query("a.shop", "e1/east-a")).latest();
+    assert_eq!(present(&answer).policy.modes.degraded, Mode::Off);
+
+    // The released receiver alone keeps the subscription alive.
+    tokio::time::sleep(std::time::Duration::from_secs(300)).await;
+    world.local("a.shop", &[("e1", &["10.0.0.2:80"])]);
+    slots.local.send_replace(world.inputs.local.clone());
+    released.changed().await.unwrap();
+    assert_eq!(shown(&released.borrow().to_model()), ["0 e1/east-a 100% 10.0.0.2:80"]);
 }

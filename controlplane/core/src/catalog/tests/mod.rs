@@ -9,8 +9,9 @@ pub(super) mod world;
 use std::time::Duration;
 
 use portolan_topology::names::Locality;
-use portolan_topology::policy::document;
-use portolan_topology::policy::{Drain, DrainSpec, PolicyObject, PolicySet, Scope, StoredPolicy};
+use portolan_topology::policy::model::parse;
+use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
+use portolan_topology::policy::{Drain, DrainSpec, Scope};
 use portolan_topology::view::Liveness;
 use world::{START, World, endpoint, list, place, port, query, service, shown, zones};
 
@@ -397,7 +398,7 @@ fn a_drain_with_a_time_goes_by_the_wall_clock_as_it_is_set() {
 }
 
 /// `a.shop` is drained from `east-a` until `ends`, and has a client.
-fn drained_until(ends: Duration) -> (World, tokio::sync::watch::Receiver<super::served::Served>) {
+fn drained_until(ends: Duration) -> (World, tokio::sync::watch::Receiver<super::model::Served>) {
     let mut world = drained_from(START);
     let policy = std::sync::Arc::make_mut(world.inputs.policy.as_mut().unwrap());
     let PolicyObject::Drain(drain) = &mut policy.objects.get_mut("Drain/d").unwrap().object else { unreachable!() };
@@ -472,7 +473,7 @@ fn a_policy_of_a_port_holds_for_that_port_wherever_it_is_known_from() {
     let text = "{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {name: p, namespace: shop}, \
                 spec: {timeout: 2s, targetRefs: [{kind: Service, name: a, sectionName: grpc}, \
                 {kind: Service, name: b, sectionName: grpc}, {kind: Service, name: c, sectionName: other}]}}";
-    let object = document::parse("p", text, None).unwrap().remove(0);
+    let object = parse("p", text, None).unwrap().remove(0);
     let (by, at) = ("test".to_owned(), jiff::Timestamp::UNIX_EPOCH);
     let stored = StoredPolicy { object, owner: Default::default(), created: 1, revision: 1, by, at };
     let mut world = World::new();
@@ -502,7 +503,7 @@ fn a_service_says_how_its_endpoints_warm_up_where_no_policy_does() {
     assert_eq!(window(), Some(seconds(30)));
     let text = "apiVersion: portolan.dev/v1alpha1\nkind: TrafficPolicy\nmetadata: {name: p, namespace: shop}\n\
                 spec: {targetRefs: [{kind: Service, name: a}], loadBalancer: {warmup: {window: 5s}}}\n";
-    let object = document::parse("p.yaml", text, None).unwrap().remove(0);
+    let object = parse("p.yaml", text, None).unwrap().remove(0);
     let at = super::core::timestamp(world.now);
     let stored = StoredPolicy { object, owner: Default::default(), created: 1, revision: 1, by: "me".into(), at };
     let key = "TrafficPolicy/shop/p".to_owned();

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::super::PlanKey;
-use super::super::served::{Served, ServedService};
+use super::super::model::{Served, ServedService};
 use super::world::{World, cluster, list, query, zones};
 use super::*;
 

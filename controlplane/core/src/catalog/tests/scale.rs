@@ -7,7 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use portolan_federation::disk::{Disk, MemoryDisk};
 use portolan_topology::names::ZoneName;
-use portolan_topology::policy::{PolicySet, StoredPolicy, document};
+use portolan_topology::policy::model::{PolicySet, StoredPolicy};
+use portolan_topology::policy::model::parse;
 use portolan_topology::service::EndpointsByZone;
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
@@ -19,7 +20,7 @@ use super::world::{
 use crate::catalog::core::{Core, timestamp};
 use crate::catalog::memory;
 use crate::catalog::saver::Saver;
-use crate::catalog::served::Served;
+use crate::catalog::model::{Served};
 
 const SERVICES: usize = 800;
 
@@ -53,7 +54,7 @@ fn set_timeout(world: &mut World, of: Option<usize>, seconds: u64) {
         "{{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {{name: {name}, namespace: shop}}, \
          spec: {{targetRefs: [{{kind: {kind}, name: {name}}}], timeout: {seconds}s}}}}"
     );
-    let (object, at) = (document::parse("p", &text, None).unwrap().remove(0), timestamp(START));
+    let (object, at) = (parse("p", &text, None).unwrap().remove(0), timestamp(START));
     let stored =
         StoredPolicy { object, owner: Default::default(), created: 1, revision: seconds, by: String::new(), at };
     let set: &mut PolicySet = Arc::make_mut(world.inputs.policy.as_mut().unwrap());

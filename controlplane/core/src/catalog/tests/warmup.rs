@@ -1,7 +1,7 @@
 //! New endpoints are held back, then counted by their warm-up.
 
 use portolan_federation::model::Remote;
-use portolan_topology::policy::document;
+use portolan_topology::policy::model::parse;
 use portolan_topology::service::LocalServices;
 
 use super::world::{World, query, shown};
@@ -14,7 +14,7 @@ impl World {
             "{{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {{name: p, namespace: shop}}, \
              spec: {{targetRefs: [{{kind: Service, name: a}}], {spec}}}}}"
         );
-        let object = document::parse("p", &text, None).unwrap().remove(0);
+        let object = parse("p", &text, None).unwrap().remove(0);
         let (by, at) = ("test".to_owned(), crate::catalog::core::timestamp(self.now));
         let stored = StoredPolicy { object, owner: Default::default(), created: 1, revision: 1, by, at };
         self.inputs.policy = Some(PolicySet { revision: 1, objects: [(stored.object.key(), stored)].into() }.into());

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use portolan_federation::model::{Fact, Remote, RemoteCluster, RemoteList, RemoteService};
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort, ZoneName};
-use portolan_topology::policy::PolicySet;
+use portolan_topology::policy::model::{PolicySet};
 use portolan_topology::service::{
     Endpoint, EndpointCounts, EndpointsByZone, Health, LocalService, LocalServices, Port,
 };
@@ -18,7 +18,8 @@ use tokio::sync::watch;
 
 use crate::catalog::core::Core;
 use crate::catalog::inputs::Inputs;
-use crate::catalog::served::{NameScope, PortRef, Query, Served, ServedService};
+use crate::catalog::model::{Served, ServedService};
+use crate::catalog::served::{NameScope, PortRef, Query};
 
 pub(in crate::catalog) const TOPOLOGY: &str = "
 apiVersion: portolan.dev/v1alpha1

@@ -67,7 +67,7 @@ impl<'a> Service<'a> {
         view.demand.retain(|source, _| view.liveness.get(&source.cluster) != Some(&Liveness::Failed));
 
         // Use capacity estimates for utilization even if the plan does not enforce them.
-        let observed = prepared.modes.capacity == Mode::Observe;
+        let observed = prepared.policy.modes.capacity == Mode::Observe;
         let estimates = observed.then(|| planner.findings.estimates(inputs, id, Some(port)));
         let enforced = estimates.map(|estimates| mem::replace(&mut prepared.feedback.estimates, estimates));
         let demand = mem::take(&mut prepared.assembled.view.demand);

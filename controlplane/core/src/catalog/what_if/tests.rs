@@ -1,7 +1,7 @@
 use std::num::NonZeroU32;
 
 use portolan_topology::feedback::{CapacitySource, Estimate, Mode};
-use portolan_topology::policy::document::parse_extended;
+use portolan_topology::policy::model::{parse};
 
 use super::*;
 use crate::catalog::findings::{Findings, PortFindings};
@@ -135,12 +135,12 @@ fn capacity_is_unknown_or_estimated_even_if_the_plan_ignores_the_estimate() {
     }
 }
 
-fn policy(fields: &str) -> Arc<Extended<PolicySet>> {
+fn policy(fields: &str) -> Arc<PolicySet> {
     let text = format!(
         "{{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {{name: p, namespace: shop}}, \
          spec: {{targetRefs: [{{group: '', kind: Service, name: cart}}], {fields}}}}}"
     );
-    Arc::new(with_objects(&Extended::default(), &parse_extended("p.yaml", &text, None).unwrap()))
+    Arc::new(with_objects(&PolicySet::default(), &parse("p.yaml", &text, None).unwrap()))
 }
 
 #[test]

@@ -5,10 +5,11 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_federation::policy::PolicyChange;
+use portolan_federation::policy::model::{PolicyChange};
 use portolan_topology::duration::DurationText;
 use portolan_topology::names::ServiceId;
-use portolan_topology::policy::{Drain, DrainSpec, PolicyObject, PolicySet, Scope, StoredPolicy};
+use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
+use portolan_topology::policy::{Drain, DrainSpec, Scope};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::what_if::check_scope;
@@ -104,7 +105,7 @@ impl PolicyService {
     /// The policy with every acknowledged write, whichever replica accepted it.
     async fn current_set(&self) -> Result<std::sync::Arc<PolicySet>, Refusal> {
         self.raft().read_barrier().await?;
-        Ok(self.raft().set().borrow().clone())
+        Ok(self.raft().applied().borrow().clone())
     }
 }
 

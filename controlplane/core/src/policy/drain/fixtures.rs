@@ -7,12 +7,13 @@ use std::time::Duration;
 use jiff::Timestamp;
 use portolan_federation::model::{Fact, Remote, RemoteCluster, RemoteService};
 use portolan_topology::names::ServiceId;
-use portolan_topology::policy::{Drain, DrainSpec, PolicyObject, PolicySet, StoredPolicy};
+use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
+use portolan_topology::policy::{Drain, DrainSpec};
 use portolan_topology::service::{EndpointCounts, LocalService, LocalServices, Port};
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 
-use crate::catalog::Inputs;
+use crate::catalog::model::{Inputs};
 use crate::fixtures;
 
 const TOPOLOGY: &str = "

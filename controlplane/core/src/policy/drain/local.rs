@@ -4,17 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_federation::policy::PolicyChange;
+use portolan_federation::policy::model::{PolicyChange};
 use portolan_topology::diagnostic::nearest;
 use portolan_topology::duration::DurationText;
 use portolan_topology::names::{ClusterName, ServiceId};
-use portolan_topology::policy::{Drain, DrainSpec, PolicyObject, PolicySet};
+use portolan_topology::policy::model::{PolicyObject, PolicySet};
+use portolan_topology::policy::{Drain, DrainSpec};
 use portolan_topology::view::Liveness;
 use serde_json::{Value, json};
 
 use super::reach::{Stranded, stranded, stranded_at};
 use super::spec_of;
-use crate::catalog::Inputs;
+use crate::catalog::model::{Inputs};
 use crate::overrides::{Active, Effect, MAX_DURATION, MAX_REASON, Override, one_line};
 use crate::policy::write::preview;
 use crate::policy::{PolicyService, Refusal};
@@ -48,7 +49,7 @@ impl PolicyService {
 
     /// Rejects a service that no cluster is known to have.
     pub fn require_services(&self, services: &[ServiceId]) -> Result<(), Refusal> {
-        let inputs = self.catalog.inputs();
+        let inputs = self.catalog.snapshot();
         let remote = inputs.remote.clusters.values().flat_map(|cluster| cluster.services.keys());
         let known: BTreeSet<_> = inputs.local.services.keys().chain(remote).collect();
         let Some(unknown) = services.iter().find(|service| !known.contains(service)) else { return Ok(()) };
@@ -62,9 +63,9 @@ impl PolicyService {
 
     /// Rejects a drain that leaves this cluster's clients without endpoints for a service. A forced drain only warns.
     fn check_local_reach(&self, drain: &Drain, active: &Active) -> Result<Vec<String>, Refusal> {
-        let set = self.raft().set().borrow().clone();
+        let set = self.raft().applied().borrow().clone();
         let after = with_drains(&set, active.0.iter().filter_map(as_drain).chain([drain.clone()]));
-        let inputs = self.catalog.inputs();
+        let inputs = self.catalog.snapshot();
         let exported = self.exports.borrow().of(&inputs.local);
         let services: Vec<_> = stranded_at(&inputs, &exported, &after, &[drain], Timestamp::now())
             .into_iter()
@@ -99,7 +100,7 @@ impl PolicyService {
                 by_cluster.entry(local.cluster).or_default().push(drain);
             }
         }
-        let inputs = self.catalog.inputs();
+        let inputs = self.catalog.snapshot();
         let exported = self.exports.borrow().of(&inputs.local);
         let remote = &inputs.remote.clusters;
         // A cluster that has failed has no clients.

@@ -11,9 +11,10 @@ pub(super) mod reach;
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use portolan_federation::policy::PolicyChange;
-use portolan_topology::policy::document::parse;
-use portolan_topology::policy::{Drain, PolicyObject, Scope};
+use portolan_federation::policy::model::{PolicyChange};
+use portolan_topology::policy::model::{parse};
+use portolan_topology::policy::model::{PolicyObject};
+use portolan_topology::policy::{Drain, Scope};
 use portolan_topology::topology::API_VERSION;
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
@@ -58,7 +59,7 @@ impl PolicyService {
     /// Deletes every Drain of `scope`.
     pub async fn undrain(&self, scope: &str, options: &WriteOptions, writer: Writer) -> Result<Written, Refusal> {
         let scope: Scope = scope.parse().map_err(Refusal::invalid)?;
-        let set = self.raft().set().borrow().clone();
+        let set = self.raft().applied().borrow().clone();
         let drains = || {
             set.objects.iter().filter_map(|(key, stored)| match &stored.object {
                 PolicyObject::Drain(drain) => Some((key, drain)),

@@ -8,10 +8,11 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_federation::policy::Change;
+use portolan_federation::policy::model::{Change};
 use portolan_topology::names::{Locality, ServiceId};
 use portolan_topology::plan::{PlannedLocality, Route};
-use portolan_topology::policy::{Drain, DrainSpec, EffectivePolicy, PolicyObject, PolicySet, Scope, StoredPolicy};
+use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
+use portolan_topology::policy::{Drain, DrainSpec, EffectivePolicy, Scope};
 use portolan_topology::service::LocalServices;
 use portolan_topology::topology::Topology;
 use portolan_topology::view::ServiceView;
@@ -19,7 +20,8 @@ use serde::Serialize;
 
 use super::reach::{Stranded, stranded_at};
 use crate::catalog::served::NameScope;
-use crate::catalog::{Inputs, PlanKey, intended, port_name};
+use crate::catalog::model::{Inputs, intended, port_name};
+use crate::catalog::{PlanKey};
 
 /// The phase of a Drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -229,7 +231,7 @@ mod tests {
         then(&mut after.spec);
         let change = |revision, second, drain: &Drain| {
             let object = PolicyObject::Drain(drain.clone());
-            Change { revision, key: object.key(), by: String::new(), at: at(second), object: Some(object) }
+            Change { revision, key: object.key(), by: String::new(), at: at(second), object: Some(object), verified: None }
         };
         let history = [change(1, 0, &before), change(2, 50, &after)];
         let stored = set(std::slice::from_ref(&after)).objects.into_values().next().unwrap();

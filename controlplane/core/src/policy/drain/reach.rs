@@ -11,12 +11,13 @@ use std::fmt;
 
 use jiff::Timestamp;
 use portolan_topology::names::{Locality, NetworkName, ServiceId};
-use portolan_topology::policy::{Drain, DrainSpec, LocalityPolicy, PolicyObject, PolicySet};
+use portolan_topology::policy::model::{PolicyObject, PolicySet};
+use portolan_topology::policy::{Drain, DrainSpec, LocalityPolicy};
 use portolan_topology::service::{Health, LocalServices};
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 
-use crate::catalog::Inputs;
+use crate::catalog::model::{Inputs};
 
 /// A service that would have no ready endpoints outside the drained scopes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,7 +79,7 @@ pub(crate) fn stranded_at(
         if is_private && is_own_cluster_drained(inputs, after, &service, at) {
             ready.retain(|place| place.cluster != inputs.cluster);
         }
-        let locality = after.effective(&service, None, at).locality;
+        let locality = after.effective(&service, None, at).base.locality;
         let drained = |place: &Locality, by: &[&DrainSpec]| by.iter().any(|drain| takes(drain, &service, place, at));
         // For each network whose clients have endpoints, whether they keep any under the new drains.
         let keeps = networks.iter().copied().filter_map(|network| {

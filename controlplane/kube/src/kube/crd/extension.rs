@@ -1,4 +1,4 @@
-//! The schema of the fields in a policy's [`Extension`](portolan_topology::policy::Extension), which the released
+//! The schema of the fields that were added after 0.1.0, which the released
 //! [`TrafficPolicySpec`](super::TrafficPolicySpec) lacks.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{

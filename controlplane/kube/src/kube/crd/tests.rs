@@ -1,6 +1,6 @@
 //! Checks that the CRD schemas and the policy parser agree.
 
-use portolan_topology::policy::document::parse_extended;
+use portolan_topology::policy::model::{parse};
 use serde_json::{Map, Value, json};
 
 use super::*;
@@ -45,7 +45,7 @@ fn object(crd: &CustomResourceDefinition, spec: &Value) -> String {
 fn the_reader_knows_every_field_of_the_schema() {
     for crd in all() {
         let spec = fullest(&schema(&crd));
-        let mistakes = parse_extended("object", &object(&crd, &spec), None).err().map(|said| said.to_string());
+        let mistakes = parse("object", &object(&crd, &spec), None).err().map(|said| said.to_string());
         let mistakes = mistakes.unwrap_or_default();
         assert!(!mistakes.contains("unknown field"), "{}: {mistakes}", crd.spec.names.kind);
     }
@@ -77,8 +77,8 @@ fn the_schema_knows_every_field_that_the_reader_keeps() {
     });
     let [drains, policies] = &all()[..] else { panic!() };
     for (crd, spec) in [(policies, traffic), (policies, weights), (drains, drain)] {
-        let objects = parse_extended("object", &object(crd, &spec), None).unwrap();
-        covers(&schema(crd), &objects.extend(&objects[0]).to_json()["spec"], &crd.spec.names.kind);
+        let objects = parse("object", &object(crd, &spec), None).unwrap();
+        covers(&schema(crd), &objects[0].to_json()["spec"], &crd.spec.names.kind);
     }
 }
 

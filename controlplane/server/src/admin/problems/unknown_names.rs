@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use portolan_core::catalog::Inputs;
+use portolan_core::catalog::model::{Inputs};
 use portolan_core::overrides::{Effect, LocalOverride};
-use portolan_topology::policy::{PolicyObject, Scope};
+use portolan_topology::policy::model::{PolicyObject};
+use portolan_topology::policy::{Scope};
 use portolan_topology::topology::Topology;
 
 use super::UNKNOWN_NAME;
@@ -69,8 +70,9 @@ mod tests {
     use std::sync::Arc;
 
     use portolan_core::policy::drain::fixtures::inputs;
-    use portolan_topology::policy::document::{check_against, parse};
-    use portolan_topology::policy::{PolicySet, StoredPolicy};
+    use portolan_topology::policy::model::{parse};
+    use portolan_topology::policy::document::{check_against};
+    use portolan_topology::policy::model::{PolicySet, StoredPolicy};
     use serde_json::json;
 
     use super::*;

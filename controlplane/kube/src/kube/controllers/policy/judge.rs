@@ -1,11 +1,12 @@
 //! Decides whether a Kubernetes policy object is written, already applied or rejected. Pure.
 
 use portolan_topology::names::ClusterName;
-use portolan_topology::policy::{Extended, Owner, PolicyObject, PolicySet};
+use portolan_topology::policy::model::{PolicyObject, PolicySet};
+use portolan_topology::policy::{Owner};
 use portolan_topology::topology::Topology;
 
 /// The parsed object, or the reason why it was rejected.
-pub(super) type Read = Result<Extended<PolicyObject>, Verdict>;
+pub(super) type Read = Result<PolicyObject, Verdict>;
 
 /// The reason for rejecting a Drain that would leave a service without endpoints.
 pub(super) const LEAVES_NOTHING: &str = "LeavesNothing";
@@ -47,7 +48,7 @@ pub(super) enum Judged {
     /// The stored policy matches the object, and this cluster owns it.
     Holds,
     /// It must be written.
-    ToWrite(Box<Extended<PolicyObject>>),
+    ToWrite(PolicyObject),
     /// The object is rejected.
     Not(Verdict),
 }
@@ -56,7 +57,7 @@ pub(super) enum Judged {
 pub(super) fn judge(
     key: &str,
     read: Read,
-    set: &Extended<PolicySet>,
+    set: &PolicySet,
     topology: &Topology,
     cluster: &ClusterName,
 ) -> Judged {
@@ -68,10 +69,10 @@ pub(super) fn judge(
         Err(verdict) => return Judged::Not(verdict),
     };
     match set.objects.get(key) {
-        Some(stored) if stored.owner == Owner::Kubernetes(cluster.clone()) && set.extend(&stored.object) == object => {
+        Some(stored) if stored.owner == Owner::Kubernetes(cluster.clone()) && stored.object == object => {
             Judged::Holds
         }
-        _ => Judged::ToWrite(Box::new(object)),
+        _ => Judged::ToWrite(object),
     }
 }
 

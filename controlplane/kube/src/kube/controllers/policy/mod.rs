@@ -15,8 +15,7 @@ use jiff::Timestamp;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
 use kube::runtime::watcher;
 use kube::{Api, Client, Resource};
-use portolan_federation::policy::PolicyChange;
-use portolan_topology::policy::Extended;
+use portolan_federation::policy::model::{PolicyChange};
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -102,7 +101,7 @@ impl Writer {
     }
 
     async fn run(mut self) {
-        let mut set = self.context.policy.raft().set();
+        let mut set = self.context.policy.raft().applied();
         let mut topology = self.context.topology.clone();
         loop {
             set.borrow_and_update();
@@ -127,7 +126,7 @@ impl Writer {
             .map(|object| (object.key.as_str(), &**object))
             .collect();
         let topology = self.context.topology.borrow().clone();
-        let set = self.context.policy.raft().extended_set().borrow().clone();
+        let set = self.context.policy.raft().applied().borrow().clone();
         let cluster = &self.context.cluster;
         let mut verdicts = BTreeMap::new();
         let mut writes = Writes::default();
@@ -144,14 +143,14 @@ impl Writer {
                     refusal
                 }
                 Judged::ToWrite(object) => {
-                    writes.next(self.write(object.map(|object| PolicyChange::Apply(vec![object])))).await
+                    writes.next(self.write(PolicyChange::Apply(vec![object]))).await
                 }
             };
             verdicts.insert(*key, verdict);
         }
         let synced = |key: &str| if key.starts_with("Drain/") { drains.synced } else { policies.synced };
         for key in gone(&set, &topology, cluster, |key| synced(key) && !objects.contains_key(key)) {
-            let verdict = writes.next(self.write(PolicyChange::Delete(vec![key.clone()]).into())).await;
+            let verdict = writes.next(self.write(PolicyChange::Delete(vec![key.clone()]))).await;
             if let Verdict::Refused { message, .. } = &verdict {
                 tracing::warn!(%key, %message, "cannot delete the policy of a deleted Kubernetes object yet");
             }
@@ -166,7 +165,7 @@ impl Writer {
         }
     }
 
-    async fn write(&self, change: Extended<PolicyChange>) -> Verdict {
+    async fn write(&self, change: PolicyChange) -> Verdict {
         match self.context.policy.write_for_kubernetes(change).await {
             Ok(()) => Verdict::Accepted,
             Err(refusal) => Verdict::refused(refusal.reason(), refusal.to_string()),

@@ -3,8 +3,9 @@
 use std::future::ready;
 
 use jiff::Timestamp;
-use portolan_topology::policy::document::{parse, parse_extended};
-use portolan_topology::policy::{Owner, PolicyObject, PolicySet, StoredPolicy};
+use portolan_topology::policy::model::parse;
+use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
+use portolan_topology::policy::{Owner};
 use portolan_topology::topology::Topology;
 use serde_json::{Value, json};
 
@@ -47,16 +48,16 @@ fn of(cluster: &str) -> Owner {
 }
 
 fn judged(set: &PolicySet, cluster: &str, object: PolicyObject) -> Judged {
-    judge("Drain/d", Ok(object.into()), &set.clone().into(), &topology(), &cluster.parse().unwrap())
+    judge("Drain/d", Ok(object), &set.clone(), &topology(), &cluster.parse().unwrap())
 }
 
 #[test]
 fn what_policy_does_not_say_in_our_name_is_written() {
-    assert_eq!(judged(&PolicySet::default(), "use1-a", drain(10)), Judged::ToWrite(Box::new(drain(10).into())));
-    assert_eq!(judged(&set(drain(20), of("use1-a")), "use1-a", drain(10)), Judged::ToWrite(Box::new(drain(10).into())));
+    assert_eq!(judged(&PolicySet::default(), "use1-a", drain(10)), Judged::ToWrite(drain(10)));
+    assert_eq!(judged(&set(drain(20), of("use1-a")), "use1-a", drain(10)), Judged::ToWrite(drain(10)));
     assert_eq!(judged(&set(drain(10), of("use1-a")), "use1-a", drain(10)), Judged::Holds);
     // The write itself decides whether an object with another owner may be taken over.
-    assert_eq!(judged(&set(drain(10), Owner::Admin), "use1-a", drain(10)), Judged::ToWrite(Box::new(drain(10).into())));
+    assert_eq!(judged(&set(drain(10), Owner::Admin), "use1-a", drain(10)), Judged::ToWrite(drain(10)));
 }
 
 #[test]
@@ -66,14 +67,14 @@ fn a_changed_mode_is_written() {
             "{{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {{name: p, namespace: shop}}, \
              spec: {{targetRefs: [{{kind: Namespace, name: shop}}], {spec}}}}}"
         );
-        parse_extended("test", &text, None).unwrap().map(|mut objects| objects.remove(0))
+        parse("test", &text, None).unwrap().remove(0)
     };
-    let stored = policy("pathHealth: Off").map(|object| set(object, of("use1-a")));
+    let stored = set(policy("pathHealth: Off"), of("use1-a"));
     let judged =
         |spec| judge("TrafficPolicy/shop/p", Ok(policy(spec)), &stored, &topology(), &"use1-a".parse().unwrap());
     assert_eq!(judged("pathHealth: false"), Judged::Holds);
     for spec in ["", "pathHealth: Observe", "pathHealth: Off, capacityEstimate: Off"] {
-        assert_eq!(judged(spec), Judged::ToWrite(Box::new(policy(spec))));
+        assert_eq!(judged(spec), Judged::ToWrite(policy(spec)));
     }
 }
 

@@ -1,0 +1,50 @@
+//! The catalog's answer to a query.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use portolan_topology::names::Locality;
+use portolan_topology::plan::Plan;
+use portolan_topology::policy::model::Effective;
+use portolan_topology::service::Endpoint;
+
+use super::served::{is_sharded, is_usable};
+
+/// The current answer to a query.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Served {
+    /// It is not yet known whether the service exists. The client keeps its current configuration.
+    NotYet,
+    /// Known not to exist.
+    Absent,
+    /// The service exists, with this plan and these endpoints.
+    Present(Arc<ServedService>),
+}
+
+/// A service as served to the clients in one locality.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ServedService {
+    /// The port's number.
+    pub port: u16,
+    /// The plan that is served, with ramps applied.
+    pub plan: Plan,
+    /// The endpoints of each locality in the plan, sorted by address. An address appears in only one locality.
+    pub endpoints: BTreeMap<Locality, Arc<Vec<Endpoint>>>,
+    /// The policy in effect.
+    pub policy: Arc<Effective>,
+}
+
+impl ServedService {
+    /// Whether it has an endpoint that may take traffic.
+    #[must_use]
+    pub fn is_usable(&self) -> bool {
+        is_usable(&self.plan, &self.endpoints)
+    }
+
+    /// Whether any endpoint has a shard.
+    #[must_use]
+    pub fn is_sharded(&self) -> bool {
+        is_sharded(&self.endpoints)
+    }
+}
+

@@ -1,0 +1,222 @@
+//! The catalog's released types, which hold only the policy fields of 0.1.0, and their conversion to the [`model`].
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use portolan_federation::disk::Disk;
+use portolan_federation::model::Remote;
+use portolan_federation::net::Net;
+use portolan_topology::names::ClusterName;
+use portolan_topology::plan::Plan;
+use portolan_topology::policy::{EffectivePolicy, PolicySet};
+use portolan_topology::service::LocalServices;
+use portolan_topology::topology::Topology;
+use portolan_topology::view::ServiceView;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::served::{Served, ServedService};
+use super::{Demand, LiveCatalog, PlanKey, model};
+
+/// The catalog's inputs at one moment.
+#[derive(Debug, Clone)]
+pub struct Inputs {
+    /// The local cluster.
+    pub cluster: ClusterName,
+    /// The topology in effect.
+    pub topology: Arc<Topology>,
+    /// The services discovered by the local source.
+    pub local: Arc<LocalServices>,
+    /// The state received from other clusters.
+    pub remote: Arc<Remote>,
+    /// The policy objects; `None` until they are loaded.
+    pub policy: Option<Arc<PolicySet>>,
+    /// The request rates of this cluster's clients.
+    pub demand: Arc<Demand>,
+    /// What the gateways' names resolve to, by `HOST:PORT`.
+    pub gateways: Arc<BTreeMap<String, Vec<SocketAddr>>>,
+}
+
+/// Where the catalog's inputs come from.
+#[derive(Debug, Clone)]
+pub struct Streams {
+    /// The topology in effect.
+    pub topology: watch::Receiver<Arc<Topology>>,
+    /// The services discovered by the local source.
+    pub local: watch::Receiver<Arc<LocalServices>>,
+    /// The state received from other clusters.
+    pub remote: watch::Receiver<Arc<Remote>>,
+    /// The policy objects; `None` until they are loaded.
+    pub policy: watch::Receiver<Option<Arc<PolicySet>>>,
+    /// The request rates of this cluster's clients.
+    pub demand: watch::Receiver<Arc<Demand>>,
+}
+
+impl Inputs {
+    fn without_policy(&self) -> model::Inputs {
+        let Self { cluster, topology, local, remote, demand, gateways, .. } = self.clone();
+        model::Inputs { cluster, topology, local, remote, policy: None, demand, gateways }
+    }
+}
+
+/// The target plan, without ramps, for clients in any cluster under `policy`, and the view that it is computed from.
+/// Both use the state known to this control plane.
+#[must_use]
+pub fn intended(inputs: &Inputs, key: &PlanKey, policy: &EffectivePolicy) -> (Plan, ServiceView) {
+    model::intended(&inputs.without_policy(), key, policy)
+}
+
+/// The name of `key`'s port in the nearest cluster that has it: the local cluster first, then the others by name.
+pub fn port_name<'a>(inputs: &'a Inputs, key: &PlanKey) -> Option<&'a str> {
+    let name = model::port_name(&inputs.without_policy(), key)?.to_owned();
+    // The result must borrow from `inputs`, not from its copy.
+    let local = inputs.local.services.get(&key.service).map(|service| &service.ports);
+    let remote = inputs.remote.clusters.values().filter_map(|cluster| Some(&cluster.services.get(&key.service)?.ports));
+    local.into_iter().chain(remote).flatten().filter_map(|port| port.name.as_deref()).find(|it| *it == name)
+}
+
+impl Streams {
+    /// The streams in the model, and a future that forwards later policy changes.
+    fn into_model(self) -> (model::Streams, impl Future<Output = ()>) {
+        let Self { topology, local, remote, policy: mut released, demand } = self;
+        let convert = |set: &Option<Arc<PolicySet>>| set.as_ref().map(|set| Arc::new(set.to_model()));
+        let (sender, mut policy) = watch::channel(convert(&released.borrow_and_update()));
+        // The catalog may have been created from an earlier value.
+        policy.mark_changed();
+        let forward = async move {
+            while released.changed().await.is_ok() {
+                sender.send_replace(convert(&released.borrow_and_update()));
+            }
+            std::future::pending().await
+        };
+        (model::Streams { topology, local, remote, policy, demand }, forward)
+    }
+}
+
+impl LiveCatalog {
+    /// Creates a catalog from the streams' current values, and restores plans and local services from `disk`. `wall`
+    /// reads the wall clock. The catalog follows its inputs and timers only while [`LiveCatalog::run`] is running.
+    pub fn new(
+        cluster: ClusterName,
+        streams: &Streams,
+        disk: Arc<dyn Disk>,
+        wall: impl Fn() -> Timestamp + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        Self::open(cluster, &streams.clone().into_model().0, disk, wall)
+    }
+
+    /// Updates the answers whenever an input changes, until `shutdown`. Plans are on disk when it returns.
+    pub async fn run(self: Arc<Self>, streams: Streams, net: Arc<dyn Net>, shutdown: CancellationToken) {
+        let (streams, forward) = streams.into_model();
+        let (local, remote) = (streams.local.clone().into(), streams.remote.clone().into());
+        tokio::select! {
+            biased;
+            () = forward => {}
+            () = self.follow(streams, local, remote, net, shutdown) => {}
+        }
+    }
+
+    /// The snapshots that answers are made from.
+    #[must_use]
+    pub fn inputs(&self) -> Inputs {
+        let model::Inputs { cluster, topology, local, remote, policy, demand, gateways } = self.snapshot();
+        Inputs { cluster, topology, local, remote, policy: policy.map(|set| Arc::new(set.released())), demand, gateways }
+    }
+}
+
+impl ServedService {
+    /// The service in the model.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_model(&self) -> model::ServedService {
+        let Self { port, plan, endpoints, policy } = self.clone();
+        model::ServedService { port, plan, endpoints, policy: Arc::new(Arc::unwrap_or_clone(policy).into()) }
+    }
+}
+
+impl Served {
+    /// The answer in the model.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_model(&self) -> model::Served {
+        match self {
+            Self::NotYet => model::Served::NotYet,
+            Self::Absent => model::Served::Absent,
+            Self::Present(service) => model::Served::Present(Arc::new(service.to_model())),
+        }
+    }
+}
+
+impl model::Served {
+    fn released(&self) -> Served {
+        match self {
+            Self::NotYet => Served::NotYet,
+            Self::Absent => Served::Absent,
+            Self::Present(service) => {
+                let model::ServedService { port, plan, endpoints, policy } = (**service).clone();
+                Served::Present(Arc::new(ServedService { port, plan, endpoints, policy: Arc::new(policy.base.clone()) }))
+            }
+        }
+    }
+}
+
+/// A subscription to a query, at Portolan's catalog or at one that a program implements.
+#[derive(Debug)]
+pub enum Answers {
+    /// From [`LiveCatalog`].
+    Model(watch::Receiver<model::Served>),
+    /// From any other catalog.
+    Released(watch::Receiver<Served>),
+}
+
+impl Answers {
+    /// The latest answer, which is then marked as seen.
+    pub fn latest(&mut self) -> model::Served {
+        match self {
+            Self::Model(receiver) => receiver.borrow_and_update().clone(),
+            Self::Released(receiver) => receiver.borrow_and_update().to_model(),
+        }
+    }
+
+    /// Waits for the next answer. If the catalog dropped the sender, this never completes and the last answer stays.
+    pub async fn changed(&mut self) {
+        let result = match self {
+            Self::Model(receiver) => receiver.changed().await,
+            Self::Released(receiver) => receiver.changed().await,
+        };
+        if result.is_err() {
+            std::future::pending().await
+        }
+    }
+}
+
+/// The channel for the answer to one query, with a copy in the released type once a subscriber has asked for that.
+pub(super) struct Slot {
+    pub(super) sender: watch::Sender<model::Served>,
+    released: Option<watch::Sender<Served>>,
+}
+
+impl Slot {
+    pub(super) fn new(served: model::Served) -> Self {
+        Self { sender: watch::Sender::new(served), released: None }
+    }
+
+    pub(super) fn is_watched(&self) -> bool {
+        self.sender.receiver_count() > 0 || self.released.as_ref().is_some_and(|it| it.receiver_count() > 0)
+    }
+
+    pub(super) fn publish(&self, served: model::Served) {
+        if self.sender.send_if_modified(|current| std::mem::replace(current, served) != *current)
+            && let Some(released) = &self.released
+        {
+            let served = self.sender.borrow().released();
+            released.send_if_modified(|current| std::mem::replace(current, served) != *current);
+        }
+    }
+
+    pub(super) fn subscribe_released(&mut self) -> watch::Receiver<Served> {
+        self.released.get_or_insert_with(|| watch::Sender::new(self.sender.borrow().released())).subscribe()
+    }
+}
