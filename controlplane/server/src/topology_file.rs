@@ -110,7 +110,7 @@ impl TopologyFile {
                         if **full_slot.borrow() != topology {
                             tracing::info!(hash = topology.short_hash(), "topology reloaded");
                             full_slot.send_replace(Arc::new(topology.clone()));
-extension_slot.send_replace(Arc::new(topology.extension()));
+                            extension_slot.send_replace(Arc::new(topology.extension()));
                             topology_slot.send_replace(topology.base);
                         }
                     }
@@ -159,11 +159,7 @@ pub fn check(file: &str, text: &str, cluster: &ClusterName) -> Result<(Topology,
     check_full(file, text, cluster).map(|(topology, warnings)| (Arc::unwrap_or_clone(topology.base), warnings))
 }
 
-fn check_full(
-    file: &str,
-    text: &str,
-    cluster: &ClusterName,
-) -> Result<(FullTopology, Vec<Warning>), TopologyError> {
+fn check_full(file: &str, text: &str, cluster: &ClusterName) -> Result<(FullTopology, Vec<Warning>), TopologyError> {
     let (topology, warnings) = FullTopology::parse(file, text)?;
     if topology.cluster(cluster).is_none() {
         let names = || topology.clusters().map(|cluster| cluster.name.as_str());

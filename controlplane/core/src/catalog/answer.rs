@@ -47,4 +47,3 @@ impl ServedService {
         is_sharded(&self.endpoints)
     }
 }
-

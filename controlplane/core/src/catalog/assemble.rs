@@ -274,7 +274,7 @@ mod tests {
     use portolan_topology::topology::Topology;
 
     use super::*;
-    use crate::catalog::model::{intended};
+    use crate::catalog::model::intended;
     use crate::fixtures::ready;
 
     const TOPOLOGY: &str = "

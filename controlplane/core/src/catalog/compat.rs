@@ -122,7 +122,15 @@ impl LiveCatalog {
     #[must_use]
     pub fn inputs(&self) -> Inputs {
         let model::Inputs { cluster, topology, local, remote, policy, demand, gateways } = self.snapshot();
-        Inputs { cluster, topology, local, remote, policy: policy.map(|set| Arc::new(set.released())), demand, gateways }
+        Inputs {
+            cluster,
+            topology,
+            local,
+            remote,
+            policy: policy.map(|set| Arc::new(set.released())),
+            demand,
+            gateways,
+        }
     }
 }
 
@@ -156,7 +164,12 @@ impl model::Served {
             Self::Absent => Served::Absent,
             Self::Present(service) => {
                 let model::ServedService { port, plan, endpoints, policy } = (**service).clone();
-                Served::Present(Arc::new(ServedService { port, plan, endpoints, policy: Arc::new(policy.base.clone()) }))
+                Served::Present(Arc::new(ServedService {
+                    port,
+                    plan,
+                    endpoints,
+                    policy: Arc::new(policy.base.clone()),
+                }))
             }
         }
     }

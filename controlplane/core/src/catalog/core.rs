@@ -30,11 +30,11 @@ use super::distinct::Duplicate;
 use super::findings::{Controls, Findings};
 use super::horizon::{self, Horizon};
 use super::inputs::{Inputs, RemoteChange, Seen};
+use super::model::{Served, ServedService};
 use super::observer::{Observer, Replanned};
 use super::planner::{Basis, Planner, Prepared};
 use super::plans::{Planned, Plans};
 use super::resolve::{FIRST_ANSWER, Meaning, SETTLE, all_heard, resolve};
-use super::model::{Served, ServedService};
 use super::served::{NameScope, Query};
 use super::{policies, schedule};
 
@@ -303,7 +303,11 @@ impl Core {
         let services = std::mem::take(&mut self.planned);
         let subscription = |query: &Query| {
             let planned = self.plans.get(&plan_key(query, self.port_of(query, now)?))?;
-            Some(Subscription { query: query.clone(), served: planned.served.clone(), modes: planned.served.policy.modes })
+            Some(Subscription {
+                query: query.clone(),
+                served: planned.served.clone(),
+                modes: planned.served.policy.modes,
+            })
         };
         let of =
             |service| self.slots.get(service).into_iter().flat_map(HashMap::keys).filter_map(subscription).collect();
@@ -480,11 +484,7 @@ impl Core {
         localities
     }
 
-    fn update_answers<'a>(
-        &self,
-        slots: impl IntoIterator<Item = (&'a Query, &'a Slot)>,
-        now: Duration,
-    ) {
+    fn update_answers<'a>(&self, slots: impl IntoIterator<Item = (&'a Query, &'a Slot)>, now: Duration) {
         for (query, slot) in slots {
             slot.publish(self.answer(query, now));
         }

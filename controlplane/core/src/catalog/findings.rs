@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use portolan_topology::feedback::{Estimate, Feedback, Limit, Mode, Modes};
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ZoneName};
-use portolan_topology::policy::{ModeDefaults};
+use portolan_topology::policy::ModeDefaults;
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 

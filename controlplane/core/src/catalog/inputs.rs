@@ -7,7 +7,7 @@ use std::sync::Arc;
 use portolan_federation::model::{Part, Remote, RemoteCluster, RemoteList};
 use portolan_topology::changes::{Change, Selection, changes, differing, put};
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort, ZoneName};
-use portolan_topology::policy::model::{PolicySet};
+use portolan_topology::policy::model::PolicySet;
 use portolan_topology::service::{EndpointsByZone, LocalServices};
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;

@@ -47,8 +47,8 @@ pub mod usage;
 #[doc(hidden)]
 pub mod what_if;
 
-pub use distinct::Duplicate;
 pub use compat::{Inputs, Streams, intended, port_name};
+pub use distinct::Duplicate;
 pub use inputs::Demand;
 pub use live::LiveCatalog;
 #[doc(hidden)]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::core::PlanKey;
-use super::model::{ServedService};
+use super::model::ServedService;
 
 /// A change of what is served.
 #[derive(Debug, Clone)]

@@ -7,8 +7,8 @@ use std::time::Duration;
 use portolan_topology::feedback::{Feedback, Limit, Mode, Modes};
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::plan::{Load, Plan, Solution, target};
-use portolan_topology::policy::model::{Effective, PolicySet};
 use portolan_topology::policy::Warmup;
+use portolan_topology::policy::model::{Effective, PolicySet};
 use portolan_topology::topology::Topology;
 
 use super::arrivals::Arrivals;
@@ -144,16 +144,7 @@ impl Planner {
         });
         let terminating = terminating::fall_back(&mut assembled, &key.client, topology, &policy);
         let listed_regions = listed_regions(&self.inputs, key);
-        Prepared {
-            assembled,
-            policy,
-            feedback,
-            local_demand,
-            duplicates,
-            changes_in,
-            terminating,
-            listed_regions,
-        }
+        Prepared { assembled, policy, feedback, local_demand, duplicates, changes_in, terminating, listed_regions }
     }
 
     /// The requests per second that other clusters are planned to send to each locality of `key`'s port. Calls that enter

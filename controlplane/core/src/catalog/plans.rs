@@ -13,8 +13,8 @@ use tokio::sync::watch;
 
 use super::core::PlanKey;
 use super::distinct::Duplicate;
-use super::model::{ServedService};
-use super::served::{NameScope};
+use super::model::ServedService;
+use super::served::NameScope;
 
 /// A plan and the answer that is served from it.
 pub(super) struct Planned {

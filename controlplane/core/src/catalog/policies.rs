@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portolan_topology::changes::changes;
 use portolan_topology::names::ServiceId;
+use portolan_topology::policy::TargetRef;
 use portolan_topology::policy::model::{PolicyObject, PolicySet};
-use portolan_topology::policy::{TargetRef};
 
 /// A namespace and a service's name. An empty name is the whole namespace, and an empty namespace is everything.
 type Target = (String, String);

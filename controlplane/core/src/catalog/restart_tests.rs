@@ -9,9 +9,9 @@ use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
 use portolan_topology::policy::{Drain, DrainSpec, Scope};
 use portolan_topology::service::{LocalService, LocalServices, Port};
 
-use super::model::{Inputs};
 use super::core::{Core, Remembered};
-use super::model::{Served};
+use super::model::Inputs;
+use super::model::Served;
 use super::served::{NameScope, PortRef, Query};
 use crate::fixtures::{place, ready, topology};
 

@@ -86,13 +86,13 @@ impl ServedService {
 type Endpoints = BTreeMap<Locality, Arc<Vec<Endpoint>>>;
 
 pub(super) fn is_usable(plan: &Plan, endpoints: &Endpoints) -> bool {
-        let healthy = plan.priorities.iter().flatten().filter(|planned| !planned.unhealthy);
-        let mut listed = healthy.filter_map(|planned| endpoints.get(&planned.locality));
-        listed.any(|endpoints| endpoints.iter().any(|endpoint| endpoint.health == Health::Ready))
+    let healthy = plan.priorities.iter().flatten().filter(|planned| !planned.unhealthy);
+    let mut listed = healthy.filter_map(|planned| endpoints.get(&planned.locality));
+    listed.any(|endpoints| endpoints.iter().any(|endpoint| endpoint.health == Health::Ready))
 }
 
 pub(super) fn is_sharded(endpoints: &Endpoints) -> bool {
-        endpoints.values().any(|endpoints| endpoints.iter().any(|endpoint| endpoint.shard.is_some()))
+    endpoints.values().any(|endpoints| endpoints.iter().any(|endpoint| endpoint.shard.is_some()))
 }
 
 /// Answers queries, and updates the answers as the inputs change.

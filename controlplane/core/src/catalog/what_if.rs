@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
-use portolan_topology::policy::model::{PolicySet};
+use portolan_topology::policy::model::PolicySet;
 use portolan_topology::service::LocalServices;
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
@@ -21,9 +21,9 @@ pub use self::cases::Scopes;
 pub(crate) use self::cases::check_scope;
 use self::model::{Case, Figures, LostDemand, Outcome, Prediction, Row, ServicePrediction};
 use self::service::Service;
+use super::LiveCatalog;
+use super::model::Inputs;
 use super::planner::Planner;
-use super::model::{Inputs};
-use super::{LiveCatalog};
 use crate::overrides::{Active, Effect, LocalOverride};
 
 /// The changes to evaluate.

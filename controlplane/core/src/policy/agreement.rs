@@ -149,7 +149,7 @@ mod tests {
     use jiff::Timestamp;
     use portolan_federation::policy::{Command, PolicyChange};
     use portolan_topology::policy::Owner;
-    use portolan_topology::policy::document::{parse};
+    use portolan_topology::policy::document::parse;
 
     use super::*;
 

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use portolan_federation::policy::model::{Change};
+use portolan_federation::policy::model::Change;
 use portolan_federation::policy::{Machine, Recovery};
 use portolan_topology::document::decode;
-use portolan_topology::policy::model::{parse};
-use portolan_topology::policy::model::{PolicySet};
 use portolan_topology::policy::Extended;
+use portolan_topology::policy::model::PolicySet;
+use portolan_topology::policy::model::parse;
 use portolan_topology::topology::API_VERSION;
 use serde::{Deserialize, Deserializer, Serialize};
 

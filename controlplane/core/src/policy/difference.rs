@@ -22,8 +22,7 @@ pub fn between(before: &PolicySet, after: &PolicySet) -> Vec<Difference> {
     let difference = |key: &String| {
         let (change, stored) = match (before.objects.get(key), after.objects.get(key)) {
             (Some(old), Some(new)) => {
-                let same =
-                    (&old.object, &old.owner) == (&new.object, &new.owner);
+                let same = (&old.object, &old.owner) == (&new.object, &new.owner);
                 (!same).then_some(("changed", new))?
             }
             (Some(old), None) => ("removed", old),

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use portolan_federation::policy::model::{PolicyChange};
-use portolan_topology::policy::model::{parse};
-use portolan_topology::policy::model::{PolicyObject};
-use portolan_topology::policy::{Owner};
+use portolan_federation::policy::model::PolicyChange;
+use portolan_topology::policy::Owner;
+use portolan_topology::policy::model::PolicyObject;
+use portolan_topology::policy::model::parse;
 use serde_json::Value;
 
 use super::refusal::without_places;
@@ -16,8 +16,7 @@ impl PolicyService {
     /// Parses a custom resource and validates it against the topology in effect.
     pub fn read_object(&self, key: &str, object: &Value) -> Result<PolicyObject, Refusal> {
         let topology = self.topology.borrow().clone();
-        let objects =
-            parse(key, &object.to_string(), Some(&topology)).map_err(|mistakes| without_places(&mistakes))?;
+        let objects = parse(key, &object.to_string(), Some(&topology)).map_err(|mistakes| without_places(&mistakes))?;
         match objects.as_slice() {
             [object] => Ok(object.clone()),
             _ => Err(Refusal::invalid(format!("{} objects where one was expected", objects.len()))),

@@ -1,8 +1,8 @@
 //! The policy as it would be after a write, for `what-if`.
 
 use jiff::Timestamp;
-use portolan_federation::policy::model::{PolicyChange};
-use portolan_topology::policy::model::{parse};
+use portolan_federation::policy::model::PolicyChange;
+use portolan_topology::policy::model::parse;
 use portolan_topology::policy::model::{PolicyObject, PolicySet, conflicts};
 use portolan_topology::topology::Topology;
 
@@ -10,12 +10,7 @@ use super::{PolicyService, Refusal, status, write};
 
 impl PolicyService {
     /// The policy after applying `text`, and a sentence on each object in it that would have no effect.
-    pub fn preview(
-        &self,
-        file: &str,
-        text: &str,
-        topology: &Topology,
-    ) -> Result<(PolicySet, Vec<String>), Refusal> {
+    pub fn preview(&self, file: &str, text: &str, topology: &Topology) -> Result<(PolicySet, Vec<String>), Refusal> {
         let objects = parse(file, text, Some(topology))?;
         if objects.is_empty() {
             return Err(Refusal::invalid(format!("{file}: no objects found; expected a TrafficPolicy or a Drain")));

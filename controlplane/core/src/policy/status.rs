@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use portolan_federation::policy::model::{Change};
+use portolan_federation::policy::model::Change;
 use portolan_topology::names::ClusterName;
 use portolan_topology::policy::model::parse;
 use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy, conflicts};
@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::agreement::Mismatch;
 use super::drain::progress::{Phase, Progress, drains_since, progress};
-use crate::catalog::model::{Inputs};
+use crate::catalog::model::Inputs;
 
 /// What an object's status is made from.
 pub struct Known<'a> {

@@ -5,11 +5,11 @@ use std::ops::Range;
 
 use jiff::Timestamp;
 use portolan_federation::fleet::{Fleet, POLICY_ZONE_NAMES};
+use portolan_federation::policy::Outcome;
 use portolan_federation::policy::model::{Command, PolicyChange};
-use portolan_federation::policy::{Outcome};
 use portolan_topology::document::decode;
 use portolan_topology::names::{ClusterName, ServiceId};
-use portolan_topology::policy::model::{parse};
+use portolan_topology::policy::model::parse;
 use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy, conflicts};
 use portolan_topology::policy::{Drain, Owner, Scope, Verified};
 use portolan_topology::view::Liveness;
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::drain::reach::{stranded, unknown_services};
 use super::{PolicyService, Refusal, status};
-use crate::catalog::model::{Inputs};
+use crate::catalog::model::Inputs;
 
 /// The largest change, as JSON. Version 0.1.0 receives it in one message, and gRPC accepts 4 MB.
 const LARGEST_CHANGE: usize = 2 << 20;
@@ -145,10 +145,7 @@ impl PolicyService {
         let command = Command { change, expected_revision, owner, take_over, by, at, verified: Some(verified) };
         check_size(&command)?;
         let outcome = if dry_run {
-            policy
-                .machine()
-                .precheck(&command)
-                .unwrap_or(Outcome::Unchanged { revision: before.revision })
+            policy.machine().precheck(&command).unwrap_or(Outcome::Unchanged { revision: before.revision })
         } else {
             let began = tokio::time::Instant::now();
             let outcome = policy.submit(command, (!unforced.is_empty()).then_some(before.revision)).await?;
@@ -427,7 +424,15 @@ mod tests {
         let check = |length| {
             let change = PolicyChange::Delete(vec!["x".repeat(length)]);
             let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);
-            let command = Command { change, expected_revision: None, owner: Owner::Admin, take_over: false, by, at, verified: None };
+            let command = Command {
+                change,
+                expected_revision: None,
+                owner: Owner::Admin,
+                take_over: false,
+                by,
+                at,
+                verified: None,
+            };
             check_size(&command).map_err(|refused| refused.to_string())
         };
         assert_eq!(check(LARGEST_CHANGE - 1_000), Ok(()));

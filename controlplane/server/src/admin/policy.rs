@@ -12,7 +12,7 @@ use axum::{Json, Router};
 use portolan_core::policy::{Refusal, WriteOptions, Writer, Written};
 use portolan_federation::policy::model::{Change, PolicyChange};
 use portolan_topology::document::MAX_BYTES;
-use portolan_topology::policy::{Owner};
+use portolan_topology::policy::Owner;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

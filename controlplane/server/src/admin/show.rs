@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use portolan_core::catalog::model::Inputs;
 use portolan_core::catalog::served::Query;
 use portolan_core::catalog::usage::Usages;
-use portolan_core::catalog::model::{Inputs};
 use portolan_core::catalog::{Basis, PlanKey, notes};
 use portolan_federation::fleet::Fleet;
 use portolan_federation::model::{PolicyStanding, RemoteCluster, Role, Unreachable};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use portolan_core::catalog::model::{ServedService};
+use portolan_core::catalog::model::ServedService;
 use portolan_topology::names::{ClusterName, Locality};
 use portolan_topology::plan::{Carries, PlannedLocality, Reason, Route};
 use portolan_topology::policy::{ActiveDrain, Scope};
@@ -212,7 +212,7 @@ mod tests {
         let plan = |share: f64, total, because| {
             let near = PlannedLocality { share, ready: 3, total, because, ..planned(&place("a"), 1) };
             let far = PlannedLocality { share: 1.0 - share, ..planned(&place_in("use1-b", "b"), 1) };
-            service(vec![vec![near, far]], [])
+            service(vec![vec![near, far]], []).to_model()
         };
         let context = Context { has_failed: &|_| false, is_limited: &|_| false };
         for because in [Reason::Full { demand: None, target_utilization_percent: None }, Reason::Overload] {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
+use portolan_core::catalog::model::ServedService;
 use portolan_core::catalog::observer::{Observer, Replanned};
-use portolan_core::catalog::model::{ServedService};
 use portolan_core::catalog::{LiveCatalog, PlanKey};
 use portolan_core::overrides::Active;
 use portolan_core::tasks;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use portolan_core::catalog::PlanKey;
-use portolan_core::catalog::model::{ServedService};
+use portolan_core::catalog::model::ServedService;
 use portolan_topology::names::Locality;
 use tokio::time::Instant;
 

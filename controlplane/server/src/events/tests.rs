@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use portolan_core::catalog::PlanKey;
-use portolan_core::catalog::model::{ServedService};
-use portolan_core::catalog::served::{NameScope};
+use portolan_core::catalog::model::ServedService;
+use portolan_core::catalog::served::NameScope;
 use portolan_core::fixtures::{place, place_in, planned, service};
 use portolan_federation::disk::{Disk, MemoryDisk};
 use portolan_topology::plan::{PlannedLocality, Reason, Tier};
@@ -29,7 +29,7 @@ const WALL: Timestamp = Timestamp::constant(1_800_000_000, 0);
 fn plan(share: f64, ready: u32, because: Reason) -> ServedService {
     let near = PlannedLocality { share, ready, because, ..planned(&place("a"), 1) };
     let far = PlannedLocality { share: 1.0 - share, ready: 4, ..planned(&place_in("use1-b", "b"), 1) };
-    service(vec![vec![near, far]], [])
+    service(vec![vec![near, far]], []).to_model()
 }
 
 fn key(number: usize) -> PlanKey {

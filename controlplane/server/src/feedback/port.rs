@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_core::catalog::findings::PortFindings;
-use portolan_core::catalog::model::{ServedService};
+use portolan_core::catalog::model::ServedService;
 use portolan_core::catalog::served::{NameScope, PortRef};
 use portolan_core::catalog::{PlanKey, Subscription};
 use portolan_core::overrides::Mechanism;

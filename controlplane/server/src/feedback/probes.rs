@@ -178,8 +178,8 @@ mod tests {
     use async_trait::async_trait;
     use parking_lot::Mutex;
     use portolan_core::catalog::Subscription;
-    use portolan_core::catalog::model::{Served};
-    use portolan_core::catalog::served::{NameScope};
+    use portolan_core::catalog::model::Served;
+    use portolan_core::catalog::served::NameScope;
     use portolan_core::fixtures::{place, served, topology};
     use portolan_federation::net::{BoxStream, Listener};
     use portolan_topology::feedback::Modes;
@@ -225,7 +225,7 @@ mod tests {
     /// A port with endpoints in `use1-a`.
     fn port_with(port: u16, addresses: &[&str]) -> (PortKey, Port) {
         let key = PortKey { service: "checkout.shop".parse().unwrap(), port, scope: NameScope::Federation };
-        let Served::Present(served) = served(addresses) else { panic!("it has an endpoint") };
+        let Served::Present(served) = served(addresses).to_model() else { panic!("it has an endpoint") };
         let subscription = Subscription { query: key.name().query(place("a")), served, modes: Modes::default() };
         let mut port = Port::new(Duration::ZERO);
         port.serve([&subscription].into_iter(), Duration::ZERO);

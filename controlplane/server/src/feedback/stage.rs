@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use portolan_core::catalog::Demand;
 use portolan_core::catalog::findings::{Controls, Findings};
-use portolan_core::catalog::model::{Served};
+use portolan_core::catalog::model::Served;
 use portolan_core::catalog::served::{NameScope, PortRef, Query};
 use portolan_core::overrides::Mechanism;
 use portolan_core::tasks::changed;

@@ -5,9 +5,9 @@ use std::future::pending;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use portolan_core::catalog::LiveCatalog;
 use portolan_core::catalog::exports::Exports;
-use portolan_core::catalog::model::{Streams};
-use portolan_core::catalog::{LiveCatalog};
+use portolan_core::catalog::model::Streams;
 use portolan_core::overrides::Overrides;
 use portolan_core::policy::PolicyService;
 use portolan_core::policy::agreement::Agreement;
@@ -29,7 +29,7 @@ use portolan_kube::source::kube::KubeSource;
 use portolan_kube::source::{self, Changes, Source, damp};
 use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, NodeName, ServicePort};
-use portolan_topology::policy::model::{PolicySet};
+use portolan_topology::policy::model::PolicySet;
 use portolan_topology::service::LocalServices;
 use portolan_topology::topology::{FullTopology, Topology};
 use portolan_xds::gateway::{self, live::Gateways};
@@ -83,9 +83,7 @@ impl Inputs {
                 watchers.push(Box::new(file));
                 streams
             }
-            TopologyFrom::Given(topology) => {
-                (topology, None, watch::channel(Arc::default()).1)
-            }
+            TopologyFrom::Given(topology) => (topology, None, watch::channel(Arc::default()).1),
         };
         let trust_domain: Arc<str> = topology.borrow().name.as_str().into();
         credentials.check(&trust_domain, cluster)?;

@@ -464,7 +464,6 @@ async fn behind_the_others() {
     .await;
 }
 
-
 impl Drop for Watch {
     fn drop(&mut self) {
         let is_empty = {

@@ -9,7 +9,7 @@ use envoy_types::pb::envoy::config::endpoint::v3::{
     ClusterLoadAssignment, Endpoint as ProtoEndpoint, LbEndpoint, LocalityLbEndpoints,
 };
 use envoy_types::pb::google::protobuf::UInt32Value;
-use portolan_core::catalog::model::{ServedService};
+use portolan_core::catalog::model::ServedService;
 use portolan_topology::names::{Locality as OurLocality, ZoneName};
 use portolan_topology::plan::PlannedLocality;
 use portolan_topology::service::{Endpoint, Health};

@@ -98,8 +98,9 @@ impl Core {
             let differs = |(key, fresh)| self.plans.get(key).map_or(Some("port"), |held| compare(held, fresh));
             keys.iter().zip(&fresh).find_map(differs)
         });
-        plans
-            .or_else(|| slots.iter().any(|(query, slot)| *slot.sender.borrow() != self.answer(query, now)).then_some("answer"))
+        plans.or_else(|| {
+            slots.iter().any(|(query, slot)| *slot.sender.borrow() != self.answer(query, now)).then_some("answer")
+        })
     }
 }
 
@@ -146,7 +147,7 @@ mod tests {
     use portolan_topology::view::Liveness;
 
     use super::*;
-    use crate::catalog::model::{Served};
+    use crate::catalog::model::Served;
     use crate::catalog::tests::world::{World, cluster, list, local_service, port, query, service, shown, zones};
 
     /// What is served after `lose` has bypassed the notifications and a batch has run, which must repair it exactly once.

@@ -6,15 +6,15 @@ use jiff::Timestamp;
 use portolan_federation::disk::{Disk, MemoryDisk};
 use portolan_federation::model::Remote;
 use portolan_federation::net::TokioNet;
-use portolan_topology::policy::PolicySet;
 use portolan_topology::feedback::Mode;
 use portolan_topology::policy::ModeDefaults;
+use portolan_topology::policy::PolicySet;
 use portolan_topology::service::LocalServices;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::super::findings::Controls;
-use super::super::model::{Served};
+use super::super::model::Served;
 use super::super::served::{self, Catalog};
 use super::super::{Demand, LiveCatalog, Streams, memory};
 use super::world::{World, cluster, present, query, shown, topology};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use portolan_federation::disk::{Disk, MemoryDisk};
 use portolan_topology::names::ZoneName;
-use portolan_topology::policy::model::{PolicySet, StoredPolicy};
 use portolan_topology::policy::model::parse;
+use portolan_topology::policy::model::{PolicySet, StoredPolicy};
 use portolan_topology::service::EndpointsByZone;
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
@@ -19,8 +19,8 @@ use super::world::{
 };
 use crate::catalog::core::{Core, timestamp};
 use crate::catalog::memory;
+use crate::catalog::model::Served;
 use crate::catalog::saver::Saver;
-use crate::catalog::model::{Served};
 
 const SERVICES: usize = 800;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use portolan_federation::model::{Fact, Remote, RemoteCluster, RemoteList, RemoteService};
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort, ZoneName};
-use portolan_topology::policy::model::{PolicySet};
+use portolan_topology::policy::model::PolicySet;
 use portolan_topology::service::{
     Endpoint, EndpointCounts, EndpointsByZone, Health, LocalService, LocalServices, Port,
 };

@@ -1,7 +1,7 @@
 use std::num::NonZeroU32;
 
 use portolan_topology::feedback::{CapacitySource, Estimate, Mode};
-use portolan_topology::policy::model::{parse};
+use portolan_topology::policy::model::parse;
 
 use super::*;
 use crate::catalog::findings::{Findings, PortFindings};

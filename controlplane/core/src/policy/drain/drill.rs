@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_federation::policy::model::{PolicyChange};
+use portolan_federation::policy::model::PolicyChange;
 use portolan_topology::duration::DurationText;
 use portolan_topology::names::ServiceId;
 use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};

@@ -13,7 +13,7 @@ use portolan_topology::service::{EndpointCounts, LocalService, LocalServices, Po
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 
-use crate::catalog::model::{Inputs};
+use crate::catalog::model::Inputs;
 use crate::fixtures;
 
 const TOPOLOGY: &str = "

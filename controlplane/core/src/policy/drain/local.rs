@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_federation::policy::model::{PolicyChange};
+use portolan_federation::policy::model::PolicyChange;
 use portolan_topology::diagnostic::nearest;
 use portolan_topology::duration::DurationText;
 use portolan_topology::names::{ClusterName, ServiceId};
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::reach::{Stranded, stranded, stranded_at};
 use super::spec_of;
-use crate::catalog::model::{Inputs};
+use crate::catalog::model::Inputs;
 use crate::overrides::{Active, Effect, MAX_DURATION, MAX_REASON, Override, one_line};
 use crate::policy::write::preview;
 use crate::policy::{PolicyService, Refusal};

@@ -11,9 +11,9 @@ pub(super) mod reach;
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use portolan_federation::policy::model::{PolicyChange};
-use portolan_topology::policy::model::{parse};
-use portolan_topology::policy::model::{PolicyObject};
+use portolan_federation::policy::model::PolicyChange;
+use portolan_topology::policy::model::PolicyObject;
+use portolan_topology::policy::model::parse;
 use portolan_topology::policy::{Drain, Scope};
 use portolan_topology::topology::API_VERSION;
 use serde_json::{Value, json};

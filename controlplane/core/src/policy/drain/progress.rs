@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_federation::policy::model::{Change};
+use portolan_federation::policy::model::Change;
 use portolan_topology::names::{Locality, ServiceId};
 use portolan_topology::plan::{PlannedLocality, Route};
 use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
@@ -19,9 +19,9 @@ use portolan_topology::view::ServiceView;
 use serde::Serialize;
 
 use super::reach::{Stranded, stranded_at};
-use crate::catalog::served::NameScope;
+use crate::catalog::PlanKey;
 use crate::catalog::model::{Inputs, intended, port_name};
-use crate::catalog::{PlanKey};
+use crate::catalog::served::NameScope;
 
 /// The phase of a Drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -231,7 +231,14 @@ mod tests {
         then(&mut after.spec);
         let change = |revision, second, drain: &Drain| {
             let object = PolicyObject::Drain(drain.clone());
-            Change { revision, key: object.key(), by: String::new(), at: at(second), object: Some(object), verified: None }
+            Change {
+                revision,
+                key: object.key(),
+                by: String::new(),
+                at: at(second),
+                object: Some(object),
+                verified: None,
+            }
         };
         let history = [change(1, 0, &before), change(2, 50, &after)];
         let stored = set(std::slice::from_ref(&after)).objects.into_values().next().unwrap();

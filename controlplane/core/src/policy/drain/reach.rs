@@ -17,7 +17,7 @@ use portolan_topology::service::{Health, LocalServices};
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 
-use crate::catalog::model::{Inputs};
+use crate::catalog::model::Inputs;
 
 /// A service that would have no ready endpoints outside the drained scopes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,6 +1,6 @@
 //! Checks that the CRD schemas and the policy parser agree.
 
-use portolan_topology::policy::model::{parse};
+use portolan_topology::policy::model::parse;
 use serde_json::{Map, Value, json};
 
 use super::*;

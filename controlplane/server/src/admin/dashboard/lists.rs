@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use portolan_core::catalog::model::{Inputs};
+use portolan_core::catalog::model::Inputs;
 use portolan_topology::names::ClusterName;
 use portolan_topology::view::Liveness;
 use serde::Deserialize;

@@ -1,8 +1,8 @@
 //! The overview of clusters and problems. Its size does not grow with the number of services.
 
 use jiff::Timestamp;
-use portolan_topology::policy::model::{PolicyObject};
-use portolan_topology::policy::{DrainSpec};
+use portolan_topology::policy::DrainSpec;
+use portolan_topology::policy::model::PolicyObject;
 use serde_json::{Value, json};
 
 use crate::admin::model::Extended;

@@ -9,7 +9,7 @@ mod unknown_names;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use portolan_core::catalog::model::{Inputs};
+use portolan_core::catalog::model::Inputs;
 use portolan_core::overrides::LocalOverride;
 use tokio::time::Instant;
 

@@ -1,6 +1,6 @@
 //! Finds policy that is lost, or that differs between control planes.
 
-use portolan_core::catalog::model::{Inputs};
+use portolan_core::catalog::model::Inputs;
 use portolan_core::policy::PolicyService;
 use portolan_core::policy::agreement::Mismatch;
 use portolan_topology::view::Liveness;

@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use portolan_core::catalog::model::{Inputs};
+use portolan_core::catalog::model::Inputs;
 use portolan_core::overrides::{Effect, LocalOverride};
-use portolan_topology::policy::model::{PolicyObject};
-use portolan_topology::policy::{Scope};
+use portolan_topology::policy::Scope;
+use portolan_topology::policy::model::PolicyObject;
 use portolan_topology::topology::Topology;
 
 use super::UNKNOWN_NAME;
@@ -70,8 +70,8 @@ mod tests {
     use std::sync::Arc;
 
     use portolan_core::policy::drain::fixtures::inputs;
-    use portolan_topology::policy::model::{parse};
-    use portolan_topology::policy::document::{check_against};
+    use portolan_topology::policy::document::check_against;
+    use portolan_topology::policy::model::parse;
     use portolan_topology::policy::model::{PolicySet, StoredPolicy};
     use serde_json::json;
 
@@ -114,7 +114,7 @@ mod tests {
                 policy(&format!("failover: [{{region: {region}, weight: 1}}]")),
                 policy(&format!("clusterWeights: [{{cluster: {cluster}, weight: 1}}]")),
             ] {
-                assert_eq!(check_against(&object, &inputs(&[], &[]).topology).is_err(), expected == 1);
+                assert_eq!(check_against(&object.released(), &inputs(&[], &[]).topology).is_err(), expected == 1);
                 assert_eq!(messages(vec![object.clone()], &[]).len(), expected, "{object:?}");
             }
         }

@@ -1,8 +1,8 @@
 //! Decides whether a Kubernetes policy object is written, already applied or rejected. Pure.
 
 use portolan_topology::names::ClusterName;
+use portolan_topology::policy::Owner;
 use portolan_topology::policy::model::{PolicyObject, PolicySet};
-use portolan_topology::policy::{Owner};
 use portolan_topology::topology::Topology;
 
 /// The parsed object, or the reason why it was rejected.
@@ -54,13 +54,7 @@ pub(super) enum Judged {
 }
 
 /// Compares the object `key`, from the API server of `cluster`, with the stored policy.
-pub(super) fn judge(
-    key: &str,
-    read: Read,
-    set: &PolicySet,
-    topology: &Topology,
-    cluster: &ClusterName,
-) -> Judged {
+pub(super) fn judge(key: &str, read: Read, set: &PolicySet, topology: &Topology, cluster: &ClusterName) -> Judged {
     if !topology.is_config(cluster) {
         return Judged::Not(not_config(topology, cluster));
     }
@@ -69,9 +63,7 @@ pub(super) fn judge(
         Err(verdict) => return Judged::Not(verdict),
     };
     match set.objects.get(key) {
-        Some(stored) if stored.owner == Owner::Kubernetes(cluster.clone()) && stored.object == object => {
-            Judged::Holds
-        }
+        Some(stored) if stored.owner == Owner::Kubernetes(cluster.clone()) && stored.object == object => Judged::Holds,
         _ => Judged::ToWrite(object),
     }
 }

@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
 use kube::runtime::watcher;
 use kube::{Api, Client, Resource};
-use portolan_federation::policy::model::{PolicyChange};
+use portolan_federation::policy::model::PolicyChange;
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -142,9 +142,7 @@ impl Writer {
                 Judged::ToWrite(_) if let Some(refusal) = status::final_refusal(&object.status, object.generation) => {
                     refusal
                 }
-                Judged::ToWrite(object) => {
-                    writes.next(self.write(PolicyChange::Apply(vec![object]))).await
-                }
+                Judged::ToWrite(object) => writes.next(self.write(PolicyChange::Apply(vec![object]))).await,
             };
             verdicts.insert(*key, verdict);
         }

@@ -3,9 +3,9 @@
 use std::future::ready;
 
 use jiff::Timestamp;
+use portolan_topology::policy::Owner;
 use portolan_topology::policy::model::parse;
 use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
-use portolan_topology::policy::{Owner};
 use portolan_topology::topology::Topology;
 use serde_json::{Value, json};
 
