@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use openraft::{LogId, Raft, RaftMetrics};
 use portolan_topology::names::ClusterName;
-use portolan_topology::topology::{Extension, Topology};
+use portolan_topology::topology::Topology;
 use rand::rngs::StdRng;
 use tokio::sync::{RwLock, watch};
 use tokio::time::timeout;
@@ -16,7 +16,7 @@ use super::caller::{Caller, Courier};
 use super::elections::{self, Quorum};
 use super::group::{Group, seat};
 use super::log::LogStore;
-use super::membership::Keeper;
+use super::membership::Reconciler;
 use super::network::Network;
 use super::recovery;
 use super::rights::Rights;
@@ -40,7 +40,7 @@ const LOG_KEPT: usize = 3 << 20;
 pub(super) struct Context {
     pub(super) own: ClusterName,
     pub(super) topology: watch::Receiver<Arc<Topology>>,
-    pub(super) extension: watch::Receiver<Arc<Extension>>,
+    pub(super) rights: Rights,
     pub(super) timing: Timing,
     pub(super) store: Arc<dyn Store>,
     pub(super) courier: Arc<dyn Courier>,
@@ -75,7 +75,7 @@ impl Instance {
         // A full disk must not prevent the start. Raft's next write reports it.
         let _ = storage.mark(move |mark| mark.reset(&current)).await;
         let (courier, timing) = (Arc::clone(&context.courier), context.timing);
-        let rights = Rights { topology: context.topology.clone(), extension: context.extension.clone() };
+        let rights = context.rights.clone();
         let caller = Caller { courier, group: Group::open(storage.clone())?, rights, timing };
         let applied = machine.applied();
         let raft = Raft::new(seat, Arc::new(timing.config()), Network(caller.clone()), log.clone(), machine).await?;
@@ -88,9 +88,9 @@ impl Instance {
 
     /// Does the background work for as long as it is polled.
     pub(super) async fn work(&self, outputs: &Outputs, rng: StdRng) {
-        let keeper = Keeper::new(self, rng).run();
+        let reconciler = Reconciler::new(self, rng).run();
         let check = rollback::check_after_restart(self, &self.at_start.1, &self.at_start.0);
-        tokio::join!(check, keeper, elections::guard(self), self.compact(), outputs.follow(self));
+        tokio::join!(check, reconciler, elections::guard(self), self.compact(), outputs.follow(self));
     }
 
     /// Stops Raft. Nothing of it writes to the store afterwards.

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::record;
 use super::rollback::without_leadership;
-use super::storage::{COMMITTED, ENTRIES, ENTRIES_END, PURGED, SEAT, Storage, VOTE, put};
+use super::storage::{COMMITTED, ENTRIES, ENTRIES_END, MEMBER_ID, PURGED, Storage, VOTE, put};
 use super::types::PolicyRaft;
 
 /// One append carries entries up to this many bytes, or a single larger one. gRPC accepts 4 MB a message.
@@ -185,7 +185,7 @@ impl RaftLogStorage<PolicyRaft> for LogStore {
 
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, StorageError<u64>> {
         let failed = |error| failed(ErrorSubject::Vote, ErrorVerb::Read, &error);
-        let member = self.storage.get(SEAT).map_err(failed)?;
+        let member = self.storage.get(MEMBER_ID).map_err(failed)?;
         Ok(self.vote().map_err(failed)?.map(|vote| without_leadership(vote, member)))
     }
 
@@ -244,7 +244,15 @@ mod tests {
         for (index, length) in [(1, 1 << 20), (2, 100), (3, 1 << 20), (4, 3 << 20), (5, 100)] {
             let change = PolicyChange::Delete(vec!["x".repeat(length)]);
             let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);
-            let command = Command { change, expected_revision: None, owner: Owner::Admin, take_over: false, by, at };
+            let command = Command {
+                change,
+                expected_revision: None,
+                owner: Owner::Admin,
+                take_over: false,
+                by,
+                at,
+                verified: None,
+            };
             let entry = Entry::<PolicyRaft> {
                 log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
                 payload: EntryPayload::Normal(command.into()),

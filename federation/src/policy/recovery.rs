@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::caller::Introduction;
-use super::group::{Lineage, PLACEHOLDERS, new_seat};
+use super::group::{Lineage, PLACEHOLDERS, new_member_id};
 use super::instance::Instance;
 use super::machine::Machine;
 use super::membership::{LIMIT, introductions};
@@ -128,8 +128,8 @@ impl Seat {
                 whole_log(&instance)?.machine
             }
         };
-        (recovery.revision, recovery.objects) = (policy.set().revision, policy.set().objects.len());
-        recovery.changes = policy.history().count();
+        (recovery.revision, recovery.objects) = (policy.policy().revision, policy.policy().objects.len());
+        recovery.changes = policy.changes().count();
         if dry_run {
             return Ok(recovery);
         }
@@ -218,12 +218,12 @@ fn whole_log(instance: &Instance) -> io::Result<Applied> {
 /// Rewrites the store of the stopped instance `old` in one atomic step.
 pub(super) async fn carry_out(old: &Instance, transition: Transition, rng: &mut StdRng) -> io::Result<()> {
     let storage = Storage::new(Arc::clone(&old.context.store));
-    let (held, seat) = (whole_log(old)?, new_seat(rng));
+    let (held, seat) = (whole_log(old)?, new_member_id(rng));
     let mut writes = leave(&storage, &held.machine, seat)?;
     let (lineage, applied) = match transition {
         Transition::Found { backup, replaces, others } => {
             let machine = backup.unwrap_or(held.machine);
-            let index = machine.set().revision.max(held.last.map_or(0, |last| last.index)) + 1;
+            let index = machine.policy().revision.max(held.last.map_or(0, |last| last.index)) + 1;
             let last = Some(LogId::new(CommittedLeaderId::new(1, seat), index));
             let members = PLACEHOLDERS.zip(others).chain([(seat, old.context.own.to_string())]);
             let members: BTreeMap<_, _> = members.map(|(id, cluster)| (id, Member { cluster })).collect();
@@ -250,16 +250,18 @@ pub(super) async fn carry_out(old: &Instance, transition: Transition, rng: &mut 
 
 /// Turns the store into that of a new member without a group.
 pub(super) async fn start_over(storage: &Storage, held: &Machine, rng: &mut StdRng) -> io::Result<()> {
-    storage.commit(leave(storage, held, new_seat(rng))?).await
+    storage.commit(leave(storage, held, new_member_id(rng))?).await
 }
 
 /// The writes that drop all Raft state, set the policy `held` aside, and make this the new member `seat`.
 fn leave(storage: &Storage, held: &Machine, seat: u64) -> io::Result<Vec<Write>> {
-    use storage::{COMMITTED, ENTRIES, ENTRIES_END, GROUP, PURGED, REPLACED_POLICY, REPLACES, SEAT, SNAPSHOT, VOTE};
+    use storage::{
+        COMMITTED, ENTRIES, ENTRIES_END, GROUP, MEMBER_ID, PURGED, REPLACED_POLICY, REPLACES, SNAPSHOT, VOTE,
+    };
     let mut writes = storage.removals(ENTRIES, ENTRIES_END)?;
     writes.extend([VOTE, COMMITTED, PURGED, SNAPSHOT, GROUP, REPLACES].map(|key| (key.to_vec(), None)));
-    writes.push(put(SEAT, &seat)?);
-    if held.set().revision > 0 {
+    writes.push(put(MEMBER_ID, &seat)?);
+    if held.policy().revision > 0 {
         writes.push(put(REPLACED_POLICY, held)?);
     }
     Ok(writes)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use openraft::error::RaftError;
 use portolan_topology::names::ClusterName;
-use portolan_topology::policy::PolicyObject;
+use portolan_topology::policy::model::PolicyObject;
 use tokio::time::timeout;
 
 use super::elections;
@@ -146,7 +146,7 @@ async fn check_drains(instance: &Instance, revision: u64) -> Option<Reply> {
         return Some(Reply::Refused(Refusal::NotLeader));
     }
     let applied = instance.applied.borrow().clone();
-    let mut objects = applied.machine.set().objects.iter();
+    let mut objects = applied.machine.policy().objects.iter();
     let (key, newer) = objects.find(|(_, it)| it.revision > revision && matches!(it.object, PolicyObject::Drain(_)))?;
     let outcome = Outcome::Conflict { key: key.clone(), found: newer.revision };
     Some(Reply::Written { index: applied.last.map_or(0, |last| last.index), outcome })
@@ -159,7 +159,7 @@ async fn admit(instance: &Instance, from: &ClusterName, frame: &Frame<Request>) 
     if may_lead {
         group.observe(frame.lineage());
     }
-    let seats = match &frame.message {
+    let member_ids = match &frame.message {
         Request::Append { seat, request } => Some((*seat, request.vote.leader_id.voted_for())),
         Request::Vote { seat, request } => Some((*seat, request.vote.leader_id.voted_for())),
         Request::Snapshot { seat, request } => Some((*seat, request.vote.leader_id.voted_for())),
@@ -169,7 +169,7 @@ async fn admit(instance: &Instance, from: &ClusterName, frame: &Frame<Request>) 
     if group.is_fenced() {
         return Err(Refusal::Failed("its Raft group was replaced by a recovery".to_owned()));
     }
-    if let Some((to, speaker)) = seats {
+    if let Some((to, speaker)) = member_ids {
         if to != instance.seat {
             return Err(Refusal::AnotherSeat { seat: instance.seat });
         }
@@ -189,7 +189,7 @@ async fn admit(instance: &Instance, from: &ClusterName, frame: &Frame<Request>) 
     match (group.id(), frame.lineage()) {
         (Some(ours), Some(theirs)) if ours == theirs.id => rollback::admit(instance, from, &frame.message).await,
         // A new member learns its group from Raft's first request.
-        (None, Some(theirs)) if seats.is_some() => {
+        (None, Some(theirs)) if member_ids.is_some() => {
             group.join(theirs).await.map_err(|error| Refusal::Failed(format!("it cannot store the group id: {error}")))
         }
         (ours, _) => Err(Refusal::AnotherGroup { theirs: ours.unwrap_or_else(|| "none".to_owned()) }),

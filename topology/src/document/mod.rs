@@ -175,6 +175,12 @@ impl Document {
         Some(Spanned { value: node.text()?, span: node.span })
     }
 
+    /// The position of the value at `path`, unless it is absent or null.
+    pub(crate) fn span_at(&self, path: &[&str]) -> Option<Span> {
+        let node = path.iter().try_fold(&self.root, |node, key| node.get(key))?;
+        (!matches!(node.value, node::Value::Null)).then_some(node.span)
+    }
+
     /// Its `kind`.
     #[must_use]
     pub fn kind(&self) -> Option<&str> {
@@ -196,7 +202,7 @@ impl Document {
         let reading = Reading { fields, strict: fields == Fields::Known, report: &shared };
         let result = T::deserialize(NodeReader { node: &self.root, reading: &reading });
         *report = shared.into_inner();
-        result.map_err(|mistake| mistake.tell(report)).ok()
+        result.map_err(|error| error.report_error(report)).ok()
     }
 
     /// Splits a Kubernetes `List` (or `ServiceList` and the like) into its items. Any other document is returned as is.

@@ -1,9 +1,10 @@
 //! Validates the topology file. Validation continues after an error, so that one run reports all of them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use super::file::{API_VERSION, ClusterEntry, ControlPlaneEntry, FailoverEntry, File, LinkEntry, RegionEntry};
-use super::{Cluster, ControlPlane, DEFAULT_PEER_PORT, Extension, Link, Region, Topology, WeightedRegion};
+use super::{Cluster, ControlPlane, DEFAULT_PEER_PORT, FullTopology, Link, Region, Topology, WeightedRegion};
 use crate::address::HostPort;
 use crate::diagnostic::{Report, Span, one_of};
 use crate::document::{List, Spanned};
@@ -31,7 +32,7 @@ impl<'a> Checks<'a> {
         }
     }
 
-    pub(super) fn topology(mut self, file: File) -> (Topology, Extension) {
+    pub(super) fn topology(mut self, file: File) -> FullTopology {
         for (field, given, known) in [("apiVersion", &file.api_version, API_VERSION), ("kind", &file.kind, "Topology")]
         {
             if given.value != known {
@@ -44,18 +45,18 @@ impl<'a> Checks<'a> {
         if let Err(error) = check_subdomain("topology", &file.metadata.name) {
             self.report.error(file.metadata.name.span, error.to_string());
         }
-        let place = file.spec.regions.span;
+        let span = file.spec.regions.span;
         let regions = self.regions(file.spec.regions);
         let links = self.links(&regions, file.spec.links);
         let failover = self.failover(&regions, file.spec.failover);
-        let mut topology = Topology { name: file.metadata.name.value, regions, links, failover, hash: 0 };
+        let topology = Topology { name: file.metadata.name.value, regions, links, failover, hash: 0 };
         let config = topology.config_clusters().map(|cluster| &cluster.name);
         let policy_writers = (!self.writers.is_empty()).then(|| self.writers.iter().chain(config).cloned().collect());
-        let extension = Extension { policy_writers };
-        topology.hash = topology.extended_hash(&extension);
-        self.voters(&topology, place);
+        let mut topology = FullTopology { base: Arc::new(topology), policy_writers };
+        Arc::make_mut(&mut topology.base).hash = topology.full_hash();
+        self.voters(&topology, span);
         self.advice(&topology);
-        (topology, extension)
+        topology
     }
 
     fn regions(&mut self, entries: Spanned<List<RegionEntry>>) -> Vec<Region> {
@@ -181,21 +182,21 @@ impl<'a> Checks<'a> {
             {
                 self.report.error(cost.span, format!("the cost is {}", *cost)).expected("0 or more");
             }
-            let place = entry.between.span;
+            let span = entry.between.span;
             let [from, to] = &entry.between.value;
             let (from, to) = (self.known_region(regions, from), self.known_region(regions, to));
             let (Some(from), Some(to)) = (from, to) else { continue };
             if from == to {
-                self.report.error(place, format!("the link connects `{from}` to itself"));
+                self.report.error(span, format!("the link connects `{from}` to itself"));
                 continue;
             }
             let symmetric = entry.symmetric.unwrap_or(true);
             let back = symmetric.then(|| (to.clone(), from.clone()));
             for direction in std::iter::once((from.clone(), to.clone())).chain(back) {
-                if let Some(first) = directions.insert(direction, place)
-                    && first != place
+                if let Some(first) = directions.insert(direction, span)
+                    && first != span
                 {
-                    self.twice("link between", &format!("{from}` and `{to}"), place, first);
+                    self.twice("link between", &format!("{from}` and `{to}"), span, first);
                     break;
                 }
             }
@@ -234,19 +235,19 @@ impl<'a> Checks<'a> {
         failover
     }
 
-    fn voters(&mut self, topology: &Topology, place: Span) {
+    fn voters(&mut self, topology: &Topology, span: Span) {
         let voters = topology.voters();
         let count = voters.len();
         if count == 0 {
             if topology.clusters().next().is_some() {
                 let message = "no cluster is a Raft voter";
-                self.report.error(place, message).expected("`voter: true` on at least one cluster, preferably three");
+                self.report.error(span, message).expected("`voter: true` on at least one cluster, preferably three");
             }
             return;
         }
         if count.is_multiple_of(2) {
             let message = format!("an even number of voters: {count} tolerate no more failures than {}", count - 1);
-            self.report.warning(place, message);
+            self.report.warning(span, message);
         }
         for region in topology.regions.iter().filter(|_| topology.regions.len() > 1) {
             let here = voters.iter().filter(|cluster| cluster.region == region.name).count();
@@ -256,7 +257,7 @@ impl<'a> Checks<'a> {
                      read-only",
                     region.name
                 );
-                self.report.warning(self.regions.get(&region.name).copied().unwrap_or(place), message);
+                self.report.warning(self.regions.get(&region.name).copied().unwrap_or(span), message);
             }
         }
     }
@@ -264,15 +265,15 @@ impl<'a> Checks<'a> {
     /// Warns about settings that are valid but probably unintended.
     fn advice(&mut self, topology: &Topology) {
         for region in &topology.regions {
-            let place = self.regions.get(&region.name).copied().unwrap_or_default();
+            let span = self.regions.get(&region.name).copied().unwrap_or_default();
             if topology.regions.len() > 1 && !topology.failover.contains_key(&region.name) {
                 let message =
                     format!("region `{}` has no failover targets: its traffic fails over by distance", region.name);
-                self.report.warning(place, message);
+                self.report.warning(span, message);
             }
             for zone in &region.zones {
                 if !region.clusters.iter().any(|cluster| cluster.zones.contains(zone)) {
-                    self.report.warning(place, format!("no cluster spans zone `{zone}`"));
+                    self.report.warning(span, format!("no cluster spans zone `{zone}`"));
                 }
             }
         }

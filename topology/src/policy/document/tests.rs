@@ -8,8 +8,8 @@ use proptest::strategy::Strategy;
 
 use super::*;
 use crate::names::{RegionName, ServiceId};
-use crate::policy::Strategy as Balancer;
 use crate::policy::*;
+use crate::policy::{PolicyObject, Strategy as Balancer};
 use crate::topology::WeightedRegion;
 
 const TOPOLOGY: &str = include_str!("../../../../examples/three-regions/topology.yaml");
@@ -33,7 +33,7 @@ fn drain(spec: &str) -> String {
 
 fn check(text: &str, expected: &[&str]) {
     let refused = parse("p", text, Some(&topology())).expect_err(text);
-    let found: Vec<_> = refused.iter().map(|mistake| mistake.headline()[2..].to_owned()).collect();
+    let found: Vec<_> = refused.iter().map(|error| error.headline()[2..].to_owned()).collect();
     assert_eq!(found, expected, "for:\n{text}");
 }
 
@@ -97,7 +97,7 @@ status: {revision: 42, conditions: [{type: Accepted}]}",
 }
 
 #[test]
-fn what_a_policy_does_not_say_has_the_documented_defaults() {
+fn what_a_policy_omits_has_the_documented_defaults() {
     let PolicyObject::TrafficPolicy(policy) = one(&policy(
         "  locality: {}\n  retry: {}\n  connection: {}\n  loadBalancer: {warmup: {}}\n  outlierDetection: {}",
     )) else {
@@ -126,7 +126,7 @@ fn what_does_not_exist_yet_is_refused_as_such() {
 }
 
 #[test]
-fn settings_that_nobody_would_obey_are_refused() {
+fn settings_that_would_have_no_effect_are_refused() {
     check(
         &policy("  loadBalancer: {type: PeakEwma, leastRequest: {}}"),
         &["6:48: `leastRequest` does not apply to load balancer type PeakEwma; expected `type: LeastRequest`, \
@@ -674,4 +674,22 @@ fn an_invalid_mode_is_reported_with_its_position_and_the_choices() {
 fn parse_does_not_drop_an_extension_silently() {
     let error = parse("p", &policy("  pathHealth: Off"), None).unwrap_err().to_string();
     assert!(error.contains("`spec.pathHealth`") && error.contains("parse_extended"), "{error}");
+}
+
+#[test]
+fn every_field_that_the_first_release_lacks_declares_its_peer_feature() {
+    // Some fields are not serialized with the spec, but `Debug` lists them all.
+    let fields = |spec: &dyn std::fmt::Debug| -> BTreeSet<String> {
+        format!("{spec:#?}").lines().filter_map(|line| Some(line.split_once(':')?.0.trim().replace('_', ""))).collect()
+    };
+    let added = &fields(&model::TrafficPolicySpec::default()) - &fields(&TrafficPolicySpec::default());
+    let declared = GATES.iter().flat_map(|gate| gate.fields).map(|field| field.to_lowercase());
+    assert_eq!(added, declared.collect(), "each added field must be in `GATES`");
+
+    let gated = |spec| {
+        let gates = model::parse("p", &policy(spec), None).unwrap()[0].gates();
+        Vec::from_iter(gates.into_iter().map(|(gate, fields)| (gate.feature, fields)))
+    };
+    assert_eq!(gated("  timeout: 1s"), []);
+    assert_eq!(gated("  capacityEstimate: Off"), [("policy-feedback-fields", vec!["capacityEstimate"])]);
 }

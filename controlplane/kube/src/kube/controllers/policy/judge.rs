@@ -1,11 +1,12 @@
 //! Decides whether a Kubernetes policy object is written, already applied or rejected. Pure.
 
 use portolan_topology::names::ClusterName;
-use portolan_topology::policy::{Extended, Owner, PolicyObject, PolicySet};
+use portolan_topology::policy::Owner;
+use portolan_topology::policy::model::{PolicyObject, PolicySet};
 use portolan_topology::topology::Topology;
 
 /// The parsed object, or the reason why it was rejected.
-pub(super) type Read = Result<Extended<PolicyObject>, Verdict>;
+pub(super) type Read = Result<PolicyObject, Verdict>;
 
 /// The reason for rejecting a Drain that would leave a service without endpoints.
 pub(super) const LEAVES_NOTHING: &str = "LeavesNothing";
@@ -47,19 +48,13 @@ pub(super) enum Judged {
     /// The stored policy matches the object, and this cluster owns it.
     Holds,
     /// It must be written.
-    ToWrite(Box<Extended<PolicyObject>>),
+    ToWrite(PolicyObject),
     /// The object is rejected.
     Not(Verdict),
 }
 
 /// Compares the object `key`, from the API server of `cluster`, with the stored policy.
-pub(super) fn judge(
-    key: &str,
-    read: Read,
-    set: &Extended<PolicySet>,
-    topology: &Topology,
-    cluster: &ClusterName,
-) -> Judged {
+pub(super) fn judge(key: &str, read: Read, set: &PolicySet, topology: &Topology, cluster: &ClusterName) -> Judged {
     if !topology.is_config(cluster) {
         return Judged::Not(not_config(topology, cluster));
     }
@@ -68,10 +63,8 @@ pub(super) fn judge(
         Err(verdict) => return Judged::Not(verdict),
     };
     match set.objects.get(key) {
-        Some(stored) if stored.owner == Owner::Kubernetes(cluster.clone()) && set.extend(&stored.object) == object => {
-            Judged::Holds
-        }
-        _ => Judged::ToWrite(Box::new(object)),
+        Some(stored) if stored.owner == Owner::Kubernetes(cluster.clone()) && stored.object == object => Judged::Holds,
+        _ => Judged::ToWrite(object),
     }
 }
 
