@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use portolan_core::gateway::extension::{Extended, Extension};
 use portolan_core::gateway::listeners::{CertificateState, Certificates};
 use portolan_core::gateway::objects::{Certificate, GatewayObjects};
 use portolan_core::gateway::plan::{Backend, Known, ServiceRoutes};
-use portolan_core::gateway::planner::{Planned, plan_extended};
+use portolan_core::gateway::planner::{Planned, plan_snapshot};
+use portolan_core::gateway::snapshot::Snapshot;
 
 use crate::source::manifest;
 
@@ -22,16 +22,15 @@ spec:
 ";
 
 /// Parses a manifest into objects that are marked as synced.
-pub fn objects(text: &str) -> GatewayObjects {
+pub fn snapshot(text: &str) -> Snapshot {
     let (manifest, warnings) = manifest::parse("m.yaml", text).unwrap_or_else(|refused| panic!("{refused}"));
     assert!(warnings.is_empty(), "{warnings:?}");
-    GatewayObjects { synced: true, ..manifest.gateways().cloned().unwrap_or_default() }
+    let (services, _) = manifest::join([("m.yaml", &manifest)], &BTreeMap::new());
+    manifest::gateway::snapshot([("m.yaml", &manifest)], &services, true).0
 }
 
-pub fn extension(text: &str) -> Extension {
-    let (manifest, _) = manifest::parse("m.yaml", text).unwrap();
-    let (services, _) = manifest::join([("m.yaml", &manifest)], &BTreeMap::new());
-    manifest::gateway::join_extensions([&manifest], &services)
+pub fn objects(text: &str) -> GatewayObjects {
+    Arc::unwrap_or_clone(snapshot(text).objects)
 }
 
 /// The file's Secrets, all of them usable.
@@ -42,8 +41,8 @@ pub fn usable(objects: &GatewayObjects) -> Certificates {
 
 /// Plans a manifest. Services named `gone*` are absent, `late*` are not known yet, and `idle*` have no usable endpoint.
 pub fn planned(text: &str) -> Planned {
-    let objects = objects(text);
-    plan_extended(Extended { base: &objects, extension: &extension(text) }, &usable(&objects), known)
+    let snapshot = snapshot(text);
+    plan_snapshot(&snapshot, &usable(&snapshot), known)
 }
 
 /// Plans a manifest and returns the routes of `service`.

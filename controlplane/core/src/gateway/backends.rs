@@ -7,8 +7,8 @@ use super::conditions::Fault;
 use super::grants::Grants;
 use super::objects::{BackendRef, CleartextHttp2, GROUP, ObjectName, RouteKind};
 use super::plan::{Backend, Known, Share, Upstream};
+use super::snapshot::Snapshot;
 use crate::catalog::served::{NameScope, PortRef};
-use crate::gateway::extension::Extended;
 
 /// The group and kind of a ServiceImport, which names a service across the federation.
 pub(super) const IMPORT: (&str, &str) = ("multicluster.x-k8s.io", "ServiceImport");
@@ -26,7 +26,7 @@ pub(super) enum Access {
 pub(super) fn shares(
     route: (RouteKind, &ObjectName),
     refs: &[BackendRef],
-    objects: Extended<'_>,
+    objects: &Snapshot,
     access: Access,
     known: &dyn Fn(&Backend) -> Known,
 ) -> (Vec<Share>, Option<Fault>) {
@@ -65,7 +65,7 @@ fn named((_, route): (RouteKind, &ObjectName), reference: &BackendRef) -> Object
 fn upstream(
     route: (RouteKind, &ObjectName),
     reference: &BackendRef,
-    objects: Extended<'_>,
+    objects: &Snapshot,
     access: Access,
 ) -> Result<Upstream, Fault> {
     let group = reference.object.group.as_deref().unwrap_or_default();
@@ -83,7 +83,7 @@ fn upstream(
     };
     let name = named(route, reference);
     let granted = access == Access::Open
-        || Grants(objects.base).allow((GROUP, route.0.name(), &route.1.namespace), (group, kind, &name));
+        || Grants(objects).allow((GROUP, route.0.name(), &route.1.namespace), (group, kind, &name));
     if !granted {
         let message = format!("no ReferenceGrant lets this route use the {kind} {name}");
         return Err(Fault::new("RefNotPermitted", message));
@@ -94,7 +94,7 @@ fn upstream(
         return Err(not_found(format!("the reference to the {kind} {name} has no port")));
     };
     // The clients of a Service choose their own transport security.
-    if let Some(policy) = objects.extension.tls_policy(&name, port).filter(|_| access == Access::ByGrant) {
+    if let Some(policy) = objects.tls_policy(&name, port).filter(|_| access == Access::ByGrant) {
         let message = format!(
             "BackendTLSPolicy {policy} requires TLS to the {kind} {name}, which is not supported yet; its requests are \
              rejected and never sent in plain text"

@@ -8,7 +8,7 @@ use super::conditions::{Condition, Fault, ListenerStatus, condition};
 use super::grants::Grants;
 use super::hostname::Hostname;
 use super::objects::{Certificate, Class, GROUP, GatewaySpec, Listener, ObjectName, RouteKind};
-use crate::gateway::extension::Extended;
+use super::snapshot::Snapshot;
 
 /// The result of validating a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -129,7 +129,7 @@ pub(super) fn judge<'a>(
     name: &ObjectName,
     spec: &'a GatewaySpec,
     certificates: &Certificates,
-    objects: Extended<'_>,
+    objects: &Snapshot,
 ) -> Vec<Judged<'a>> {
     let mut judged: Vec<Judged<'a>> = Vec::new();
     for listener in &spec.listeners {
@@ -155,7 +155,7 @@ fn alone<'a>(
     gateway: &ObjectName,
     listener: &'a Listener,
     certificates: &Certificates,
-    objects: Extended<'_>,
+    objects: &Snapshot,
 ) -> Judged<'a> {
     let mut judged = Judged {
         listener,
@@ -179,7 +179,7 @@ fn alone<'a>(
             judged.accepted = Some(Fault::new("UnsupportedValue", "`tls` is not allowed on an HTTP listener"));
         }
         "HTTP" => {}
-        "HTTPS" => judge_tls(gateway, &mut judged, certificates, &Grants(objects.base)),
+        "HTTPS" => judge_tls(gateway, &mut judged, certificates, &Grants(objects)),
         other => {
             let message = format!("the protocol `{other}` is not supported yet: expected HTTP or HTTPS");
             judged.accepted = Some(Fault::new("UnsupportedProtocol", message));
@@ -189,7 +189,7 @@ fn alone<'a>(
     match namespaces.and_then(|namespaces| namespaces.from.as_deref()).unwrap_or("Same") {
         "Same" => {}
         "All" => judged.namespaces = None,
-        "Selector" => match objects.extension.selected(gateway, &listener.name) {
+        "Selector" => match objects.selected(gateway, &listener.name) {
             Ok(selected) => judged.namespaces = Some(selected),
             Err(message) => judged.accepted = Some(Fault::new("UnsupportedValue", message)),
         },

@@ -14,13 +14,13 @@ use super::objects::{GROUP, HeaderModifier, Object, ObjectName, ParentRef, Route
 use super::plan::{Action, Attachment, Backend, Forward, Known, Matching, RoutePlan, ServiceRoute, ServiceRoutes};
 use super::route::{JudgedRoute, judge_route};
 use super::rules::{AnyRule, Rank, Rule, RuleAction};
+use super::snapshot::Snapshot;
 use crate::catalog::served::{NameScope, PortRef};
-use crate::gateway::extension::Extended;
 
 /// Plans the routes of each service that has any, and adds their statuses to `statuses`. `known` looks up a service's
 /// state.
 pub(super) fn routes(
-    objects: Extended<'_>,
+    objects: &Snapshot,
     known: &dyn Fn(&Backend) -> Known,
     statuses: &mut Statuses,
 ) -> BTreeMap<ServiceId, Arc<ServiceRoutes>> {
@@ -63,7 +63,7 @@ struct Parent {
 
 fn attach_all<R: AnyRule>(
     routes: &BTreeMap<ObjectName, Arc<Object<RouteSpec<R>>>>,
-    objects: Extended<'_>,
+    objects: &Snapshot,
     known: &dyn Fn(&Backend) -> Known,
     services: &mut BTreeMap<ServiceId, Making>,
     statuses: &mut Statuses,

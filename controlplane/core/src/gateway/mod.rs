@@ -5,9 +5,9 @@
 //! publishes the results. This module does no network I/O and does not depend on xDS.
 
 mod backends;
-pub mod conditions;
 #[doc(hidden)]
-pub mod extension;
+pub mod compat;
+pub mod conditions;
 #[doc(hidden)]
 pub mod grants;
 pub mod hostname;
@@ -19,3 +19,5 @@ pub mod planner;
 mod re2;
 mod route;
 mod rules;
+#[doc(hidden)]
+pub mod snapshot;

@@ -8,17 +8,18 @@ use std::sync::Arc;
 use portolan_topology::names::ServiceId;
 
 use super::backends::Access;
+pub use super::compat::plan;
 use super::conditions::{Condition, Fault, GatewayStatus, ParentStatus, Statuses, condition};
 use super::hostname::Hostname;
 use super::listeners::{Certificates, Judged, judge, whole};
 use super::mesh;
-use super::objects::{Class, GROUP, GatewayObjects, GatewaySpec, Object, ObjectName, ParentRef, RouteKind, RouteSpec};
+use super::objects::{Class, GROUP, GatewaySpec, Object, ObjectName, ParentRef, RouteKind, RouteSpec};
 use super::plan::{
     Action, Backend, Forward, GatewayPlan, Known, Matching, PortPlan, RoutePlan, ServiceRoutes, Site, TlsSite,
 };
 use super::route::{JudgedRoute, judge_route};
 use super::rules::{AnyRule, Rank, Rule, RuleAction, redirect_at};
-use crate::gateway::extension::{Extended, Extension};
+use super::snapshot::Snapshot;
 
 /// The result of planning.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -38,14 +39,9 @@ pub struct Planned {
 }
 
 /// Plans all Gateways and routes. `known` looks up a backend's state.
-#[must_use]
-pub fn plan(objects: &GatewayObjects, certificates: &Certificates, known: impl Fn(&Backend) -> Known) -> Planned {
-    plan_extended(Extended { base: objects, extension: &Extension::default() }, certificates, known)
-}
-
 #[doc(hidden)]
-pub fn plan_extended(objects: Extended<'_>, certificates: &Certificates, known: impl Fn(&Backend) -> Known) -> Planned {
-    let ours = objects.base.gateways.iter().filter_map(|(name, object)| {
+pub fn plan_snapshot(objects: &Snapshot, certificates: &Certificates, known: impl Fn(&Backend) -> Known) -> Planned {
+    let ours = objects.gateways.iter().filter_map(|(name, object)| {
         let class = objects.classes.0.get(&object.spec.gateway_class_name)?;
         Some((name, Gateway::new(name, object, *class, certificates, objects)))
     });
@@ -102,7 +98,7 @@ impl<'a> Gateway<'a> {
         object: &'a Object<GatewaySpec>,
         class: Class,
         certificates: &Certificates,
-        objects: Extended<'_>,
+        objects: &Snapshot,
     ) -> Self {
         let listeners = judge(name, &object.spec, certificates, objects);
         let entries = listeners.iter().map(|_| Vec::new()).collect();
@@ -194,7 +190,7 @@ fn site(listener: &Hostname, entries: &[Entry], narrower: &[&Hostname]) -> Site 
 
 fn attach_all<R: AnyRule>(
     routes: &BTreeMap<ObjectName, Arc<Object<RouteSpec<R>>>>,
-    objects: Extended<'_>,
+    objects: &Snapshot,
     gateways: &mut BTreeMap<&ObjectName, Gateway<'_>>,
     known: &dyn Fn(&Backend) -> Known,
     statuses: &mut Statuses,

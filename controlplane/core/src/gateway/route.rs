@@ -6,7 +6,7 @@ use super::hostname::Hostname;
 use super::objects::{ObjectName, RouteSpec};
 use super::plan::{Backend, Known};
 use super::rules::{AnyRule, Rule, RuleAction};
-use crate::gateway::extension::Extended;
+use super::snapshot::Snapshot;
 
 /// A route's validation results, which apply to all of its parents.
 pub(super) struct JudgedRoute {
@@ -22,7 +22,7 @@ pub(super) struct JudgedRoute {
 pub(super) fn judge_route<R: AnyRule>(
     name: &ObjectName,
     spec: &RouteSpec<R>,
-    objects: Extended<'_>,
+    objects: &Snapshot,
     access: Access,
     known: &dyn Fn(&Backend) -> Known,
 ) -> JudgedRoute {

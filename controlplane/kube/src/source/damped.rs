@@ -9,18 +9,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::flap::Damper;
-use super::{Changes, Services, Source, SourceStatus, publish};
+use super::{Changes, Services, SourceStatus, publish};
 
-/// Wraps `source` to report flapping endpoints as not ready. Stops when the source ends or all receivers are dropped.
-#[must_use]
-pub fn damped(source: Source) -> Source {
-    damp(source, None).0
-}
+type Status = watch::Receiver<Arc<SourceStatus>>;
 
-/// Like [`damped`], using the source's `changes` if it tracks them. Also returns the changes of the result.
-pub fn damp(source: Source, changes: Option<Changes>) -> (Source, Changes) {
-    let Source { services, gateways, mut status } = source;
-    let mut services = changes.unwrap_or_else(|| services.into());
+/// Reports flapping endpoints as not ready, with a warning. Stops when the source ends or all receivers are dropped.
+pub fn damp(mut services: Changes, mut status: Status) -> (Changes, Status) {
     let (origin, mut damper, services_slot) = (Instant::now(), Damper::default(), Services::default());
     services.read(|local, changed| damper.take(local, &changed, Duration::ZERO));
     services_slot.edit(|shown| damper.show(shown, Duration::ZERO));
@@ -51,7 +45,7 @@ pub fn damp(source: Source, changes: Option<Changes>) -> (Source, Changes) {
             }
         })
         .detach();
-    (Source { services: services_out.snapshots(), gateways, status: status_out }, services_out)
+    (services_out, status_out)
 }
 
 /// The source's status, with a warning for each suppressed endpoint.
@@ -75,6 +69,7 @@ mod tests {
     use portolan_topology::service::{Endpoint, Health, LocalService, LocalServices, Port};
 
     use super::*;
+    use crate::source::{Source, damped};
 
     fn services(health: Health) -> Arc<LocalServices> {
         let endpoint =

@@ -9,18 +9,15 @@ use std::time::Duration;
 use notify::event::{EventKind, ModifyKind, RenameMode};
 use notify::{RecommendedWatcher, RecursiveMode, Watcher};
 use parking_lot::Mutex;
-use portolan_core::catalog::details::Details;
-use portolan_core::gateway::extension::Extension as GatewayExtension;
-use portolan_core::gateway::objects::GatewayObjects;
 use portolan_core::tasks;
 use portolan_topology::changes::Selection;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::folder::Folder;
 use super::listing::{Lister, is_manifest};
-use super::{Extension, Services, Source, SourceStatus, publish};
+use super::{Outputs, Senders, Source, publish};
 
 /// The capacity of the event queue. Dropping an event is safe, because the queued ones trigger a read.
 const EVENTS: usize = 64;
@@ -82,7 +79,7 @@ pub enum FilesError {
 #[derive(Debug)]
 pub struct FilesSource {
     source: Source,
-    extension: Extension,
+    outputs: Outputs,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -101,21 +98,11 @@ impl FilesSource {
         let watcher = watch_folder(&folder, &events);
         let state = Folder::new(folder.display().to_string());
         let mut read = look(Read { lister: Lister::default(), state }, folder.clone(), Selection::all()).await;
-        let (state, services) = (&mut read.state, Services::default());
-        show(state, &services);
-        let (status, status_out) = watch::channel(Arc::new(state.status()));
-        let (gateways, gateways_out) = watch::channel(state.gateways());
-        let source = Source { services: services.subscribe().snapshots(), gateways: gateways_out, status: status_out };
-        let details = watch::Sender::new(state.details());
-        let gateway_extension = watch::Sender::new(state.gateway_extension());
-        let extension = Extension {
-            services: Some(services.subscribe()),
-            details: details.subscribe(),
-            gateways: gateway_extension.subscribe(),
-        };
-        let shown = Shown { services, gateways, status, details, gateway_extension };
-        let task = tasks::spawn_file_reader("files source", run(folder, read, (events, seen), watcher, shown));
-        Ok(Self { source, extension, _task: task })
+        let senders = Senders::default();
+        publish_all(&mut read.state, &senders);
+        let (source, outputs) = (senders.source(), senders.outputs());
+        let task = tasks::spawn_file_reader("files source", run(folder, read, (events, seen), watcher, senders));
+        Ok(Self { source, outputs, _task: task })
     }
 
     /// The source's outputs.
@@ -125,18 +112,9 @@ impl FilesSource {
     }
 
     #[doc(hidden)]
-    pub fn extension(&self) -> Extension {
-        self.extension.clone()
+    pub fn outputs(&self) -> Outputs {
+        self.outputs.clone()
     }
-}
-
-/// The senders of the source's outputs.
-struct Shown {
-    services: Services,
-    gateways: watch::Sender<Arc<GatewayObjects>>,
-    status: watch::Sender<Arc<SourceStatus>>,
-    details: watch::Sender<Arc<Details>>,
-    gateway_extension: watch::Sender<Arc<GatewayExtension>>,
 }
 
 async fn run(
@@ -144,7 +122,7 @@ async fn run(
     mut read: Read,
     (events, mut seen): (Inbox, mpsc::Receiver<Event>),
     mut watcher: Option<RecommendedWatcher>,
-    shown: Shown,
+    senders: Senders,
 ) {
     let (mut inode, mut rescan) = (identity(&folder), Instant::now() + RESCAN);
     loop {
@@ -169,20 +147,18 @@ async fn run(
             (files, rescan) = (Selection::all(), Instant::now() + RESCAN);
         }
         read = look(read, folder.clone(), files).await;
-        let state = &mut read.state;
-        publish(&shown.details, state.details());
-        show(state, &shown.services);
-        publish(&shown.gateway_extension, state.gateway_extension());
-        publish(&shown.gateways, state.gateways());
-        publish(&shown.status, state.status());
+        publish_all(&mut read.state, &senders);
     }
 }
 
-fn show(state: &mut Folder, services: &Services) {
+fn publish_all(state: &mut Folder, senders: &Senders) {
+    publish(&senders.details, state.details());
     let changed = state.take_changed();
     if !changed.is_empty() {
-        services.edit(|shown| shown.catch_up(&state.services(), &changed));
+        senders.services.edit(|shown| shown.catch_up(&state.services(), &changed));
     }
+    senders.publish_gateways(state.gateways());
+    publish(&senders.status, state.status());
 }
 
 /// Watches the folder. Returns `None` on failure, which leaves only the periodic rescan.

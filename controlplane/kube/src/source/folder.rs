@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use portolan_core::catalog::details::Details;
-use portolan_core::gateway::extension::Extension;
-use portolan_core::gateway::objects::GatewayObjects;
+use portolan_core::gateway::snapshot::Snapshot;
 use portolan_topology::changes::{Selection, put};
 use portolan_topology::document;
 use portolan_topology::names::ServiceId;
@@ -66,9 +65,8 @@ pub(super) struct Folder {
     around: Surroundings,
     services: Arc<LocalServices>,
     changed: Selection<ServiceId>,
-    gateways: Arc<GatewayObjects>,
+    gateways: Arc<Snapshot>,
     details: Arc<Details>,
-    gateway_extension: Arc<Extension>,
 }
 
 impl Folder {
@@ -86,7 +84,6 @@ impl Folder {
             changed: Selection::default(),
             gateways: Arc::default(),
             details: Arc::default(),
-            gateway_extension: Arc::default(),
         }
     }
 
@@ -175,11 +172,8 @@ impl Folder {
         // A file that has never parsed may define any service, so the source is not synced until it parses.
         let synced = self.services.synced || (self.listed && self.files.values().all(|file| file.good.is_some()));
         self.details = Arc::new(Details { synced, services: details });
-        let good = self.files.values().filter_map(|file| file.good.as_ref());
-        self.gateway_extension = Arc::new(manifest::gateway::join_extensions(good, &services));
+        let (gateways, repeated) = manifest::gateway::snapshot(good(), &services, synced);
         (self.services, self.changed) = (Arc::new(LocalServices { synced, services }), Selection::all());
-        let good = self.files.iter().filter_map(|(name, file)| Some((&**name, file.good.as_ref()?.gateways()?)));
-        let (gateways, repeated) = manifest::gateway::join(good, synced);
         self.repeated.extend(repeated);
         if *self.gateways != gateways {
             self.gateways = Arc::new(gateways);
@@ -195,16 +189,12 @@ impl Folder {
         std::mem::take(&mut self.changed)
     }
 
-    pub(super) fn gateways(&self) -> Arc<GatewayObjects> {
+    pub(super) fn gateways(&self) -> Arc<Snapshot> {
         self.gateways.clone()
     }
 
     pub(super) fn details(&self) -> Arc<Details> {
         self.details.clone()
-    }
-
-    pub(super) fn gateway_extension(&self) -> Arc<Extension> {
-        self.gateway_extension.clone()
     }
 
     pub(super) fn status(&self) -> SourceStatus {

@@ -14,8 +14,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use portolan_core::catalog::details::ServiceDetails;
-use portolan_core::gateway::extension::Extension;
 use portolan_core::gateway::objects::{GatewayObjects, ObjectName};
+use portolan_core::gateway::snapshot::Snapshot;
 use portolan_topology::diagnostic::{Diagnostics, Report, Span, Warning};
 use portolan_topology::document::{self, Document, Fields, List, Spanned};
 use portolan_topology::names::{NameError, ServiceId, ZoneName};
@@ -40,8 +40,7 @@ pub struct Manifest {
     /// Only Nodes with a zone.
     nodes: Box<[(ObjectName, ZoneName)]>,
     /// The gateway inputs, if there are any.
-    gateways: Option<Box<GatewayObjects>>,
-    extension: Option<Box<Extension>>,
+    gateways: Option<Box<Snapshot>>,
 }
 
 /// The objects of a file while it is read.
@@ -51,8 +50,7 @@ struct Reader {
     slices: BTreeMap<ObjectName, Slice>,
     pods: BTreeMap<ObjectName, Settings>,
     nodes: BTreeMap<ObjectName, ZoneName>,
-    gateways: GatewayObjects,
-    extension: Extension,
+    gateways: Snapshot,
     places: Places,
 }
 
@@ -63,8 +61,7 @@ impl From<Reader> for Manifest {
             slices: read.slices.into_iter().map(|(key, slice)| (Box::from(&*key.name), slice)).collect(),
             pods: read.pods.into_iter().collect(),
             nodes: read.nodes.into_iter().collect(),
-            gateways: Some(read.gateways).filter(|read| *read != GatewayObjects::default()).map(Box::new),
-            extension: Some(read.extension).filter(|read| *read != Extension::default()).map(Box::new),
+            gateways: Some(read.gateways).filter(|read| *read != Snapshot::default()).map(Box::new),
         }
     }
 }
@@ -80,7 +77,7 @@ pub fn parse(file: &str, text: &str) -> Result<(Manifest, Vec<Warning>), Diagnos
         match (document.text_at(&["apiVersion"]).map(|version| version.value), document.kind()) {
             (Some("v1"), Some("Service")) => {
                 objects.add_service(&document, &mut report);
-                gateway::add_ports(&mut objects.gateways, false, &document, &mut report);
+                gateway::add_ports(Arc::make_mut(&mut objects.gateways.objects), false, &document, &mut report);
             }
             (Some("discovery.k8s.io/v1"), Some("EndpointSlice")) => objects.add_slice(&document, &mut report),
             (Some("v1"), Some("Pod")) => objects.add_pod(&document, &mut report),
@@ -90,7 +87,7 @@ pub fn parse(file: &str, text: &str) -> Result<(Manifest, Vec<Warning>), Diagnos
                 report.error(document.span(), message).expected("apiVersion `discovery.k8s.io/v1`");
             }
             (Some(version), Some(kind)) => {
-                if !gateway::add(&mut objects.gateways, &mut objects.extension, version, kind, &document, &mut report) {
+                if !gateway::add(&mut objects.gateways, version, kind, &document, &mut report) {
                     unread::report(&document, &mut report);
                 }
             }
@@ -192,10 +189,10 @@ impl Manifest {
 
     /// The services whose slices differ in `now`; `None` if more than the content of slices differs.
     pub(super) fn changed_slices(&self, now: &Self) -> Option<Vec<ServiceId>> {
-        let Self { services, slices, pods, nodes, gateways, extension } = self;
+        let Self { services, slices, pods, nodes, gateways } = self;
         let pairs = || slices.iter().zip(&now.slices);
-        let is_same = (services, pods, nodes, gateways, extension, slices.len())
-            == (&now.services, &now.pods, &now.nodes, &now.gateways, &now.extension, now.slices.len())
+        let is_same = (services, pods, nodes, gateways, slices.len())
+            == (&now.services, &now.pods, &now.nodes, &now.gateways, now.slices.len())
             && pairs().all(|((name, slice), (other, now))| name == other && slice.service == now.service);
         is_same.then(|| pairs().filter(|(before, now)| before != now).map(|((_, it), _)| it.service.clone()).collect())
     }
@@ -441,7 +438,7 @@ impl Manifest {
     /// The Gateway API objects and other gateway inputs, if there are any.
     #[must_use]
     pub fn gateways(&self) -> Option<&GatewayObjects> {
-        self.gateways.as_deref()
+        Some(&*self.gateways.as_ref()?.objects).filter(|objects| **objects != GatewayObjects::default())
     }
 
     /// How many objects of the known kinds it holds.

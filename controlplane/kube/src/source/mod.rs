@@ -1,6 +1,7 @@
 //! Service discovery for the local cluster, from Kubernetes or from manifest files. A source publishes immutable
 //! snapshots of services and endpoints, and is independent of other clusters, policy and clients.
 
+mod compat;
 mod damped;
 mod details;
 pub mod files;
@@ -16,54 +17,58 @@ pub mod starting;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use compat::{Source, damped};
 #[doc(hidden)]
 pub use damped::damp;
-pub use damped::damped;
 use jiff::Timestamp;
 use portolan_core::catalog::details::Details;
-use portolan_core::gateway::extension::Extension as GatewayExtension;
 use portolan_core::gateway::objects::GatewayObjects;
+use portolan_core::gateway::snapshot::Snapshot;
 use portolan_federation::tracked;
 use portolan_topology::names::ServiceId;
 use portolan_topology::service::LocalServices;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-/// A running source.
-#[derive(Debug, Clone)]
-pub struct Source {
-    /// The discovered services.
-    pub services: watch::Receiver<Arc<LocalServices>>,
-    /// The gateway inputs.
-    pub gateways: watch::Receiver<Arc<GatewayObjects>>,
-    /// The source's status.
-    pub status: watch::Receiver<Arc<SourceStatus>>,
-}
-
 /// Local services, with the ones that have changed.
 #[doc(hidden)]
 pub type Changes = tracked::Receiver<LocalServices, ServiceId>;
 type Services = tracked::Sender<LocalServices, ServiceId>;
 
-/// The outputs of a source that the public [`Source`] lacks. Each is updated before its counterpart there.
+/// The outputs of a running source. Details are updated before their services, and the status last.
 #[derive(Debug, Clone)]
 #[doc(hidden)]
-pub struct Extension {
-    /// The same as [`Source::services`], with the changed keys, if the source tracks them.
-    pub services: Option<Changes>,
+pub struct Outputs {
+    pub services: Changes,
     pub details: watch::Receiver<Arc<Details>>,
-    pub gateways: watch::Receiver<Arc<GatewayExtension>>,
+    pub gateways: watch::Receiver<Arc<Snapshot>>,
+    pub status: watch::Receiver<Arc<SourceStatus>>,
 }
 
-/// For a source that has no additional outputs.
-impl Default for Extension {
-    fn default() -> Self {
-        let details = Details { synced: true, ..Details::default() };
-        Self {
-            services: None,
-            details: watch::channel(Arc::new(details)).1,
-            gateways: watch::channel(Arc::default()).1,
+/// The senders of [`Outputs`].
+#[derive(Default)]
+struct Senders {
+    services: Services,
+    details: watch::Sender<Arc<Details>>,
+    gateways: watch::Sender<Arc<Snapshot>>,
+    /// Feeds [`Source::gateways`]. A converting task could update it after the status.
+    released_gateways: watch::Sender<Arc<GatewayObjects>>,
+    status: watch::Sender<Arc<SourceStatus>>,
+}
+
+impl Senders {
+    fn outputs(&self) -> Outputs {
+        Outputs {
+            services: self.services.subscribe(),
+            details: self.details.subscribe(),
+            gateways: self.gateways.subscribe(),
+            status: self.status.subscribe(),
         }
+    }
+
+    fn publish_gateways(&self, snapshot: Arc<Snapshot>) {
+        publish(&self.released_gateways, snapshot.objects.clone());
+        publish(&self.gateways, snapshot);
     }
 }
 

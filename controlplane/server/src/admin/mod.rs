@@ -38,7 +38,7 @@ use portolan_core::readiness::Readiness;
 use portolan_federation::Federation;
 use portolan_federation::tls::{Credentials, Refusals};
 use portolan_kube::kube::api::mirror::Forbidden;
-use portolan_kube::source::Source;
+use portolan_kube::source::SourceStatus;
 use portolan_topology::names::{ClusterName, NodeName};
 use portolan_topology::topology::Topology;
 use portolan_xds::lrs::store::LoadStore;
@@ -69,7 +69,7 @@ pub(crate) struct Admin {
     pub(crate) liveness: Liveness,
     pub(crate) topology: watch::Receiver<Arc<Topology>>,
     pub(crate) topology_status: watch::Receiver<Arc<TopologyStatus>>,
-    pub(crate) source: Source,
+    pub(crate) source_status: watch::Receiver<Arc<SourceStatus>>,
     pub(crate) catalog: Arc<LiveCatalog>,
     pub(crate) gateways: watch::Receiver<Arc<Statuses>>,
     pub(crate) policy: PolicyService,

@@ -48,7 +48,7 @@ impl Admin {
         let mut extension = Extension { tunnels: self.federation.tunnels(), ..self.extension(&inputs) };
         extension.problems = self.problems(&inputs, &extension.overrides);
         let standing = self.federation.policy().standing().borrow().clone();
-        let mut source = self.source.status.borrow().as_ref().clone();
+        let mut source = self.source_status.borrow().as_ref().clone();
         for (kind, why) in self.forbidden.kinds().borrow().iter() {
             source.errors.entry(kind.clone()).or_insert_with(|| why.clone());
         }

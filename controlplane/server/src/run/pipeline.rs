@@ -25,13 +25,13 @@ use portolan_kube::kube::controllers::mcs::exports;
 use portolan_kube::kube::controllers::{Context, Controllers};
 use portolan_kube::source::files::FilesSource;
 use portolan_kube::source::kube::KubeSource;
-use portolan_kube::source::{self, Changes, Source, damp};
+use portolan_kube::source::{self, Outputs, damp};
 use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, NodeName, ServicePort};
 use portolan_topology::policy::PolicySet;
 use portolan_topology::service::LocalServices;
 use portolan_topology::topology::{Extension, Topology};
-use portolan_xds::gateway::{self, live::Gateways};
+use portolan_xds::gateway::live::{Gateways, Planner};
 use portolan_xds::lrs::evidence;
 use portolan_xds::lrs::store::LoadStore;
 use portolan_xds::xds::server::XdsServer;
@@ -56,10 +56,7 @@ pub(super) struct Inputs {
     pub(super) topology_extension: watch::Receiver<Arc<Extension>>,
     pub(super) topology_status: watch::Receiver<Arc<TopologyStatus>>,
     pub(super) trust_domain: Arc<str>,
-    pub(super) source: Source,
-    /// The services of `source`, with their changes.
-    services: Changes,
-    source_extension: source::Extension,
+    pub(super) source: Outputs,
     /// Set if the source is Kubernetes: the controllers then run against the same API server.
     pub(super) kubernetes: Option<(KubeConfig, watch::Receiver<Arc<Notes>>)>,
     zones: Option<NodeZones>,
@@ -90,35 +87,30 @@ impl Inputs {
         credentials.check(&trust_domain, cluster)?;
         watchers.push(Box::new(tasks::spawn_file_reader("certificate watcher", credentials.clone().keep_current())));
         let (mut kubernetes, mut zones) = (None, None);
-        let mut source_extension = source::Extension::default();
-        let source = match source {
+        let mut source = match source {
             SourceFrom::Files(folder) => {
                 let files = FilesSource::start(folder).await?;
-                let source = files.source();
-                source_extension = files.extension();
+                let source = files.outputs();
                 watchers.push(Box::new(files));
                 source
             }
             SourceFrom::Kube(kube) => {
                 let running = KubeSource::start(&kube, topology.clone(), rng);
-                let source = running.source();
-                source_extension = running.extension();
+                let source = running.outputs();
                 zones = Some(running.zones.clone());
                 kubernetes = Some((kube, running.notes()));
                 watchers.push(Box::new(running));
                 source
             }
-            SourceFrom::Given(source) => source,
+            SourceFrom::Given(source) => source.into(),
         };
-        let (source, services) = damp(source, source_extension.services.take());
+        (source.services, source.status) = damp(source.services, source.status);
         Ok(Self {
             topology,
             topology_extension,
             topology_status,
             trust_domain,
             source,
-            services,
-            source_extension,
             kubernetes,
             zones,
             _watchers: watchers,
@@ -164,8 +156,7 @@ impl Pipeline {
         shutdown: &CancellationToken,
     ) -> Self {
         let stored = portolan_core::catalog::memory::stored_services(&*disk);
-        inputs.services = source::starting::leave_out(inputs.services, stored, federation.exchange());
-        inputs.source.services = inputs.services.snapshots();
+        inputs.source.services = source::starting::leave_out(inputs.source.services, stored, federation.exchange());
         let Inputs { topology, source, .. } = &inputs;
         let loads = Arc::new(LoadStore::default());
         let (hanging_slot, hanging) = watch::channel(BTreeSet::new());
@@ -173,7 +164,7 @@ impl Pipeline {
         tasks::spawn("hanging calls", evidence::run(loads.clone(), hanging_slot)).detach();
         let streams = Streams {
             topology: topology.clone(),
-            local: source.services.clone(),
+            local: source.services.snapshots(),
             remote: federation.remote(),
             policy: loaded_policy(federation.policy(), topology.clone()),
             demand: federation.demand(),
@@ -186,16 +177,16 @@ impl Pipeline {
         let catalog = LiveCatalog::new(cluster.clone(), &streams, disk.clone(), Timestamp::now);
         let (imported, imports) = watch::channel(BTreeSet::new());
         federation.want_from(both(catalog.wanted_from(), imports));
-        let (local, remote) = (inputs.services.clone(), federation.remote_changes());
+        let (local, remote) = (source.services.clone(), federation.remote_changes());
         let catalog_task =
             tasks::spawn("catalog", catalog.clone().follow(streams, local, remote, net.clone(), shutdown.clone()));
         let readiness = Readiness::new();
-        synced(source.services.clone(), &readiness);
+        synced(source.services.snapshots(), &readiness);
         readiness.wait_for_publisher(&federation);
 
         let settings = Settings::new(options.xds.clone(), inputs.zones.clone());
         let xds = XdsServer::with(catalog.clone(), topology.clone(), cluster.clone(), settings);
-        xds.services().follow_source(options.cluster_domain.as_deref(), inputs.source_extension.details.clone());
+        xds.services().follow_source(options.cluster_domain.as_deref(), source.details.clone());
         catalog.observe(xds.services().timings().clone());
         let feedback = feedback::Inputs {
             cluster: cluster.clone(),
@@ -222,7 +213,7 @@ impl Pipeline {
         let (events, events_task) = events::start(events, shutdown.clone());
         let (nacked_slot, nacked) = watch::channel(0);
         tasks::spawn("NACK counter", local_state::count_nacked(xds.clients().clone(), nacked_slot)).detach();
-        federation.publish_services(local_state::exported(inputs.services.clone(), exports.clone()));
+        federation.publish_services(local_state::exported(source.services.clone(), exports.clone()));
         federation.publish(local_state::start(local_state::Inputs {
             exports: exports.clone(),
             demand: feedback.demand.clone(),
@@ -230,15 +221,15 @@ impl Pipeline {
             topology: topology.clone(),
             policy: federation.policy().standing(),
         }));
-        let gateways = gateway::live::Inputs {
+        let gateways = Planner {
             cluster: cluster.clone(),
             topology: topology.clone(),
             objects: source.gateways.clone(),
             catalog: catalog.clone(),
-            book: xds.gateways().clone(),
+            gateways: xds.gateways().clone(),
             services: xds.services().clone(),
-        };
-        let gateways = Gateways::start_extended(gateways, inputs.source_extension.gateways.clone());
+        }
+        .start();
         let policy = PolicyService {
             cluster: cluster.clone(),
             topology: topology.clone(),
@@ -284,7 +275,7 @@ impl Pipeline {
             cluster: self.cluster.clone(),
             node: self.node.clone(),
             topology: self.inputs.topology.clone(),
-            local: self.inputs.source.services.clone(),
+            local: self.inputs.source.services.snapshots(),
             remote: self.federation.remote(),
             exports: self.policy.exports.clone(),
             gateways: self.gateways.statuses(),

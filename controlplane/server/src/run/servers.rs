@@ -60,7 +60,7 @@ pub(super) async fn start(
         liveness: pipeline.liveness(),
         topology: inputs.topology.clone(),
         topology_status: inputs.topology_status.clone(),
-        source: inputs.source.clone(),
+        source_status: inputs.source.status.clone(),
         catalog: catalog.clone(),
         gateways: pipeline.gateways.statuses(),
         policy: pipeline.policy.clone(),

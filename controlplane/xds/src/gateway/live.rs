@@ -12,12 +12,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use portolan_core::catalog::served::{Catalog, PortRef, Query, Served};
 use portolan_core::gateway::conditions::Statuses;
-use portolan_core::gateway::extension::{Extended, Extension};
 use portolan_core::gateway::grants::Grants;
 use portolan_core::gateway::listeners::{CertificateState, Certificates};
-use portolan_core::gateway::objects::{Certificate, GROUP, GatewayObjects, ObjectName};
+use portolan_core::gateway::objects::{Certificate, GROUP, ObjectName};
 use portolan_core::gateway::plan::{Backend, GatewayPlan, Known};
-use portolan_core::gateway::planner::{Planned, plan_extended};
+use portolan_core::gateway::planner::{Planned, plan_snapshot};
+use portolan_core::gateway::snapshot::Snapshot;
 use portolan_core::tasks::changed;
 use portolan_core::tasks::{self, Tasks};
 use portolan_federation::tls::check_pair;
@@ -28,6 +28,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
+pub use super::compat::Inputs;
 use crate::resources::cache::ResourceCache;
 use crate::resources::gateway::GatewayResources;
 use crate::resources::gateway::book::{GatewayBook, ServedGateways};
@@ -37,20 +38,24 @@ const SETTLE: Duration = Duration::from_secs(30);
 /// The longest wait for a newly referenced backend. A Service created together with its route arrives later.
 const ARRIVAL: Duration = Duration::from_secs(1);
 
-/// The inputs and outputs of the gateway planner.
-pub struct Inputs {
-    /// The local cluster.
+/// The inputs of the gateway planner, and the resource caches that receive its results.
+#[doc(hidden)]
+pub struct Planner {
     pub cluster: ClusterName,
-    /// The current topology.
     pub topology: watch::Receiver<Arc<Topology>>,
-    /// The Gateway API objects.
-    pub objects: watch::Receiver<Arc<GatewayObjects>>,
-    /// Provides the state of backends.
+    pub objects: watch::Receiver<Arc<Snapshot>>,
     pub catalog: Arc<dyn Catalog>,
-    /// The gateway resource cache, which receives each gateway's resources.
-    pub book: Arc<GatewayBook>,
-    /// The service resource cache, which receives the routes of services.
+    pub gateways: Arc<GatewayBook>,
     pub services: ResourceCache,
+}
+
+impl Planner {
+    /// Starts planning. Services' RouteConfigurations are withheld until it is known which services have routes.
+    pub fn start(self) -> Gateways {
+        self.services.withhold_routes();
+        let (slot, statuses) = watch::channel(Arc::default());
+        Gateways { statuses, _task: tasks::spawn("gateway planner", run(self, slot)) }
+    }
 }
 
 /// The running gateway planner. Dropping it stops the task.
@@ -61,20 +66,6 @@ pub struct Gateways {
 }
 
 impl Gateways {
-    /// Starts the planner. Services' RouteConfigurations are withheld until it is known which services have routes.
-    #[must_use]
-    pub fn start(inputs: Inputs) -> Self {
-        Self::start_extended(inputs, watch::channel(Arc::default()).1)
-    }
-
-    /// Like [`Gateways::start`]. The source must update `extension` before the objects.
-    #[doc(hidden)]
-    pub fn start_extended(inputs: Inputs, extension: watch::Receiver<Arc<Extension>>) -> Self {
-        inputs.services.withhold_routes();
-        let (slot, statuses) = watch::channel(Arc::default());
-        Self { statuses, _task: tasks::spawn("gateway planner", run(inputs, extension, slot)) }
-    }
-
     /// The statuses of Gateways and routes.
     #[must_use]
     pub fn statuses(&self) -> watch::Receiver<Arc<Statuses>> {
@@ -82,18 +73,13 @@ impl Gateways {
     }
 }
 
-async fn run(
-    mut inputs: Inputs,
-    mut extension: watch::Receiver<Arc<Extension>>,
-    statuses: watch::Sender<Arc<Statuses>>,
-) {
+async fn run(mut inputs: Planner, statuses: watch::Sender<Arc<Statuses>>) {
     let mut stage = Stage::default();
     let mut settle = pin!(sleep(SETTLE));
     let mut withheld = true;
     loop {
         let topology = inputs.topology.borrow_and_update().clone();
         let objects = inputs.objects.borrow_and_update().clone();
-        stage.extension = extension.borrow_and_update().clone();
         // Wait for the first complete listing, because a partial one could delete resources that Envoys hold.
         if let Some(place) = topology.locality(&inputs.cluster, None).filter(|_| objects.synced) {
             let mut planned = stage.plan(&objects, inputs.catalog.as_ref(), &place);
@@ -103,7 +89,7 @@ async fn run(
             let said = Arc::new(planned.statuses.clone());
             inputs.services.replace_routes(&inputs.cluster, planned.services.clone());
             withheld = false;
-            inputs.book.replace(stage.serve(planned));
+            inputs.gateways.replace(stage.serve(planned));
             statuses.send_if_modified(|before| {
                 let differs = **before != *said;
                 *before = said;
@@ -113,7 +99,6 @@ async fn run(
         tokio::select! {
             () = changed(&mut inputs.topology) => {}
             () = changed(&mut inputs.objects) => {}
-            () = changed(&mut extension) => {}
             () = stage.news.notified() => {}
             // The listing is overdue. Serve services without routes instead of blocking their clients.
             () = settle.as_mut(), if withheld => {
@@ -126,7 +111,6 @@ async fn run(
 
 #[derive(Default)]
 struct Stage {
-    extension: Arc<Extension>,
     /// The validation result for the last seen content of each Secret.
     certificates: Certificates,
     seen: BTreeMap<ObjectName, Arc<Certificate>>,
@@ -199,7 +183,7 @@ fn known(served: &Served) -> Known {
 }
 
 impl Stage {
-    fn plan(&mut self, objects: &GatewayObjects, catalog: &dyn Catalog, place: &Locality) -> Planned {
+    fn plan(&mut self, objects: &Snapshot, catalog: &dyn Catalog, place: &Locality) -> Planned {
         self.look_at_certificates(objects);
         self.withdraw(objects);
         self.new_backends.clear();
@@ -210,7 +194,7 @@ impl Stage {
         loop {
             let of =
                 |backend: &Backend| self.backends.get(backend).map_or(Known::NotYet, |it| known(&it.slot.borrow()));
-            let planned = plan_extended(Extended { base: objects, extension: &self.extension }, &self.certificates, of);
+            let planned = plan_snapshot(objects, &self.certificates, of);
             self.backends.retain(|backend, _| planned.backends.contains(backend));
             let new: Vec<_> = planned.backends.iter().filter(|it| !self.backends.contains_key(it)).cloned().collect();
             if new.is_empty() {
@@ -233,7 +217,7 @@ impl Stage {
     }
 
     /// Validates the certificates that changed. If one is invalid, the last valid one stays in use.
-    fn look_at_certificates(&mut self, objects: &GatewayObjects) {
+    fn look_at_certificates(&mut self, objects: &Snapshot) {
         self.certificates.retain(|name, _| objects.certificates.contains_key(name));
         self.seen.retain(|name, _| objects.certificates.contains_key(name));
         for (name, certificate) in &objects.certificates {
@@ -256,7 +240,7 @@ impl Stage {
 
     /// Withdraws keys whose Secret or grant is gone, and backends that a BackendTLSPolicy covers. This also applies to
     /// gateways that are served from their last valid plan.
-    fn withdraw(&mut self, objects: &GatewayObjects) {
+    fn withdraw(&mut self, objects: &Snapshot) {
         for (name, made) in &mut self.served {
             let allowed = |secret: &ObjectName| {
                 objects.certificates.contains_key(secret)
@@ -264,7 +248,7 @@ impl Stage {
             };
             let plain_text = |Backend { service, port, .. }: &Backend| {
                 let name = ObjectName::new(service.namespace(), service.name());
-                !matches!(port, PortRef::Number(port) if self.extension.tls_policy(&name, *port).is_some())
+                !matches!(port, PortRef::Number(port) if objects.tls_policy(&name, *port).is_some())
             };
             if made.plan.withdraw_secrets(allowed) | made.plan.withdraw_backends(plain_text) {
                 made.resources = encode(&made.plan, &made.policies);
@@ -301,7 +285,7 @@ impl Stage {
 mod tests {
     use portolan_core::catalog::served::{NameScope, ServedService};
     use portolan_core::fixtures::{Told, place, served, topology};
-    use portolan_kube::fixtures::{GATEWAY, extension, objects};
+    use portolan_kube::fixtures::{GATEWAY, objects, snapshot};
 
     use super::*;
 
@@ -370,7 +354,7 @@ spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: {name}, 
         let (told, book, mut stage) = (Told::default(), GatewayBook::default(), Stage::default());
         let mut encodes = |text: &str| {
             let before = book.encodes();
-            let planned = stage.plan(&objects(text), &told, &place("a"));
+            let planned = stage.plan(&snapshot(text), &told, &place("a"));
             book.replace(stage.serve(planned));
             book.encodes() - before
         };
@@ -394,8 +378,7 @@ spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: {name}, 
         let (catalog, mut stage) = (Told::default(), Stage::default());
         catalog.say("edge.shop", &served(&["10.0.0.1:80"]));
         let mut backends = |text: &str| {
-            stage.extension = Arc::new(extension(text));
-            let planned = stage.plan(&objects(text), &catalog, &place("a"));
+            let planned = stage.plan(&snapshot(text), &catalog, &place("a"));
             stage.serve(planned);
             stage.served[&ObjectName::new("shop", "edge")].plan.upstreams().len()
         };

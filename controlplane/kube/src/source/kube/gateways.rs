@@ -8,11 +8,11 @@ use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::DynamicObject;
 use kube::runtime::watcher::Event;
-use portolan_core::gateway::extension::{BackendTlsSpec, Extension, Labels, Selectors, TlsTarget};
 use portolan_core::gateway::objects::{
     CONTROLLER, Certificate, Class, Classes, CleartextHttp2, GatewayObjects, GatewaySpec, GrantSpec, GrpcRule,
     HttpRule, Metadata, Object as GatewayObject, ObjectName, RouteSpec, TLS_SECRET,
 };
+use portolan_core::gateway::snapshot::{BackendTlsSpec, Labels, Selectors, Snapshot, TlsTarget};
 use serde::de::DeserializeOwned;
 
 use super::project::Projected;
@@ -136,8 +136,9 @@ impl Gateways {
         }
     }
 
-    /// A snapshot of all objects. `services` has the cleartext HTTP/2 ports of the local Services.
-    pub(super) fn objects<'a>(&self, services: impl Iterator<Item = (&'a Name, &'a [u16])>) -> GatewayObjects {
+    /// All objects, with the ports of BackendTLSPolicies unresolved. `services` has the cleartext HTTP/2 ports of the
+    /// local Services.
+    pub(super) fn snapshot<'a>(&self, services: impl Iterator<Item = (&'a Name, &'a [u16])>) -> Snapshot {
         let ports = |imported| {
             move |(name, ports): (&Name, &[u16])| {
                 let object = object_name(name);
@@ -147,7 +148,7 @@ impl Gateways {
         };
         let imports = self.imports.objects.iter().map(|(name, ports)| (name, ports.as_slice()));
         let classes = self.classes.objects.iter().map(|(name, class)| (name.name.to_string(), *class));
-        GatewayObjects {
+        let objects = GatewayObjects {
             synced: true,
             classes: Classes(classes.collect()),
             gateways: self.gateways.objects.iter().map(|(name, (it, _))| (object_name(name), it.clone())).collect(),
@@ -156,13 +157,10 @@ impl Gateways {
             grants: by_name(&self.grants),
             certificates: by_name(&self.secrets),
             cleartext_http2: services.flat_map(ports(false)).chain(imports.flat_map(ports(true))).collect(),
-        }
-    }
-
-    /// What [`Gateways::objects`] cannot hold. The ports of BackendTLSPolicies are not resolved yet.
-    pub(super) fn extension(&self) -> Extension {
+        };
         let policies = self.backend_tls_alpha.objects.iter().chain(&self.backend_tls.objects);
-        Extension {
+        Snapshot {
+            objects: Arc::new(objects),
             selectors: self.gateways.objects.iter().map(|(name, (_, it))| (object_name(name), it.clone())).collect(),
             namespaces: self
                 .namespaces
@@ -450,15 +448,14 @@ mod tests {
             &mut state,
             listed(|it| Update::Gateways(Seen::BackendTlsAlpha(it)), vec![object("p", backend_tls(read(policy)))]),
         );
-        assert!(state.gateways().is_some());
-        let selected = state.gateway_extension().selected(&ObjectName::new("shop", "edge"), "web");
+        let snapshot = state.gateways().unwrap();
+        let selected = snapshot.selected(&ObjectName::new("shop", "edge"), "web");
         assert_eq!(selected, Ok(["blue".to_owned()].into()));
-        let covered = |state: &State| {
-            [80, 443].map(|port| state.gateway_extension().tls_policy(&ObjectName::new("shop", "a"), port).is_some())
+        let covered = |snapshot: Snapshot| {
+            [80, 443].map(|port| snapshot.tls_policy(&ObjectName::new("shop", "a"), port).is_some())
         };
-        assert_eq!(covered(&state), [false, true]);
+        assert_eq!(covered(snapshot), [false, true]);
         take(&mut state, [Update::Service(Event::Apply(service(json!([{"name": "tls", "port": 80}]))))]);
-        assert!(state.gateways().is_some());
-        assert_eq!(covered(&state), [true, false]);
+        assert_eq!(covered(state.gateways().unwrap()), [true, false]);
     }
 }

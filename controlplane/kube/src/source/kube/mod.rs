@@ -15,9 +15,6 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use jiff::Timestamp;
-use portolan_core::catalog::details::Details;
-use portolan_core::gateway::extension::Extension as GatewayExtension;
-use portolan_core::gateway::objects::GatewayObjects;
 use portolan_core::tasks;
 use portolan_topology::names::{ClusterName, ZoneName};
 use portolan_topology::topology::Topology;
@@ -27,7 +24,7 @@ use tokio::sync::watch as slot;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::state::{State, Update, Watched};
-use super::{Extension, Services, Source, SourceStatus, publish};
+use super::{Outputs, Senders, Source, publish};
 use crate::kube::api::Notes;
 pub use crate::kube::api::config::{KubeConfig, LEASE};
 
@@ -38,7 +35,7 @@ const AT_ONCE: usize = 1024;
 #[derive(Debug)]
 pub struct KubeSource {
     source: Source,
-    extension: Extension,
+    outputs: Outputs,
     notes: slot::Receiver<Arc<Notes>>,
     /// The zone of each Node.
     #[doc(hidden)]
@@ -55,22 +52,15 @@ impl KubeSource {
     #[must_use]
     pub fn start(config: &KubeConfig, topology: slot::Receiver<Arc<Topology>>, rng: &mut StdRng) -> Self {
         let state = State::new(config.name.clone(), Watched { pods: config.pods, gateways: config.gateways });
-        let services = Services::default();
-        let (status, status_out) = slot::channel(Arc::new(state.status()));
+        let senders = Senders::default();
+        publish(&senders.status, state.status());
+        let (source, outputs) = (senders.source(), senders.outputs());
         let (notes, notes_out) = slot::channel(Arc::default());
-        let (gateways, gateways_out) = slot::channel(Arc::<GatewayObjects>::default());
-        let source = Source { services: services.subscribe().snapshots(), gateways: gateways_out, status: status_out };
-        let (details, gateway_extension) = (slot::Sender::default(), slot::Sender::default());
-        let extension = Extension {
-            services: Some(services.subscribe()),
-            details: details.subscribe(),
-            gateways: gateway_extension.subscribe(),
-        };
         let (zones, zones_out) = slot::channel(Arc::default());
-        let slots = Slots { services, gateways, status, notes, zones, details, gateway_extension };
+        let slots = Slots { senders, notes, zones };
         let updates = watch::all(config, StdRng::from_rng(rng));
         let task = tasks::spawn("Kubernetes source", run(updates, topology, config.cluster.clone(), state, slots));
-        Self { source, extension, notes: notes_out, zones: zones_out, _task: task }
+        Self { source, outputs, notes: notes_out, zones: zones_out, _task: task }
     }
 
     /// The source's outputs.
@@ -80,8 +70,8 @@ impl KubeSource {
     }
 
     #[doc(hidden)]
-    pub fn extension(&self) -> Extension {
-        self.extension.clone()
+    pub fn outputs(&self) -> Outputs {
+        self.outputs.clone()
     }
 
     /// The problems to report as Kubernetes Events.
@@ -93,13 +83,9 @@ impl KubeSource {
 
 /// The senders of the source's outputs.
 struct Slots {
-    services: Services,
-    gateways: slot::Sender<Arc<GatewayObjects>>,
-    status: slot::Sender<Arc<SourceStatus>>,
+    senders: Senders,
     notes: slot::Sender<Arc<Notes>>,
     zones: slot::Sender<Arc<HashMap<String, ZoneName>>>,
-    details: slot::Sender<Arc<Details>>,
-    gateway_extension: slot::Sender<Arc<GatewayExtension>>,
 }
 
 async fn run(
@@ -107,7 +93,7 @@ async fn run(
     mut topology: slot::Receiver<Arc<Topology>>,
     cluster: ClusterName,
     mut state: State,
-    slots: Slots,
+    Slots { senders, notes, zones }: Slots,
 ) {
     let mut updates = updates.ready_chunks(AT_ONCE);
     state.place(topology.borrow_and_update().cluster(&cluster));
@@ -130,18 +116,17 @@ async fn run(
             }
         }
         if nodes_changed {
-            publish(&slots.zones, state.node_zones().clone());
+            publish(&zones, state.node_zones().clone());
         }
-        slots.services.edit(|shown| {
+        senders.services.edit(|shown| {
             let changed = state.show(shown);
-            publish(&slots.details, state.details());
+            publish(&senders.details, state.details());
             changed
         });
-        if let Some(shown) = state.gateways() {
-            publish(&slots.gateway_extension, state.gateway_extension());
-            slots.gateways.send_replace(Arc::new(shown));
+        if let Some(snapshot) = state.gateways() {
+            senders.publish_gateways(Arc::new(snapshot));
         }
-        publish(&slots.status, state.status());
-        publish(&slots.notes, state.notes());
+        publish(&senders.status, state.status());
+        publish(&notes, state.notes());
     }
 }

@@ -8,8 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::watcher::Event;
 use portolan_core::catalog::details::Details;
-use portolan_core::gateway::extension::Extension;
-use portolan_core::gateway::objects::GatewayObjects;
+use portolan_core::gateway::snapshot::Snapshot;
 use portolan_topology::changes::{Selection, put};
 use portolan_topology::names::{ServiceId, ZoneName};
 use portolan_topology::service::LocalServices;
@@ -406,22 +405,17 @@ impl State {
     }
 
     /// The gateway inputs, if they have changed since the last call.
-    pub(super) fn gateways(&mut self) -> Option<GatewayObjects> {
+    pub(super) fn gateways(&mut self) -> Option<Snapshot> {
         if !self.gateways_synced || !std::mem::take(&mut self.gateways_changed) {
             return None;
         }
         let services = self.services.objects.iter();
-        Some(self.gateways.objects(services.map(|(name, service)| (name, service.cleartext_http2.as_slice()))))
-    }
-
-    /// What gateways need besides [`State::gateways`].
-    pub(super) fn gateway_extension(&self) -> Extension {
-        let mut extension = self.gateways.extension();
-        extension.resolve_ports(|service| {
+        let mut snapshot = self.gateways.snapshot(services.map(|(name, it)| (name, it.cleartext_http2.as_slice())));
+        snapshot.resolve_ports(|service| {
             let name = Name { namespace: Box::from(&*service.namespace), name: Box::from(&*service.name) };
             Some(&self.services.objects.get(&name)?.joined.ports[..])
         });
-        extension
+        Some(snapshot)
     }
 
     /// The details of the services as of the last call of [`State::show`].

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use portolan_core::gateway::extension::{BackendTlsSpec, Extension, Selectors};
 use portolan_core::gateway::objects::{
     CLASS, CleartextHttp2, GROUP, GatewayObjects, Metadata, Object, ObjectName, SecretObject, TLS_SECRET,
 };
+use portolan_core::gateway::snapshot::{BackendTlsSpec, Selectors, Snapshot};
 use portolan_topology::diagnostic::Report;
 use portolan_topology::document::{Document, Fields};
 use portolan_topology::names::ServiceId;
@@ -44,13 +44,13 @@ struct Port {
 
 /// Adds an object if its kind is a gateway input, and returns whether it is.
 pub(super) fn add(
-    objects: &mut GatewayObjects,
-    extension: &mut Extension,
+    snapshot: &mut Snapshot,
     version: &str,
     kind: &str,
     document: &Document,
     report: &mut Report,
 ) -> bool {
+    let objects = Arc::make_mut(&mut snapshot.objects);
     let of_api = matches!(version.strip_prefix(GROUP), Some("/v1" | "/v1beta1"));
     match kind {
         "Gateway" if of_api => match document.text_at(&["spec", "gatewayClassName"]) {
@@ -64,7 +64,7 @@ pub(super) fn add(
                 insert(&mut objects.gateways, kind, document, report);
                 if !report.has_errors() {
                     let read = document.read_into::<Object<Selectors>>(Fields::KnownWithin("selector"), report);
-                    extension.selectors.extend(read.map(|read| (read.metadata.object_name(), read.spec)));
+                    snapshot.selectors.extend(read.map(|read| (read.metadata.object_name(), read.spec)));
                 }
             }
         },
@@ -75,13 +75,13 @@ pub(super) fn add(
                 if targets.is_empty() {
                     report.error(document.span(), "the BackendTLSPolicy has no `targetRefs`");
                 }
-                extension.backend_tls.entry(metadata.object_name()).or_default().extend(targets);
+                snapshot.backend_tls.entry(metadata.object_name()).or_default().extend(targets);
             }
         }
         "Namespace" if version == "v1" => {
             if let Some(MetadataObject { metadata }) = document.read_into(Fields::Any, report) {
                 let labels = metadata.labels.into_iter().map(|(key, text)| (key, text.value));
-                extension.namespaces.insert(metadata.name.value, labels.collect());
+                snapshot.namespaces.insert(metadata.name.value, labels.collect());
             }
         }
         "Secret" if version == "v1" && document.text_at(&["type"]).is_none_or(|it| it.value != TLS_SECRET) => {}
@@ -161,15 +161,17 @@ pub fn join<'a>(
     (all, repeated)
 }
 
-/// The extensions of all files together. Of a Gateway or Namespace in several files, the first is used.
-pub(crate) fn join_extensions<'a>(manifests: impl IntoIterator<Item = &'a Manifest>, services: &Services) -> Extension {
-    let (mut all, mut of_routes) = (Extension::default(), Vec::new());
-    for manifest in manifests {
-        of_routes
-            .extend(manifest.gateways().into_iter().flat_map(|it| it.http_routes.keys().chain(it.grpc_routes.keys())));
-        let Some(Extension { selectors, namespaces, backend_tls }) = manifest.extension.as_deref().cloned() else {
-            continue;
-        };
+/// Like [`join`], for all gateway inputs. The targets of a BackendTLSPolicy in several files are combined.
+pub(crate) fn snapshot<'a>(
+    manifests: impl IntoIterator<Item = (&'a str, &'a Manifest)>,
+    services: &Services,
+    synced: bool,
+) -> (Snapshot, Vec<(String, String)>) {
+    let files: Vec<_> = manifests.into_iter().filter_map(|(file, it)| Some((file, it.gateways.as_deref()?))).collect();
+    let (objects, repeated) = join(files.iter().map(|(file, it)| (*file, &*it.objects)), synced);
+    let mut all = Snapshot { objects: Arc::new(objects), ..Snapshot::default() };
+    for (_, file) in files {
+        let Snapshot { objects: _, selectors, namespaces, backend_tls } = file.clone();
         for (gateway, selectors) in selectors {
             all.selectors.entry(gateway).or_insert(selectors);
         }
@@ -181,14 +183,14 @@ pub(crate) fn join_extensions<'a>(manifests: impl IntoIterator<Item = &'a Manife
         }
     }
     // As in an API server, each namespace exists and has its name as a label.
-    for route in of_routes {
+    for route in all.objects.http_routes.keys().chain(all.objects.grpc_routes.keys()) {
         all.namespaces.entry(route.namespace.to_string()).or_default();
     }
     for (name, labels) in &mut all.namespaces {
         labels.insert("kubernetes.io/metadata.name".to_owned(), name.clone());
     }
     all.resolve_ports(|name| Some(&services.get(&ServiceId::new(&*name.name, &*name.namespace).ok()?)?.ports[..]));
-    all
+    (all, repeated)
 }
 
 fn merge<T>(all: &mut BTreeMap<ObjectName, Arc<T>>, more: &BTreeMap<ObjectName, Arc<T>>) -> Vec<ObjectName> {

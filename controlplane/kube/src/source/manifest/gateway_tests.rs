@@ -1,9 +1,9 @@
 //! Manifests in, plans and conditions out.
 
 mod conditions;
-mod extension;
 mod mesh;
 mod order;
+mod selectors_and_tls;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,8 +1,8 @@
-//! What gateways need besides [`GatewayObjects`]: namespace selectors and BackendTLSPolicies. Programs construct
-//! `GatewayObjects` with struct literals, so it cannot get new fields.
+//! The state of a cluster's Gateway API objects, as a source publishes it and the planner reads it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
+use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::core::{Selector, SelectorExt};
@@ -13,8 +13,10 @@ use super::objects::{GatewayObjects, ObjectName};
 
 pub type Labels = BTreeMap<String, String>;
 
+/// All inputs of the planner. New ones go here, because programs construct [`GatewayObjects`] with struct literals.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Extension {
+pub struct Snapshot {
+    pub objects: Arc<GatewayObjects>,
     /// By Gateway.
     pub selectors: BTreeMap<ObjectName, Selectors>,
     /// The labels of each namespace.
@@ -23,18 +25,11 @@ pub struct Extension {
     pub backend_tls: BTreeMap<ObjectName, Vec<TlsTarget>>,
 }
 
-/// The objects together with their extension.
-#[derive(Debug, Clone, Copy)]
-pub struct Extended<'a> {
-    pub base: &'a GatewayObjects,
-    pub extension: &'a Extension,
-}
-
-impl Deref for Extended<'_> {
+impl Deref for Snapshot {
     type Target = GatewayObjects;
 
     fn deref(&self) -> &GatewayObjects {
-        self.base
+        &self.objects
     }
 }
 
@@ -96,7 +91,7 @@ pub struct TlsTarget {
     port: Option<u16>,
 }
 
-impl Extension {
+impl Snapshot {
     /// Looks up the ports that BackendTLSPolicies name, in the Services that `ports_of` finds.
     pub fn resolve_ports<'a>(&mut self, ports_of: impl Fn(&ObjectName) -> Option<&'a [Port]>) {
         for (policy, targets) in &mut self.backend_tls {
