@@ -23,7 +23,7 @@ spec:
 
 /// Parses a manifest into objects that are marked as synced.
 pub fn snapshot(text: &str) -> Snapshot {
-    let (manifest, warnings) = manifest::parse("m.yaml", text).unwrap_or_else(|refused| panic!("{refused}"));
+    let (manifest, warnings) = manifest::parse("m.yaml", text).unwrap_or_else(|errors| panic!("{errors}"));
     assert!(warnings.is_empty(), "{warnings:?}");
     let (services, _) = manifest::join([("m.yaml", &manifest)], &BTreeMap::new());
     manifest::gateway::snapshot([("m.yaml", &manifest)], &services, true).0

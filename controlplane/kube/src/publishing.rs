@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_only_node_waits_for_nobody_but_gives_way_to_another() {
+    async fn the_only_replica_does_not_wait_but_yields_to_another() {
         let node = NodeName::new("portolan-0").unwrap();
         let us = identity(&node, 7);
         let begun = first(true);

@@ -24,7 +24,7 @@ pub type Certificates = BTreeMap<ObjectName, CertificateState>;
 
 /// A listener with its validation results.
 #[derive(Debug)]
-pub(super) struct Judged<'a> {
+pub(super) struct ValidatedListener<'a> {
     pub(super) listener: &'a Listener,
     pub(super) hostname: Hostname,
     pub(super) tls: bool,
@@ -41,16 +41,16 @@ pub(super) struct Judged<'a> {
     conflict: Option<Fault>,
 }
 
-impl Judged<'_> {
+impl ValidatedListener<'_> {
     /// Whether the listener holds its port and hostname. This does not require a certificate.
-    pub(super) fn has_place(&self) -> bool {
+    pub(super) fn holds_port(&self) -> bool {
         self.accepted.is_none() && self.conflict.is_none()
     }
 
     /// Whether the listener is sent to Envoys. They may still hold a valid certificate from before this process
     /// started.
     pub(super) fn is_served(&self) -> bool {
-        self.is_programmed() || (self.has_place() && !self.broken.is_empty())
+        self.is_programmed() || (self.holds_port() && !self.broken.is_empty())
     }
 
     /// The Secrets that Envoys request. Envoy waits for all of them, so invalid ones are listed only if none is valid.
@@ -64,7 +64,7 @@ impl Judged<'_> {
 
     /// Whether the listener holds its port and hostname and, for TLS, has a certificate.
     pub(super) fn is_programmed(&self) -> bool {
-        self.has_place() && (!self.tls || !self.certificates.is_empty())
+        self.holds_port() && (!self.tls || !self.certificates.is_empty())
     }
 
     /// Whether the listener is programmed and all of its references resolve.
@@ -125,17 +125,17 @@ pub(super) fn whole(spec: &GatewaySpec, class: Class) -> Result<Option<IpAddr>, 
 }
 
 /// Validates the listeners of the Gateway `name`.
-pub(super) fn judge<'a>(
+pub(super) fn validate<'a>(
     name: &ObjectName,
     spec: &'a GatewaySpec,
     certificates: &Certificates,
     objects: &Snapshot,
-) -> Vec<Judged<'a>> {
-    let mut judged: Vec<Judged<'a>> = Vec::new();
+) -> Vec<ValidatedListener<'a>> {
+    let mut validated: Vec<ValidatedListener<'a>> = Vec::new();
     for listener in &spec.listeners {
         let mut this = alone(name, listener, certificates, objects);
         // A rejected listener does not reserve its port or hostname.
-        let earlier = judged.iter().filter(|other| other.has_place() && other.listener.port == listener.port);
+        let earlier = validated.iter().filter(|other| other.holds_port() && other.listener.port == listener.port);
         for other in earlier {
             let of = &other.listener.name;
             if other.tls != this.tls {
@@ -146,9 +146,9 @@ pub(super) fn judge<'a>(
                 this.conflict = Some(Fault::new("HostnameConflict", message));
             }
         }
-        judged.push(this);
+        validated.push(this);
     }
-    judged
+    validated
 }
 
 fn alone<'a>(
@@ -156,8 +156,8 @@ fn alone<'a>(
     listener: &'a Listener,
     certificates: &Certificates,
     objects: &Snapshot,
-) -> Judged<'a> {
-    let mut judged = Judged {
+) -> ValidatedListener<'a> {
+    let mut validated = ValidatedListener {
         listener,
         hostname: Hostname::Any,
         tls: listener.protocol == "HTTPS",
@@ -171,68 +171,75 @@ fn alone<'a>(
         conflict: None,
     };
     match Hostname::read(listener.hostname.as_deref()) {
-        Ok(hostname) => judged.hostname = hostname,
-        Err(message) => judged.accepted = Some(Fault::new("UnsupportedValue", message)),
+        Ok(hostname) => validated.hostname = hostname,
+        Err(message) => validated.accepted = Some(Fault::new("UnsupportedValue", message)),
     }
     match listener.protocol.as_str() {
         "HTTP" if listener.tls.is_some() => {
-            judged.accepted = Some(Fault::new("UnsupportedValue", "`tls` is not allowed on an HTTP listener"));
+            validated.accepted = Some(Fault::new("UnsupportedValue", "`tls` is not allowed on an HTTP listener"));
         }
         "HTTP" => {}
-        "HTTPS" => judge_tls(gateway, &mut judged, certificates, &Grants(objects)),
+        "HTTPS" => validate_tls(gateway, &mut validated, certificates, &Grants(objects)),
         other => {
             let message = format!("the protocol `{other}` is not supported yet: expected HTTP or HTTPS");
-            judged.accepted = Some(Fault::new("UnsupportedProtocol", message));
+            validated.accepted = Some(Fault::new("UnsupportedProtocol", message));
         }
     }
     let namespaces = listener.allowed_routes.namespaces.as_ref();
     match namespaces.and_then(|namespaces| namespaces.from.as_deref()).unwrap_or("Same") {
         "Same" => {}
-        "All" => judged.namespaces = None,
+        "All" => validated.namespaces = None,
         "Selector" => match objects.selected(gateway, &listener.name) {
-            Ok(selected) => judged.namespaces = Some(selected),
-            Err(message) => judged.accepted = Some(Fault::new("UnsupportedValue", message)),
+            Ok(selected) => validated.namespaces = Some(selected),
+            Err(message) => validated.accepted = Some(Fault::new("UnsupportedValue", message)),
         },
-        other => judged.accepted = Some(Fault::unsupported(&format!("allowing routes from namespaces by `{other}`"))),
+        other => {
+            validated.accepted = Some(Fault::unsupported(&format!("allowing routes from namespaces by `{other}`")))
+        }
     }
-    judge_kinds(&mut judged);
-    judged
+    validate_kinds(&mut validated);
+    validated
 }
 
-fn judge_kinds(judged: &mut Judged<'_>) {
+fn validate_kinds(validated: &mut ValidatedListener<'_>) {
     let known = [RouteKind::Http, RouteKind::Grpc];
-    let wanted = &judged.listener.allowed_routes.kinds;
+    let wanted = &validated.listener.allowed_routes.kinds;
     if wanted.is_empty() {
-        judged.kinds = known.into();
+        validated.kinds = known.into();
     }
     for kind in wanted {
         let ours = kind.group.as_deref().is_none_or(|group| group == GROUP);
         match known.into_iter().find(|known| ours && known.name() == kind.kind) {
-            Some(known) => drop(judged.kinds.insert(known)),
+            Some(known) => drop(validated.kinds.insert(known)),
             None => {
                 let message = format!("routes of kind `{}` cannot attach to this listener", kind.kind);
-                judged.resolved = Some(Fault::new("InvalidRouteKinds", message));
+                validated.resolved = Some(Fault::new("InvalidRouteKinds", message));
             }
         }
     }
 }
 
-fn judge_tls(gateway: &ObjectName, judged: &mut Judged<'_>, certificates: &Certificates, grants: &Grants<'_>) {
-    let Some(tls) = &judged.listener.tls else {
-        judged.resolved = Some(Fault::new("InvalidCertificateRef", "an HTTPS listener requires `tls`"));
+fn validate_tls(
+    gateway: &ObjectName,
+    validated: &mut ValidatedListener<'_>,
+    certificates: &Certificates,
+    grants: &Grants<'_>,
+) {
+    let Some(tls) = &validated.listener.tls else {
+        validated.resolved = Some(Fault::new("InvalidCertificateRef", "an HTTPS listener requires `tls`"));
         return;
     };
     if let Some(mode) = tls.mode.as_deref().filter(|mode| *mode != "Terminate") {
-        judged.accepted = Some(Fault::unsupported(&format!("the TLS mode `{mode}`")));
+        validated.accepted = Some(Fault::unsupported(&format!("the TLS mode `{mode}`")));
     }
     if tls.frontend_validation.is_some() {
-        judged.accepted = Some(Fault::unsupported("`frontendValidation`"));
+        validated.accepted = Some(Fault::unsupported("`frontendValidation`"));
     }
     if let Some(option) = tls.options.keys().next() {
-        judged.accepted = Some(Fault::unsupported(&format!("the TLS option `{option}`")));
+        validated.accepted = Some(Fault::unsupported(&format!("the TLS option `{option}`")));
     }
     if tls.certificate_refs.is_empty() {
-        judged.resolved = Some(Fault::new("InvalidCertificateRef", "`certificateRefs` is empty"));
+        validated.resolved = Some(Fault::new("InvalidCertificateRef", "`certificateRefs` is empty"));
     }
     for reference in &tls.certificate_refs {
         let group = reference.group.as_deref().unwrap_or_default();
@@ -249,19 +256,19 @@ fn judge_tls(gateway: &ObjectName, judged: &mut Judged<'_>, certificates: &Certi
             match certificates.get(&name) {
                 None => Some(invalid(format!("Secret {name} of type kubernetes.io/tls not found"))),
                 Some(CertificateState::Usable(certificate)) => {
-                    judged.certificates.insert(name, certificate.clone());
+                    validated.certificates.insert(name, certificate.clone());
                     None
                 }
                 Some(CertificateState::Broken(why, last)) => {
                     let fault = invalid(format!("the Secret {name}: {why}"));
                     match last {
-                        Some(last) => drop(judged.certificates.insert(name, last.clone())),
-                        None => drop(judged.broken.insert(name)),
+                        Some(last) => drop(validated.certificates.insert(name, last.clone())),
+                        None => drop(validated.broken.insert(name)),
                     }
                     Some(fault)
                 }
             }
         };
-        judged.resolved = judged.resolved.take().or(fault);
+        validated.resolved = validated.resolved.take().or(fault);
     }
 }

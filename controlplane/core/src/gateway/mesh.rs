@@ -12,7 +12,7 @@ use super::backends::{Access, IMPORT};
 use super::conditions::{Fault, ParentStatus, Statuses, condition};
 use super::objects::{GROUP, HeaderModifier, Object, ObjectName, ParentRef, RouteKind, RouteSpec};
 use super::plan::{Action, Attachment, Backend, Forward, Known, Matching, RoutePlan, ServiceRoute, ServiceRoutes};
-use super::route::{JudgedRoute, judge_route};
+use super::route::{ValidatedRoute, validate_route};
 use super::rules::{AnyRule, Rank, Rule, RuleAction};
 use super::snapshot::Snapshot;
 use crate::catalog::served::{NameScope, PortRef};
@@ -41,13 +41,13 @@ struct Making {
 struct Entry {
     rank: Rank,
     /// Breaks ties in rank: the indexes of the route, the rule and the match.
-    place: (usize, usize, usize),
+    position: (usize, usize, usize),
     route: ServiceRoute,
 }
 
 impl Making {
     fn done(mut self) -> ServiceRoutes {
-        self.entries.sort_by(|a, b| a.rank.cmp(&b.rank).then(a.place.cmp(&b.place)));
+        self.entries.sort_by(|a, b| a.rank.cmp(&b.rank).then(a.position.cmp(&b.position)));
         ServiceRoutes {
             attached: self.attached.into_iter().map(|(_, attachment)| attachment).collect(),
             routes: self.entries.into_iter().map(|entry| entry.route).collect(),
@@ -70,25 +70,25 @@ fn attach_all<R: AnyRule>(
 ) {
     let mut by_age: Vec<_> = routes.iter().collect();
     by_age.sort_by_key(|(_, route)| route.metadata.seniority());
-    for (place, (name, route)) in by_age.into_iter().enumerate() {
+    for (position, (name, route)) in by_age.into_iter().enumerate() {
         let parents: Vec<_> = route.spec.parent_refs.iter().filter(|parent| is_service(parent)).collect();
         if parents.is_empty() {
             continue;
         }
-        let judged = judge_route(name, &route.spec, objects, Access::Open, known);
-        let steered = steered(&route.spec, &judged);
-        let told = parents.into_iter().map(|parent| {
+        let validated = validate_route(name, &route.spec, objects, Access::Open, known);
+        let steered = steered(&route.spec, &validated);
+        let parent_statuses = parents.into_iter().map(|parent| {
             let accepted = read(name, parent, known).and_then(|parent| {
                 let rules = steered.as_ref().map_err(Clone::clone)?;
-                attach(R::KIND, place, &parent, rules, known, services)
+                attach(R::KIND, position, &parent, rules, known, services)
             });
             let accepted = condition("Accepted", accepted.err().as_ref());
-            let resolved = condition("ResolvedRefs", judged.resolved.as_ref());
+            let resolved = condition("ResolvedRefs", validated.resolved.as_ref());
             let observed_generation = route.metadata.generation;
             ParentStatus { parent: parent.clone(), observed_generation, conditions: vec![accepted, resolved] }
         });
-        let told: Vec<_> = told.collect();
-        statuses.routes.entry((R::KIND, name.clone())).or_default().extend(told);
+        let parent_statuses: Vec<_> = parent_statuses.collect();
+        statuses.routes.entry((R::KIND, name.clone())).or_default().extend(parent_statuses);
     }
 }
 
@@ -135,13 +135,13 @@ fn read(route: &ObjectName, parent: &ParentRef, known: &dyn Fn(&Backend) -> Know
 }
 
 /// Pairs each rule with its forwarding action. Fails if the route needs a proxy.
-fn steered<'a, R>(spec: &RouteSpec<R>, judged: &'a JudgedRoute) -> Result<Vec<(&'a Rule, &'a Forward)>, Fault> {
+fn steered<'a, R>(spec: &RouteSpec<R>, validated: &'a ValidatedRoute) -> Result<Vec<(&'a Rule, &'a Forward)>, Fault> {
     if !spec.hostnames.is_empty() {
         return Err(unsupported(
             "`hostnames` is not supported with a Service parent: clients call the Service by its own name",
         ));
     }
-    let rules = judged.rules.as_ref().map_err(Clone::clone)?;
+    let rules = validated.rules.as_ref().map_err(Clone::clone)?;
     rules.iter().map(|rule| steer(rule).map(|forward| (rule, forward))).collect()
 }
 
@@ -172,7 +172,7 @@ fn steer(rule: &Rule) -> Result<&Forward, Fault> {
 
 fn attach(
     kind: RouteKind,
-    place: usize,
+    position: usize,
     parent: &Parent,
     rules: &[(&Rule, &Forward)],
     known: &dyn Fn(&Backend) -> Known,
@@ -200,7 +200,7 @@ fn attach(
             };
             making.entries.push(Entry {
                 rank: rank.clone(),
-                place: (place, rule_at, match_at),
+                position: (position, rule_at, match_at),
                 route: ServiceRoute { attachment: *attachment, plan, pending },
             });
         }

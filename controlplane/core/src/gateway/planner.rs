@@ -11,13 +11,13 @@ use super::backends::Access;
 pub use super::compat::plan;
 use super::conditions::{Condition, Fault, GatewayStatus, ParentStatus, Statuses, condition};
 use super::hostname::Hostname;
-use super::listeners::{Certificates, Judged, judge, whole};
+use super::listeners::{Certificates, ValidatedListener, validate, whole};
 use super::mesh;
 use super::objects::{Class, GROUP, GatewaySpec, Object, ObjectName, ParentRef, RouteKind, RouteSpec};
 use super::plan::{
     Action, Backend, Forward, GatewayPlan, Known, Matching, PortPlan, RoutePlan, ServiceRoutes, Site, TlsSite,
 };
-use super::route::{JudgedRoute, judge_route};
+use super::route::{ValidatedRoute, validate_route};
 use super::rules::{AnyRule, Rank, Rule, RuleAction, redirect_at};
 use super::snapshot::Snapshot;
 
@@ -77,7 +77,7 @@ struct Gateway<'a> {
     name: &'a ObjectName,
     generation: Option<i64>,
     address: Result<Option<std::net::IpAddr>, Fault>,
-    listeners: Vec<Judged<'a>>,
+    listeners: Vec<ValidatedListener<'a>>,
     /// Indexed like `listeners`.
     entries: Vec<Vec<Entry>>,
 }
@@ -88,7 +88,7 @@ struct Entry {
     host: Hostname,
     rank: Rank,
     /// Breaks ties in rank: the indexes of the route, the rule and the match.
-    place: (usize, usize, usize),
+    position: (usize, usize, usize),
     route: RoutePlan,
 }
 
@@ -100,17 +100,17 @@ impl<'a> Gateway<'a> {
         certificates: &Certificates,
         objects: &Snapshot,
     ) -> Self {
-        let listeners = judge(name, &object.spec, certificates, objects);
+        let listeners = validate(name, &object.spec, certificates, objects);
         let entries = listeners.iter().map(|_| Vec::new()).collect();
         Self { name, generation: object.metadata.generation, address: whole(&object.spec, class), listeners, entries }
     }
 
     fn status(&self) -> GatewayStatus {
-        let programmed = self.listeners.iter().any(Judged::is_programmed);
+        let programmed = self.listeners.iter().any(ValidatedListener::is_programmed);
         let none = || Fault::new("Invalid", "the Gateway has no valid listener");
         let accepted = match &self.address {
             Err(fault) => condition("Accepted", Some(fault)),
-            Ok(_) if self.listeners.iter().all(Judged::is_valid) => condition("Accepted", None),
+            Ok(_) if self.listeners.iter().all(ValidatedListener::is_valid) => condition("Accepted", None),
             Ok(_) if programmed => Condition::holds("Accepted", "ListenersNotValid"),
             Ok(_) => {
                 let none = Fault::new("ListenersNotValid", "the Gateway has no valid listener");
@@ -121,7 +121,7 @@ impl<'a> Gateway<'a> {
         GatewayStatus {
             observed_generation: self.generation,
             conditions: vec![accepted, condition("Programmed", fault.as_ref())],
-            listeners: self.listeners.iter().map(Judged::status).collect(),
+            listeners: self.listeners.iter().map(ValidatedListener::status).collect(),
         }
     }
 
@@ -129,16 +129,16 @@ impl<'a> Gateway<'a> {
         let address = *self.address.as_ref().ok()?;
         let mut ports: BTreeMap<u16, PortPlan> = BTreeMap::new();
         let mut certificates = BTreeMap::new();
-        let served = self.listeners.iter().zip(&self.entries).filter(|(judged, _)| judged.is_served());
-        for (judged, entries) in served {
-            let port = judged.listener.port;
-            certificates.extend(judged.certificates.clone());
-            if judged.tls {
+        let served = self.listeners.iter().zip(&self.entries).filter(|(validated, _)| validated.is_served());
+        for (validated, entries) in served {
+            let port = validated.listener.port;
+            certificates.extend(validated.certificates.clone());
+            if validated.tls {
                 let site = TlsSite {
-                    listener: judged.listener.name.clone(),
-                    hostname: judged.hostname.clone(),
-                    certificates: judged.secrets(),
-                    site: site(&judged.hostname, entries, &[]),
+                    listener: validated.listener.name.clone(),
+                    hostname: validated.hostname.clone(),
+                    certificates: validated.secrets(),
+                    site: site(&validated.hostname, entries, &[]),
                 };
                 match ports.entry(port).or_insert_with(|| PortPlan::Https(Vec::new())) {
                     PortPlan::Https(sites) => sites.push(site),
@@ -149,12 +149,12 @@ impl<'a> Gateway<'a> {
                 let narrower = self.listeners.iter().filter(|other| {
                     other.is_served()
                         && other.listener.port == port
-                        && other.hostname != judged.hostname
-                        && judged.hostname.covers(&other.hostname)
+                        && other.hostname != validated.hostname
+                        && validated.hostname.covers(&other.hostname)
                 });
                 let narrower: Vec<_> = narrower.map(|other| &other.hostname).collect();
                 match ports.entry(port).or_insert_with(|| PortPlan::Http(Site::default())) {
-                    PortPlan::Http(all) => all.hosts.extend(site(&judged.hostname, entries, &narrower).hosts),
+                    PortPlan::Http(all) => all.hosts.extend(site(&validated.hostname, entries, &narrower).hosts),
                     PortPlan::Https(_) => {}
                 }
             }
@@ -167,7 +167,7 @@ impl<'a> Gateway<'a> {
             }
         }
         // A listener that lacks only its Secret or grant is not a spec error, so it is removed even if it is the last.
-        let sound = self.listeners.iter().any(Judged::has_place);
+        let sound = self.listeners.iter().any(ValidatedListener::holds_port);
         sound.then(|| GatewayPlan { name: self.name.clone(), address, ports, certificates })
     }
 }
@@ -181,7 +181,7 @@ fn site(listener: &Hostname, entries: &[Entry], narrower: &[&Hostname]) -> Site 
         let mut entries: Vec<&Entry> = entries.iter().filter(|entry| entry.host.covers(host)).collect();
         entries.sort_by(|a, b| {
             let narrowness = a.host.narrowness().cmp(&b.host.narrowness());
-            narrowness.then(a.rank.cmp(&b.rank)).then(a.place.cmp(&b.place))
+            narrowness.then(a.rank.cmp(&b.rank)).then(a.position.cmp(&b.position))
         });
         entries.into_iter().map(|entry| entry.route.clone()).collect()
     };
@@ -197,15 +197,15 @@ fn attach_all<R: AnyRule>(
 ) {
     let mut by_age: Vec<_> = routes.iter().collect();
     by_age.sort_by_key(|(_, route)| route.metadata.seniority());
-    for (place, (name, route)) in by_age.into_iter().enumerate() {
+    for (position, (name, route)) in by_age.into_iter().enumerate() {
         let parents: Vec<_> =
             route.spec.parent_refs.iter().filter(|parent| gateways.contains_key(&gateway_of(name, parent))).collect();
         if parents.iter().any(|parent| is_gateway(parent)) {
-            let judged = judge_route(name, &route.spec, objects, Access::ByGrant, known);
-            let told = parents.into_iter().filter(|parent| is_gateway(parent)).filter_map(|parent| {
+            let validated = validate_route(name, &route.spec, objects, Access::ByGrant, known);
+            let parent_statuses = parents.into_iter().filter(|parent| is_gateway(parent)).filter_map(|parent| {
                 let gateway = gateways.get_mut(&gateway_of(name, parent))?;
-                let accepted = attach::<R>(name, place, parent, &judged, gateway).err();
-                let resolved = condition("ResolvedRefs", judged.resolved.as_ref());
+                let accepted = attach::<R>(name, position, parent, &validated, gateway).err();
+                let resolved = condition("ResolvedRefs", validated.resolved.as_ref());
                 let conditions = vec![condition("Accepted", accepted.as_ref()), resolved];
                 Some(ParentStatus {
                     parent: parent.clone(),
@@ -213,8 +213,8 @@ fn attach_all<R: AnyRule>(
                     conditions,
                 })
             });
-            let told = told.collect();
-            statuses.routes.insert((R::KIND, name.clone()), told);
+            let parent_statuses = parent_statuses.collect();
+            statuses.routes.insert((R::KIND, name.clone()), parent_statuses);
         }
     }
 }
@@ -230,13 +230,13 @@ fn gateway_of(route: &ObjectName, parent: &ParentRef) -> ObjectName {
 
 fn attach<R: AnyRule>(
     name: &ObjectName,
-    place: usize,
+    position: usize,
     parent: &ParentRef,
-    judged: &JudgedRoute,
+    validated: &ValidatedRoute,
     gateway: &mut Gateway<'_>,
 ) -> Result<(), Fault> {
     let of = gateway.name;
-    let named = |listener: &Judged<'_>| {
+    let named = |listener: &ValidatedListener<'_>| {
         parent.section_name.as_ref().is_none_or(|section| *section == listener.listener.name)
             && parent.port.is_none_or(|port| port == listener.listener.port)
     };
@@ -254,8 +254,8 @@ fn attach<R: AnyRule>(
         let message = format!("the Gateway {of} allows no {} from namespace {}", R::KIND.name(), name.namespace);
         return Err(Fault::new("NotAllowedByListeners", message));
     }
-    let hostnames = judged.hostnames.as_ref().map_err(Clone::clone)?;
-    let rules = judged.rules.as_ref().map_err(Clone::clone)?;
+    let hostnames = validated.hostnames.as_ref().map_err(Clone::clone)?;
+    let rules = validated.rules.as_ref().map_err(Clone::clone)?;
     let any = [Hostname::Any];
     let hostnames = if hostnames.is_empty() { &any[..] } else { hostnames };
     let mut attached = false;
@@ -273,11 +273,11 @@ fn attach<R: AnyRule>(
         for (rule_at, rule) in rules.iter().enumerate() {
             for (match_at, (rank, matching)) in rule.matches.iter().enumerate() {
                 let route = route_plan(rule, matching, port, tls);
-                let place = (place * 2 + kind, rule_at, match_at);
+                let position = (position * 2 + kind, rule_at, match_at);
                 gateway.entries[at].extend(hosts.iter().map(|host| Entry {
                     host: host.clone(),
                     rank: rank.clone(),
-                    place,
+                    position,
                     route: route.clone(),
                 }));
             }

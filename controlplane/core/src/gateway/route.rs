@@ -9,7 +9,7 @@ use super::rules::{AnyRule, Rule, RuleAction};
 use super::snapshot::Snapshot;
 
 /// A route's validation results, which apply to all of its parents.
-pub(super) struct JudgedRoute {
+pub(super) struct ValidatedRoute {
     /// The route's hostnames.
     pub(super) hostnames: Result<Vec<Hostname>, Fault>,
     /// The route's rules.
@@ -19,25 +19,25 @@ pub(super) struct JudgedRoute {
 }
 
 /// Validates the route `name`. `known` looks up a backend's state.
-pub(super) fn judge_route<R: AnyRule>(
+pub(super) fn validate_route<R: AnyRule>(
     name: &ObjectName,
     spec: &RouteSpec<R>,
     objects: &Snapshot,
     access: Access,
     known: &dyn Fn(&Backend) -> Known,
-) -> JudgedRoute {
+) -> ValidatedRoute {
     let hostnames = spec.hostnames.iter().map(|host| Hostname::read(Some(host)));
     let hostnames = hostnames.collect::<Result<Vec<_>, _>>().map_err(|message| Fault::new("UnsupportedValue", message));
     let mut resolved = None;
     let rules = spec.rules.iter().map(|rule| {
-        let mut judged = rule.judge()?;
-        if let RuleAction::Forward(forward) = &mut judged.action {
+        let mut validated = rule.validate()?;
+        if let RuleAction::Forward(forward) = &mut validated.action {
             let (found, fault) = shares((R::KIND, name), rule.backend_refs(), objects, access, known);
             forward.shares = found;
             resolved = resolved.take().or(fault);
         }
-        Ok(judged)
+        Ok(validated)
     });
     let rules = rules.collect();
-    JudgedRoute { hostnames, rules, resolved }
+    ValidatedRoute { hostnames, rules, resolved }
 }

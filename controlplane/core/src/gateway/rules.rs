@@ -54,7 +54,7 @@ pub(super) trait AnyRule {
     const KIND: RouteKind;
 
     /// Validates the rule.
-    fn judge(&self) -> Result<Rule, Fault>;
+    fn validate(&self) -> Result<Rule, Fault>;
 
     /// The rule's backend references.
     fn backend_refs(&self) -> &[BackendRef];
@@ -63,7 +63,7 @@ pub(super) trait AnyRule {
 impl AnyRule for HttpRule {
     const KIND: RouteKind = RouteKind::Http;
 
-    fn judge(&self) -> Result<Rule, Fault> {
+    fn validate(&self) -> Result<Rule, Fault> {
         if self.retry.is_some() {
             return Err(Fault::unsupported("`retry`"));
         }
@@ -88,7 +88,7 @@ impl AnyRule for HttpRule {
 impl AnyRule for GrpcRule {
     const KIND: RouteKind = RouteKind::Grpc;
 
-    fn judge(&self) -> Result<Rule, Fault> {
+    fn validate(&self) -> Result<Rule, Fault> {
         if self.session_persistence.is_some() {
             return Err(Fault::unsupported("`sessionPersistence`"));
         }

@@ -31,11 +31,11 @@ const REMEMBERED: usize = 10_000;
 /// Publishes warning Events. Clones share one queue.
 #[derive(Debug, Clone)]
 pub struct Events {
-    queue: Option<mpsc::Sender<Said>>,
+    queue: Option<mpsc::Sender<Notice>>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-struct Said {
+struct Notice {
     about: ObjectReference,
     reason: &'static str,
     note: String,
@@ -61,7 +61,7 @@ impl Events {
     pub fn warn(&self, about: ObjectReference, reason: &'static str, note: impl Into<String>) {
         if let Some(queue) = &self.queue {
             // Dropping the Event is safe, because persistent problems are reported again.
-            let _ = queue.try_send(Said::new(about, reason, note.into()));
+            let _ = queue.try_send(Notice::new(about, reason, note.into()));
         }
     }
 
@@ -69,12 +69,12 @@ impl Events {
     pub(super) async fn warn_in_turn(&self, about: ObjectReference, reason: &'static str, note: &str) {
         if let Some(queue) = &self.queue {
             // The queue closes only at shutdown.
-            let _ = queue.send(Said::new(about, reason, note.to_owned())).await;
+            let _ = queue.send(Notice::new(about, reason, note.to_owned())).await;
         }
     }
 }
 
-impl Said {
+impl Notice {
     fn new(about: ObjectReference, reason: &'static str, mut note: String) -> Self {
         if note.len() > LONGEST_NOTE {
             note.truncate(note.floor_char_boundary(LONGEST_NOTE - "…".len()));
@@ -84,14 +84,14 @@ impl Said {
     }
 }
 
-async fn publish(client: Client, reporter: Reporter, mut queue: mpsc::Receiver<Said>) {
+async fn publish(client: Client, reporter: Reporter, mut queue: mpsc::Receiver<Notice>) {
     let mut memory = Memory::default();
     let mut failing = false;
-    while let Some(said) = queue.recv().await {
-        if !memory.is_news(&said, Instant::now()) {
+    while let Some(notice) = queue.recv().await {
+        if !memory.is_news(&notice, Instant::now()) {
             continue;
         }
-        let Said { about, reason, note } = said;
+        let Notice { about, reason, note } = notice;
         let event = Event {
             type_: EventType::Warning,
             reason: reason.to_owned(),
@@ -121,24 +121,24 @@ async fn publish(client: Client, reporter: Reporter, mut queue: mpsc::Receiver<S
 /// The deduplication cache: when each Event was last published.
 #[derive(Default)]
 struct Memory {
-    said: HashMap<(String, &'static str, String), Instant>,
+    notice: HashMap<(String, &'static str, String), Instant>,
 }
 
 impl Memory {
-    fn is_news(&mut self, said: &Said, now: Instant) -> bool {
-        if self.said.len() >= REMEMBERED {
-            self.said.retain(|_, at| now.duration_since(*at) < AGAIN_AFTER);
-            if self.said.len() >= REMEMBERED {
-                self.said.clear();
+    fn is_news(&mut self, notice: &Notice, now: Instant) -> bool {
+        if self.notice.len() >= REMEMBERED {
+            self.notice.retain(|_, at| now.duration_since(*at) < AGAIN_AFTER);
+            if self.notice.len() >= REMEMBERED {
+                self.notice.clear();
             }
         }
-        let ObjectReference { kind, namespace, name, uid, .. } = &said.about;
+        let ObjectReference { kind, namespace, name, uid, .. } = &notice.about;
         let about = [kind, namespace, name, uid].map(|part| part.as_deref().unwrap_or_default()).join("/");
-        let key = (about, said.reason, said.note.clone());
-        match self.said.get(&key) {
+        let key = (about, notice.reason, notice.note.clone());
+        match self.notice.get(&key) {
             Some(at) if now.duration_since(*at) < AGAIN_AFTER => false,
             _ => {
-                self.said.insert(key, now);
+                self.notice.insert(key, now);
                 true
             }
         }
@@ -149,27 +149,27 @@ impl Memory {
 mod tests {
     use super::*;
 
-    fn said(name: &str, note: &str) -> Said {
+    fn notice(name: &str, note: &str) -> Notice {
         let about = ObjectReference { name: Some(name.to_owned()), ..ObjectReference::default() };
-        Said { about, reason: "Invalid", note: note.to_owned() }
+        Notice { about, reason: "Invalid", note: note.to_owned() }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_same_of_the_same_object_is_said_once_in_ten_minutes() {
+    async fn the_same_event_of_an_object_is_published_once_in_ten_minutes() {
         let (mut memory, start) = (Memory::default(), Instant::now());
-        assert!(memory.is_news(&said("a", "x"), start));
-        assert!(!memory.is_news(&said("a", "x"), start + Duration::from_secs(599)));
-        assert!(memory.is_news(&said("b", "x"), start) && memory.is_news(&said("a", "y"), start));
-        assert!(memory.is_news(&said("a", "x"), start + AGAIN_AFTER));
+        assert!(memory.is_news(&notice("a", "x"), start));
+        assert!(!memory.is_news(&notice("a", "x"), start + Duration::from_secs(599)));
+        assert!(memory.is_news(&notice("b", "x"), start) && memory.is_news(&notice("a", "y"), start));
+        assert!(memory.is_news(&notice("a", "x"), start + AGAIN_AFTER));
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_is_remembered_is_bounded() {
         let (mut memory, start) = (Memory::default(), Instant::now());
         for number in 0..3 * REMEMBERED {
-            memory.is_news(&said(&number.to_string(), "x"), start);
+            memory.is_news(&notice(&number.to_string(), "x"), start);
         }
-        assert!(memory.said.len() <= REMEMBERED);
+        assert!(memory.notice.len() <= REMEMBERED);
     }
 
     #[test]

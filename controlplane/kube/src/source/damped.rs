@@ -53,11 +53,11 @@ fn with_held(status: &Arc<SourceStatus>, damper: &Damper) -> Arc<SourceStatus> {
     let mut status = status.clone();
     for (service, address) in damper.held() {
         let held = format!("{address} is flapping and is temporarily treated as not ready");
-        let told = Arc::make_mut(&mut status).warnings.entry(service.to_string()).or_default();
-        if !told.is_empty() {
-            told.push('\n');
+        let warning = Arc::make_mut(&mut status).warnings.entry(service.to_string()).or_default();
+        if !warning.is_empty() {
+            warning.push('\n');
         }
-        told.push_str(&held);
+        warning.push_str(&held);
     }
     status
 }

@@ -205,14 +205,14 @@ struct Read {
 async fn look(mut read: Read, folder: PathBuf, files: Selection<String>) -> Read {
     // Reading and parsing block. A panic there is a bug, and is propagated.
     let looked = tokio::task::spawn_blocking(move || {
-        let refused = match files.keys().and_then(|names| read.lister.reread(&folder, names)) {
+        let rejected = match files.keys().and_then(|names| read.lister.reread(&folder, names)) {
             Some(files) => read.state.take_some(files),
             None => {
                 read.state.take(read.lister.list(&folder).map_err(|error| format!("{}: {error}", folder.display())))
             }
         };
-        for refused in refused {
-            tracing::warn!("{refused}\nThe last valid content remains in effect.");
+        for rejected in rejected {
+            tracing::warn!("{rejected}\nThe last valid content remains in effect.");
         }
         read
     });

@@ -100,24 +100,24 @@ impl Folder {
         self.error = None;
         self.listed = true;
         self.files.values_mut().for_each(|file| file.listed = false);
-        let (mut changed, refused) = self.look(listing);
+        let (mut changed, rejected) = self.look(listing);
         if self.files.extract_if(.., |_, file| !file.listed).count() > 0 {
             self.noted.retain(|name| self.files.contains_key(name));
             changed = None;
         }
         self.rejoin(changed);
-        refused
+        rejected
     }
 
     /// Like [`Folder::take`], for some of the files.
     pub(super) fn take_some(&mut self, files: Listing<'_>) -> Vec<String> {
-        let (changed, refused) = self.look(files);
+        let (changed, rejected) = self.look(files);
         self.rejoin(changed);
-        refused
+        rejected
     }
 
     fn look(&mut self, files: Listing<'_>) -> (Option<ChangedSlices>, Vec<String>) {
-        let (mut changed, mut refused) = (Some(ChangedSlices::new()), Vec::new());
+        let (mut changed, mut rejected) = (Some(ChangedSlices::new()), Vec::new());
         for (name, content) in files {
             let file = self.files.entry(name.as_str().into()).or_default();
             file.listed = true;
@@ -130,12 +130,12 @@ impl Folder {
                 _ => changed = None,
             }
             if file.error != error_before {
-                refused.extend(file.error.clone().map(String::from));
+                rejected.extend(file.error.clone().map(String::from));
             }
             self.noted.remove(name.as_str());
             self.noted.extend((file.error.is_some() || !file.warnings.is_empty()).then(|| name.into()));
         }
-        (changed, refused)
+        (changed, rejected)
     }
 
     /// Rebuilds the services whose slices have `changed`, or all services if it is `None`.
@@ -260,7 +260,7 @@ fn read(path: &str, bytes: &[u8], has_content: bool) -> Result<(Manifest, Box<[S
     if has_content && text.trim().is_empty() {
         return Err(format!("{path}: the file is empty; delete the file to remove its objects"));
     }
-    let (manifest, warnings) = manifest::parse(path, &text).map_err(|refused| refused.to_string())?;
+    let (manifest, warnings) = manifest::parse(path, &text).map_err(|rejected| rejected.to_string())?;
     Ok((manifest, warnings.iter().map(ToString::to_string).collect()))
 }
 
@@ -290,8 +290,8 @@ mod tests {
         folder.take(listing(&[("a.yaml", &service("a")), ("b.yaml", &service("b"))]));
         assert!(folder.services().synced);
         for broken in ["kind: [", "", "kind: Service", "\u{0}"] {
-            let refused = folder.take(listing(&[("a.yaml", broken), ("b.yaml", &service("c"))]));
-            assert_eq!(refused.len(), 1, "{broken:?}");
+            let rejected = folder.take(listing(&[("a.yaml", broken), ("b.yaml", &service("c"))]));
+            assert_eq!(rejected.len(), 1, "{broken:?}");
             assert_eq!(names(&folder), ["a.shop", "c.shop"]);
             assert!(folder.status().errors["m/a.yaml"].starts_with("m/a.yaml"), "{broken:?}");
             // The error is logged once, and stays in the status until it is fixed.
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_in_two_files_counts_once_and_is_told_of() {
+    fn an_object_in_two_files_counts_once_and_is_reported() {
         let mut folder = Folder::new("m".into());
         folder.take(listing(&[("a.yaml", &service("a")), ("b.yaml", &service("a"))]));
         assert_eq!(names(&folder), ["a.shop"]);

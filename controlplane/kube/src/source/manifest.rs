@@ -24,8 +24,8 @@ use serde::Deserialize;
 
 use super::details::{self, Routing, Unapplied};
 use super::objects::{
-    Family, NODE_ZONE, Place, Places, SERVICE_NAME, Service, Settings, Slice, SliceEndpoint, SlicePort, Surroundings,
-    health, is_tcp, port_name, port_number,
+    Family, Location, Locations, NODE_ZONE, SERVICE_NAME, Service, Settings, Slice, SliceEndpoint, SlicePort,
+    Surroundings, health, is_tcp, port_name, port_number,
 };
 
 /// The objects of one file. There may be thousands of files with one or two objects each, so this uses boxed slices,
@@ -51,7 +51,7 @@ struct Reader {
     pods: BTreeMap<ObjectName, Settings>,
     nodes: BTreeMap<ObjectName, ZoneName>,
     gateways: Snapshot,
-    places: Places,
+    locations: Locations,
 }
 
 impl From<Reader> for Manifest {
@@ -71,7 +71,7 @@ pub fn parse(file: &str, text: &str) -> Result<(Manifest, Vec<Warning>), Diagnos
     let documents = document::parse(file, text).or_else(|_| document::parse(file, &unread::blanked(text)))?;
     let mut objects = Reader::default();
     let mut warnings = Vec::new();
-    let mut refused: Option<Diagnostics> = None;
+    let mut all_errors: Option<Diagnostics> = None;
     for document in documents.into_iter().flat_map(Document::items) {
         let mut report = document.report();
         match (document.text_at(&["apiVersion"]).map(|version| version.value), document.kind()) {
@@ -95,14 +95,14 @@ pub fn parse(file: &str, text: &str) -> Result<(Manifest, Vec<Warning>), Diagnos
         }
         match report.finish() {
             Ok(more) => warnings.extend(more),
-            Err(mistakes) => match &mut refused {
-                Some(refused) => refused.append(mistakes),
-                None => refused = Some(mistakes),
+            Err(errors) => match &mut all_errors {
+                Some(all_errors) => all_errors.append(errors),
+                None => all_errors = Some(errors),
             },
         }
     }
-    match refused {
-        Some(refused) => Err(refused),
+    match all_errors {
+        Some(all_errors) => Err(all_errors),
         None => Ok((objects.into(), warnings)),
     }
 }
@@ -146,7 +146,10 @@ pub(super) fn join_all<'a>(manifests: impl IntoIterator<Item = (&'a str, &'a Man
         }
     }
     let around = Surroundings {
-        pods: pods.iter().map(|(it, said)| ((it.namespace.to_string(), it.name.to_string()), said.clone())).collect(),
+        pods: pods
+            .iter()
+            .map(|(it, settings)| ((it.namespace.to_string(), it.name.to_string()), settings.clone()))
+            .collect(),
         nodes: nodes.iter().map(|(it, zone)| (it.name.to_string(), zone.clone())).collect(),
     };
     let mut slices: Vec<&Slice> = slices.into_iter().map(|(_, slice)| slice).collect();
@@ -215,8 +218,8 @@ impl<'a> Files<'a> {
             let is_repeated = key(object) == key(first);
             if is_repeated {
                 let ((namespace, name), owner) = (key(object), self.manifests[*owner].0);
-                let told = format!("duplicate {kind} {namespace}/{name}; the one in {owner} is used");
-                self.repeated.push((self.manifests[*file].0.to_owned(), told));
+                let warning = format!("duplicate {kind} {namespace}/{name}; the one in {owner} is used");
+                self.repeated.push((self.manifests[*file].0.to_owned(), warning));
             }
             is_repeated
         });
@@ -247,8 +250,8 @@ impl Metadata {
     fn settings(&self, report: &mut Report) -> Settings {
         let texts = self.annotations.iter().map(|(key, text)| (key.as_str(), text.value.as_str()));
         let label = |key: &str| self.labels.get(key).map(|text| text.value.as_str());
-        let (settings, mistakes) = Settings::read(texts, &label);
-        for (key, wrong) in mistakes {
+        let (settings, errors) = Settings::read(texts, &label);
+        for (key, wrong) in errors {
             report.error(self.annotations.get(key).map_or(self.name.span, |text| text.span), format!("{key}: {wrong}"));
         }
         settings
@@ -387,8 +390,8 @@ impl Reader {
             "IPv4" => Family::V4,
             "IPv6" => Family::V6,
             "FQDN" => {
-                let told = "an EndpointSlice of type FQDN is ignored: xDS clients support only IP addresses";
-                report.warning(object.address_type.span, told);
+                let warning = "an EndpointSlice of type FQDN is ignored: xDS clients support only IP addresses";
+                report.warning(object.address_type.span, warning);
                 return;
             }
             other => {
@@ -406,7 +409,7 @@ impl Reader {
         let mut endpoints = Vec::with_capacity(object.endpoints.len());
         let mut hosts = Vec::new();
         for given in object.endpoints.iter() {
-            let Some(endpoint) = given.read(family, document.span(), &mut self.places, report) else { continue };
+            let Some(endpoint) = given.read(family, document.span(), &mut self.locations, report) else { continue };
             hosts.extend(given.hostname.as_deref().map(|host| (host.into(), endpoint.address)));
             endpoints.push(endpoint);
         }
@@ -459,7 +462,13 @@ impl Manifest {
 }
 
 impl EndpointObject {
-    fn read(&self, family: Family, whole: Span, places: &mut Places, report: &mut Report) -> Option<SliceEndpoint> {
+    fn read(
+        &self,
+        family: Family,
+        whole: Span,
+        locations: &mut Locations,
+        report: &mut Report,
+    ) -> Option<SliceEndpoint> {
         // All addresses of an endpoint belong to one Pod, and Kubernetes lets consumers use only the first.
         let Some(text) = self.addresses.first() else {
             report.error(whole, "an endpoint of this EndpointSlice has no address");
@@ -490,7 +499,7 @@ impl EndpointObject {
         let pod = self.target_ref.as_ref().filter(|target| target.kind.as_deref() == Some("Pod"));
         let pod = pod.and_then(|target| target.name.as_deref().map(Into::into));
         let node = self.node_name.as_deref().filter(|_| zone.is_none()).map(Into::into);
-        Some(SliceEndpoint { address, health, place: places.shared(Place { zone, node }), pod })
+        Some(SliceEndpoint { address, health, location: locations.shared(Location { zone, node }), pod })
     }
 }
 

@@ -62,7 +62,7 @@ impl Settings {
         labels: &Labels<'a>,
     ) -> (Self, Vec<(&'a str, String)>) {
         let mut settings = Self::default();
-        let mut mistakes = Vec::new();
+        let mut errors = Vec::new();
         for (key, text) in annotations {
             let read = match key.strip_prefix(PREFIX) {
                 None => continue,
@@ -73,10 +73,10 @@ impl Settings {
                 Some(unknown) => Err(unknown_annotation(unknown)),
             };
             if let Err(wrong) = read {
-                mistakes.push((key, wrong));
+                errors.push((key, wrong));
             }
         }
-        (settings, mistakes)
+        (settings, errors)
     }
 
     /// Whether no setting is present.
@@ -181,33 +181,33 @@ pub(super) struct SlicePort {
 pub(super) struct SliceEndpoint {
     pub address: IpAddr,
     pub health: Health,
-    pub place: Arc<Place>,
+    pub location: Arc<Location>,
     /// The Pod behind it.
     pub pod: Option<Box<str>>,
 }
 
 /// Where an endpoint runs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) struct Place {
+pub(super) struct Location {
     /// The zone given in the slice.
     pub zone: Option<ZoneName>,
     /// Its Node, if the slice names no zone.
     pub node: Option<Box<str>>,
 }
 
-/// Interns places, because most endpoints share theirs with others.
+/// Interns locations, because most endpoints share theirs with others.
 #[derive(Debug, Default)]
-pub(super) struct Places(BTreeSet<Arc<Place>>);
+pub(super) struct Locations(BTreeSet<Arc<Location>>);
 
-impl Places {
-    /// The shared instance that equals `place`.
-    pub(super) fn shared(&mut self, place: Place) -> Arc<Place> {
-        if let Some(known) = self.0.get(&place) {
+impl Locations {
+    /// The shared instance that equals `location`.
+    pub(super) fn shared(&mut self, location: Location) -> Arc<Location> {
+        if let Some(known) = self.0.get(&location) {
             return known.clone();
         }
-        let place = Arc::new(place);
-        self.0.insert(place.clone());
-        place
+        let location = Arc::new(location);
+        self.0.insert(location.clone());
+        location
     }
 }
 
@@ -228,8 +228,8 @@ impl Surroundings {
     }
 
     fn zone(&self, endpoint: &SliceEndpoint) -> Option<ZoneName> {
-        let of_node = || self.nodes.get(endpoint.place.node.as_deref()?).cloned();
-        endpoint.place.zone.clone().or_else(of_node)
+        let of_node = || self.nodes.get(endpoint.location.node.as_deref()?).cloned();
+        endpoint.location.zone.clone().or_else(of_node)
     }
 
     /// Joins a Service with its slices.
@@ -247,19 +247,19 @@ impl Surroundings {
 
     /// The capacity of an endpoint of weight 1. If the Service sets none, it is the lowest capacity among its Pods.
     fn capacity(&self, service: &Service, slices: &[&Slice]) -> Option<NonZeroU32> {
-        let least = || self.said(service, slices).filter_map(|pod| pod.capacity).min();
+        let least = || self.pod_settings(service, slices).filter_map(|pod| pod.capacity).min();
         service.settings.capacity.or_else(least)
     }
 
     /// The warm-up period, of which xDS has only one per service. If the Service sets none, it is the longest among its
     /// Pods.
     fn warmup(&self, service: &Service, slices: &[&Slice]) -> Option<Duration> {
-        let longest = || self.said(service, slices).filter_map(|pod| pod.warmup).max();
+        let longest = || self.pod_settings(service, slices).filter_map(|pod| pod.warmup).max();
         service.settings.warmup.or_else(longest)
     }
 
     /// The settings of the Pods in a service's slices.
-    fn said(&self, service: &Service, slices: &[&Slice]) -> impl Iterator<Item = &Settings> {
+    fn pod_settings(&self, service: &Service, slices: &[&Slice]) -> impl Iterator<Item = &Settings> {
         slices.iter().flat_map(|slice| &slice.endpoints).filter_map(|endpoint| self.pod(service, endpoint))
     }
 
@@ -357,21 +357,18 @@ mod tests {
     #[test]
     fn annotations_are_read_or_named() {
         let read = |key: &'static str, text: &'static str| {
-            let (settings, mistakes) = Settings::read([("other/weight", "x"), (key, text)], &|_| None);
-            (settings.weight.map(NonZeroU32::get), settings.capacity.map(NonZeroU32::get), mistakes)
+            let (settings, errors) = Settings::read([("other/weight", "x"), (key, text)], &|_| None);
+            (settings.weight.map(NonZeroU32::get), settings.capacity.map(NonZeroU32::get), errors)
         };
         assert_eq!(read("portolan.dev/weight", "20"), (Some(20), None, vec![]));
         assert_eq!(read("portolan.dev/capacity", " 250 "), (None, Some(250), vec![]));
         for hostile in ["-1", "0", "1e30", "abc", "", "1.5", "NaN", "99999999999999999999", "1001"] {
-            let (weight, _, mistakes) = read("portolan.dev/weight", hostile);
-            assert_eq!((weight, mistakes.len()), (None, 1), "{hostile}");
-            assert_eq!(mistakes[0].1, format!("`{hostile}` is not a whole number from 1 to 1000"));
+            let (weight, _, errors) = read("portolan.dev/weight", hostile);
+            assert_eq!((weight, errors.len()), (None, 1), "{hostile}");
+            assert_eq!(errors[0].1, format!("`{hostile}` is not a whole number from 1 to 1000"));
         }
-        let (.., mistakes) = read("portolan.dev/wieght", "1");
-        assert_eq!(
-            mistakes,
-            [("portolan.dev/wieght", "unknown annotation; did you mean `portolan.dev/weight`?".into())]
-        );
+        let (.., errors) = read("portolan.dev/wieght", "1");
+        assert_eq!(errors, [("portolan.dev/wieght", "unknown annotation; did you mean `portolan.dev/weight`?".into())]);
         let long = "9".repeat(10_000).leak();
         assert!(read("portolan.dev/weight", long).2[0].1.len() < 120);
     }
@@ -379,20 +376,20 @@ mod tests {
     #[test]
     fn a_warm_up_is_a_duration() {
         let read = |text: &'static str| {
-            let (settings, mistakes) = Settings::read([("portolan.dev/warmup", text)], &|_| None);
-            (settings.warmup.map(|warmup| warmup.as_secs()), mistakes.into_iter().map(|(_, wrong)| wrong).next())
+            let (settings, errors) = Settings::read([("portolan.dev/warmup", text)], &|_| None);
+            (settings.warmup.map(|warmup| warmup.as_secs()), errors.into_iter().map(|(_, wrong)| wrong).next())
         };
         assert_eq!(read("90s"), (Some(90), None));
         assert_eq!(read(" 1h "), (Some(3600), None));
         for hostile in ["0s", "-5s", "2h", "60", "1e9s", "soon", "", "99999999999999999999h"] {
-            let (warmup, mistake) = read(hostile);
+            let (warmup, error) = read(hostile);
             let wanted = format!("`{hostile}` is not a duration such as `30s` or `2m`, above 0s and up to 1h");
-            assert_eq!((warmup, mistake), (None, Some(wanted)));
+            assert_eq!((warmup, error), (None, Some(wanted)));
         }
     }
 
     #[test]
-    fn a_shard_is_what_the_label_says_that_is_named() {
+    fn a_shard_is_the_value_of_the_named_label() {
         let long = "x".repeat(64).leak();
         let labels = |key: &str| match key {
             "region" => Some("eu"),
@@ -401,8 +398,8 @@ mod tests {
             _ => None,
         };
         let read = |text: &'static str| {
-            let (settings, mistakes) = Settings::read([("portolan.dev/shard-label", text)], &labels);
-            (settings.shard, mistakes.into_iter().map(|(_, wrong)| wrong).next())
+            let (settings, errors) = Settings::read([("portolan.dev/shard-label", text)], &labels);
+            (settings.shard, errors.into_iter().map(|(_, wrong)| wrong).next())
         };
         assert_eq!(read("region"), (Some("eu".into()), None));
         assert_eq!(read("zone"), (None, Some("it has no label `zone`".to_owned())));
@@ -443,7 +440,7 @@ mod tests {
                 .map(|address| SliceEndpoint {
                     address: address.parse().unwrap(),
                     health: Health::Ready,
-                    place: Arc::default(),
+                    location: Arc::default(),
                     pod: None,
                 })
                 .into(),
@@ -463,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pods_weight_beats_its_services_and_a_nodes_zone_stands_in_for_a_missing_one() {
+    fn a_pods_weight_overrides_its_services_and_a_nodes_zone_replaces_a_missing_one() {
         let weight = |number| NonZeroU32::new(number).unwrap();
         let zone: ZoneName = "z-1".parse().unwrap();
         let big = Settings { weight: Some(weight(8)), shard: Some("eu".into()), ..Settings::default() };
@@ -486,7 +483,7 @@ mod tests {
         let endpoint = |last, pod: &str, node: Option<&str>| SliceEndpoint {
             address: IpAddr::from([10, 1, 0, last]),
             health: Health::Ready,
-            place: Place { zone: None, node: node.map(Into::into) }.into(),
+            location: Location { zone: None, node: node.map(Into::into) }.into(),
             pod: Some(pod.into()),
         };
         let slice = Slice {
@@ -522,7 +519,7 @@ mod tests {
         let endpoint = |last, pod: &str| SliceEndpoint {
             address: IpAddr::from([10, 1, 0, last]),
             health: Health::Ready,
-            place: Arc::default(),
+            location: Arc::default(),
             pod: Some(pod.into()),
         };
         let slice = Slice {
@@ -542,7 +539,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_warm_up_of_the_pods_stands_in_for_that_of_the_service() {
+    fn the_longest_warm_up_of_the_pods_is_the_default_for_the_service() {
         let warmup = |seconds| Settings { warmup: Some(Duration::from_secs(seconds)), ..Settings::default() };
         let pods = [("a", 20), ("b", 30), ("of-another", 90)];
         let pods = pods.map(|(name, seconds)| (("shop".to_owned(), name.to_owned()), warmup(seconds)));
@@ -550,7 +547,7 @@ mod tests {
         let endpoint = |last, pod: &str| SliceEndpoint {
             address: IpAddr::from([10, 1, 0, last]),
             health: Health::Ready,
-            place: Arc::default(),
+            location: Arc::default(),
             pod: Some(pod.into()),
         };
         let slice = Slice {

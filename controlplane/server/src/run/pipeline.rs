@@ -36,7 +36,7 @@ use portolan_xds::lrs::evidence;
 use portolan_xds::lrs::store::LoadStore;
 use portolan_xds::xds::server::XdsServer;
 use portolan_xds::xds_common::Settings;
-use portolan_xds::xds_common::place::NodeZones;
+use portolan_xds::xds_common::locality::NodeZones;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

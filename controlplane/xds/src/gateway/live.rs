@@ -81,18 +81,18 @@ async fn run(mut inputs: Planner, statuses: watch::Sender<Arc<Statuses>>) {
         let topology = inputs.topology.borrow_and_update().clone();
         let objects = inputs.objects.borrow_and_update().clone();
         // Wait for the first complete listing, because a partial one could delete resources that Envoys hold.
-        if let Some(place) = topology.locality(&inputs.cluster, None).filter(|_| objects.synced) {
-            let mut planned = stage.plan(&objects, inputs.catalog.as_ref(), &place);
+        if let Some(client) = topology.locality(&inputs.cluster, None).filter(|_| objects.synced) {
+            let mut planned = stage.plan(&objects, inputs.catalog.as_ref(), &client);
             if !withheld && stage.wait_for_new_backends().await {
-                planned = stage.plan(&objects, inputs.catalog.as_ref(), &place);
+                planned = stage.plan(&objects, inputs.catalog.as_ref(), &client);
             }
-            let said = Arc::new(planned.statuses.clone());
+            let latest = Arc::new(planned.statuses.clone());
             inputs.services.replace_routes(&inputs.cluster, planned.services.clone());
             withheld = false;
             inputs.gateways.replace(stage.serve(planned));
             statuses.send_if_modified(|before| {
-                let differs = **before != *said;
-                *before = said;
+                let differs = **before != *latest;
+                *before = latest;
                 differs
             });
         }
@@ -117,7 +117,7 @@ struct Stage {
     backends: BTreeMap<Backend, Followed>,
     /// The catalog watches of the backends that the last plan added.
     new_backends: Vec<watch::Receiver<Served>>,
-    place: Option<Locality>,
+    client: Option<Locality>,
     served: BTreeMap<ObjectName, Made>,
     /// Notified when a backend's state or policy changes.
     news: Arc<Notify>,
@@ -153,9 +153,9 @@ struct Followed {
 }
 
 impl Followed {
-    fn new(catalog: &dyn Catalog, backend: &Backend, place: &Locality, news: &Arc<Notify>) -> Self {
+    fn new(catalog: &dyn Catalog, backend: &Backend, client: &Locality, news: &Arc<Notify>) -> Self {
         let Backend { service, port, scope } = backend.clone();
-        let slot = catalog.watch(Query { service, port, scope, client: place.clone() });
+        let slot = catalog.watch(Query { service, port, scope, client: client.clone() });
         let (mut follower, news) = (slot.clone(), news.clone());
         // Read the baseline before spawning, so that a change before the task first runs still triggers planning.
         let look = |served: &Served| (known(served), policy(served));
@@ -183,13 +183,13 @@ fn known(served: &Served) -> Known {
 }
 
 impl Stage {
-    fn plan(&mut self, objects: &Snapshot, catalog: &dyn Catalog, place: &Locality) -> Planned {
+    fn plan(&mut self, objects: &Snapshot, catalog: &dyn Catalog, client: &Locality) -> Planned {
         self.look_at_certificates(objects);
         self.withdraw(objects);
         self.new_backends.clear();
-        if self.place.as_ref() != Some(place) {
+        if self.client.as_ref() != Some(client) {
             self.backends.clear();
-            self.place = Some(place.clone());
+            self.client = Some(client.clone());
         }
         loop {
             let of =
@@ -201,7 +201,7 @@ impl Stage {
                 return planned;
             }
             for backend in new {
-                let followed = Followed::new(catalog, &backend, place, &self.news);
+                let followed = Followed::new(catalog, &backend, client, &self.news);
                 self.new_backends.push(followed.slot.clone());
                 self.backends.insert(backend, followed);
             }
@@ -291,17 +291,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_backend_that_comes_before_its_follower_has_begun_is_news() {
-        let (told, news) = (Told::default(), Arc::new(Notify::new()));
-        told.say("checkout.shop", &Served::Absent);
+        let (catalog, news) = (Told::default(), Arc::new(Notify::new()));
+        catalog.say("checkout.shop", &Served::Absent);
         let backend =
             Backend { service: "checkout.shop".parse().unwrap(), port: PortRef::First, scope: NameScope::Federation };
-        let followed = Followed::new(&told, &backend, &place("a"), &news);
+        let followed = Followed::new(&catalog, &backend, &place("a"), &news);
         // The watch task has not run yet when the first change arrives.
-        for (says, found) in
+        for (state, found) in
             [(Served::Absent, Known::Absent), (served(&["10.0.0.1:80"]), Known::Present), (served(&[]), Known::Idle)]
         {
             if found != Known::Absent {
-                told.say("checkout.shop", &says);
+                catalog.say("checkout.shop", &state);
                 let planned = tokio::time::timeout(Duration::from_secs(5), news.notified()).await;
                 planned.expect("the plan is made anew");
             }
@@ -351,25 +351,25 @@ spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: {name}, 
 
     #[tokio::test]
     async fn a_change_encodes_what_it_concerns_and_nothing_else() {
-        let (told, book, mut stage) = (Told::default(), GatewayBook::default(), Stage::default());
+        let (catalog, book, mut stage) = (Told::default(), GatewayBook::default(), Stage::default());
         let mut encodes = |text: &str| {
             let before = book.encodes();
-            let planned = stage.plan(&snapshot(text), &told, &place("a"));
+            let planned = stage.plan(&snapshot(text), &catalog, &place("a"));
             book.replace(stage.serve(planned));
             book.encodes() - before
         };
         let (one, both) = (gateway("edge"), [gateway("edge"), gateway("inner")].join("---"));
         assert_eq!(encodes(&one), 1, "the listener: of its routes nothing can be said yet");
-        told.say("edge.shop", &served(&["10.0.0.1:80"]));
+        catalog.say("edge.shop", &served(&["10.0.0.1:80"]));
         assert_eq!(encodes(&one), 2, "and the routes");
-        told.say("edge.shop", &served(&["10.0.0.2:80"]));
+        catalog.say("edge.shop", &served(&["10.0.0.2:80"]));
         assert_eq!(encodes(&one), 0, "endpoints are no part of a gateway");
-        told.say("inner.shop", &served(&["10.0.0.3:80"]));
+        catalog.say("inner.shop", &served(&["10.0.0.3:80"]));
         assert_eq!(encodes(&both), 2, "one gateway comes, and the other stays as it is");
         let Served::Present(service) = served(&["10.0.0.2:80"]) else { panic!("it is there") };
         let policy = EffectivePolicy { timeout: Some(Duration::from_secs(9)), ..EffectivePolicy::default() };
         let service = ServedService { policy: Arc::new(policy), ..(*service).clone() };
-        told.say("edge.shop", &Served::Present(Arc::new(service)));
+        catalog.say("edge.shop", &Served::Present(Arc::new(service)));
         assert_eq!(encodes(&both), 2, "a policy holds for the routes that lead to its service");
     }
 

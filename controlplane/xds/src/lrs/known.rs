@@ -55,7 +55,7 @@ mod tests {
             warmup: None,
         };
         let local = LocalServices { synced: true, services: [(own.id.clone(), Arc::new(own))].into() };
-        let told = RemoteService { ports: Vec::new(), zones: BTreeMap::new(), export: None };
+        let gossiped = RemoteService { ports: Vec::new(), zones: BTreeMap::new(), export: None };
         let name: ClusterName = "use1-b".parse().unwrap();
         let other = RemoteCluster {
             name: name.clone(),
@@ -65,7 +65,7 @@ mod tests {
             version: (1, 1),
             topology_hash: None,
             policy: None,
-            services: [(service("told.shop"), told)].into(),
+            services: [(service("told.shop"), gossiped)].into(),
             demand: BTreeMap::new(),
             nacked: None,
         };

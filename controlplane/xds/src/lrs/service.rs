@@ -32,8 +32,8 @@ use crate::resources::name::ResourceName;
 use crate::xds_common::Settings;
 use crate::xds_common::budget::Account;
 use crate::xds_common::counters::Counters;
+use crate::xds_common::locality::NodeLocality;
 use crate::xds_common::misuse::ANONYMOUS;
-use crate::xds_common::place::Place;
 use crate::xds_common::principal::Principal;
 
 /// Metrics with longer names are ignored.
@@ -95,13 +95,15 @@ impl LoadReports {
     fn client(&self, node: &Node, principal: &Principal, account: Account) -> Client {
         let identity = Identity::of(principal, self.topology.borrow().name.as_str(), &self.settings.options);
         let caller = self.feed.as_ref().map(|feed| feed.caller(node, identity));
-        Client { place: Place::of(node, principal), reporter: self.store.reporter_of(account), caller }
+        Client { node_locality: NodeLocality::of(node, principal), reporter: self.store.reporter_of(account), caller }
     }
 
     /// Processes a request. `None` means that none came for [`QUIET`]: gRPC sends no reports while it makes no calls.
     fn take(&self, client: &mut Client, request: Option<&LoadStatsRequest>) {
         let topology = self.topology.borrow().clone();
-        let Some(source) = client.place.locality(&topology, &self.cluster, &self.settings.zones) else { return };
+        let Some(source) = client.node_locality.locality(&topology, &self.cluster, &self.settings.zones) else {
+            return;
+        };
         let mut calls = Vec::new();
         if let Some(request) = request {
             let reports = self.read(request, &source, &topology, &mut calls);
@@ -169,7 +171,7 @@ impl LoadReports {
 
 /// The client of one stream.
 struct Client {
-    place: Place,
+    node_locality: NodeLocality,
     reporter: Reporter,
     caller: Option<Caller>,
 }
@@ -238,8 +240,8 @@ fn named(stats: &[EndpointLoadMetricStats]) -> impl Iterator<Item = (&str, u64, 
 }
 
 /// Keeps the valid server metrics. Servers and clients can send arbitrary names and values.
-fn metrics<'a>(told: impl Iterator<Item = (&'a str, u64, f64)>) -> Vec<(String, MetricSum)> {
-    let sane = told.filter(|(name, requests, total)| {
+fn metrics<'a>(reported: impl Iterator<Item = (&'a str, u64, f64)>) -> Vec<(String, MetricSum)> {
+    let sane = reported.filter(|(name, requests, total)| {
         !name.is_empty() && name.len() <= MAX_METRIC_NAME && *requests > 0 && total.is_finite()
     });
     sane.map(|(name, requests, total)| (name.to_owned(), MetricSum { requests, total })).collect()

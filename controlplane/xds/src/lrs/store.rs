@@ -395,7 +395,7 @@ impl Series {
         };
         for (name, (window, _)) in &self.metrics {
             let mut sum = MetricSum::default();
-            window.recent(now).for_each(|told| sum.add(told));
+            window.recent(now).for_each(|reported| sum.add(reported));
             if sum.requests > 0 {
                 load.metrics.insert(name.clone(), sum);
             }
@@ -514,7 +514,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_told_late_does_not_count_as_that_of_a_new_clients_short_time() {
+    async fn a_late_report_is_not_attributed_to_a_new_clients_short_interval() {
         let store = Arc::new(LoadStore::default());
         let (mut new, mut late) = (store.reporter(), store.reporter());
         new.report([(key("a", "b"), issued(200), EVERY)]);
@@ -601,7 +601,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn endpoints_stand_apart_and_count_once() {
+    async fn endpoints_are_kept_separately_and_count_once() {
         let store = Arc::new(LoadStore::default());
         let mut client = store.reporter();
         client.report([(key("a", "b"), issued(20), EVERY)]);
@@ -614,16 +614,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_servers_say_is_summed_over_the_window() {
+    async fn server_metrics_are_summed_over_the_window() {
         let store = Arc::new(LoadStore::default());
         let mut client = store.reporter();
-        let told = |requests, total| Report {
+        let reported = |requests, total| Report {
             metrics: vec![("named_metrics.queue".to_owned(), MetricSum { requests, total })],
             ..issued(requests)
         };
-        client.report([(key("a", "b"), told(2, 3.0), EVERY)]);
+        client.report([(key("a", "b"), reported(2, 3.0), EVERY)]);
         advance(EVERY).await;
-        client.report([(key("a", "b"), told(1, 6.0), EVERY)]);
+        client.report([(key("a", "b"), reported(1, 6.0), EVERY)]);
         let metrics = store.snapshot().loads[&key("a", "b")].metrics.clone();
         assert_eq!(metrics["named_metrics.queue"], MetricSum { requests: 3, total: 9.0 });
         advance(WINDOW - EVERY).await;
@@ -669,7 +669,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_envoy_may_tell_of_ten_thousand_endpoints() {
+    async fn an_envoy_may_report_ten_thousand_endpoints() {
         let store = Arc::new(LoadStore::default());
         let of_port = |port: u16| {
             let endpoint = Some(SocketAddr::from(([10, 0, 0, 1], port)));

@@ -26,12 +26,12 @@ pub(super) struct Responses<V: Wire> {
     stream: ClientStream<V>,
     /// The stream's final status, until it is sent in the trailers.
     end: Option<Status>,
-    told: bool,
+    end_sent: bool,
 }
 
 impl<V: Wire> Responses<V> {
     pub(super) fn new(stream: ClientStream<V>) -> Self {
-        Self { stream, end: None, told: false }
+        Self { stream, end: None, end_sent: false }
     }
 }
 
@@ -41,7 +41,7 @@ impl<V: Wire> Body for Responses<V> {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         let this = self.get_mut();
-        if this.told {
+        if this.end_sent {
             return Poll::Ready(None);
         }
         let mut piece = BytesMut::new();
@@ -62,7 +62,7 @@ impl<V: Wire> Body for Responses<V> {
         if !piece.is_empty() {
             return Poll::Ready(Some(Ok(Frame::data(piece.freeze()))));
         }
-        this.told = true;
+        this.end_sent = true;
         let mut trailers = HeaderMap::new();
         // Cannot fail: the server's status messages are valid header values.
         let _ = this.end.take().map(|status| status.add_header(&mut trailers));
@@ -70,7 +70,7 @@ impl<V: Wire> Body for Responses<V> {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.told
+        self.end_sent
     }
 }
 

@@ -126,13 +126,13 @@ impl Identity {
 
 /// The status of each of a stream's subscriptions, with timestamps.
 #[derive(Debug, Default)]
-pub(super) struct Standings {
-    kinds: [Option<Stands>; Kind::ALL.len()],
+pub(super) struct TypeStatuses {
+    kinds: [Option<TypeStatus>; Kind::ALL.len()],
 }
 
 /// The status of one type's subscription.
 #[derive(Debug)]
-struct Stands {
+struct TypeStatus {
     standing: Standing,
     nacked: Option<Instant>,
     /// When a NACK was last logged.
@@ -194,42 +194,42 @@ impl std::fmt::Debug for ClientsRegistry {
     }
 }
 
-impl Standings {
+impl TypeStatuses {
     /// Records the status of `kind`'s subscription at `now`. Returns whether its NACK appeared, changed or cleared.
     pub(super) fn note(&mut self, kind: Kind, standing: Standing, now: Instant) -> bool {
-        let new = || Stands { standing: Standing::default(), nacked: None, logged: None, since: now };
-        let stands = self.kinds[kind as usize].get_or_insert_with(new);
-        let refusal = standing.nack != stands.standing.nack;
-        if refusal {
-            stands.nacked = standing.nack.is_some().then_some(now);
+        let new = || TypeStatus { standing: Standing::default(), nacked: None, logged: None, since: now };
+        let status = self.kinds[kind as usize].get_or_insert_with(new);
+        let nack_changed = standing.nack != status.standing.nack;
+        if nack_changed {
+            status.nacked = standing.nack.is_some().then_some(now);
         }
-        let as_before = (standing.state(), standing.accepted) == (stands.standing.state(), stands.standing.accepted);
+        let as_before = (standing.state(), standing.accepted) == (status.standing.state(), status.standing.accepted);
         if !as_before {
-            stands.since = now;
+            status.since = now;
         }
-        stands.standing = standing;
-        refusal
+        status.standing = standing;
+        nack_changed
     }
 
     /// Whether any subscription has an outstanding NACK.
     pub(super) fn nacks(&self) -> bool {
-        self.kinds.iter().flatten().any(|stands| stands.standing.nack.is_some())
+        self.kinds.iter().flatten().any(|status| status.standing.nack.is_some())
     }
 
     /// The NACK message of `kind`, if it was recorded at `now` and none was logged within [`LOG_EVERY`]. The rate limit
     /// keeps a client that NACKs everything from flooding the log.
-    pub(super) fn refusal_to_log(&mut self, kind: Kind, now: Instant) -> Option<Arc<str>> {
-        let stands = self.kinds[kind as usize].as_mut().filter(|stands| stands.nacked == Some(now))?;
-        if stands.logged.is_some_and(|at| now.duration_since(at) < LOG_EVERY) {
+    pub(super) fn nack_to_log(&mut self, kind: Kind, now: Instant) -> Option<Arc<str>> {
+        let status = self.kinds[kind as usize].as_mut().filter(|status| status.nacked == Some(now))?;
+        if status.logged.is_some_and(|at| now.duration_since(at) < LOG_EVERY) {
             return None;
         }
-        stands.logged = Some(now);
-        stands.standing.nack.clone()
+        status.logged = Some(now);
+        status.standing.nack.clone()
     }
 
     /// The reported state of `kind`'s subscription to `names`. `None` if there is no such subscription.
     pub(super) fn shown(&self, kind: Kind, names: Vec<Arc<str>>, now: Instant) -> Option<SubscriptionState> {
-        let Stands { standing, nacked, since, .. } = self.kinds[kind as usize].as_ref()?;
+        let TypeStatus { standing, nacked, since, .. } = self.kinds[kind as usize].as_ref()?;
         let state = standing.state();
         let Standing { sent, accepted, nack, .. } = standing.clone();
         let shown = |version: Option<Version>| version.map_or_else(Arc::default, |version| version.to_string().into());
@@ -309,7 +309,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_client_says_of_itself_is_kept_up_to_a_limit() {
+    fn what_a_client_reports_about_itself_is_kept_up_to_a_limit() {
         let long = format!("a{}", "ä".repeat(1 << 20));
         let node = Node { id: long.clone(), user_agent_name: long, ..Node::default() };
         let identity = Identity::new(&node, Peer::default(), place("a"));
@@ -317,15 +317,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn of_a_client_that_refuses_for_ever_one_refusal_a_minute_is_logged() {
+    async fn one_nack_a_minute_is_logged_for_a_client_that_always_nacks() {
         for texts in [1, 7] {
-            let mut standings = Standings::default();
+            let mut statuses = TypeStatuses::default();
             let mut logged = Vec::new();
             for second in 0..180 {
                 let nack = Some(format!("no, {}", second % texts).into());
                 let now = Instant::now();
-                standings.note(Kind::Eds, Standing { nack, ..Standing::default() }, now);
-                logged.extend(standings.refusal_to_log(Kind::Eds, now).map(|_| second));
+                statuses.note(Kind::Eds, Standing { nack, ..Standing::default() }, now);
+                logged.extend(statuses.nack_to_log(Kind::Eds, now).map(|_| second));
                 tokio::time::advance(Duration::from_secs(1)).await;
             }
             let expected = if texts == 1 { vec![0] } else { vec![0, 60, 120] };

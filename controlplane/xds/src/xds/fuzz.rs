@@ -28,7 +28,7 @@ use crate::lrs::service::LoadReports;
 use crate::lrs::store::LoadStore;
 use crate::resources::{Encoded, Kind, Lookup};
 use crate::xds_common::Settings;
-use crate::xds_common::place::Place;
+use crate::xds_common::locality::NodeLocality;
 use crate::xds_common::principal::Principal;
 
 /// The control plane's cluster, the only one in the topology.
@@ -100,8 +100,9 @@ fn report(content: &[u8]) {
 fn introduce(node: &Node) {
     let own = CLUSTER.parse().expect("it is a name");
     let principal = Principal::default();
-    let locality =
-        Place::of(node, &principal).locality(&TOPOLOGY, &own, &Settings::default().zones).expect("it is somewhere");
+    let locality = NodeLocality::of(node, &principal)
+        .locality(&TOPOLOGY, &own, &Settings::default().zones)
+        .expect("it is somewhere");
     Membership::of(node, &Identity::new(node, Peer::default(), locality), &principal, TOPOLOGY.name.as_str());
 }
 
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_may_go_when_each_type_has_something_to_say() {
+    fn a_cluster_may_be_deleted_when_each_type_has_a_response_due() {
         let subscribe = |kind: Kind, names: &[&str]| {
             let request = DiscoveryRequest {
                 type_url: kind.type_url().to_owned(),
@@ -351,7 +352,7 @@ mod tests {
         }
 
         #[test]
-        fn load_reports_may_say_anything(content in reports()) {
+        fn load_reports_may_contain_anything(content in reports()) {
             drive(&[vec![2], content].concat());
         }
     }

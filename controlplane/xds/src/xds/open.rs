@@ -13,7 +13,7 @@ use super::counters::count;
 use super::protocol::holding::Holding;
 use super::server::Shared;
 use crate::resources::Kind;
-use crate::xds_common::place::NodeZones;
+use crate::xds_common::locality::NodeZones;
 
 /// How often streams are checked for stalls.
 const CHECK: Duration = Duration::from_secs(5);

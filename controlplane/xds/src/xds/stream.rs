@@ -17,7 +17,7 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tonic::{Extensions, Status, Streaming};
 use tracing::{debug, warn};
 
-use super::clients::{ClientState, Identity, Peer, Registered, Standings};
+use super::clients::{ClientState, Identity, Peer, Registered, TypeStatuses};
 use super::counters::count;
 use super::inbox::{Heard, Inbox};
 use super::membership::{Joined, Membership};
@@ -30,8 +30,8 @@ use crate::resources::cache::{Wanted, Watch, Watcher};
 use crate::resources::gateway::is_own;
 use crate::resources::{Kind, Lookup};
 use crate::xds_common::budget::{Account, Charge};
+use crate::xds_common::locality::NodeLocality;
 use crate::xds_common::misuse::ANONYMOUS;
-use crate::xds_common::place::Place;
 use crate::xds_common::principal::{Principal, namespace_of};
 use crate::xds_common::subscribers::{ClientId, Subscribed};
 use crate::xds_common::{NAMESPACE, metadata};
@@ -87,9 +87,9 @@ struct State<V: Wire> {
     shared: Arc<Shared>,
     registered: Registered,
     connected: Instant,
-    standings: Standings,
+    statuses: TypeStatuses,
     only: Option<Kind>,
-    place: Place,
+    node_locality: NodeLocality,
     client: ClientId,
     /// Where a Service is looked up that the client names without a namespace.
     namespace: Option<Box<str>>,
@@ -150,8 +150,8 @@ impl<V: Wire> ClientStream<V> {
             return Poll::Ready(Err(End::Status(counters.refuse_silent())));
         };
         let node = V::node(&first).ok_or_else(|| End::Status(counters.refuse_nameless()))?;
-        let (place, topology) = (Place::of(node, &self.principal), shared.topology.borrow().clone());
-        let locality = place.locality(&topology, &shared.cluster, &shared.settings.zones).ok_or_else(|| {
+        let (node_locality, topology) = (NodeLocality::of(node, &self.principal), shared.topology.borrow().clone());
+        let locality = node_locality.locality(&topology, &shared.cluster, &shared.settings.zones).ok_or_else(|| {
             let own = &shared.cluster;
             let why = format!("this control plane's cluster `{own}` is not in the topology");
             End::Status(counters.refuse(Status::unavailable(why)))
@@ -176,9 +176,9 @@ impl<V: Wire> ClientStream<V> {
             shared: shared.clone(),
             registered: shared.clients.enter(open),
             connected: Instant::now(),
-            standings: Standings::default(),
+            statuses: TypeStatuses::default(),
             only: self.only,
-            place,
+            node_locality,
             client: ClientId::of(node),
             namespace: namespace.filter(|name| name.len() <= MAX_NAMESPACE).map(Box::from),
             identity,
@@ -273,8 +273,8 @@ impl<V: Wire> OpenStream for Session<V> {
 
     fn shown(&self, now: Instant) -> Option<ClientState> {
         let state = self.state.lock();
-        let State { registered, connected, standings, identity, protocol, .. } = state.as_ref()?;
-        let of_kind = |kind| Some((kind, standings.shown(kind, protocol.names(kind), now)?));
+        let State { registered, connected, statuses, identity, protocol, .. } = state.as_ref()?;
+        let of_kind = |kind| Some((kind, statuses.shown(kind, protocol.names(kind), now)?));
         let subscriptions = Kind::ALL.into_iter().filter_map(of_kind).collect();
         Some(identity.shown(registered.stream(), *connected, subscriptions, now))
     }
@@ -430,7 +430,7 @@ impl<V: Wire> State<V> {
         self.unsent = self.unsent.or(origin);
         if moved {
             let Shared { topology, cluster, settings, .. } = &*self.shared;
-            let locality = self.place.locality(&topology.borrow(), cluster, &settings.zones);
+            let locality = self.node_locality.locality(&topology.borrow(), cluster, &settings.zones);
             if locality.as_ref() != Some(&self.identity.locality) {
                 return Err(End::Status(Status::unavailable(
                     "a topology or Node update changed this client's locality; reconnect",
@@ -488,9 +488,9 @@ impl<V: Wire> State<V> {
 
     /// Records the status of `kind`'s subscription at `now`, and logs a new NACK.
     fn note(&mut self, kind: Kind, now: Instant) {
-        if self.standings.note(kind, self.protocol.standing(kind), now) {
-            self.registered.set_nacks(self.standings.nacks());
-            if let Some(reason) = self.standings.refusal_to_log(kind, now) {
+        if self.statuses.note(kind, self.protocol.standing(kind), now) {
+            self.registered.set_nacks(self.statuses.nacks());
+            if let Some(reason) = self.statuses.nack_to_log(kind, now) {
                 warn!(node = self.identity.node, %kind, %reason, "xDS client NACKed a response");
                 self.shared.nacks.add(kind, &self.identity.node, reason);
             }

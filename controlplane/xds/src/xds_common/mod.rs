@@ -3,9 +3,9 @@
 
 pub(crate) mod budget;
 pub mod counters;
+pub mod locality;
 pub(crate) mod misuse;
 pub mod options;
-pub mod place;
 pub(crate) mod principal;
 pub mod subscribers;
 
@@ -25,11 +25,11 @@ pub(crate) const NAMESPACE: &str = "portolan.dev/namespace";
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub options: Arc<options::XdsOptions>,
-    pub(crate) zones: place::NodeZones,
+    pub(crate) zones: locality::NodeZones,
 }
 
 impl Settings {
-    pub fn new(options: options::XdsOptions, zones: Option<place::NodeZones>) -> Self {
+    pub fn new(options: options::XdsOptions, zones: Option<locality::NodeZones>) -> Self {
         let zones = zones.unwrap_or_else(|| tokio::sync::watch::channel(Arc::default()).1);
         Self { options: Arc::new(options), zones }
     }

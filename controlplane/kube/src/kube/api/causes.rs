@@ -50,10 +50,10 @@ mod tests {
     #[test]
     fn a_refusal_is_its_message() {
         let status = Status { code: 500, message: "error dialing backend".to_owned(), ..Status::default() };
-        let refusal = || kube::Error::Api(Box::new(status.clone()));
-        assert_eq!(Causes(&refusal()).to_string(), "error dialing backend");
-        let watch = kube::runtime::watcher::Error::WatchFailed(refusal());
+        let api_error = || kube::Error::Api(Box::new(status.clone()));
+        assert_eq!(Causes(&api_error()).to_string(), "error dialing backend");
+        let watch = kube::runtime::watcher::Error::WatchFailed(api_error());
         assert_eq!(Causes(&watch).to_string(), "watch stream failed: error dialing backend");
-        assert_eq!(shown(&anyhow::Error::new(refusal()).context("east")), "east: error dialing backend");
+        assert_eq!(shown(&anyhow::Error::new(api_error()).context("east")), "east: error dialing backend");
     }
 }

@@ -96,7 +96,7 @@ pub async fn connect_to_watch(access: &Access) -> Result<Client, ClientError> {
 }
 
 /// Wraps `client` to call `answered` after each successful request.
-pub(crate) fn telling(client: &Client, answered: impl Fn() + Clone + Send + 'static) -> Client {
+pub(crate) fn on_response(client: &Client, answered: impl Fn() + Clone + Send + 'static) -> Client {
     let (namespace, client) = (client.default_namespace().to_owned(), client.clone());
     let service = tower::service_fn(move |request: Request<Body>| {
         let (client, answered) = (client.clone(), answered.clone());
@@ -205,7 +205,7 @@ contexts:
     }
 
     #[tokio::test]
-    async fn a_context_of_a_file_says_where_and_in_which_namespace() {
+    async fn a_kubeconfig_context_gives_the_server_and_the_namespace() {
         let folder = tempfile::tempdir().unwrap();
         let one = configuration(&access(&folder, KUBECONFIG, None)).await.unwrap();
         assert_eq!((one.cluster_url.port_u16(), one.default_namespace.as_str()), (Some(1), "default"));
@@ -230,13 +230,13 @@ contexts:
         {
             let answer = Response::builder().status(status).header(RETRY_AFTER, after).body(()).unwrap();
             let asked = Instant::now();
-            let told = patient(std::future::ready(Ok::<_, kube::Error>(answer))).await.unwrap();
-            assert_eq!((told.status().as_u16(), asked.elapsed().as_secs()), (status, seconds), "{after}");
+            let returned = patient(std::future::ready(Ok::<_, kube::Error>(answer))).await.unwrap();
+            assert_eq!((returned.status().as_u16(), asked.elapsed().as_secs()), (status, seconds), "{after}");
         }
     }
 
     #[tokio::test]
-    async fn what_cannot_be_used_is_told_with_the_file_and_the_name() {
+    async fn what_cannot_be_used_is_reported_with_the_file_and_the_name() {
         let folder = tempfile::tempdir().unwrap();
         for (text, context, part) in [
             (KUBECONFIG, Some("three"), ": there is no context `three`; expected one, two"),

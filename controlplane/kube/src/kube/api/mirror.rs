@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::backoff::WatchBackoff;
-use super::client::{RENEW_SECONDS, telling};
+use super::client::{RENEW_SECONDS, on_response};
 
 /// An object's namespace (empty: none) and name.
 pub(crate) type Name = (String, String);
@@ -134,7 +134,7 @@ impl<T: Send + Sync + 'static> Mirror<T> {
         let (sender, slot) = watch::channel(Arc::default());
         let entry = Arc::new(Entry::new(kind_of(&K::url_path(resource, None)), forbidden.clone()));
         // A resumed watch yields no event until an object changes, so recovery is detected from the HTTP response.
-        let client = telling(client, {
+        let client = on_response(client, {
             let entry = entry.clone();
             move || entry.answered()
         });
@@ -190,7 +190,7 @@ async fn follow<K, T>(
                 slot.send_modify(|known| drop(Arc::make_mut(known).objects.remove(&name_of(&object))));
             }
             Err(error) => {
-                if let Some(status) = refusal(&error) {
+                if let Some(status) = api_status(&error) {
                     entry.set(Some(status).filter(|status| status.is_forbidden()));
                 }
                 let failing = entry.failing.swap(true, Relaxed);
@@ -222,7 +222,7 @@ async fn follow<K, T>(
 }
 
 /// The API server's error status, if the error has one.
-fn refusal(error: &watcher::Error) -> Option<&kube::core::Status> {
+fn api_status(error: &watcher::Error) -> Option<&kube::core::Status> {
     match error {
         watcher::Error::InitialListFailed(kube::Error::Api(status))
         | watcher::Error::WatchStartFailed(kube::Error::Api(status))
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_allowed_again_is_no_longer_told_of_though_nothing_happens() {
+    async fn a_kind_that_is_allowed_again_is_no_longer_reported_even_without_events() {
         let watches = Arc::new(AtomicUsize::new(0));
         let client = Client::new(tower::service_fn(move |request| forgiving(request, watches.clone())), "default");
         let forbidden = Forbidden::default();
@@ -311,12 +311,12 @@ mod tests {
     }
 
     #[test]
-    fn a_mirror_that_goes_takes_back_what_it_said() {
+    fn a_dropped_mirror_withdraws_its_report() {
         let forbidden = Forbidden::default();
         let entry = Entry::new("drains.portolan.dev".into(), forbidden.clone());
         entry.set(Some(&kube::core::Status { message: "no".into(), ..kube::core::Status::default() }));
-        let said = forbidden.kinds().borrow()["drains.portolan.dev"].clone();
-        assert_eq!(said, "drains.portolan.dev are forbidden: allow list and watch in RBAC (no)");
+        let reported = forbidden.kinds().borrow()["drains.portolan.dev"].clone();
+        assert_eq!(reported, "drains.portolan.dev are forbidden: allow list and watch in RBAC (no)");
         drop(entry);
         assert!(forbidden.kinds().borrow().is_empty());
     }

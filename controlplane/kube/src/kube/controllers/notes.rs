@@ -35,7 +35,7 @@ pub(super) struct Inputs {
 
 /// Publishes the Events whenever this replica holds the Lease.
 pub(super) async fn run(mut inputs: Inputs, events: Events, mut lease: watch::Receiver<Standing>) {
-    while lease.wait_for(|standing| standing.mine).await.is_ok() {
+    while lease.wait_for(|lease_status| lease_status.mine).await.is_ok() {
         let now = inputs.notes.borrow_and_update().clone();
         for (about, note) in &now.objects {
             events.warn_in_turn(about.clone(), REASON, note).await;

@@ -75,7 +75,7 @@ impl Holder {
                 // A Lease that was not renewed in time is lost, regardless of any request's outcome.
                 () = lapse(self.candidate.until()) => {
                     self.candidate.released();
-                    self.tell(|standing| standing.mine = false);
+                    self.publish(|standing| standing.mine = false);
                 }
                 () = sleep_until(next) => {
                     let started = Instant::now();
@@ -105,7 +105,7 @@ impl Holder {
         let (transitions, taken) = match self.candidate.next(record.as_ref(), now) {
             Act::Wait => {
                 let record = record.unwrap_or_default();
-                self.tell(|standing| {
+                self.publish(|standing| {
                     *standing =
                         Standing { mine: false, holder: record.holder, transitions: record.transitions, error: None };
                 });
@@ -125,7 +125,7 @@ impl Holder {
                 self.written = Some(lease);
                 let mine = self.candidate.holds(Instant::now());
                 let holder = Some(self.claim.identity.clone());
-                self.tell(|standing| *standing = Standing { mine, holder, transitions, error: None });
+                self.publish(|standing| *standing = Standing { mine, holder, transitions, error: None });
                 Ok(())
             }
             // Another replica wrote first. The next read shows the holder.
@@ -159,7 +159,7 @@ impl Holder {
     async fn give_up(&mut self) {
         let held = self.candidate.holds(Instant::now());
         self.candidate.released();
-        self.tell(|standing| standing.mine = false);
+        self.publish(|standing| standing.mine = false);
         let Some(mut lease) = self.written.take().filter(|_| held) else { return };
         if let Some(spec) = &mut lease.spec {
             spec.holder_identity = None;
@@ -178,13 +178,13 @@ impl Holder {
             tracing::warn!(lease = self.claim.name, namespace = self.claim.namespace, %error, "cannot renew the Lease");
         }
         let mine = self.candidate.holds(now);
-        self.tell(|standing| {
+        self.publish(|standing| {
             standing.mine = mine;
             standing.error = error;
         });
     }
 
-    fn tell(&self, change: impl FnOnce(&mut Standing)) {
+    fn publish(&self, change: impl FnOnce(&mut Standing)) {
         self.slot.send_if_modified(|standing| {
             let before = standing.clone();
             change(standing);

@@ -174,7 +174,7 @@ async fn until(lease: &Lease, wanted: impl Fn(&Standing) -> bool) -> Standing {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_holds_it_and_the_other_says_who() {
+async fn one_holds_it_and_the_other_reports_the_holder() {
     let server = Arc::new(Mutex::new(Server::default()));
     let first = lease(&server, "one");
     until(&first, |standing| standing.mine).await;
@@ -220,7 +220,7 @@ async fn what_is_released_is_taken_at_the_next_look() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_that_somebody_else_wrote_badly_is_waited_for_and_taken() {
+async fn a_malformed_lease_of_another_writer_is_waited_for_and_taken() {
     let server = Arc::new(Mutex::new(Server::default()));
     let spec = json!({"holderIdentity": "a stranger", "leaseDurationSeconds": -5, "leaseTransitions": -1});
     answer(&mut server.lock(), &Method::POST, Some(json!({"metadata": {"name": "portolan"}, "spec": spec})));

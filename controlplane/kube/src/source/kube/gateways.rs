@@ -320,8 +320,8 @@ mod tests {
         take(&mut state, without(&OF_SERVICES));
         take(&mut state, without(&OF_GATEWAYS[..3]));
         assert!(state.gateways().is_none(), "of the last kind nothing is known yet");
-        let told = take(&mut state, without(&OF_GATEWAYS[3..]));
-        assert!(told.is_empty() && state.status().errors.is_empty(), "{told:?}");
+        let log_lines = take(&mut state, without(&OF_GATEWAYS[3..]));
+        assert!(log_lines.is_empty() && state.status().errors.is_empty(), "{log_lines:?}");
         let shown = state.gateways().unwrap();
         assert!(shown.synced && shown.is_empty() && shown.classes.0.is_empty());
         take(&mut state, listed(|it| Update::Gateways(Seen::Gateway(it)), vec![edge(80)]));
@@ -330,8 +330,8 @@ mod tests {
         assert_eq!((gateway.metadata.generation, gateway.spec.listeners[0].port), (Some(3), 80));
         assert!(state.gateways().is_none(), "told once");
         // The CRD is removed unnoticed. That is reported, and the last known state remains in effect.
-        let told = take(&mut state, without(&[Kind::Gateway]));
-        assert!(told[0].contains("gateways.gateway.networking.k8s.io are no longer served"), "{told:?}");
+        let log_lines = take(&mut state, without(&[Kind::Gateway]));
+        assert!(log_lines[0].contains("gateways.gateway.networking.k8s.io are no longer served"), "{log_lines:?}");
         assert_eq!((state.status().errors.len(), state.gateways().is_none()), (1, true));
     }
 
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_that_cannot_be_read_is_named_and_its_last_good_state_stands() {
+    fn an_invalid_gateway_is_reported_and_its_last_valid_state_remains() {
         let mut state = state();
         take(&mut state, listed(Update::Service, vec![]));
         take(&mut state, without(&OF_SERVICES));

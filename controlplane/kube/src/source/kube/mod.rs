@@ -96,7 +96,7 @@ async fn run(
     Slots { senders, notes, zones }: Slots,
 ) {
     let mut updates = updates.ready_chunks(AT_ONCE);
-    state.place(topology.borrow_and_update().cluster(&cluster));
+    state.set_cluster(topology.borrow_and_update().cluster(&cluster));
     loop {
         let updates = tokio::select! {
             updates = updates.next() => match updates {
@@ -104,15 +104,15 @@ async fn run(
                 None => return,
             },
             Ok(()) = topology.changed() => {
-                state.place(topology.borrow_and_update().cluster(&cluster));
+                state.set_cluster(topology.borrow_and_update().cluster(&cluster));
                 Vec::new()
             }
         };
         let now = Timestamp::now();
         let nodes_changed = updates.iter().any(|update| matches!(update, Update::Node(_)));
         for update in updates {
-            for told in state.take(update, now) {
-                tracing::warn!("{told}");
+            for line in state.take(update, now) {
+                tracing::warn!("{line}");
             }
         }
         if nodes_changed {

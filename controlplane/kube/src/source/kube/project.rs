@@ -12,8 +12,8 @@ use portolan_topology::service::{Health, Port};
 use super::gateways::is_cleartext_http2;
 use crate::source::details::{Routing, Unapplied};
 use crate::source::objects::{
-    Family, NODE_ZONE, Place, Places, SERVICE_NAME, Service, Settings, Slice, SliceEndpoint, SlicePort, health, is_tcp,
-    port_name, port_number,
+    Family, Location, Locations, NODE_ZONE, SERVICE_NAME, Service, Settings, Slice, SliceEndpoint, SlicePort, health,
+    is_tcp, port_name, port_number,
 };
 
 /// The result of projecting an object.
@@ -115,15 +115,15 @@ fn read_slice(object: &discovery::EndpointSlice, pods: bool, odd: &mut Vec<Strin
         let number = port_number(number.into()).ok_or_else(|| format!("{number} is not a port"))?;
         ports.push(SlicePort { name: port_name(port.name.as_deref()), number });
     }
-    let (mut places, mut endpoints) = (Places::default(), Vec::with_capacity(object.endpoints.len()));
+    let (mut locations, mut endpoints) = (Locations::default(), Vec::with_capacity(object.endpoints.len()));
     let mut hosts = Vec::new();
     for endpoint in &object.endpoints {
         let (address, health) = read_endpoint(endpoint, &object.address_type)?;
-        let place = places.shared(read_place(endpoint, odd));
+        let location = locations.shared(read_location(endpoint, odd));
         let pod = endpoint.target_ref.as_ref().filter(|target| pods && target.kind.as_deref() == Some("Pod"));
         let pod = pod.and_then(|target| target.name.as_deref().map(Into::into));
         hosts.extend(endpoint.hostname.as_deref().map(|host| (host.into(), address)));
-        endpoints.push(SliceEndpoint { address, health, place, pod });
+        endpoints.push(SliceEndpoint { address, health, location, pod });
     }
     Ok(Some(Slice { service, ports, endpoints, hosts: hosts.into() }))
 }
@@ -141,9 +141,9 @@ fn read_endpoint(endpoint: &discovery::Endpoint, family: &str) -> Result<(IpAddr
     Ok((address, health(ready, serving, terminating)))
 }
 
-fn read_place(endpoint: &discovery::Endpoint, odd: &mut Vec<String>) -> Place {
+fn read_location(endpoint: &discovery::Endpoint, odd: &mut Vec<String>) -> Location {
     let zone = endpoint.zone.as_deref().filter(|zone| !zone.is_empty()).and_then(|zone| read_zone(zone, odd));
-    Place { node: endpoint.node_name.as_deref().filter(|_| zone.is_none()).map(Into::into), zone }
+    Location { node: endpoint.node_name.as_deref().filter(|_| zone.is_none()).map(Into::into), zone }
 }
 
 /// Parses a zone. An invalid one is reported once per slice, not once per endpoint.
@@ -180,8 +180,8 @@ pub(super) fn node(metadata: &ObjectMeta) -> Projected<ZoneName> {
 fn settings(metadata: &ObjectMeta, odd: &mut Vec<String>) -> Settings {
     let texts = metadata.annotations.iter().flatten().map(|(key, text)| (key.as_str(), text.as_str()));
     let label = |key: &str| metadata.labels.as_ref()?.get(key).map(String::as_str);
-    let (settings, mistakes) = Settings::read(texts, &label);
-    odd.extend(mistakes.into_iter().map(|(key, wrong)| format!("{key}: {wrong}")));
+    let (settings, errors) = Settings::read(texts, &label);
+    odd.extend(errors.into_iter().map(|(key, wrong)| format!("{key}: {wrong}")));
     settings
 }
 
@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_that_cannot_be_used_says_why() {
+    fn an_unusable_service_reports_why() {
         let read = |spec: Value| {
             let object = json!({"metadata": {"name": "a", "namespace": "shop"}, "spec": spec});
             service(serde_json::from_value(object).unwrap()).kept
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slice_may_lack_fields_and_says_which_it_cannot_do_without() {
+    fn a_slice_may_lack_fields_and_reports_missing_required_ones() {
         // How many ports and endpoints are kept.
         for (field, value, wanted) in [
             ("metadata", json!({"name": "a-1", "namespace": "shop"}), Ok(None)),
@@ -245,21 +245,21 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_that_says_nothing_but_its_address_is_ready_and_in_no_zone() {
+    fn an_endpoint_with_only_an_address_is_ready_and_in_no_zone() {
         let read = slice_with("endpoints", json!([{"addresses": ["10.1.0.1"]}]));
-        let (address, place) = (IpAddr::from([10, 1, 0, 1]), Place::default().into());
-        let wanted = SliceEndpoint { address, health: Health::Ready, place, pod: None };
+        let (address, location) = (IpAddr::from([10, 1, 0, 1]), Location::default().into());
+        let wanted = SliceEndpoint { address, health: Health::Ready, location, pod: None };
         assert_eq!((read.kept.unwrap().unwrap().joined.endpoints, read.odd.len()), (vec![wanted], 0));
     }
 
     #[test]
-    fn a_zone_that_is_no_name_is_told_once_and_the_node_says_where() {
+    fn an_invalid_zone_is_reported_once_and_the_nodes_zone_is_used() {
         let endpoint = |address: &str| json!({"addresses": [address], "zone": "DC 1", "nodeName": "n"});
         let read = slice_with("endpoints", json!([endpoint("10.1.0.1"), endpoint("10.1.0.2")]));
         let wrong = "`DC 1` is not a valid zone name: only letters, digits, `-`, `_` and `.` are allowed";
         assert_eq!(read.odd, [format!("its zone is ignored: {wrong}")]);
         let endpoints = read.kept.unwrap().unwrap().joined.endpoints;
-        assert!(endpoints.iter().all(|endpoint| endpoint.place.node.as_deref() == Some("n")), "{endpoints:?}");
+        assert!(endpoints.iter().all(|endpoint| endpoint.location.node.as_deref() == Some("n")), "{endpoints:?}");
     }
 
     #[test]

@@ -155,8 +155,8 @@ impl<P: Clone + PartialEq> Kept<P> {
 fn settled<P: Clone>(projected: Projected<P>, before: Option<&P>) -> (Option<P>, Option<String>) {
     let Projected { kept, mut odd } = projected;
     let kept = kept.unwrap_or_else(|wrong| {
-        let stands = if before.is_some() { "its last valid state remains in effect" } else { "the object is ignored" };
-        odd.insert(0, format!("{wrong}; {stands}"));
+        let effect = if before.is_some() { "its last valid state remains in effect" } else { "the object is ignored" };
+        odd.insert(0, format!("{wrong}; {effect}"));
         before.cloned()
     });
     (kept, (!odd.is_empty()).then(|| odd.join("\n")))
@@ -237,11 +237,11 @@ impl State {
             return self.fail(kind, failure, now);
         }
         // `Init` precedes the list request. Every other event shows that the API server responded.
-        let mut told = Vec::new();
+        let mut log_lines = Vec::new();
         if !update.is_question() {
             self.answered.insert(kind, now);
             if self.failures.remove(&kind).is_some() {
-                told.push(format!("{}: the watch of {} has recovered", self.name, kind.resource()));
+                log_lines.push(format!("{}: the watch of {} has recovered", self.name, kind.resource()));
             }
         }
         match update {
@@ -291,7 +291,7 @@ impl State {
             Update::Failed(..) | Update::Answered(_) => {}
         }
         self.settle();
-        told
+        log_lines
     }
 
     fn move_slice(&mut self, name: &Name, old: Option<SliceObject>, new: Option<SliceObject>) {
@@ -349,7 +349,7 @@ impl State {
     }
 
     /// Updates the cluster's zones from the topology. `None` means that the cluster is not in the topology.
-    pub(super) fn place(&mut self, cluster: Option<&Cluster>) {
+    pub(super) fn set_cluster(&mut self, cluster: Option<&Cluster>) {
         self.zones = cluster.map_or_else(Vec::new, |cluster| cluster.zones.clone());
         let nodes = self.nodes.objects.iter();
         self.misplaced = nodes.filter_map(|(name, zone)| Some((name.clone(), self.misplaced(zone)?))).collect();

@@ -26,7 +26,7 @@ use super::state::{Failure, Name, Object, Update};
 use crate::kube::api::Causes;
 use crate::kube::api::NOT_IMPORTED;
 use crate::kube::api::backoff::WatchBackoff;
-use crate::kube::api::client::{RENEW_SECONDS, telling};
+use crate::kube::api::client::{RENEW_SECONDS, on_response};
 use crate::kube::api::kind::Kind;
 
 /// The page size of a listing. It bounds how many full objects of a kind are in memory at once.
@@ -42,7 +42,7 @@ pub(super) fn all(config: &KubeConfig, mut rng: StdRng) -> Updates {
     let client = |kind| {
         let answers = answers.clone();
         // The receiver is gone only at shutdown.
-        telling(&config.client, move || drop(answers.send(Update::Answered(kind))))
+        on_response(&config.client, move || drop(answers.send(Update::Answered(kind))))
     };
     let settings = || watcher::Config::default().page_size(PAGE).timeout(RENEW_SECONDS);
     let mut retry = || WatchBackoff::new(Some(rng.random()));

@@ -145,17 +145,17 @@ pub fn join<'a>(
     let mut all = GatewayObjects { synced, ..GatewayObjects::default() };
     let mut repeated = Vec::new();
     for (file, objects) in files {
-        let mut told =
+        let mut warn =
             |kind: &str, names: Vec<ObjectName>| {
                 repeated.extend(names.into_iter().map(|name| {
                     (file.to_owned(), format!("duplicate {kind} {name}; the one in another file is used"))
                 }));
             };
-        told("Gateway", merge(&mut all.gateways, &objects.gateways));
-        told("HTTPRoute", merge(&mut all.http_routes, &objects.http_routes));
-        told("GRPCRoute", merge(&mut all.grpc_routes, &objects.grpc_routes));
-        told("ReferenceGrant", merge(&mut all.grants, &objects.grants));
-        told("Secret", merge(&mut all.certificates, &objects.certificates));
+        warn("Gateway", merge(&mut all.gateways, &objects.gateways));
+        warn("HTTPRoute", merge(&mut all.http_routes, &objects.http_routes));
+        warn("GRPCRoute", merge(&mut all.grpc_routes, &objects.grpc_routes));
+        warn("ReferenceGrant", merge(&mut all.grants, &objects.grants));
+        warn("Secret", merge(&mut all.certificates, &objects.certificates));
         all.cleartext_http2.extend(objects.cleartext_http2.iter().cloned());
     }
     (all, repeated)

@@ -183,7 +183,7 @@ fn conditions_become_health() {
 }
 
 #[test]
-fn several_slices_are_one_list_and_an_address_stands_once() {
+fn several_slices_are_one_list_and_an_address_appears_once() {
     let slice = |name: &str, family: &str, endpoints: &str| {
         format!(
             "\n---\n{{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: {family}, ports: [{{name: '', port: 9090}}],
@@ -225,7 +225,7 @@ fn what_is_nobodys_or_cannot_be_dialled_is_left_out() {
 }
 
 #[test]
-fn malformed_objects_are_refused_with_their_place() {
+fn malformed_objects_are_rejected_with_their_position() {
     refused("kind: [", "test.yaml:1:7: unclosed bracket '['");
     refused("kind: Service", "test.yaml:1:1: the Service has no `apiVersion`; expected a Kubernetes object");
     refused("metadata: {name: a}", "test.yaml:1:1: the object has no `kind`; expected a Kubernetes object");
@@ -254,12 +254,12 @@ fn malformed_objects_are_refused_with_their_place() {
 }
 
 #[test]
-fn all_mistakes_of_a_file_are_told_at_once() {
+fn all_errors_of_a_file_are_reported_at_once() {
     let text = with_slice(
         "addressType: IPv4\nports: [{port: 0}]\nendpoints: [{addresses: [x]}, {addresses: [y]}, {addresses: []}]",
     );
-    let told = parse("test.yaml", &text).unwrap_err();
-    assert_eq!(told.count(), 4, "{told}");
+    let reported = parse("test.yaml", &text).unwrap_err();
+    assert_eq!(reported.count(), 4, "{reported}");
 }
 
 proptest::proptest! {
@@ -274,8 +274,8 @@ proptest::proptest! {
 }
 
 #[test]
-fn a_malformed_object_of_the_gateway_api_is_a_mistake_of_its_file() {
-    for (text, mistake) in [
+fn a_malformed_gateway_api_object_is_an_error_of_its_file() {
+    for (text, invalid) in [
         (
             "apiVersion: gateway.networking.k8s.io/v1\nkind: Gateway\nmetadata: {name: g}\nspec: {listeners: []}\n",
             "m.yaml:4:7: `spec`: the field `gatewayClassName` is missing",
@@ -290,7 +290,7 @@ fn a_malformed_object_of_the_gateway_api_is_a_mistake_of_its_file() {
         ),
     ] {
         let refused = parse("m.yaml", text).unwrap_err().to_string();
-        assert!(refused.starts_with(mistake), "{refused}");
+        assert!(refused.starts_with(invalid), "{refused}");
     }
 }
 
@@ -335,7 +335,7 @@ fn only_secrets_of_certificates_are_kept() {
 }
 
 #[test]
-fn a_pod_says_what_a_service_may_say() {
+fn a_pod_takes_the_same_annotations_as_a_service() {
     let pod = |annotation: &str| {
         format!("{{apiVersion: v1, kind: Pod, metadata: {{name: a, namespace: shop, annotations: {{{annotation}}}}}}}")
     };
@@ -373,7 +373,7 @@ status: {{conditions: []}}
 }
 
 #[test]
-fn a_misspelt_field_of_the_gateway_api_is_a_mistake() {
+fn a_misspelled_gateway_api_field_is_an_error() {
     for (kind, spec, given, meant) in [
         ("HTTPRoute", "{rules: [{match: []}]}", "match", "matches"),
         ("HTTPRoute", "{parentRefs: [{name: a, sectioName: b}]}", "sectioName", "sectionName"),
@@ -389,7 +389,7 @@ fn a_misspelt_field_of_the_gateway_api_is_a_mistake() {
 }
 
 #[test]
-fn no_field_that_the_gateway_api_has_is_a_mistake() {
+fn no_field_of_the_gateway_api_is_an_error() {
     for (kind, spec) in [
         ("HTTPRoute", "{useDefaultGateways: None, hostnames: null, rules: [{name: a, retry: {attempts: 2}}]}"),
         (

@@ -51,7 +51,7 @@ impl Plane {
 }
 
 #[tokio::test]
-async fn of_a_refused_gateway_that_was_never_served_nothing_is_said() {
+async fn nothing_is_sent_for_a_rejected_gateway_that_was_never_served() {
     for refused in [format!("{GATEWAY}{REFUSED}"), GATEWAY.replace("protocol: HTTP", "protocol: HTPP")] {
         for (then, listeners) in [(GATEWAY, 1), (SECRET, 0)] {
             let (mut plane, heard) = (Plane::default(), Arc::new(Heard::default()));

@@ -101,7 +101,7 @@ fn weights_are_a_split_and_what_is_refused_is_500() {
 }
 
 #[test]
-fn a_policy_s_timeout_and_retries_hold_where_a_rule_says_nothing() {
+fn a_policys_timeout_and_retries_apply_where_a_rule_sets_none() {
     let text = format!(
         "{GATEWAY}---
 apiVersion: gateway.networking.k8s.io/v1
@@ -133,7 +133,7 @@ spec:
 }
 
 #[test]
-fn paths_are_rewritten_as_the_api_says() {
+fn paths_are_rewritten_as_the_api_specifies() {
     let rewritten = |matched: &str, with: &str| {
         let rules = format!(
             "[{{matches: [{{path: {{value: {matched}}}}}], filters: [{{type: URLRewrite, urlRewrite: {{hostname: h.test, path: {with}}}}}], backendRefs: [{{name: a, port: 1}}]}}]"
@@ -205,7 +205,7 @@ spec:
 }
 
 #[test]
-fn a_redirect_leads_to_the_port_that_the_api_says() {
+fn a_redirect_leads_to_the_port_that_the_api_specifies() {
     for (scheme, port, host, redirect, expected) in [
         // With a scheme: its default port, regardless of the request's port.
         ("http", 80, "a.test", "{scheme: https}", "https://a.test"),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::protocol::ledger::{Before, Current};
+use super::protocol::ack_state::{Before, Current};
 use super::protocol::subscription::Subscription;
 use super::protocol::{self, Changes, MAX_NAMES, Meaning, RequestError, Response, Variant};
 use crate::resources::{Encoded, Kind, Lookup};
@@ -48,20 +48,20 @@ impl Delta {
             let again = self.subscription.name(name, before, changes);
             // Resend a name that was already subscribed, by name or by the wildcard.
             if again || changes.added.last().is_none_or(|added| **added != **name) {
-                self.subscription.ledger.repeat(&Arc::from(name.as_str()));
+                self.subscription.acks.repeat(&Arc::from(name.as_str()));
             }
         }
     }
 
     fn unsubscribe(&mut self, names: &[String], changes: &mut Changes) {
         for name in names {
-            if !self.subscription.ledger.is_named(name) {
+            if !self.subscription.acks.is_named(name) {
                 continue;
             }
             let name = Arc::from(name.as_str());
             // The client dropped the resource, but the wildcard still covers it.
             if self.subscription.unname(&name, changes) {
-                self.subscription.ledger.repeat(&name);
+                self.subscription.acks.repeat(&name);
             }
         }
     }
@@ -82,19 +82,19 @@ impl Variant for Delta {
     fn request(&mut self, request: Request<'_>, now: Instant) -> Result<(Meaning, Changes), RequestError> {
         let Request { kind, subscribe, unsubscribe, initial_versions, nonce, error } = request;
         protocol::check_lengths(kind, subscribe.iter().chain(initial_versions.keys()))?;
-        let ledger = &mut self.subscription.ledger;
+        let acks = &mut self.subscription.acks;
         if !subscribe.is_empty() || !initial_versions.is_empty() {
-            let new = subscribe.iter().filter(|name| !ledger.is_named(name)).count();
-            let names = (ledger.names().count() + new).max(initial_versions.len());
+            let new = subscribe.iter().filter(|name| !acks.is_named(name)).count();
+            let names = (acks.names().count() + new).max(initial_versions.len());
             if names > MAX_NAMES {
                 return Err(RequestError::TooManyNames { kind, names });
             }
         }
-        let meaning = match (nonce.is_empty(), ledger.issued(kind, nonce), error) {
+        let meaning = match (nonce.is_empty(), acks.issued(kind, nonce), error) {
             (true, ..) => Meaning::Subscription,
             (false, None, _) => Meaning::Stale,
             (false, Some(number), error) => {
-                ledger.answer(number, error, now);
+                acks.answer(number, error, now);
                 if error.is_some() { Meaning::Nack } else { Meaning::Ack }
             }
         };
@@ -110,7 +110,7 @@ impl Variant for Delta {
             let new = !self.subscription.is_wildcard();
             self.subscription.set_wildcard(true, false, &mut changes);
             // The new wildcard accepts in-flight resources that were unsubscribed, so their removal must be sent too.
-            for name in self.subscription.ledger.given_up_under_way().into_iter().filter(|_| new) {
+            for name in self.subscription.acks.given_up_under_way().into_iter().filter(|_| new) {
                 self.subscription.holds(&name, Before::Something, &mut changes);
             }
         }
@@ -119,7 +119,7 @@ impl Variant for Delta {
         self.subscribe(&ours, held, &mut changes);
         if self.subscription.is_wildcard() {
             for (name, version) in held {
-                if !self.subscription.ledger.is_named(name) {
+                if !self.subscription.acks.is_named(name) {
                     self.subscription.holds(name, before(version), &mut changes);
                 }
             }
@@ -128,15 +128,15 @@ impl Variant for Delta {
     }
 
     fn update(&mut self, kind: Kind, name: &str, lookup: Lookup) {
-        let ledger = &mut self.subscription.ledger;
+        let acks = &mut self.subscription.acks;
         let current = match lookup {
             Lookup::Unknown => Current::Unknown,
             // Envoy ignores the removal of endpoints that it holds, so send an empty assignment instead.
-            Lookup::Absent(Some(none)) if kind == Kind::Eds && ledger.holds(name) => Current::Present(none),
+            Lookup::Absent(Some(none)) if kind == Kind::Eds && acks.holds(name) => Current::Present(none),
             Lookup::Absent(_) => Current::Absent,
             Lookup::Present(encoded) => Current::Present(encoded),
         };
-        ledger.update(name, current);
+        acks.update(name, current);
     }
 
     fn respond(&mut self, kind: Kind, keep_absent: bool, changed: &mut BTreeSet<Arc<str>>) -> Option<Response> {
@@ -144,9 +144,9 @@ impl Variant for Delta {
             return None;
         }
         let owed = self.subscription.take_owed();
-        let ledger = &mut self.subscription.ledger;
-        let due = ledger.take_due(keep_absent);
-        let again = ledger.take_again();
+        let acks = &mut self.subscription.acks;
+        let due = acks.take_due(keep_absent);
+        let again = acks.take_again();
         if !owed && due.is_empty() && again.is_empty() {
             return None;
         }
@@ -161,9 +161,9 @@ impl Variant for Delta {
             }
         }
         let mut there: BTreeSet<Arc<str>> = resources.iter().map(|encoded| encoded.name().clone()).collect();
-        let others = again.into_iter().chain(ledger.take_doubtful().unwrap_or_default());
+        let others = again.into_iter().chain(acks.take_doubtful().unwrap_or_default());
         resources.extend(others.filter(|held| there.insert(held.name().clone())));
-        let (version, number) = ledger.send(resources.clone());
+        let (version, number) = acks.send(resources.clone());
         Some(Response { kind, version, number, resources, removed })
     }
 

@@ -138,13 +138,13 @@ impl World {
         let kind = response.kind;
         let client = &mut self.client[kind as usize];
         let mut refused = None;
-        let mut names_nobody = false;
+        let mut names_no_resource = false;
         for encoded in &response.resources {
             let (name, content) = (encoded.name().to_string(), content_of(encoded));
             let wanted = client.wildcard || client.named.iter().any(|wanted| NAMES[*wanted] == name);
             if is_bad(content) {
                 refused = Some(refusal(&name, content));
-                names_nobody = content == NAMELESS;
+                names_no_resource = content == NAMELESS;
             } else if wanted {
                 self.accepted.insert((kind, name.clone(), content));
                 client.holds.insert(name, (content, encoded.version().to_string()));
@@ -154,7 +154,7 @@ impl World {
             let resource = (kind, encoded.name().to_string(), content_of(encoded));
             if refused.is_none() {
                 self.suspected.remove(&resource);
-            } else if names_nobody {
+            } else if names_no_resource {
                 self.suspected.insert(resource);
             }
         }
@@ -246,7 +246,7 @@ impl World {
     }
 
     /// Replaces NACKed listeners and routes with new content. Until then clusters stay, as old routes may use them.
-    fn mend_routes(&mut self) {
+    fn fix_routes(&mut self) {
         for kind in [Kind::Lds, Kind::Rds] {
             if self.server.standing(kind).nack.is_some() {
                 (0..NAMES.len()).for_each(|name| self.step(Step::Set(kind, name, 99)));
@@ -292,7 +292,7 @@ proptest! {
         world.settle();
         for kind in [Kind::Lds, Kind::Rds, Kind::Eds, Kind::Sds, Kind::Cds] {
             if kind == Kind::Cds {
-                world.mend_routes();
+                world.fix_routes();
             }
             let client = &world.client[kind as usize];
             for (name, text) in NAMES.into_iter().enumerate() {

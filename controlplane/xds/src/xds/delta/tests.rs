@@ -69,8 +69,8 @@ impl Peer {
     }
 
     fn absent(&mut self, kind: Kind, name: &str) {
-        let stand_in = (kind != Kind::Cds).then(|| encoded(kind, name, "none"));
-        self.stream.update(kind, name, Lookup::Absent(stand_in));
+        let placeholder = (kind != Kind::Cds).then(|| encoded(kind, name, "none"));
+        self.stream.update(kind, name, Lookup::Absent(placeholder));
     }
 
     /// Flushes, and formats each response like `CDS a=1 -b`.
@@ -177,10 +177,10 @@ fn endpoints_that_a_client_came_back_with_are_sent_again_if_their_cluster_change
         peer.come_back(Kind::Cds, &[], &[held(Kind::Cds, "a"), held(Kind::Cds, "b")]);
         peer.set(Kind::Cds, "a", "2");
         peer.set(Kind::Cds, "b", "1");
-        let mut told = if clusters_first { peer.flush() } else { Vec::new() };
+        let mut delivered = if clusters_first { peer.flush() } else { Vec::new() };
         peer.come_back(Kind::Eds, &["a", "b"], &[held(Kind::Eds, "a"), held(Kind::Eds, "b")]);
-        told.extend(peer.flush());
-        assert_eq!(told, ["CDS a=2"], "nothing is known of endpoints yet");
+        delivered.extend(peer.flush());
+        assert_eq!(delivered, ["CDS a=2"], "nothing is known of endpoints yet");
         peer.set(Kind::Eds, "a", "1");
         peer.set(Kind::Eds, "b", "1");
         assert_eq!(peer.flush(), ["EDS a=1"], "clusters first: {clusters_first}");
@@ -207,10 +207,10 @@ fn a_first_request_without_names_is_a_wildcard_for_clusters_and_listeners() {
         assert!(peer.subscribe(kind, &[]).is_empty());
         assert_eq!(peer.stream.set_members(kind, members(&["b"])).removed, ["a".into()]);
         peer.set(kind, "b", "1");
-        let mut told = peer.flush();
+        let mut delivered = peer.flush();
         peer.answer(kind, None);
-        told.extend(peer.flush());
-        assert_eq!(told.join(" ").matches("-a").count(), 1);
+        delivered.extend(peer.flush());
+        assert_eq!(delivered.join(" ").matches("-a").count(), 1);
     }
 }
 
@@ -225,7 +225,7 @@ fn an_empty_wildcard_is_answered_once() {
 }
 
 #[test]
-fn names_stand_beside_a_wildcard_and_outlive_it() {
+fn names_coexist_with_a_wildcard_and_outlive_it() {
     let mut peer = Peer::default();
     peer.stream.set_members(Kind::Cds, members(&["a", "b"]));
     peer.subscribe(Kind::Cds, &["*", "c", "a"]);
@@ -273,7 +273,7 @@ fn what_the_client_still_holds_is_not_sent_again() {
 }
 
 #[test]
-fn what_went_while_the_client_was_away_is_removed() {
+fn a_resource_deleted_while_the_client_was_disconnected_is_removed() {
     for (kind, gone) in [(Kind::Cds, "CDS -a"), (Kind::Eds, "EDS a=none"), (Kind::Rds, "RDS -a")] {
         let mut peer = Peer::default();
         peer.come_back(kind, &["a"], &[("a", "7".into())]);
@@ -283,7 +283,7 @@ fn what_went_while_the_client_was_away_is_removed() {
 }
 
 #[test]
-fn a_wildcard_that_comes_back_is_told_what_is_gone_and_what_is_new() {
+fn a_returning_wildcard_is_sent_removals_and_new_resources() {
     let version = encoded(Kind::Cds, "a", "1").version().to_string();
     for known_first in [true, false] {
         let mut peer = Peer::default();

@@ -67,7 +67,7 @@ async fn settle() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_answers_no_ping_is_cut_off_whatever_else_it_says() {
+async fn a_client_that_answers_no_ping_is_disconnected_whatever_else_it_sends() {
     let (_served, mut io) = serve();
     io.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
     let began = Instant::now();

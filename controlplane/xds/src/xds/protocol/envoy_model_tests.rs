@@ -220,8 +220,8 @@ impl<V: Spoken> World<V> {
             return true;
         }
         self.requests.push_back(answer);
-        let told = response.resources.iter().map(|encoded| (encoded.name().to_string(), encoded.clone()));
-        self.envoy.has[kind as usize].extend(told);
+        let delivered = response.resources.iter().map(|encoded| (encoded.name().to_string(), encoded.clone()));
+        self.envoy.has[kind as usize].extend(delivered);
         match kind {
             Kind::Eds => {
                 let clusters = &self.envoy.has[Kind::Cds as usize];

@@ -3,14 +3,14 @@
 //! It has no I/O and no clock. The caller supplies each subscribed resource's current state ([`Stream::update`]), and
 //! takes responses ([`Stream::flush`]) when the client has room, so a slow client skips to the latest state.
 //!
-//! Both variants share the type ordering and ACK state ([`ledger`], [`subscription`]) in this module. They interpret
+//! Both variants share the type ordering and ACK state ([`ack_state`], [`subscription`]) in this module. They interpret
 //! requests and build responses in [`super::sotw`] and [`super::delta`].
 
+pub(super) mod ack_state;
 #[cfg(test)]
 mod envoy_model_tests;
 pub mod holding;
-pub(super) mod ledger;
-pub(super) mod refusal;
+pub(super) mod nack;
 pub(super) mod subscription;
 
 use std::collections::BTreeSet;
@@ -187,8 +187,8 @@ impl<V: Variant> Stream<V> {
         let (meaning, changes) = self.kinds[kind as usize].request(request, now)?;
         if kind == Kind::Eds && first && !changes.added.is_empty() {
             // A reconnecting Envoy may be sent changed clusters before it reports which endpoints it holds.
-            let changed = self.kinds[Kind::Cds as usize].subscription().ledger.assignments_under_way();
-            self.kinds[Kind::Eds as usize].subscription_mut().ledger.send_again(changed);
+            let changed = self.kinds[Kind::Cds as usize].subscription().acks.assignments_under_way();
+            self.kinds[Kind::Eds as usize].subscription_mut().acks.send_again(changed);
         }
         self.look_at(kind);
         Ok((meaning, changes))
@@ -215,7 +215,7 @@ impl<V: Variant> Stream<V> {
                 return Changes::default();
             }
             // An EDS name does not identify the cluster's protocol, which may have changed, so keep every variant.
-            clusters.extend(endpoints.ledger.named().flat_map(|assignment| clusters_of(assignment)));
+            clusters.extend(endpoints.acks.named().flat_map(|assignment| clusters_of(assignment)));
         }
         self.set_members(Kind::Cds, clusters)
     }
@@ -264,7 +264,7 @@ impl<V: Variant> Stream<V> {
         responses.extend(self.respond(Kind::Cds, true, &mut changed));
         if !changed.is_empty() {
             // An Envoy warms a changed cluster until its endpoints come again, even if they are the same.
-            self.kinds[Kind::Eds as usize].subscription_mut().ledger.send_again(changed);
+            self.kinds[Kind::Eds as usize].subscription_mut().acks.send_again(changed);
             self.look_at(Kind::Eds);
         }
         for kind in [Kind::Eds, Kind::Sds] {
@@ -285,10 +285,10 @@ impl<V: Variant> Stream<V> {
     /// Without endpoints, it ACKs the cluster after 15 s.
     fn is_warming(&self) -> bool {
         let clusters = self.kinds[Kind::Cds as usize].subscription();
-        let endpoints = &self.kinds[Kind::Eds as usize].subscription().ledger;
+        let endpoints = &self.kinds[Kind::Eds as usize].subscription().acks;
         // A client that subscribes to clusters by name learns them from its routes, so those must not wait.
-        let is_warm = |cluster: &Encoded| endpoints.is_told(cluster.assignment());
-        clusters.is_wildcard() && (clusters.is_owed() || !clusters.ledger.offered().all(is_warm))
+        let is_warm = |cluster: &Encoded| endpoints.was_sent(cluster.assignment());
+        clusters.is_wildcard() && (clusters.is_owed() || !clusters.acks.offered().all(is_warm))
     }
 
     /// Whether the client may still use old routes to removed clusters: it has not ACKed the new listeners and routes,
@@ -297,31 +297,31 @@ impl<V: Variant> Stream<V> {
     fn may_have_old_routes(&self) -> bool {
         let clusters = self.kinds[Kind::Cds as usize].subscription();
         let routes = self.kinds[Kind::Rds as usize].subscription();
-        let has_yet_to_ask = !routes.has_begun() && clusters.has_returned() && clusters.ledger.awaits_answer();
+        let has_yet_to_ask = !routes.has_begun() && clusters.has_returned() && clusters.acks.awaits_answer();
         let has_not_taken = |kind| {
             let standing = self.standing(kind);
             !standing.answered || standing.nack.is_some()
         };
         // A client that subscribes to clusters by name unsubscribes from them itself.
         clusters.is_wildcard()
-            && (has_yet_to_ask || routes.ledger.awaits_news() || has_not_taken(Kind::Lds) || has_not_taken(Kind::Rds))
+            && (has_yet_to_ask || routes.acks.awaits_news() || has_not_taken(Kind::Lds) || has_not_taken(Kind::Rds))
     }
 
     /// The subscribed names of `kind`, sorted.
     #[must_use]
     pub fn names(&self, kind: Kind) -> Vec<Arc<str>> {
-        self.kinds[kind as usize].subscription().ledger.names().cloned().collect()
+        self.kinds[kind as usize].subscription().acks.names().cloned().collect()
     }
 
     /// The client's state for each resource of `kind`, sorted by name.
     #[must_use]
     pub fn holdings(&self, kind: Kind) -> Vec<Holding> {
-        self.kinds[kind as usize].subscription().ledger.holdings().collect()
+        self.kinds[kind as usize].subscription().acks.holdings().collect()
     }
 
     /// The status of `kind`'s subscription.
     #[must_use]
     pub fn standing(&self, kind: Kind) -> Standing {
-        self.kinds[kind as usize].subscription().ledger.standing()
+        self.kinds[kind as usize].subscription().acks.standing()
     }
 }

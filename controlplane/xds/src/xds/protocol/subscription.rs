@@ -1,11 +1,11 @@
-//! A client's subscription to one type: explicit names, a wildcard, or both. A name stays in the [`Ledger`] while
+//! A client's subscription to one type: explicit names, a wildcard, or both. A name stays in the [`AckState`] while
 //! either covers it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Changes;
-use super::ledger::{Before, Ledger};
+use super::ack_state::{AckState, Before};
 
 /// One type's subscription on one stream.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub struct Subscription {
     /// Whether the first request reported resources from an earlier stream.
     returned: bool,
     /// The ACK state.
-    pub(in crate::xds) ledger: Ledger,
+    pub(in crate::xds) acks: AckState,
     /// Whether the client has a wildcard subscription.
     wildcard: bool,
     /// The names that the wildcard covers, or `None` if they are not known yet.
@@ -47,12 +47,12 @@ impl Subscription {
 
     /// Whether there may be something to send.
     pub(in crate::xds) fn is_dirty(&self) -> bool {
-        self.owed || self.ledger.is_dirty()
+        self.owed || self.acks.is_dirty()
     }
 
     /// Whether the first response to a wildcard must wait, because Envoy treats it as the complete set.
     pub(in crate::xds) fn must_wait(&self) -> bool {
-        self.owed && (self.members.is_none() || self.ledger.awaits_members())
+        self.owed && (self.members.is_none() || self.acks.awaits_members())
     }
 
     /// Whether the first response to a wildcard is still unsent.
@@ -102,9 +102,9 @@ impl Subscription {
             self.follow_members(changes);
         } else {
             let only_by_wildcard: Vec<_> =
-                self.ledger.names().filter(|name| !self.ledger.is_named(name)).cloned().collect();
+                self.acks.names().filter(|name| !self.acks.is_named(name)).cloned().collect();
             for name in only_by_wildcard {
-                self.ledger.forget(&name);
+                self.acks.forget(&name);
                 changes.removed.push(name);
             }
         }
@@ -112,16 +112,16 @@ impl Subscription {
 
     fn follow_members(&mut self, changes: &mut Changes) {
         let Some(members) = &self.members else { return };
-        let is_left = |name: &&Arc<str>| !members.contains(*name) && !self.ledger.is_named(name);
-        let left: Vec<_> = self.ledger.names().filter(is_left).cloned().collect();
+        let is_left = |name: &&Arc<str>| !members.contains(*name) && !self.acks.is_named(name);
+        let left: Vec<_> = self.acks.names().filter(is_left).cloned().collect();
         for name in left {
-            self.ledger.leave(&name, false);
+            self.acks.leave(&name, false);
             changes.removed.push(name);
         }
         // The client cannot already hold a member that is added after the first response.
         let before = if self.may_lose_unnamed() { Before::Something } else { Before::Nothing };
         for name in members {
-            if self.ledger.follow(name, false, before) {
+            if self.acks.follow(name, false, before) {
                 changes.added.push(name.clone());
             }
         }
@@ -131,9 +131,9 @@ impl Subscription {
     pub(in crate::xds) fn holds(&mut self, name: &str, before: Before, changes: &mut Changes) {
         let name: Arc<str> = name.into();
         let known_to_be_gone = self.members.as_ref().is_some_and(|members| !members.contains(&name));
-        if self.ledger.follow(&name, false, before) {
+        if self.acks.follow(&name, false, before) {
             if known_to_be_gone {
-                self.ledger.leave(&name, true);
+                self.acks.leave(&name, true);
             } else {
                 changes.added.push(name);
             }
@@ -142,11 +142,11 @@ impl Subscription {
 
     /// Subscribes to `name` explicitly. Returns whether it was already subscribed explicitly.
     pub(in crate::xds) fn name(&mut self, name: &str, before: Before, changes: &mut Changes) -> bool {
-        if self.ledger.is_named(name) {
+        if self.acks.is_named(name) {
             return true;
         }
         let name: Arc<str> = name.into();
-        if self.ledger.follow(&name, true, before) {
+        if self.acks.follow(&name, true, before) {
             changes.added.push(name);
         }
         false
@@ -156,14 +156,14 @@ impl Subscription {
     pub(in crate::xds) fn unname(&mut self, name: &Arc<str>, changes: &mut Changes) -> bool {
         let is_member = self.members.as_ref().is_none_or(|members| members.contains(name));
         if self.wildcard && is_member {
-            self.ledger.unname(name);
+            self.acks.unname(name);
             return true;
         }
         if self.wildcard {
             // The client's wildcard would accept an in-flight copy, so a removal must be sent.
-            self.ledger.leave(name, false);
+            self.acks.leave(name, false);
         } else {
-            self.ledger.forget(name);
+            self.acks.forget(name);
         }
         changes.removed.push(name.clone());
         false

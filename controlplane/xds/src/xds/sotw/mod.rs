@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::protocol::ledger::{Answered, Before, Current};
+use super::protocol::ack_state::{Answered, Before, Current};
 use super::protocol::subscription::Subscription;
 use super::protocol::{self, Changes, MAX_NAMES, Meaning, RequestError, Response, Variant};
 use crate::resources::{Kind, Lookup, Version};
@@ -61,11 +61,11 @@ impl Variant for StateOfTheWorld {
         if names.len() > MAX_NAMES {
             return Err(RequestError::TooManyNames { kind, names: names.len() });
         }
-        let ledger = &mut self.subscription.ledger;
-        let meaning = match (nonce.is_empty(), ledger.issued(kind, nonce)) {
+        let acks = &mut self.subscription.acks;
+        let meaning = match (nonce.is_empty(), acks.issued(kind, nonce)) {
             (true, _) => Meaning::Subscription,
             (false, None) => return Ok((Meaning::Stale, Changes::default())),
-            (false, Some(number)) => match (ledger.answer(number, request.error, now), request.error) {
+            (false, Some(number)) => match (acks.answer(number, request.error, now), request.error) {
                 (_, Some(_)) => Meaning::Nack,
                 (Answered::Last, None) => Meaning::Ack,
                 (Answered::Earlier, None) => Meaning::Stale,
@@ -74,7 +74,7 @@ impl Variant for StateOfTheWorld {
         let holds_something = !version_info.is_empty();
         let comes_back = self.subscription.begin(holds_something) && holds_something;
         // Fast path: most requests are ACKs that repeat the previous names.
-        let as_before = self.subscription.ledger.named().map(|name| &**name).eq(names);
+        let as_before = self.subscription.acks.named().map(|name| &**name).eq(names);
         if self.named && !self.subscription.is_wildcard() && as_before {
             return Ok((meaning, Changes::default()));
         }
@@ -83,7 +83,7 @@ impl Variant for StateOfTheWorld {
         let wildcard = kind.is_complete() && (wanted.remove("*") || !self.named);
         let mut changes = Changes::default();
         let unwanted: Vec<_> =
-            self.subscription.ledger.named().filter(|name| !wanted.contains(&***name)).cloned().collect();
+            self.subscription.acks.named().filter(|name| !wanted.contains(&***name)).cloned().collect();
         for name in unwanted {
             self.subscription.unname(&name, &mut changes);
         }
@@ -102,34 +102,33 @@ impl Variant for StateOfTheWorld {
             Lookup::Absent(None) => Current::Absent,
             Lookup::Absent(Some(encoded)) | Lookup::Present(encoded) => Current::Present(encoded),
         };
-        self.subscription.ledger.update(name, current);
+        self.subscription.acks.update(name, current);
     }
 
     fn respond(&mut self, kind: Kind, keep_absent: bool, changed: &mut BTreeSet<Arc<str>>) -> Option<Response> {
-        let Subscription { ledger, .. } = &self.subscription;
-        if !self.subscription.is_dirty() || self.subscription.must_wait() || (kind.is_complete() && ledger.must_wait())
-        {
+        let Subscription { acks, .. } = &self.subscription;
+        if !self.subscription.is_dirty() || self.subscription.must_wait() || (kind.is_complete() && acks.must_wait()) {
             return None;
         }
         let owed = self.subscription.take_owed();
-        let ledger = &mut self.subscription.ledger;
-        let due = ledger.take_due(keep_absent);
-        let again = ledger.take_again();
+        let acks = &mut self.subscription.acks;
+        let due = acks.take_due(keep_absent);
+        let again = acks.take_again();
         if !owed && due.is_empty() && again.is_empty() {
             return None;
         }
         if kind == Kind::Cds {
             changed.extend(due.iter().filter_map(|due| Some(due.now.as_ref()?.assignment().clone())));
         }
-        let doubt = ledger.take_doubtful().is_some();
+        let doubt = acks.take_doubtful().is_some();
         let resources = if kind.is_complete() {
-            ledger.whole()
+            acks.whole()
         } else if doubt {
-            ledger.held()
+            acks.held()
         } else {
             due.into_iter().filter_map(|due| due.now).chain(again).collect()
         };
-        let (version, number) = ledger.send(resources.clone());
+        let (version, number) = acks.send(resources.clone());
         Some(Response { kind, version, number, resources, removed: Vec::new() })
     }
 

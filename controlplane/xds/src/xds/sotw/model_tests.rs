@@ -167,14 +167,14 @@ impl World {
         let client = &mut self.client[kind as usize];
         client.nonce = response.nonce();
         let mut refused = None;
-        let mut names_nobody = false;
+        let mut names_no_resource = false;
         let mut there = BTreeSet::new();
         for encoded in &response.resources {
             let (name, content) = (encoded.name().to_string(), content_of(encoded));
             there.insert(name.clone());
             if is_bad(content) {
                 refused = Some(refusal(&name, content));
-                names_nobody = content == NAMELESS;
+                names_no_resource = content == NAMELESS;
             } else if client.wildcard || client.names(&name) {
                 self.accepted.insert((kind, name.clone(), content));
                 client.holds.insert(name, content);
@@ -184,7 +184,7 @@ impl World {
             let resource = (kind, encoded.name().to_string(), content_of(encoded));
             if refused.is_none() {
                 self.suspected.remove(&resource);
-            } else if names_nobody {
+            } else if names_no_resource {
                 self.suspected.insert(resource);
             }
         }
@@ -259,7 +259,7 @@ impl World {
     }
 
     /// Replaces NACKed listeners and routes with new content. Until then clusters stay, as old routes may use them.
-    fn mend_routes(&mut self) {
+    fn fix_routes(&mut self) {
         for kind in [Kind::Lds, Kind::Rds] {
             if self.server.standing(kind).nack.is_some() {
                 (0..NAMES.len()).for_each(|name| self.step(Step::Set(kind, name, 99)));
@@ -305,7 +305,7 @@ proptest! {
         world.settle();
         for kind in [Kind::Lds, Kind::Rds, Kind::Eds, Kind::Sds, Kind::Cds] {
             if kind == Kind::Cds {
-                world.mend_routes();
+                world.fix_routes();
             }
             let client = &world.client[kind as usize];
             for (name, text) in NAMES.into_iter().enumerate() {
@@ -327,7 +327,7 @@ proptest! {
     }
 
     #[test]
-    fn a_client_loses_nothing_by_what_it_refuses(wildcard in any::<bool>(), steps in steps()) {
+    fn a_client_loses_nothing_by_a_nack(wildcard in any::<bool>(), steps in steps()) {
         let mut world = World::default();
         let all: BTreeSet<usize> = (0..NAMES.len()).collect();
         for kind in Kind::ALL {
@@ -338,13 +338,13 @@ proptest! {
         }
         world.settle();
         // Skip the steps that remove a resource or a subscription.
-        let takes_away = |step: &Step| match step {
+        let removes = |step: &Step| match step {
             Step::Subscribe(..) | Step::Wildcard(..) | Step::Members(..) => true,
             Step::Set(kind, _, content) => *kind == Kind::Cds && *content == 0,
             _ => false,
         };
         let has_all = |world: &World| world.client.iter().all(|client| client.holds.len() == all.len());
-        for step in steps.into_iter().filter(|step| !takes_away(step)) {
+        for step in steps.into_iter().filter(|step| !removes(step)) {
             world.step(step);
             prop_assert!(has_all(&world));
         }
@@ -353,7 +353,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cluster_is_never_taken_away_before_the_routes_that_go_out_with_it(steps in steps()) {
+    fn a_cluster_is_never_removed_before_the_routes_that_are_sent_with_it(steps in steps()) {
         let mut world = World::default();
         for step in steps {
             if let Step::Flush = step {

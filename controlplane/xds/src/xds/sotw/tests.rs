@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::*;
 use crate::resources::Encoded;
 use crate::xds::protocol::holding::SyncState;
-use crate::xds::protocol::refusal::mentions;
+use crate::xds::protocol::nack::mentions;
 
 fn resource(kind: Kind, name: &str, content: &str) -> Lookup {
     Lookup::Present(Encoded::new(kind, Arc::from(name), format!("{name}={content}").as_bytes()))
@@ -268,7 +268,7 @@ fn an_envoy_that_comes_back_keeps_its_clusters_until_it_has_its_new_routes() {
 }
 
 #[test]
-fn whoever_has_no_clusters_of_ours_is_answered_at_once() {
+fn a_client_without_our_clusters_is_answered_at_once() {
     for version in [String::new(), "7".to_owned(), Version(0).to_string()] {
         let mut peer = Peer::default();
         peer.accepted[Kind::Cds as usize] = version;
@@ -377,7 +377,7 @@ fn nonces_are_told_apart_by_type() {
 }
 
 #[test]
-fn what_was_refused_is_not_repeated() {
+fn a_nacked_version_is_not_resent() {
     for kind in Kind::ALL {
         let mut peer = Peer::default();
         peer.subscribe(kind, &["a"]);
@@ -423,7 +423,7 @@ fn after_a_refusal_the_next_response_is_whole_with_the_last_accepted_of_what_was
 }
 
 #[test]
-fn a_refusal_stands_whenever_what_was_refused_is_current() {
+fn a_nack_applies_whenever_the_nacked_version_is_current() {
     let standing = |peer: &Peer| {
         let standing = peer.stream.standing(Kind::Eds);
         (standing.state(), standing.nack)
@@ -454,7 +454,7 @@ fn a_refusal_stands_whenever_what_was_refused_is_current() {
 }
 
 #[test]
-fn of_a_refusal_without_end_its_beginning_is_kept() {
+fn a_long_nack_message_is_truncated() {
     let mut peer = Peer::default();
     peer.subscribe(Kind::Eds, &["a"]);
     peer.set(Kind::Eds, "a", "bad");
@@ -464,7 +464,7 @@ fn of_a_refusal_without_end_its_beginning_is_kept() {
 }
 
 #[test]
-fn a_refusal_that_names_nobody_is_of_all_that_was_new() {
+fn a_nack_that_names_no_resource_applies_to_all_new_ones() {
     let mut peer = Peer::default();
     let names = ["a", "b", "c"];
     peer.subscribe(Kind::Cds, &names);
@@ -482,7 +482,7 @@ fn a_refusal_that_names_nobody_is_of_all_that_was_new() {
 }
 
 #[test]
-fn what_goes_back_after_a_refusal_that_names_nobody_is_told() {
+fn a_revert_after_a_nack_that_names_no_resource_is_sent() {
     // A gRPC client accepts the valid resources of a NACKed response, so it may hold the new `b`.
     let mut peer = Peer::default();
     let names = ["a", "b"];
@@ -500,7 +500,7 @@ fn what_goes_back_after_a_refusal_that_names_nobody_is_told() {
 }
 
 #[test]
-fn what_is_taken_after_a_refusal_that_named_nobody_was_not_meant() {
+fn a_later_ack_clears_a_nack_that_named_no_resource() {
     let mut peer = Peer::default();
     let (kind, names) = (Kind::Cds, ["a", "b"]);
     peer.subscribe(kind, &names);
@@ -519,7 +519,7 @@ fn what_is_taken_after_a_refusal_that_named_nobody_was_not_meant() {
 }
 
 #[test]
-fn what_was_refused_and_never_accepted_is_left_out() {
+fn a_resource_that_was_nacked_and_never_acked_is_left_out() {
     let mut peer = Peer::default();
     peer.subscribe(Kind::Cds, &["a", "b"]);
     peer.set(Kind::Cds, "a", "bad");
@@ -531,7 +531,7 @@ fn what_was_refused_and_never_accepted_is_left_out() {
 }
 
 #[test]
-fn what_a_client_came_back_with_outlives_a_refusal() {
+fn what_a_client_reconnected_with_outlives_a_nack() {
     for kind in [Kind::Cds, Kind::Lds] {
         let names = ["a", "b"];
         let mut peer = Peer { accepted: std::array::from_fn(|_| "7".into()), ..Peer::default() };
@@ -557,7 +557,7 @@ fn what_a_client_came_back_with_outlives_a_refusal() {
 }
 
 #[test]
-fn what_was_taken_beside_what_was_refused_outlives_its_own_refusal() {
+fn a_resource_accepted_beside_a_nacked_one_outlives_its_own_nack() {
     let mut peer = Peer::default();
     let (kind, names) = (Kind::Cds, ["a", "b"]);
     peer.subscribe(kind, &names);
@@ -573,7 +573,7 @@ fn what_was_taken_beside_what_was_refused_outlives_its_own_refusal() {
 }
 
 #[test]
-fn a_refusal_of_an_older_response_is_still_heard() {
+fn a_nack_of_an_older_response_is_still_recorded() {
     let mut peer = Peer::default();
     peer.subscribe(Kind::Eds, &["a", "b"]);
     peer.set(Kind::Eds, "a", "bad");
@@ -597,7 +597,7 @@ fn a_refusal_of_an_older_response_is_still_heard() {
 }
 
 #[test]
-fn a_refusal_of_what_is_not_wanted_any_more_blames_nothing_else() {
+fn a_nack_of_an_unsubscribed_resource_affects_no_other() {
     let mut peer = Peer::default();
     peer.subscribe(Kind::Cds, &["a", "b"]);
     peer.set(Kind::Cds, "a", "bad");
@@ -611,7 +611,7 @@ fn a_refusal_of_what_is_not_wanted_any_more_blames_nothing_else() {
 }
 
 #[test]
-fn names_are_found_in_the_text_of_a_refusal_only_as_a_whole() {
+fn only_whole_names_are_found_in_the_text_of_a_nack() {
     assert!(mentions("cluster checkout.shop:8080: bad", "checkout.shop:8080"));
     assert!(mentions("[checkout.shop:8080]", "checkout.shop:8080"));
     assert!(mentions("xds: checkout.shop. Try again", "checkout.shop"));

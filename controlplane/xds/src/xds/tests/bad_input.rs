@@ -28,7 +28,7 @@ async fn a_stream_without_a_node_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_that_never_says_anything_is_refused_in_the_end() {
+async fn a_stream_that_sends_no_request_is_eventually_refused() {
     let plane = Plane::start();
     let mut ads = plane.open().await;
     tokio::time::sleep(Duration::from_secs(59)).await;
@@ -89,7 +89,7 @@ async fn a_name_longer_than_any_resource_s_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn as_many_names_as_are_served_are_answered_and_nobody_else_notices() {
+async fn the_maximum_number_of_names_is_answered_without_affecting_other_clients() {
     let (plane, mut other, _) = Plane::serving(Kind::Eds).await;
     let services: Vec<String> = (0..10_000).map(|number| format!("s{number}.shop")).collect();
     let endpoints = served(&["10.1.0.1:80"]);
@@ -117,7 +117,7 @@ async fn an_unknown_type_is_left_unanswered_and_the_stream_goes_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_refuses_for_ever_is_sent_each_content_once() {
+async fn a_client_that_always_nacks_is_sent_each_content_once() {
     let plane = Plane::start();
     plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = plane.open().await;
@@ -141,7 +141,7 @@ fn many(second: usize) -> Served {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_does_not_read_holds_up_nobody_and_skips_to_the_newest() {
+async fn a_client_that_does_not_read_blocks_no_other_and_skips_to_the_newest() {
     let plane = Plane::start();
     plane.catalog.say("checkout.shop", &many(0));
     let mut slow = plane.open().await;

@@ -8,7 +8,7 @@ use tonic::codec::CompressionEncoding;
 use super::harness::Plane;
 
 #[tokio::test(start_paused = true)]
-async fn it_is_refused_and_told_what_is_taken() {
+async fn it_is_refused_with_the_accepted_encodings() {
     let plane = Plane::start();
     let client = AggregatedDiscoveryServiceClient::new(plane.channel.clone());
     let mut client = client.send_compressed(CompressionEncoding::Gzip);

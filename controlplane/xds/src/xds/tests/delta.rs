@@ -127,7 +127,7 @@ async fn a_client_that_comes_back_is_sent_what_it_lacks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_shows_and_is_counted() {
+async fn a_nack_is_shown_and_counted() {
     let plane = Plane::start();
     plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = DeltaAds::open(&plane).await;

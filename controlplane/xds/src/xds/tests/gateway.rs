@@ -174,7 +174,7 @@ async fn a_route_to_what_is_not_known_yet_is_not_said_yet() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_shows_no_right_to_them_gets_no_private_keys() {
+async fn an_unauthorized_client_gets_no_private_keys() {
     let plane = Plane::start();
     leads_to(&plane, "checkout");
     let mut ads = DeltaAds::open(&plane).await;

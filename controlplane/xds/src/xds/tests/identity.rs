@@ -27,8 +27,8 @@ use super::reports::stats;
 use crate::resources::Kind;
 use crate::xds::clients::ClientState;
 use crate::xds::port::tokens::Tokens;
+use crate::xds_common::locality::NodeZones;
 use crate::xds_common::options::{StatusScope, XdsOptions};
-use crate::xds_common::place::NodeZones;
 use crate::xds_common::principal::Principal;
 use crate::xds_common::{KUBERNETES_NODE, NAMESPACE, Settings};
 

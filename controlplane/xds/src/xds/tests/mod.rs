@@ -124,7 +124,7 @@ async fn a_name_that_is_none_is_answered_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_nobody_wants_any_more_is_let_go() {
+async fn what_is_no_longer_wanted_is_released() {
     let plane = Plane::start();
     plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = plane.open().await;
@@ -196,7 +196,7 @@ async fn hundreds_of_streams_of_one_connection_may_speak_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_is_where_its_node_and_the_topology_say() {
+async fn a_clients_locality_comes_from_its_node_and_the_topology() {
     for (cluster, zone, expected) in [
         ("", "a", place_in("use1-a", "a")),
         ("use1-b", "b", place_in("use1-b", "b")),
@@ -215,7 +215,7 @@ async fn a_client_is_where_its_node_and_the_topology_say() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_the_topology_moves_is_told_to_connect_again() {
+async fn a_client_that_the_topology_moves_is_asked_to_reconnect() {
     let plane = Plane::start();
     let mut ads = plane.open().await;
     ads.node = Some(node("use1-b", "b"));
@@ -262,7 +262,7 @@ async fn clients_show_what_they_have() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_shows_whenever_what_was_refused_is_current() {
+async fn a_nack_shows_whenever_the_nacked_version_is_current() {
     let (plane, mut ads, _) = Plane::serving(Kind::Eds).await;
     let say = |address: &str| plane.catalog.say("checkout.shop", &served(&[address]));
     let state = || plane.server.clients().snapshot()[0].subscriptions[&Kind::Eds].state;
@@ -282,7 +282,7 @@ async fn a_refusal_shows_whenever_what_was_refused_is_current() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn endpoints_alone_for_whoever_wants_just_those() {
+async fn a_client_may_subscribe_to_endpoints_alone() {
     let plane = Plane::start();
     plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut client = EndpointDiscoveryServiceClient::new(plane.channel.clone());

@@ -99,7 +99,7 @@ async fn a_made_up_service_is_dropped_and_one_that_is_gone_for_a_moment_goes_on(
 }
 
 #[tokio::test(start_paused = true)]
-async fn endpoints_and_what_servers_say_of_their_load_are_kept() {
+async fn endpoints_and_the_load_that_servers_report_are_kept() {
     let plane = Plane::start();
     let mut client = LoadReportingServiceClient::new(plane.channel.clone());
     let metric = |name: &str, requests, total| EndpointLoadMetricStats {
@@ -148,7 +148,7 @@ async fn endpoints_and_what_servers_say_of_their_load_are_kept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reporter_that_does_not_say_who_it_is_is_refused_and_counted() {
+async fn a_reporter_without_a_node_is_refused_and_counted() {
     let plane = Plane::start();
     let mut client = LoadReportingServiceClient::new(plane.channel.clone());
     let report = futures::stream::iter([LoadStatsRequest::default()]);

@@ -58,7 +58,7 @@ async fn a_client_follows_the_routes_of_its_service_and_no_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn until_it_is_known_which_services_have_routes_none_is_said_to_have_none() {
+async fn routes_are_withheld_until_it_is_known_which_services_have_them() {
     let plane = Plane::start();
     plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
     plane.server.services().withhold_routes();

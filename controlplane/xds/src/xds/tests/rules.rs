@@ -132,7 +132,7 @@ async fn a_name_that_was_given_up_and_comes_back_is_answered_in_each_library_s_w
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_stream_that_says_what_it_held_is_answered_once_more() {
+async fn a_new_stream_that_reports_what_it_held_is_answered_once_more() {
     let plane = Plane::start();
     plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = plane.open().await;
@@ -229,7 +229,7 @@ async fn control_planes_that_stand_in_for_each_other_serve_the_same_under_the_sa
     // A grpc-go client that started on the fallback server subscribes only to the Listener when the primary returns,
     // and keeps the other names.
     let asked = [(Kind::Cds, SHOP), (Kind::Eds, SHOP), (Kind::Lds, "checkout.shop"), (Kind::Rds, SHOP)];
-    let mut said = Vec::new();
+    let mut reported = Vec::new();
     for cluster in ["use1-a", "use1-b"] {
         let plane = Plane::of(cluster);
         plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
@@ -242,9 +242,9 @@ async fn control_planes_that_stand_in_for_each_other_serve_the_same_under_the_sa
             responses.push((response.version_info, response.resources));
         }
         assert!(plane.catalog.asked().iter().all(|query| query.client == place("a")), "{cluster}");
-        said.push(responses);
+        reported.push(responses);
     }
-    assert_eq!(said[0], said[1]);
+    assert_eq!(reported[0], reported[1]);
 }
 
 /// The files that contain the rules' tests, followed by the document that lists the rules.
@@ -270,8 +270,8 @@ fn every_rule_has_its_tests() {
     assert_eq!(rows.len(), 16);
     for (row, number) in rows.into_iter().zip(1..) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
-        let [told, _, tests] = &cells[..] else { panic!("{row}") };
-        assert_eq!(told.parse(), Ok(number), "{row}");
+        let [delivered, _, tests] = &cells[..] else { panic!("{row}") };
+        assert_eq!(delivered.parse(), Ok(number), "{row}");
         let tests: Vec<&str> = tests.split('`').skip(1).step_by(2).collect();
         assert!(!tests.is_empty(), "{row}");
         for test in tests {

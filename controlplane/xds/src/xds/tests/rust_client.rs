@@ -41,19 +41,19 @@ async fn call(channel: &Channel, session: &str) -> SocketAddr {
 }
 
 /// The backends that each of 20 sessions reached over several calls.
-async fn places(channel: &Channel) -> BTreeMap<String, BTreeSet<SocketAddr>> {
-    let mut places: BTreeMap<String, BTreeSet<SocketAddr>> = BTreeMap::new();
+async fn localities(channel: &Channel) -> BTreeMap<String, BTreeSet<SocketAddr>> {
+    let mut localities: BTreeMap<String, BTreeSet<SocketAddr>> = BTreeMap::new();
     for _ in 0..8 {
         for session in (0..20).map(|i| format!("session-{i}")) {
             let at = call(channel, &session).await;
-            places.entry(session).or_default().insert(at);
+            localities.entry(session).or_default().insert(at);
         }
     }
-    places
+    localities
 }
 
 #[tokio::test]
-async fn it_goes_by_sessions_or_by_a_registered_strategy_as_soon_as_a_policy_says_so() {
+async fn it_uses_sessions_or_a_registered_strategy_as_soon_as_a_policy_selects_it() {
     let plane = Plane::start();
     let (address, incoming) = listen().await;
     tokio::spawn(plane.server.port().serve(incoming, CancellationToken::new()));
@@ -77,7 +77,7 @@ async fn it_goes_by_sessions_or_by_a_registered_strategy_as_soon_as_a_policy_say
     let channel = Channel::builder("xds:///checkout.shop").bootstrap(bootstrap).seed(7);
     let channel = channel.register("shop.First", || PickFirst { seed: None }.into()).build().unwrap();
     channel.ready().await.unwrap();
-    let anywhere = places(&channel).await;
+    let anywhere = localities(&channel).await;
     assert!(anywhere.values().any(|at| at.len() > 1), "it goes by load: {anywhere:?}");
     let balancers = channel.balancers();
     for strategy in [Strategy::RingHash, Strategy::Maglev] {
@@ -85,7 +85,7 @@ async fn it_goes_by_sessions_or_by_a_registered_strategy_as_soon_as_a_policy_say
         while !format!("{:?}", channel.balancers()).contains(&format!("Erased({}", strategy.as_str())) {
             call(&channel, "meanwhile").await;
         }
-        let kept = places(&channel).await;
+        let kept = localities(&channel).await;
         assert!(kept.values().all(|at| at.len() == 1), "{strategy:?}: {kept:?}");
         assert!(kept.values().flatten().collect::<BTreeSet<_>>().len() > 1, "{strategy:?}: {kept:?}");
     }
@@ -93,7 +93,7 @@ async fn it_goes_by_sessions_or_by_a_registered_strategy_as_soon_as_a_policy_say
     while !format!("{:?}", channel.balancers()).contains("Erased(PickFirst") {
         call(&channel, "meanwhile").await;
     }
-    let kept = places(&channel).await;
+    let kept = localities(&channel).await;
     assert_eq!(kept.values().flatten().collect::<BTreeSet<_>>().len(), 1, "{kept:?}");
     assert!(balancers.iter().all(|(name, balancer)| Arc::ptr_eq(balancer, &channel.balancers()[name])));
 }

@@ -36,7 +36,7 @@ fn node_id(pattern: MatchPattern) -> ClientStatusRequest {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tool_sees_what_each_client_has_since_when_and_what_it_refused() {
+async fn a_tool_sees_what_each_client_has_since_when_and_what_it_nacked() {
     let plane = Plane::start();
     plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
     let state = || plane.server.clients().snapshot()[0].subscriptions[&Kind::Eds].state;
@@ -108,7 +108,7 @@ async fn a_tool_that_keeps_its_stream_open_gets_an_answer_to_each_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_stays_within_what_tools_take_and_says_what_it_leaves_out() {
+async fn a_response_stays_within_the_limit_of_tools_and_reports_omissions() {
     let plane = Plane::start();
     let addresses: Vec<String> = (0..10_000).map(|n| format!("10.0.{}.{}:80", n / 250, n % 250)).collect();
     plane.catalog.say("checkout.shop", &served(&addresses.iter().map(String::as_str).collect::<Vec<_>>()));

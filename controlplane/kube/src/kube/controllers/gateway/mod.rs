@@ -64,10 +64,10 @@ pub(super) struct Inputs {
 
 /// Writes statuses whenever this replica holds the Lease.
 pub(super) async fn run(inputs: Inputs, mut lease: watch::Receiver<Standing>) {
-    while lease.wait_for(|standing| standing.mine).await.is_ok() {
+    while lease.wait_for(|lease_status| lease_status.mine).await.is_ok() {
         tokio::select! {
             () = Writer::new(&inputs).run() => {}
-            _ = lease.wait_for(|standing| !standing.mine) => {}
+            _ = lease.wait_for(|lease_status| !lease_status.mine) => {}
         }
     }
 }
@@ -76,8 +76,8 @@ pub(super) async fn run(inputs: Inputs, mut lease: watch::Receiver<Standing>) {
 fn wanted(statuses: &Statuses, kind: Kind, name: &Name, seen: &Seen, now: Timestamp) -> Option<Value> {
     let object = || ObjectName::new(&name.0, &name.1);
     let of = |route: RouteKind| {
-        let told = statuses.routes.get(&(route, object()));
-        of_route(told.map_or(&[], Vec::as_slice), &seen.status, now)
+        let planned = statuses.routes.get(&(route, object()));
+        of_route(planned.map_or(&[], Vec::as_slice), &seen.status, now)
     };
     match kind {
         Kind::GatewayClass => of_class(seen.parameters, seen.generation, &seen.status, now),

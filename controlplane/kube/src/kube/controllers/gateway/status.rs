@@ -21,39 +21,39 @@ pub(super) fn of_class(parameters: bool, generation: Option<i64>, before: &Value
 }
 
 /// The status patch for one of this controller's Gateways.
-pub(super) fn of_gateway(told: &GatewayStatus, before: &Value, now: Timestamp) -> Option<Value> {
-    let generation = told.observed_generation;
-    let wanted = conditions(&told.conditions, generation, &before["conditions"], now);
-    let listeners = told.listeners.iter().map(|listener| of_listener(listener, generation, before, now)).collect();
+pub(super) fn of_gateway(planned: &GatewayStatus, before: &Value, now: Timestamp) -> Option<Value> {
+    let generation = planned.observed_generation;
+    let wanted = conditions(&planned.conditions, generation, &before["conditions"], now);
+    let listeners = planned.listeners.iter().map(|listener| of_listener(listener, generation, before, now)).collect();
     changed(before, [("conditions", wanted), ("listeners", listeners)])
 }
 
-fn of_listener(told: &ListenerStatus, generation: Option<i64>, before: &Value, now: Timestamp) -> Value {
+fn of_listener(planned: &ListenerStatus, generation: Option<i64>, before: &Value, now: Timestamp) -> Value {
     let before = before["listeners"].as_array();
-    let before = before.and_then(|all| all.iter().find(|listener| listener["name"] == told.name.as_str()));
+    let before = before.and_then(|all| all.iter().find(|listener| listener["name"] == planned.name.as_str()));
     let before = before.map_or(&Value::Null, |listener| &listener["conditions"]);
-    let kinds: Vec<Value> = told.supported_kinds.iter().map(|kind| json!({"group": GROUP, "kind": kind})).collect();
+    let kinds: Vec<Value> = planned.supported_kinds.iter().map(|kind| json!({"group": GROUP, "kind": kind})).collect();
     json!({
-        "name": told.name,
+        "name": planned.name,
         "supportedKinds": kinds,
-        "attachedRoutes": told.attached_routes,
-        "conditions": conditions(&told.conditions, generation, before, now),
+        "attachedRoutes": planned.attached_routes,
+        "conditions": conditions(&planned.conditions, generation, before, now),
     })
 }
 
-/// The status patch for a route. `told` has this controller's parents. Other controllers' entries are preserved.
-pub(super) fn of_route(told: &[ParentStatus], before: &Value, now: Timestamp) -> Option<Value> {
+/// The status patch for a route. `planned` has this controller's parents. Other controllers' entries are preserved.
+pub(super) fn of_route(planned: &[ParentStatus], before: &Value, now: Timestamp) -> Option<Value> {
     let there = before["parents"].as_array().map_or(&[][..], Vec::as_slice);
     let (ours, others): (Vec<&Value>, Vec<&Value>) =
         there.iter().partition(|entry| entry["controllerName"] == CONTROLLER);
-    let wanted = told.iter().map(|told| {
-        let parent = parent(&told.parent);
+    let wanted = planned.iter().map(|planned| {
+        let parent = parent(&planned.parent);
         let before = ours.iter().find(|entry| entry["parentRef"] == parent);
         let before = before.map_or(&Value::Null, |entry| &entry["conditions"]);
         json!({
             "parentRef": parent,
             "controllerName": CONTROLLER,
-            "conditions": conditions(&told.conditions, told.observed_generation, before, now),
+            "conditions": conditions(&planned.conditions, planned.observed_generation, before, now),
         })
     });
     let wanted: Vec<Value> = wanted.collect();
@@ -84,9 +84,9 @@ fn conditions(ours: &[Condition], generation: Option<i64>, before: &Value, now: 
     let others = before.as_array().into_iter().flatten().filter(|entry| !is_ours(entry)).cloned();
     let ours = ours.iter().map(|condition| {
         let status = if condition.status { "True" } else { "False" };
-        let said = json!({"type": condition.r#type, "status": status, "reason": condition.reason,
+        let fields = json!({"type": condition.r#type, "status": status, "reason": condition.reason,
             "message": condition.message});
-        dated(said, generation, before, now)
+        dated(fields, generation, before, now)
     });
     others.chain(ours).collect()
 }
@@ -106,7 +106,7 @@ mod tests {
         Timestamp::from_second(seconds).unwrap()
     }
 
-    fn told(status: bool, generation: i64) -> ParentStatus {
+    fn planned(status: bool, generation: i64) -> ParentStatus {
         let parent: ParentRef = serde_json::from_value(json!({"name": "edge", "sectionName": "web"})).unwrap();
         let condition = Condition { status, message: "so".into(), ..Condition::holds("Accepted", "Accepted") };
         ParentStatus { parent, observed_generation: Some(generation), conditions: vec![condition] }
@@ -116,7 +116,7 @@ mod tests {
     fn entries_of_other_controllers_stay_and_ours_go_with_the_reference() {
         let other = json!({"parentRef": {"name": "edge"}, "controllerName": "example.com/other", "conditions": []});
         let before = json!({"parents": [other]});
-        let first = of_route(&[told(true, 1)], &before, at(5)).unwrap();
+        let first = of_route(&[planned(true, 1)], &before, at(5)).unwrap();
         assert_eq!(first["parents"][0], other);
         let ours = &first["parents"][1];
         let parent = json!({"group": GROUP, "kind": "Gateway", "name": "edge", "sectionName": "web"});
@@ -124,37 +124,37 @@ mod tests {
         assert_eq!(ours["conditions"][0]["observedGeneration"], 1);
         // The position of other controllers' entries must not cause a write.
         let turned = json!({"parents": [ours, other]});
-        assert_eq!(of_route(&[told(true, 1)], &turned, at(9)), None, "nothing has changed");
+        assert_eq!(of_route(&[planned(true, 1)], &turned, at(9)), None, "nothing has changed");
         assert_eq!(of_route(&[], &first, at(9)).unwrap(), json!({"parents": [other]}));
         assert_eq!(of_route(&[], &before, at(9)), None);
     }
 
     #[test]
     fn a_condition_keeps_its_time_while_its_status_stays() {
-        let first = of_route(&[told(true, 1)], &Value::Null, at(5)).unwrap();
+        let first = of_route(&[planned(true, 1)], &Value::Null, at(5)).unwrap();
         let time = |status: &Value| status["parents"][0]["conditions"][0]["lastTransitionTime"].clone();
-        let second = of_route(&[told(true, 2)], &first, at(9)).unwrap();
+        let second = of_route(&[planned(true, 2)], &first, at(9)).unwrap();
         assert_eq!(time(&second), time(&first));
-        let third = of_route(&[told(false, 2)], &second, at(9)).unwrap();
+        let third = of_route(&[planned(false, 2)], &second, at(9)).unwrap();
         assert_eq!(time(&third), "1970-01-01T00:00:09Z");
     }
 
     #[test]
-    fn a_gateway_is_told_of_whole_and_of_its_listeners_once() {
+    fn a_gateway_is_reported_whole_and_its_listeners_once() {
         let listener = ListenerStatus {
             name: "web".into(),
             supported_kinds: vec!["HTTPRoute".into()],
             attached_routes: 2,
             conditions: vec![Condition::holds("Programmed", "Programmed")],
         };
-        let told = GatewayStatus {
+        let planned = GatewayStatus {
             observed_generation: Some(4),
             conditions: vec![Condition::holds("Accepted", "Accepted")],
             listeners: vec![listener],
         };
         let foreign = json!({"type": "example.com/Seen", "status": "True"});
         let waiting = json!({"type": "Accepted", "status": "Unknown", "reason": "Pending"});
-        let written = of_gateway(&told, &json!({"conditions": [foreign, waiting]}), at(5)).unwrap();
+        let written = of_gateway(&planned, &json!({"conditions": [foreign, waiting]}), at(5)).unwrap();
         assert_eq!(written["conditions"][0], foreign);
         assert_eq!(
             (&written["conditions"][1]["status"], written["conditions"].as_array().unwrap().len()),
@@ -162,7 +162,7 @@ mod tests {
         );
         assert_eq!(written["listeners"][0]["attachedRoutes"], 2);
         assert_eq!(written["listeners"][0]["supportedKinds"][0], json!({"group": GROUP, "kind": "HTTPRoute"}));
-        assert_eq!(of_gateway(&told, &written, at(9)), None);
+        assert_eq!(of_gateway(&planned, &written, at(9)), None);
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub(super) struct Shape {
     affinity: Option<u32>,
     ports: Vec<ExportedPort>,
     /// Why it cannot be exported.
-    refused: Option<&'static str>,
+    unexportable: Option<&'static str>,
 }
 
 /// A ServiceExport.
@@ -113,12 +113,12 @@ fn shape(service: Service) -> Option<Shape> {
             app_protocol: port.app_protocol,
         })
     });
-    let refused = match (external, api_server) {
+    let unexportable = match (external, api_server) {
         (true, _) => Some("its type is ExternalName"),
         (_, true) => Some("it is the cluster's own API server, which differs in each cluster"),
         _ => None,
     };
-    Some(Shape { created, headless, affinity, ports: ports.collect(), refused })
+    Some(Shape { created, headless, affinity, ports: ports.collect(), unexportable })
 }
 
 fn labelled(namespace: Namespace) -> Option<bool> {
@@ -137,14 +137,15 @@ fn exports(
     let all = exporting == Exporting::All;
     let labelled: BTreeSet<&str> =
         namespaces.objects.iter().filter(|(_, labelled)| ***labelled).map(|((_, name), _)| name.as_str()).collect();
-    let exported = services.objects.iter().filter(|(_, shape)| shape.refused.is_none()).filter_map(|(name, shape)| {
-        // A redundant ServiceExport must not make the export newer.
-        let anyway = all || labelled.contains(name.0.as_str());
-        let since = if anyway { shape.created } else { declared.objects.get(name)?.created };
-        let id: ServiceId = format!("{}.{}", name.1, name.0).parse().ok()?;
-        let (headless, affinity, ports) = (shape.headless, shape.affinity, shape.ports.clone());
-        Some((id, Export { since, headless, affinity, ports }))
-    });
+    let exported =
+        services.objects.iter().filter(|(_, shape)| shape.unexportable.is_none()).filter_map(|(name, shape)| {
+            // A redundant ServiceExport must not make the export newer.
+            let anyway = all || labelled.contains(name.0.as_str());
+            let since = if anyway { shape.created } else { declared.objects.get(name)?.created };
+            let id: ServiceId = format!("{}.{}", name.1, name.0).parse().ok()?;
+            let (headless, affinity, ports) = (shape.headless, shape.affinity, shape.ports.clone());
+            Some((id, Export { since, headless, affinity, ports }))
+        });
     // Declared exports must not be withdrawn because ServiceExports cannot be listed. If the CRD was never installed,
     // there are none. A cluster that exports everything does not wait for forbidden kinds.
     let declared_known = declared.synced || declared.missing || (all && hidden.contains_key(DECLARATIONS));
@@ -157,7 +158,7 @@ fn exports(
 pub(super) fn validity(shape: Option<&Shape>) -> (bool, &'static str, String) {
     match shape {
         None => (false, "NoService", "no Service with this name exists in the namespace".to_owned()),
-        Some(Shape { refused: Some(why), .. }) => {
+        Some(Shape { unexportable: Some(why), .. }) => {
             (false, "InvalidServiceType", format!("the Service cannot be exported: {why}"))
         }
         Some(_) => (true, "Valid", "the Service is exported".to_owned()),
@@ -235,24 +236,24 @@ mod tests {
     }
 
     #[test]
-    fn the_others_are_told_of_all_or_of_what_is_exported_and_never_of_the_api_server() {
+    fn peers_are_sent_all_or_the_exported_services_and_never_the_api_server() {
         let local = local(&["checkout.shop", "kubernetes.default", "cart.shop"]);
-        let told = |exports: &Exports| -> Vec<String> {
+        let exported_names = |exports: &Exports| -> Vec<String> {
             exports.of(&local).services.keys().map(ToString::to_string).collect()
         };
-        assert_eq!(told(&Exports::everything()), ["cart.shop", "checkout.shop"]);
+        assert_eq!(exported_names(&Exports::everything()), ["cart.shop", "checkout.shop"]);
         let plain = service(json!({"ports": [{"port": 80}]}));
         let services = mirrored(vec![("shop", "checkout", plain)]);
         let labelled = mirrored(vec![("", "shop", true)]);
         let some = exports(Exporting::Declared, &services, &labelled, &mirrored(vec![]), &BTreeMap::new());
-        assert_eq!(told(&some), ["checkout.shop"]);
+        assert_eq!(exported_names(&some), ["checkout.shop"]);
         let metadata = json!({"name": "kubernetes", "namespace": "default"});
         let api_server = shape(serde_json::from_value(json!({"metadata": metadata})).unwrap()).unwrap();
         assert!(!validity(Some(&api_server)).0);
     }
 
     #[test]
-    fn nothing_is_said_before_everything_was_read() {
+    fn nothing_is_reported_before_everything_was_read() {
         let services = || mirrored(vec![("shop", "checkout", service(json!({"ports": [{"port": 80}]})))]);
         let synced = |exporting, declared: Mirrored<Declared>, hidden: &[&str]| {
             let hidden = hidden.iter().map(|kind| ((*kind).to_owned(), String::new())).collect();
@@ -280,19 +281,23 @@ mod tests {
     }
 
     #[test]
-    fn a_service_says_its_type_its_affinity_and_its_ports() {
-        let said = service(json!({
+    fn a_services_type_affinity_and_ports_are_read() {
+        let parsed = service(json!({
             "clusterIP": "None", "sessionAffinity": "ClientIP",
             "ports": [{"name": "grpc", "port": 8080, "appProtocol": "h2c"}, {"port": -1}, {"port": 70000}, {"port": 53, "protocol": "UDP", "name": ""}],
         }));
-        assert_eq!((said.headless, said.affinity, said.ports.len()), (true, Some(10_800), 2));
-        assert_eq!((said.ports[0].protocol.as_str(), said.ports[0].app_protocol.as_deref()), ("TCP", Some("h2c")));
-        assert_eq!((said.ports[1].protocol.as_str(), said.ports[1].name.as_deref()), ("UDP", None));
+        assert_eq!((parsed.headless, parsed.affinity, parsed.ports.len()), (true, Some(10_800), 2));
+        assert_eq!((parsed.ports[0].protocol.as_str(), parsed.ports[0].app_protocol.as_deref()), ("TCP", Some("h2c")));
+        assert_eq!((parsed.ports[1].protocol.as_str(), parsed.ports[1].name.as_deref()), ("UDP", None));
         let external = service(json!({"type": "ExternalName", "externalName": "example.com"}));
         assert_eq!(validity(Some(&external)).1, "InvalidServiceType");
-        assert_eq!((validity(None).1, validity(Some(&said)).0), ("NoService", true));
+        assert_eq!((validity(None).1, validity(Some(&parsed)).0), ("NoService", true));
         assert_eq!(
-            [(false, true), (true, false), (true, true)].map(|(valid, told)| readiness(valid, told).0),
+            [(false, true), (true, false), (true, true)].map(|(valid, exported_names)| readiness(
+                valid,
+                exported_names
+            )
+            .0),
             [false, false, true]
         );
     }

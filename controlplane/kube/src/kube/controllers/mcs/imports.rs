@@ -111,7 +111,7 @@ async fn write(
         if there.clusters() != *clusters {
             let clusters: Vec<_> = clusters.iter().map(|name| json!({"cluster": name})).collect();
             let (uid, status) = (there.uid.as_deref(), json!({"clusters": clusters}));
-            objects.tell(&service_import(), name, uid, &status, true).await;
+            objects.write_status(&service_import(), name, uid, &status, true).await;
         }
     }
     for (name, wanted) in &plan.slices {

@@ -59,7 +59,7 @@ impl Objects {
     }
 
     /// Applies an object's status. Unless the object is `ours`, fields of other managers are not overwritten.
-    pub(super) async fn tell(
+    pub(super) async fn write_status(
         &mut self,
         resource: &ApiResource,
         name: &Name,
@@ -202,7 +202,7 @@ mod tests {
         let import = json!({"apiVersion": resource.api_version, "kind": "ServiceImport", "metadata": metadata});
         let import = observed::import(serde_json::from_value(import).unwrap()).unwrap();
         objects.apply(&resource, &name, &json!({"spec": {"type": "Headless"}}), Some(&import)).await;
-        objects.tell(&resource, &name, import.uid.as_deref(), &json!({"clusters": []}), true).await;
+        objects.write_status(&resource, &name, import.uid.as_deref(), &json!({"clusters": []}), true).await;
         for part in ["checkout", "checkout/status"] {
             let event = events.recv().await.unwrap();
             assert_eq!(event["regarding"]["uid"], "u1", "{event}");

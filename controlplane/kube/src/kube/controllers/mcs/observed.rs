@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn of_somebody_else_s_nothing_is_kept() {
+    fn nothing_is_kept_of_another_controllers_object() {
         let theirs = there(object(json!({MANAGED_BY: "Helm"})));
         assert_eq!((theirs.ours, theirs.uid.as_deref(), theirs.fields), (false, Some("1"), json!({})));
     }

@@ -131,7 +131,7 @@ fn unknown(seen: &Seen<'_>) -> BTreeSet<ClusterName> {
         if cluster == seen.cluster {
             return seen.exports.synced && seen.local.synced;
         }
-        seen.remote.clusters.get(cluster).is_some_and(|told| told.complete)
+        seen.remote.clusters.get(cluster).is_some_and(|gossiped| gossiped.complete)
     };
     seen.topology.clusters().map(|cluster| &cluster.name).filter(|name| !known(name)).cloned().collect()
 }
@@ -172,13 +172,14 @@ fn by_service<'a>(seen: &Seen<'a>) -> BTreeMap<&'a ServiceId, Vec<Exported<'a>>>
 /// The conflict among `exported`, which is sorted oldest first.
 fn conflict(exported: &[Exported<'_>]) -> Option<Conflict> {
     let (oldest, younger) = exported.split_first()?;
-    let mut said: Vec<(&str, String)> = Vec::new();
+    let mut differences: Vec<(&str, String)> = Vec::new();
     for Exported { cluster, export } in younger {
         if export.headless != oldest.export.headless {
-            said.push(("TypeConflict", format!("cluster {cluster} exports it as {}", kind(export))));
+            differences.push(("TypeConflict", format!("cluster {cluster} exports it as {}", kind(export))));
         }
         if export.affinity != oldest.export.affinity {
-            said.push(("SessionAffinityConflict", format!("cluster {cluster} has a different session affinity")));
+            differences
+                .push(("SessionAffinityConflict", format!("cluster {cluster} has a different session affinity")));
         }
         for port in &export.ports {
             let older = exported.iter().take_while(|it| it.cluster != *cluster).flat_map(|it| &it.export.ports);
@@ -187,7 +188,7 @@ fn conflict(exported: &[Exported<'_>]) -> Option<Conflict> {
             if let Some(other) = older.into_iter().find(|other| excludes(other) && *other != port) {
                 let (theirs, first) = (written(port), written(other));
                 let differs = format!("cluster {cluster} has port {theirs}, but an older export has {first}");
-                said.push(("PortConflict", differs));
+                differences.push(("PortConflict", differs));
             }
         }
     }
@@ -196,11 +197,11 @@ fn conflict(exported: &[Exported<'_>]) -> Option<Conflict> {
         oldest.cluster,
         kind(oldest.export)
     );
-    let reasons: BTreeSet<&str> = said.iter().map(|(reason, _)| *reason).collect();
-    let said: Vec<String> = said.into_iter().map(|(_, said)| said).collect();
-    (!said.is_empty()).then(|| Conflict {
+    let reasons: BTreeSet<&str> = differences.iter().map(|(reason, _)| *reason).collect();
+    let differences: Vec<String> = differences.into_iter().map(|(_, message)| message).collect();
+    (!differences.is_empty()).then(|| Conflict {
         reason: reasons.into_iter().collect::<Vec<_>>().join(","),
-        message: format!("{}; {holds}", said.join("; ")),
+        message: format!("{}; {holds}", differences.join("; ")),
     })
 }
 

@@ -63,12 +63,12 @@ impl World {
             given: Given::default(),
         };
         for name in ["use1-b", "use1-c", "far"] {
-            world.told(name, |_| {});
+            world.gossiped(name, |_| {});
         }
         world
     }
 
-    fn told(&mut self, name: &str, change: impl FnOnce(&mut RemoteCluster)) {
+    fn gossiped(&mut self, name: &str, change: impl FnOnce(&mut RemoteCluster)) {
         let name: ClusterName = name.parse().unwrap();
         let fresh = || {
             Arc::new(RemoteCluster {
@@ -106,8 +106,8 @@ impl World {
             self.remote.lists.insert(key, Arc::new(list));
         }
         let service = RemoteService { ports, zones: BTreeMap::new(), export: Some(export) };
-        self.told(cluster, |told| {
-            told.services.insert(checkout(), service);
+        self.gossiped(cluster, |gossiped| {
+            gossiped.services.insert(checkout(), service);
         });
     }
 
@@ -212,7 +212,7 @@ fn a_namespace_that_is_not_here_imports_nothing() {
 }
 
 #[test]
-fn of_exports_in_conflict_the_older_holds_and_it_is_said() {
+fn the_older_of_conflicting_exports_wins_and_the_conflict_is_reported() {
     let mut world = World::new();
     world.exports("use1-a", Export { headless: true, ..export(9, 81) }, &["10.0.0.1:8080"]);
     world.exports("use1-b", Export { affinity: Some(60), ..export(5, 80) }, &["10.0.1.1:8080"]);
@@ -303,7 +303,7 @@ fn a_service_with_several_ports_names_each() {
 }
 
 #[test]
-fn an_import_of_somebody_else_is_left_alone() {
+fn an_import_of_another_controller_is_left_alone() {
     let mut world = World::new();
     world.exports("use1-b", export(5, 80), &["10.0.1.1:8080"]);
     world.given.others.insert(name());
@@ -317,10 +317,10 @@ fn a_cluster_goes_when_it_is_dead_or_has_left_and_not_for_silence() {
     world.exports("use1-c", export(6, 80), &["10.0.2.1:8080"]);
     let both = ["use1-b", "use1-c"];
     for silent in [Liveness::Suspect, Liveness::Stale, Liveness::Isolated] {
-        world.told("use1-b", |told| told.liveness = silent);
+        world.gossiped("use1-b", |gossiped| gossiped.liveness = silent);
         assert_eq!(sources(&world.plan()), both, "{silent:?}");
     }
-    world.told("use1-b", |told| told.liveness = Liveness::Failed);
+    world.gossiped("use1-b", |gossiped| gossiped.liveness = Liveness::Failed);
     let dead = world.plan();
     assert_eq!((sources(&dead), dead.unknown.is_empty()), (vec!["use1-c".to_owned()], true));
     world.topology.regions[0].clusters.retain(|cluster| cluster.name.as_str() != "use1-c");
@@ -334,14 +334,14 @@ fn an_import_and_its_address_outlive_the_only_cluster_until_that_has_left() {
     let mut world = World::new();
     world.exports("use1-b", export(5, 80), &["10.0.1.1:8080"]);
     let alive = world.plan();
-    world.told("use1-b", |told| told.liveness = Liveness::Failed);
+    world.gossiped("use1-b", |gossiped| gossiped.liveness = Liveness::Failed);
     let dead = world.plan();
     assert_eq!((&dead.imports, &dead.services, &dead.clusters), (&alive.imports, &alive.services, &alive.clusters));
     assert!(dead.slices.is_empty() && dead.may_remove_slice("use1-b", &name()));
     // A writer that has just started may never receive a failed cluster's exports.
-    world.told("use1-b", |told| {
-        told.complete = false;
-        told.services.clear();
+    world.gossiped("use1-b", |gossiped| {
+        gossiped.complete = false;
+        gossiped.services.clear();
     });
     let (unheard, from) = (world.plan(), ["use1-b".to_owned()]);
     assert!(unheard.may_remove_slice("use1-b", &name()) && !unheard.may_remove_import(&from));
@@ -351,17 +351,17 @@ fn an_import_and_its_address_outlive_the_only_cluster_until_that_has_left() {
 }
 
 #[test]
-fn who_died_before_it_had_said_all_does_not_hold_up_the_others() {
+fn a_peer_that_died_before_its_state_was_complete_does_not_block_the_others() {
     let mut world = World::new();
     world.exports("use1-b", export(5, 80), &["10.0.1.1:8080"]);
     world.exports("use1-c", export(6, 80), &["10.0.2.1:8080"]);
     let both = ["use1-b", "use1-c"].map(str::to_owned);
-    world.told("use1-b", |told| told.complete = false);
+    world.gossiped("use1-b", |gossiped| gossiped.complete = false);
     assert!(!world.plan().may_write(&name(), &both), "it may say more");
-    world.told("use1-b", |told| told.liveness = Liveness::Failed);
+    world.gossiped("use1-b", |gossiped| gossiped.liveness = Liveness::Failed);
     let dead = world.plan();
     assert!(dead.may_write(&name(), &both) && !dead.may_remove_import(&both));
-    world.told("use1-b", |told| told.services.clear());
+    world.gossiped("use1-b", |gossiped| gossiped.services.clear());
     assert!(!world.plan().may_write(&name(), &both), "its export is not known");
 }
 
@@ -381,7 +381,7 @@ fn what_is_not_known_removes_nothing() {
     let waiting = world.plan();
     assert!(waiting.slices.is_empty() && !waiting.may_remove_slice("use1-b", &name()));
     assert!(waiting.may_remove_slice("use1-c", &name()));
-    world.told("use1-c", |told| told.complete = false);
+    world.gossiped("use1-c", |gossiped| gossiped.complete = false);
     let unknown = world.plan();
     let [b, c] = ["use1-b", "use1-c"].map(str::to_owned);
     assert!(!unknown.may_remove_slice("use1-c", &name()));
@@ -389,7 +389,7 @@ fn what_is_not_known_removes_nothing() {
     // An unknown cluster does not block the deletion of other clusters' imports. An import that lists no clusters may
     // have come from it.
     assert!(unknown.knows(&[]) && unknown.may_remove_import(&[b]) && !unknown.may_remove_import(&[]));
-    world.told("use1-c", |told| told.complete = true);
+    world.gossiped("use1-c", |gossiped| gossiped.complete = true);
     world.exports.synced = false;
     assert!(!world.plan().may_remove_import(&["use1-a".to_owned()]));
 }

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_nobody_wants_any_more_is_forgotten() {
+    async fn what_is_no_longer_wanted_is_forgotten() {
         let (mut refusals, now) = (Refusals::default(), Instant::now());
         let subject = |name: &str| ("Service".to_owned(), ("shop".to_owned(), name.to_owned()));
         refusals.add(subject("old"), &json!(1), now);

@@ -41,12 +41,12 @@ pub(crate) struct Inputs {
 /// Runs the writer whenever this replica holds the Lease.
 pub(crate) async fn run(inputs: Inputs, mut lease: watch::Receiver<Standing>) {
     loop {
-        if lease.wait_for(|standing| standing.mine).await.is_err() {
+        if lease.wait_for(|lease_status| lease_status.mine).await.is_err() {
             return;
         }
         tokio::select! {
             () = Writer::new(&inputs).run() => {}
-            _ = lease.wait_for(|standing| !standing.mine) => {}
+            _ = lease.wait_for(|lease_status| !lease_status.mine) => {}
         }
         inputs.wanted.send_replace(BTreeSet::new());
     }
@@ -135,13 +135,14 @@ impl<'a> Writer<'a> {
         if services.synced && !declared.objects.is_empty() {
             let conflicts = conflicts(&seen);
             for (name, export) in &declared.objects {
-                self.tell(name, export, services.objects.get(name).map(AsRef::as_ref), (&local, &conflicts)).await;
+                self.report_export(name, export, services.objects.get(name).map(AsRef::as_ref), (&local, &conflicts))
+                    .await;
             }
         }
     }
 
     /// Writes the conditions of a local ServiceExport.
-    async fn tell(
+    async fn report_export(
         &mut self,
         name: &Name,
         export: &Declared,
@@ -156,9 +157,9 @@ impl<'a> Writer<'a> {
         let (conflict_reason, conflict_message) =
             conflict.map_or(("NoConflicts", ""), |conflict| (conflict.reason.as_str(), conflict.message.as_str()));
         if !valid || conflict.is_some() {
-            let said = [message.as_str(), conflict_message].into_iter().filter(|said| !said.is_empty());
+            let messages = [message.as_str(), conflict_message].into_iter().filter(|messages| !messages.is_empty());
             let about = reference(&service_export(), name, export.uid.clone());
-            let note = said.collect::<Vec<_>>().join("; ");
+            let note = messages.collect::<Vec<_>>().join("; ");
             self.inputs.events.warn(about, if valid { "Conflict" } else { "Invalid" }, note);
         }
         let condition = |kind: &str, is: bool, reason: &str, message: &str| {
@@ -177,7 +178,7 @@ impl<'a> Writer<'a> {
         if !conditions.iter().all(|wanted| there.clone().any(|there| there == wanted)) {
             // Do not force the write: another MCS implementation may own these conditions.
             let (uid, status) = (export.uid.as_deref(), json!({"conditions": conditions}));
-            self.objects.tell(&service_export(), name, uid, &status, false).await;
+            self.objects.write_status(&service_export(), name, uid, &status, false).await;
         }
     }
 }

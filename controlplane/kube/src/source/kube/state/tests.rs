@@ -6,7 +6,7 @@ use portolan_topology::topology::Topology;
 use proptest::prelude::*;
 
 use super::*;
-use crate::source::objects::{Place, Service, Settings, Slice, SliceEndpoint, SlicePort};
+use crate::source::objects::{Location, Service, Settings, Slice, SliceEndpoint, SlicePort};
 
 fn name(name: &str) -> Name {
     Name { namespace: "shop".into(), name: name.into() }
@@ -33,8 +33,8 @@ fn service(id: &str, weight: Option<u32>) -> ServiceObject {
 
 /// A slice of `of` with a Pod `p` behind its one endpoint, at 10.1.0.`last`.
 fn slice(of: &str, last: u8, health: Health) -> SliceObject {
-    let place = Place { zone: None, node: Some("n".into()) }.into();
-    let endpoint = SliceEndpoint { address: IpAddr::from([10, 1, 0, last]), health, place, pod: Some("p".into()) };
+    let location = Location { zone: None, node: Some("n".into()) }.into();
+    let endpoint = SliceEndpoint { address: IpAddr::from([10, 1, 0, last]), health, location, pod: Some("p".into()) };
     let ports = vec![SlicePort { name: None, number: 8080 }];
     let joined =
         Slice { hosts: [].into(), service: ServiceId::new(of, "shop").unwrap(), ports, endpoints: vec![endpoint] };
@@ -176,7 +176,7 @@ fn what_services_do_without_may_be_forbidden() {
 }
 
 #[test]
-fn silence_is_told_with_its_age_until_there_is_an_answer() {
+fn silence_is_reported_with_its_age_until_there_is_an_answer() {
     let mut state = synced();
     let [answer, given_up, later] = [1, 41, 42].map(|second| Timestamp::from_second(second).unwrap());
     state.take(Update::Answered(Kind::EndpointSlice), answer);
@@ -336,11 +336,11 @@ spec:
     let mut state = synced();
     take(&mut state, [node("z-2")]);
     assert!(state.status().warnings.is_empty(), "the topology is not known yet");
-    state.place(one.clusters().next());
+    state.set_cluster(one.clusters().next());
     let warning = state.status().warnings["Node n"].clone();
     assert!(warning.starts_with("the topology has no zone z-2 in this cluster, only z-1: "), "{warning}");
     assert_eq!(state.notes().objects[0].0.name.as_deref(), Some("n"));
-    state.place(both.clusters().next());
+    state.set_cluster(both.clusters().next());
     assert!(state.status().warnings.is_empty());
     take(&mut state, [node("z-3")]);
     assert!(state.status().warnings.contains_key("Node n"));

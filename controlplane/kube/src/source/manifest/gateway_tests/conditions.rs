@@ -83,7 +83,7 @@ fn a_route_that_is_not_accepted_takes_nothing_with_it() {
 }
 
 #[test]
-fn a_backend_that_is_wrong_refuses_its_part() {
+fn an_invalid_backend_rejects_its_share_of_requests() {
     for (backend, reason, message) in [
         ("{name: gone, port: 80}", "BackendNotFound", "Service shop/gone with port 80 not found"),
         ("{name: b}", "BackendNotFound", "the reference to the Service shop/b has no port"),
@@ -125,7 +125,7 @@ spec:
 }
 
 #[test]
-fn listeners_are_judged_one_by_one() {
+fn listeners_are_validated_one_by_one() {
     let text = format!(
         "{GATEWAY}  - {{name: udp, port: 53, protocol: UDP}}
   - {{name: twice, port: 8080, protocol: HTTP}}
@@ -155,7 +155,7 @@ fn listeners_are_judged_one_by_one() {
 }
 
 #[test]
-fn a_listener_keeps_its_place_while_its_certificate_is_missing() {
+fn a_listener_keeps_its_port_while_its_certificate_is_missing() {
     let listeners = GATEWAY.replace("protocol: HTTP}", "protocol: HTTPS, tls: {certificateRefs: [{name: c}]}}")
         + "  - {name: plain, port: 8080, protocol: HTTP}\n";
     let secret = "---
@@ -169,7 +169,7 @@ fn a_listener_keeps_its_place_while_its_certificate_is_missing() {
 }
 
 #[test]
-fn a_listener_that_is_refused_is_in_no_other_s_way() {
+fn a_rejected_listener_conflicts_with_no_other() {
     let text = GATEWAY.replace("port: 8080, protocol: HTTP}", "port: 443, protocol: TLS}")
         + "  - {name: secure, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: c}]}}
   - {name: udp, port: 8080, protocol: UDP}
@@ -190,8 +190,8 @@ fn a_certificate_that_broke_leaves_the_last_good_one() {
     let broken = CertificateState::Broken("it holds no certificate".into(), Some(last));
     let planned = plan(&objects, &[("shop/c".parse().unwrap(), broken)].into(), known);
     assert_eq!(shown(&planned), "shop/edge\n 8080 https web * by shop/c\n  *\n");
-    let told = "Gateway shop/edge listener web: ResolvedRefs InvalidCertificateRef: the Secret shop/c: it holds no certificate";
-    assert_eq!(troubles(&planned), [told]);
+    let reported = "Gateway shop/edge listener web: ResolvedRefs InvalidCertificateRef: the Secret shop/c: it holds no certificate";
+    assert_eq!(troubles(&planned), [reported]);
 }
 
 #[test]

@@ -66,12 +66,12 @@ fn one_parent_may_be_a_gateway_and_another_a_service() {
     let planned = planned(&format!("{GATEWAY}{both}"));
     assert_eq!(planned.gateways.len(), 1);
     assert_eq!(planned.services.len(), 1);
-    let told: Vec<_> = planned.statuses.routes.values().flatten().map(|parent| parent.conditions.len()).collect();
-    assert_eq!(told, [2, 2], "each parent has its own conditions");
+    let reported: Vec<_> = planned.statuses.routes.values().flatten().map(|parent| parent.conditions.len()).collect();
+    assert_eq!(reported, [2, 2], "each parent has its own conditions");
 }
 
 #[test]
-fn what_cannot_be_had_without_a_proxy_or_at_all_is_said() {
+fn unsupported_and_proxy_only_features_are_reported() {
     let backend = "backendRefs: [{name: a, port: 1}]";
     let service = "[{group: '', kind: Service, name: checkout}]";
     let set = "requestHeaderModifier: {set: [{name: a, value: b}]}";
@@ -133,8 +133,8 @@ fn what_cannot_be_had_without_a_proxy_or_at_all_is_said() {
         ),
     ] {
         let text = route("HTTPRoute", "r", parents, &spec);
-        let told = troubles(&planned(&text));
-        let [trouble] = &told[..] else { panic!("{spec}: {told:?}") };
+        let reported = troubles(&planned(&text));
+        let [trouble] = &reported[..] else { panic!("{spec}: {reported:?}") };
         assert!(trouble.starts_with(&format!("HTTPRoute shop/r: {expected}")), "{trouble}");
         let refused = expected.starts_with("Accepted");
         assert_eq!(planned(&text).services.is_empty(), refused, "{spec}: what is refused steers nothing");
@@ -160,9 +160,9 @@ fn beside_a_grpc_route_no_http_route_of_the_same_port_counts() {
     for port in ["", ", port: 8080"] {
         let text = format!("{}{grpc}", http(port));
         assert_eq!(met(&text), ["grpc /* -> h2 g.shop:1*1"]);
-        let told = troubles(&planned(&text));
+        let reported = troubles(&planned(&text));
         assert_eq!(
-            told,
+            reported,
             [
                 "HTTPRoute shop/h: Accepted Conflicted: a GRPCRoute is attached to checkout.shop and takes precedence over HTTPRoutes"
             ]

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::holding::{Holding, SyncState};
-use super::refusal::{self, mentions};
+use super::nack::{self, mentions};
 use super::{Standing, number_of};
 use crate::resources::{Encoded, Kind, Version};
 
@@ -17,7 +17,7 @@ const UNANSWERED: usize = 16;
 
 /// The ACK state of one type on one stream.
 #[derive(Debug, Default)]
-pub(in crate::xds) struct Ledger {
+pub(in crate::xds) struct AckState {
     /// Boxed: most subscriptions have one name, and a node of the map has room for eleven.
     entries: BTreeMap<Arc<str>, Box<Entry>>,
     /// Names that may differ from what was sent.
@@ -34,7 +34,7 @@ pub(in crate::xds) struct Ledger {
     sent: Option<Version>,
     accepted: Option<Version>,
     /// Names with a NACKed version, current or not. Usually empty.
-    refused: BTreeSet<Arc<str>>,
+    nacked: BTreeSet<Arc<str>>,
 }
 
 /// The current state of a subscribed resource.
@@ -157,50 +157,50 @@ impl Entry {
         match &self.current {
             Current::Unknown => self.held.as_ref(),
             Current::Absent => None,
-            Current::Present(_) if self.is_refused() => self.accepted.as_ref(),
+            Current::Present(_) if self.is_nacked() => self.accepted.as_ref(),
             Current::Present(encoded) => Some(encoded),
         }
     }
 
     /// The NACK of the current content, if any.
-    fn refusal(&self) -> Option<&Rejected> {
+    fn nack(&self) -> Option<&Rejected> {
         let Current::Present(encoded) = &self.current else { return None };
         self.rejected.as_deref().filter(|rejected| rejected.version == encoded.version())
     }
 
-    fn is_refused(&self) -> bool {
-        self.refusal().is_some()
+    fn is_nacked(&self) -> bool {
+        self.nack().is_some()
     }
 
     /// The content to include in a full-state response, where omitting a resource deletes it.
     fn in_whole(&self) -> Option<&Encoded> {
         match &self.current {
             // The server lacks the client's copy. Resend the NACKed content: the client rejects it and keeps that copy.
-            Current::Present(encoded) if self.unacknowledged && self.is_refused() => Some(encoded),
+            Current::Present(encoded) if self.unacknowledged && self.is_nacked() => Some(encoded),
             _ => self.held.as_ref(),
         }
     }
 
     fn holding(&self, name: &Arc<str>) -> Holding {
-        let told_of_absence = self.considered == Considered::Absent && self.held.is_none();
+        let absence_sent = self.considered == Considered::Absent && self.held.is_none();
         let wanted = self.wanted().map(Encoded::version);
         let has_it = wanted.is_some() && wanted == self.accepted.as_ref().map(Encoded::version);
         let state = match &self.current {
-            _ if self.is_refused() => SyncState::Nacked,
-            Current::Absent if told_of_absence => SyncState::Synced,
+            _ if self.is_nacked() => SyncState::Nacked,
+            Current::Absent if absence_sent => SyncState::Synced,
             Current::Present(_) | Current::Unknown if has_it => SyncState::Synced,
             _ if self.holds_something() => SyncState::Stale,
             _ => SyncState::NotSent,
         };
         let refused = match &self.current {
-            Current::Present(encoded) if self.is_refused() => Some(encoded.clone()),
+            Current::Present(encoded) if self.is_nacked() => Some(encoded.clone()),
             _ => None,
         };
         Holding {
             name: name.clone(),
             state,
-            accepted: self.accepted.clone().filter(|_| !told_of_absence),
-            accepted_at: self.accepted_at.filter(|_| !told_of_absence),
+            accepted: self.accepted.clone().filter(|_| !absence_sent),
+            accepted_at: self.accepted_at.filter(|_| !absence_sent),
             refused,
             absent: self.current == Current::Absent,
         }
@@ -222,7 +222,7 @@ fn mark(encoded: &Encoded) -> u64 {
     xxh3_64_with_seed(encoded.name().as_bytes(), encoded.version().0)
 }
 
-impl Ledger {
+impl AckState {
     /// The subscribed names, sorted.
     pub(in crate::xds) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
         self.entries.iter().filter(|(_, entry)| !entry.leaving).map(|(name, _)| name)
@@ -275,7 +275,7 @@ impl Ledger {
             self.dirty.remove(&name);
             self.again.remove(&name);
             self.doubtful.remove(&name);
-            self.refused.remove(&name);
+            self.nacked.remove(&name);
         }
     }
 
@@ -352,7 +352,7 @@ impl Ledger {
     }
 
     /// Whether the state of `name` was sent to the client, even if that state is absence.
-    pub(in crate::xds) fn is_told(&self, name: &str) -> bool {
+    pub(in crate::xds) fn was_sent(&self, name: &str) -> bool {
         self.entries.get(name).is_some_and(|entry| entry.considered != Considered::Never)
     }
 
@@ -429,16 +429,16 @@ impl Ledger {
             // A return to the held or the NACKed content needs no response, unless the client's state is uncertain.
             let gone = entry.current == Current::Absent && before != Before::Nothing;
             let in_doubt = gone || self.doubtful.contains(&name);
-            let tell = !has_it && (first || in_doubt || now != entry.held);
-            if !tell && now.is_none() {
+            let must_send = !has_it && (first || in_doubt || now != entry.held);
+            if !must_send && now.is_none() {
                 entry.before = before;
             }
             entry.hold(now.clone(), &mut self.content);
             if entry.leaving {
                 self.entries.remove(&name);
-                self.refused.remove(&name);
+                self.nacked.remove(&name);
             }
-            if tell {
+            if must_send {
                 self.again.remove(&name);
                 due.push(Due { name, now });
             }
@@ -517,7 +517,7 @@ impl Ledger {
             if entry.rejected.as_ref().is_some_and(|rejected| rejected.version == version) {
                 // The earlier NACK named no resource, and was caused by a different one.
                 entry.rejected = None;
-                self.refused.remove(encoded.name());
+                self.nacked.remove(encoded.name());
             }
             if entry.accepted.as_ref().map(Encoded::version) != Some(version) {
                 entry.accepted_at = Some(now);
@@ -532,7 +532,7 @@ impl Ledger {
     }
 
     fn reject(&mut self, sent: &Sent, error: &str) {
-        let error = &error[..error.floor_char_boundary(refusal::LONGEST)];
+        let error = &error[..error.floor_char_boundary(nack::LONGEST)];
         let reason: Arc<str> = error.into();
         let is_new = |encoded: &Encoded| {
             let entry = self.entries.get(encoded.name()).filter(|entry| entry.since < sent.number);
@@ -556,7 +556,7 @@ impl Ledger {
                 continue;
             }
             entry.rejected = Some(Box::new(Rejected { version, number: sent.number, reason: reason.clone() }));
-            self.refused.insert(encoded.name().clone());
+            self.nacked.insert(encoded.name().clone());
             if entry.held.as_ref().map(Encoded::version) == Some(version) {
                 entry.hold(entry.accepted.clone(), &mut self.content);
                 // The client may have accepted this resource from an earlier response that it NACKed for another.
@@ -572,13 +572,13 @@ impl Ledger {
 
     /// The status of the subscription.
     pub(in crate::xds) fn standing(&self) -> Standing {
-        let refusals = self.refused.iter().filter_map(|name| self.entries.get(name)?.refusal());
-        let last = refusals.max_by_key(|refusal| refusal.number);
+        let nacks = self.nacked.iter().filter_map(|name| self.entries.get(name)?.nack());
+        let last = nacks.max_by_key(|nack| nack.number);
         Standing {
             sent: self.sent,
             accepted: self.accepted,
             answered: !self.awaits_answer(),
-            nack: last.map(|refusal| refusal.reason.clone()),
+            nack: last.map(|nack| nack.reason.clone()),
         }
     }
 }
@@ -588,29 +588,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_kept_until_it_is_taken_back_or_its_name_is_given_up() {
+    fn a_nack_is_kept_until_it_is_superseded_or_its_name_is_unsubscribed() {
         let name: Arc<str> = "a".into();
         let resources = vec![Encoded::new(Kind::Cds, name.clone(), b"1")];
-        let ends: [fn(&mut Ledger, &Arc<str>); 3] = [
-            |ledger, _| {
-                ledger.answer(2, None, Instant::now());
+        let ends: [fn(&mut AckState, &Arc<str>); 3] = [
+            |acks, _| {
+                acks.answer(2, None, Instant::now());
             },
-            |ledger, name| ledger.forget(name),
-            |ledger, name| {
-                ledger.leave(name, true);
-                ledger.take_due(false);
+            |acks, name| acks.forget(name),
+            |acks, name| {
+                acks.leave(name, true);
+                acks.take_due(false);
             },
         ];
         for end in ends {
-            let mut ledger = Ledger::default();
-            ledger.follow(&name, true, Before::Nothing);
+            let mut acks = AckState::default();
+            acks.follow(&name, true, Before::Nothing);
             // Send the same content twice: the client may NACK one response and ACK the other.
-            ledger.send(resources.clone());
-            ledger.send(resources.clone());
-            ledger.answer(1, Some("no"), Instant::now());
-            assert_eq!(ledger.refused, BTreeSet::from([name.clone()]));
-            end(&mut ledger, &name);
-            assert_eq!(ledger.refused, BTreeSet::new());
+            acks.send(resources.clone());
+            acks.send(resources.clone());
+            acks.answer(1, Some("no"), Instant::now());
+            assert_eq!(acks.nacked, BTreeSet::from([name.clone()]));
+            end(&mut acks, &name);
+            assert_eq!(acks.nacked, BTreeSet::new());
         }
     }
 }

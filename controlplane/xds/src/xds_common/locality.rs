@@ -19,13 +19,13 @@ const MAX_NODE_NAME: usize = 253;
 
 /// What a client says about its locality. Invalid names count as absent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct NodeLocality {
     cluster: Option<ClusterName>,
     zone: Option<ZoneName>,
     kubernetes_node: Option<Box<str>>,
 }
 
-impl Place {
+impl NodeLocality {
     pub(crate) fn of(node: &Node, principal: &Principal) -> Self {
         let zone = node.locality.as_ref().and_then(|locality| locality.zone.parse().ok());
         let kubernetes_node = principal.node.as_deref().or_else(|| metadata(node, KUBERNETES_NODE));
