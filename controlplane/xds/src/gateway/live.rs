@@ -12,12 +12,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use portolan_core::catalog::served::{Catalog, PortRef, Query, Served};
 use portolan_core::gateway::conditions::Statuses;
-use portolan_core::gateway::extension::{Extended, Extension};
 use portolan_core::gateway::grants::Grants;
 use portolan_core::gateway::listeners::{CertificateState, Certificates};
-use portolan_core::gateway::objects::{Certificate, GROUP, GatewayObjects, ObjectName};
+use portolan_core::gateway::objects::{Certificate, GROUP, ObjectName};
 use portolan_core::gateway::plan::{Backend, GatewayPlan, Known};
-use portolan_core::gateway::planner::{Planned, plan_extended};
+use portolan_core::gateway::planner::{Planned, plan_snapshot};
+use portolan_core::gateway::snapshot::Snapshot;
 use portolan_core::tasks::changed;
 use portolan_core::tasks::{self, Tasks};
 use portolan_federation::tls::check_pair;
@@ -28,6 +28,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
+pub use super::compat::Inputs;
 use crate::resources::cache::ResourceCache;
 use crate::resources::gateway::GatewayResources;
 use crate::resources::gateway::book::{GatewayBook, ServedGateways};
@@ -37,20 +38,24 @@ const SETTLE: Duration = Duration::from_secs(30);
 /// The longest wait for a newly referenced backend. A Service created together with its route arrives later.
 const ARRIVAL: Duration = Duration::from_secs(1);
 
-/// The inputs and outputs of the gateway planner.
-pub struct Inputs {
-    /// The local cluster.
+/// The inputs of the gateway planner, and the resource caches that receive its results.
+#[doc(hidden)]
+pub struct Planner {
     pub cluster: ClusterName,
-    /// The current topology.
     pub topology: watch::Receiver<Arc<Topology>>,
-    /// The Gateway API objects.
-    pub objects: watch::Receiver<Arc<GatewayObjects>>,
-    /// Provides the state of backends.
+    pub objects: watch::Receiver<Arc<Snapshot>>,
     pub catalog: Arc<dyn Catalog>,
-    /// The gateway resource cache, which receives each gateway's resources.
-    pub book: Arc<GatewayBook>,
-    /// The service resource cache, which receives the routes of services.
+    pub gateways: Arc<GatewayBook>,
     pub services: ResourceCache,
+}
+
+impl Planner {
+    /// Starts planning. Services' RouteConfigurations are withheld until it is known which services have routes.
+    pub fn start(self) -> Gateways {
+        self.services.withhold_routes();
+        let (slot, statuses) = watch::channel(Arc::default());
+        Gateways { statuses, _task: tasks::spawn("gateway planner", run(self, slot)) }
+    }
 }
 
 /// The running gateway planner. Dropping it stops the task.
@@ -61,20 +66,6 @@ pub struct Gateways {
 }
 
 impl Gateways {
-    /// Starts the planner. Services' RouteConfigurations are withheld until it is known which services have routes.
-    #[must_use]
-    pub fn start(inputs: Inputs) -> Self {
-        Self::start_extended(inputs, watch::channel(Arc::default()).1)
-    }
-
-    /// Like [`Gateways::start`]. The source must update `extension` before the objects.
-    #[doc(hidden)]
-    pub fn start_extended(inputs: Inputs, extension: watch::Receiver<Arc<Extension>>) -> Self {
-        inputs.services.withhold_routes();
-        let (slot, statuses) = watch::channel(Arc::default());
-        Self { statuses, _task: tasks::spawn("gateway planner", run(inputs, extension, slot)) }
-    }
-
     /// The statuses of Gateways and routes.
     #[must_use]
     pub fn statuses(&self) -> watch::Receiver<Arc<Statuses>> {
@@ -82,38 +73,32 @@ impl Gateways {
     }
 }
 
-async fn run(
-    mut inputs: Inputs,
-    mut extension: watch::Receiver<Arc<Extension>>,
-    statuses: watch::Sender<Arc<Statuses>>,
-) {
+async fn run(mut inputs: Planner, statuses: watch::Sender<Arc<Statuses>>) {
     let mut stage = Stage::default();
     let mut settle = pin!(sleep(SETTLE));
     let mut withheld = true;
     loop {
         let topology = inputs.topology.borrow_and_update().clone();
         let objects = inputs.objects.borrow_and_update().clone();
-        stage.extension = extension.borrow_and_update().clone();
         // Wait for the first complete listing, because a partial one could delete resources that Envoys hold.
-        if let Some(place) = topology.locality(&inputs.cluster, None).filter(|_| objects.synced) {
-            let mut planned = stage.plan(&objects, inputs.catalog.as_ref(), &place);
+        if let Some(client) = topology.locality(&inputs.cluster, None).filter(|_| objects.synced) {
+            let mut planned = stage.plan(&objects, inputs.catalog.as_ref(), &client);
             if !withheld && stage.wait_for_new_backends().await {
-                planned = stage.plan(&objects, inputs.catalog.as_ref(), &place);
+                planned = stage.plan(&objects, inputs.catalog.as_ref(), &client);
             }
-            let said = Arc::new(planned.statuses.clone());
+            let latest = Arc::new(planned.statuses.clone());
             inputs.services.replace_routes(&inputs.cluster, planned.services.clone());
             withheld = false;
-            inputs.book.replace(stage.serve(planned));
+            inputs.gateways.replace(stage.serve(planned));
             statuses.send_if_modified(|before| {
-                let differs = **before != *said;
-                *before = said;
+                let differs = **before != *latest;
+                *before = latest;
                 differs
             });
         }
         tokio::select! {
             () = changed(&mut inputs.topology) => {}
             () = changed(&mut inputs.objects) => {}
-            () = changed(&mut extension) => {}
             () = stage.news.notified() => {}
             // The listing is overdue. Serve services without routes instead of blocking their clients.
             () = settle.as_mut(), if withheld => {
@@ -126,14 +111,13 @@ async fn run(
 
 #[derive(Default)]
 struct Stage {
-    extension: Arc<Extension>,
     /// The validation result for the last seen content of each Secret.
     certificates: Certificates,
     seen: BTreeMap<ObjectName, Arc<Certificate>>,
     backends: BTreeMap<Backend, Followed>,
     /// The catalog watches of the backends that the last plan added.
     new_backends: Vec<watch::Receiver<Served>>,
-    place: Option<Locality>,
+    client: Option<Locality>,
     served: BTreeMap<ObjectName, Made>,
     /// Notified when a backend's state or policy changes.
     news: Arc<Notify>,
@@ -169,9 +153,9 @@ struct Followed {
 }
 
 impl Followed {
-    fn new(catalog: &dyn Catalog, backend: &Backend, place: &Locality, news: &Arc<Notify>) -> Self {
+    fn new(catalog: &dyn Catalog, backend: &Backend, client: &Locality, news: &Arc<Notify>) -> Self {
         let Backend { service, port, scope } = backend.clone();
-        let slot = catalog.watch(Query { service, port, scope, client: place.clone() });
+        let slot = catalog.watch(Query { service, port, scope, client: client.clone() });
         let (mut follower, news) = (slot.clone(), news.clone());
         // Read the baseline before spawning, so that a change before the task first runs still triggers planning.
         let look = |served: &Served| (known(served), policy(served));
@@ -199,25 +183,25 @@ fn known(served: &Served) -> Known {
 }
 
 impl Stage {
-    fn plan(&mut self, objects: &GatewayObjects, catalog: &dyn Catalog, place: &Locality) -> Planned {
+    fn plan(&mut self, objects: &Snapshot, catalog: &dyn Catalog, client: &Locality) -> Planned {
         self.look_at_certificates(objects);
         self.withdraw(objects);
         self.new_backends.clear();
-        if self.place.as_ref() != Some(place) {
+        if self.client.as_ref() != Some(client) {
             self.backends.clear();
-            self.place = Some(place.clone());
+            self.client = Some(client.clone());
         }
         loop {
             let of =
                 |backend: &Backend| self.backends.get(backend).map_or(Known::NotYet, |it| known(&it.slot.borrow()));
-            let planned = plan_extended(Extended { base: objects, extension: &self.extension }, &self.certificates, of);
+            let planned = plan_snapshot(objects, &self.certificates, of);
             self.backends.retain(|backend, _| planned.backends.contains(backend));
             let new: Vec<_> = planned.backends.iter().filter(|it| !self.backends.contains_key(it)).cloned().collect();
             if new.is_empty() {
                 return planned;
             }
             for backend in new {
-                let followed = Followed::new(catalog, &backend, place, &self.news);
+                let followed = Followed::new(catalog, &backend, client, &self.news);
                 self.new_backends.push(followed.slot.clone());
                 self.backends.insert(backend, followed);
             }
@@ -233,7 +217,7 @@ impl Stage {
     }
 
     /// Validates the certificates that changed. If one is invalid, the last valid one stays in use.
-    fn look_at_certificates(&mut self, objects: &GatewayObjects) {
+    fn look_at_certificates(&mut self, objects: &Snapshot) {
         self.certificates.retain(|name, _| objects.certificates.contains_key(name));
         self.seen.retain(|name, _| objects.certificates.contains_key(name));
         for (name, certificate) in &objects.certificates {
@@ -256,7 +240,7 @@ impl Stage {
 
     /// Withdraws keys whose Secret or grant is gone, and backends that a BackendTLSPolicy covers. This also applies to
     /// gateways that are served from their last valid plan.
-    fn withdraw(&mut self, objects: &GatewayObjects) {
+    fn withdraw(&mut self, objects: &Snapshot) {
         for (name, made) in &mut self.served {
             let allowed = |secret: &ObjectName| {
                 objects.certificates.contains_key(secret)
@@ -264,7 +248,7 @@ impl Stage {
             };
             let plain_text = |Backend { service, port, .. }: &Backend| {
                 let name = ObjectName::new(service.namespace(), service.name());
-                !matches!(port, PortRef::Number(port) if self.extension.tls_policy(&name, *port).is_some())
+                !matches!(port, PortRef::Number(port) if objects.tls_policy(&name, *port).is_some())
             };
             if made.plan.withdraw_secrets(allowed) | made.plan.withdraw_backends(plain_text) {
                 made.resources = encode(&made.plan, &made.policies);
@@ -301,23 +285,23 @@ impl Stage {
 mod tests {
     use portolan_core::catalog::served::{NameScope, ServedService};
     use portolan_core::fixtures::{Told, place, served, topology};
-    use portolan_kube::fixtures::{GATEWAY, extension, objects};
+    use portolan_kube::fixtures::{GATEWAY, objects, snapshot};
 
     use super::*;
 
     #[tokio::test]
     async fn a_backend_that_comes_before_its_follower_has_begun_is_news() {
-        let (told, news) = (Told::default(), Arc::new(Notify::new()));
-        told.say("checkout.shop", &Served::Absent);
+        let (catalog, news) = (Told::default(), Arc::new(Notify::new()));
+        catalog.say("checkout.shop", &Served::Absent);
         let backend =
             Backend { service: "checkout.shop".parse().unwrap(), port: PortRef::First, scope: NameScope::Federation };
-        let followed = Followed::new(&told, &backend, &place("a"), &news);
+        let followed = Followed::new(&catalog, &backend, &place("a"), &news);
         // The watch task has not run yet when the first change arrives.
-        for (says, found) in
+        for (state, found) in
             [(Served::Absent, Known::Absent), (served(&["10.0.0.1:80"]), Known::Present), (served(&[]), Known::Idle)]
         {
             if found != Known::Absent {
-                told.say("checkout.shop", &says);
+                catalog.say("checkout.shop", &state);
                 let planned = tokio::time::timeout(Duration::from_secs(5), news.notified()).await;
                 planned.expect("the plan is made anew");
             }
@@ -367,25 +351,25 @@ spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: {name}, 
 
     #[tokio::test]
     async fn a_change_encodes_what_it_concerns_and_nothing_else() {
-        let (told, book, mut stage) = (Told::default(), GatewayBook::default(), Stage::default());
+        let (catalog, book, mut stage) = (Told::default(), GatewayBook::default(), Stage::default());
         let mut encodes = |text: &str| {
             let before = book.encodes();
-            let planned = stage.plan(&objects(text), &told, &place("a"));
+            let planned = stage.plan(&snapshot(text), &catalog, &place("a"));
             book.replace(stage.serve(planned));
             book.encodes() - before
         };
         let (one, both) = (gateway("edge"), [gateway("edge"), gateway("inner")].join("---"));
         assert_eq!(encodes(&one), 1, "the listener: of its routes nothing can be said yet");
-        told.say("edge.shop", &served(&["10.0.0.1:80"]));
+        catalog.say("edge.shop", &served(&["10.0.0.1:80"]));
         assert_eq!(encodes(&one), 2, "and the routes");
-        told.say("edge.shop", &served(&["10.0.0.2:80"]));
+        catalog.say("edge.shop", &served(&["10.0.0.2:80"]));
         assert_eq!(encodes(&one), 0, "endpoints are no part of a gateway");
-        told.say("inner.shop", &served(&["10.0.0.3:80"]));
+        catalog.say("inner.shop", &served(&["10.0.0.3:80"]));
         assert_eq!(encodes(&both), 2, "one gateway comes, and the other stays as it is");
         let Served::Present(service) = served(&["10.0.0.2:80"]) else { panic!("it is there") };
         let policy = EffectivePolicy { timeout: Some(Duration::from_secs(9)), ..EffectivePolicy::default() };
         let service = ServedService { policy: Arc::new(policy), ..(*service).clone() };
-        told.say("edge.shop", &Served::Present(Arc::new(service)));
+        catalog.say("edge.shop", &Served::Present(Arc::new(service)));
         assert_eq!(encodes(&both), 2, "a policy holds for the routes that lead to its service");
     }
 
@@ -394,8 +378,7 @@ spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: {name}, 
         let (catalog, mut stage) = (Told::default(), Stage::default());
         catalog.say("edge.shop", &served(&["10.0.0.1:80"]));
         let mut backends = |text: &str| {
-            stage.extension = Arc::new(extension(text));
-            let planned = stage.plan(&objects(text), &catalog, &place("a"));
+            let planned = stage.plan(&snapshot(text), &catalog, &place("a"));
             stage.serve(planned);
             stage.served[&ObjectName::new("shop", "edge")].plan.upstreams().len()
         };

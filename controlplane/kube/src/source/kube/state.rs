@@ -8,8 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::watcher::Event;
 use portolan_core::catalog::details::Details;
-use portolan_core::gateway::extension::Extension;
-use portolan_core::gateway::objects::GatewayObjects;
+use portolan_core::gateway::snapshot::Snapshot;
 use portolan_topology::changes::{Selection, put};
 use portolan_topology::names::{ServiceId, ZoneName};
 use portolan_topology::service::LocalServices;
@@ -156,8 +155,8 @@ impl<P: Clone + PartialEq> Kept<P> {
 fn settled<P: Clone>(projected: Projected<P>, before: Option<&P>) -> (Option<P>, Option<String>) {
     let Projected { kept, mut odd } = projected;
     let kept = kept.unwrap_or_else(|wrong| {
-        let stands = if before.is_some() { "its last valid state remains in effect" } else { "the object is ignored" };
-        odd.insert(0, format!("{wrong}; {stands}"));
+        let effect = if before.is_some() { "its last valid state remains in effect" } else { "the object is ignored" };
+        odd.insert(0, format!("{wrong}; {effect}"));
         before.cloned()
     });
     (kept, (!odd.is_empty()).then(|| odd.join("\n")))
@@ -238,11 +237,11 @@ impl State {
             return self.fail(kind, failure, now);
         }
         // `Init` precedes the list request. Every other event shows that the API server responded.
-        let mut told = Vec::new();
+        let mut log_lines = Vec::new();
         if !update.is_question() {
             self.answered.insert(kind, now);
             if self.failures.remove(&kind).is_some() {
-                told.push(format!("{}: the watch of {} has recovered", self.name, kind.resource()));
+                log_lines.push(format!("{}: the watch of {} has recovered", self.name, kind.resource()));
             }
         }
         match update {
@@ -292,7 +291,7 @@ impl State {
             Update::Failed(..) | Update::Answered(_) => {}
         }
         self.settle();
-        told
+        log_lines
     }
 
     fn move_slice(&mut self, name: &Name, old: Option<SliceObject>, new: Option<SliceObject>) {
@@ -350,7 +349,7 @@ impl State {
     }
 
     /// Updates the cluster's zones from the topology. `None` means that the cluster is not in the topology.
-    pub(super) fn place(&mut self, cluster: Option<&Cluster>) {
+    pub(super) fn set_cluster(&mut self, cluster: Option<&Cluster>) {
         self.zones = cluster.map_or_else(Vec::new, |cluster| cluster.zones.clone());
         let nodes = self.nodes.objects.iter();
         self.misplaced = nodes.filter_map(|(name, zone)| Some((name.clone(), self.misplaced(zone)?))).collect();
@@ -406,22 +405,17 @@ impl State {
     }
 
     /// The gateway inputs, if they have changed since the last call.
-    pub(super) fn gateways(&mut self) -> Option<GatewayObjects> {
+    pub(super) fn gateways(&mut self) -> Option<Snapshot> {
         if !self.gateways_synced || !std::mem::take(&mut self.gateways_changed) {
             return None;
         }
         let services = self.services.objects.iter();
-        Some(self.gateways.objects(services.map(|(name, service)| (name, service.cleartext_http2.as_slice()))))
-    }
-
-    /// What gateways need besides [`State::gateways`].
-    pub(super) fn gateway_extension(&self) -> Extension {
-        let mut extension = self.gateways.extension();
-        extension.resolve_ports(|service| {
+        let mut snapshot = self.gateways.snapshot(services.map(|(name, it)| (name, it.cleartext_http2.as_slice())));
+        snapshot.resolve_ports(|service| {
             let name = Name { namespace: Box::from(&*service.namespace), name: Box::from(&*service.name) };
             Some(&self.services.objects.get(&name)?.joined.ports[..])
         });
-        extension
+        Some(snapshot)
     }
 
     /// The details of the services as of the last call of [`State::show`].
