@@ -84,23 +84,23 @@ pub fn served(addresses: &[&str]) -> Served {
 
 /// A fake catalog whose results are set by the test.
 #[derive(Default)]
-pub struct Told {
+pub struct FakeCatalog {
     slots: Mutex<HashMap<Query, watch::Sender<Served>>>,
-    says: Mutex<HashMap<String, Served>>,
+    published: Mutex<HashMap<String, Served>>,
 }
 
-impl Catalog for Told {
+impl Catalog for FakeCatalog {
     fn watch(&self, query: Query) -> watch::Receiver<Served> {
-        let says = self.says.lock().get(&query.service.to_string()).cloned().unwrap_or(Served::NotYet);
+        let current = self.published.lock().get(&query.service.to_string()).cloned().unwrap_or(Served::NotYet);
         let mut slots = self.slots.lock();
-        slots.entry(query).or_insert_with(|| watch::Sender::new(says)).subscribe()
+        slots.entry(query).or_insert_with(|| watch::Sender::new(current)).subscribe()
     }
 }
 
-impl Told {
+impl FakeCatalog {
     /// Publishes `served` for `service` to current and future watchers.
-    pub fn say(&self, service: &str, served: &Served) {
-        self.says.lock().insert(service.to_owned(), served.clone());
+    pub fn publish(&self, service: &str, served: &Served) {
+        self.published.lock().insert(service.to_owned(), served.clone());
         for (query, slot) in &*self.slots.lock() {
             if query.service.to_string() == service {
                 slot.send_replace(served.clone());
@@ -109,12 +109,12 @@ impl Told {
     }
 
     /// All queries received so far.
-    pub fn asked(&self) -> Vec<Query> {
+    pub fn queries(&self) -> Vec<Query> {
         self.slots.lock().keys().cloned().collect()
     }
 
     /// The number of open watches.
-    pub fn listeners(&self) -> usize {
+    pub fn watchers(&self) -> usize {
         self.slots.lock().values().map(watch::Sender::receiver_count).sum()
     }
 }

@@ -284,15 +284,15 @@ impl Stage {
 #[cfg(test)]
 mod tests {
     use portolan_core::catalog::served::{NameScope, ServedService};
-    use portolan_core::fixtures::{Told, place, served, topology};
+    use portolan_core::fixtures::{FakeCatalog, place, served, topology};
     use portolan_kube::fixtures::{GATEWAY, objects, snapshot};
 
     use super::*;
 
     #[tokio::test]
     async fn a_backend_that_comes_before_its_follower_has_begun_is_news() {
-        let (catalog, news) = (Told::default(), Arc::new(Notify::new()));
-        catalog.say("checkout.shop", &Served::Absent);
+        let (catalog, news) = (FakeCatalog::default(), Arc::new(Notify::new()));
+        catalog.publish("checkout.shop", &Served::Absent);
         let backend =
             Backend { service: "checkout.shop".parse().unwrap(), port: PortRef::First, scope: NameScope::Federation };
         let followed = Followed::new(&catalog, &backend, &place("a"), &news);
@@ -301,7 +301,7 @@ mod tests {
             [(Served::Absent, Known::Absent), (served(&["10.0.0.1:80"]), Known::Present), (served(&[]), Known::Idle)]
         {
             if found != Known::Absent {
-                catalog.say("checkout.shop", &state);
+                catalog.publish("checkout.shop", &state);
                 let planned = tokio::time::timeout(Duration::from_secs(5), news.notified()).await;
                 planned.expect("the plan is made anew");
             }
@@ -325,8 +325,8 @@ spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: {name}, 
     #[tokio::test(start_paused = true)]
     async fn a_route_waits_a_moment_for_a_backend_that_is_created_with_it() {
         for (arrives_after, is_missing) in [(ARRIVAL / 2, false), (ARRIVAL * 2, true)] {
-            let catalog = Arc::new(Told::default());
-            catalog.say("edge.shop", &Served::Absent);
+            let catalog = Arc::new(FakeCatalog::default());
+            catalog.publish("edge.shop", &Served::Absent);
             let (source, objects_slot) = watch::channel(Arc::new(objects(GATEWAY)));
             let stage = Gateways::start(Inputs {
                 cluster: place("a").cluster,
@@ -341,7 +341,7 @@ spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: {name}, 
             source.send_replace(Arc::new(objects(&gateway("edge"))));
             let arrives = async {
                 sleep(arrives_after).await;
-                catalog.say("edge.shop", &served(&["10.0.0.1:80"]));
+                catalog.publish("edge.shop", &served(&["10.0.0.1:80"]));
             };
             let first = async { statuses.wait_for(|it| !it.routes.is_empty()).await.unwrap().troubles() };
             let (troubles, ()) = tokio::join!(first, arrives);
@@ -351,7 +351,7 @@ spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: {name}, 
 
     #[tokio::test]
     async fn a_change_encodes_what_it_concerns_and_nothing_else() {
-        let (catalog, book, mut stage) = (Told::default(), GatewayBook::default(), Stage::default());
+        let (catalog, book, mut stage) = (FakeCatalog::default(), GatewayBook::default(), Stage::default());
         let mut encodes = |text: &str| {
             let before = book.encodes();
             let planned = stage.plan(&snapshot(text), &catalog, &place("a"));
@@ -360,23 +360,23 @@ spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: {name}, 
         };
         let (one, both) = (gateway("edge"), [gateway("edge"), gateway("inner")].join("---"));
         assert_eq!(encodes(&one), 1, "the listener: of its routes nothing can be said yet");
-        catalog.say("edge.shop", &served(&["10.0.0.1:80"]));
+        catalog.publish("edge.shop", &served(&["10.0.0.1:80"]));
         assert_eq!(encodes(&one), 2, "and the routes");
-        catalog.say("edge.shop", &served(&["10.0.0.2:80"]));
+        catalog.publish("edge.shop", &served(&["10.0.0.2:80"]));
         assert_eq!(encodes(&one), 0, "endpoints are no part of a gateway");
-        catalog.say("inner.shop", &served(&["10.0.0.3:80"]));
+        catalog.publish("inner.shop", &served(&["10.0.0.3:80"]));
         assert_eq!(encodes(&both), 2, "one gateway comes, and the other stays as it is");
         let Served::Present(service) = served(&["10.0.0.2:80"]) else { panic!("it is there") };
         let policy = EffectivePolicy { timeout: Some(Duration::from_secs(9)), ..EffectivePolicy::default() };
         let service = ServedService { policy: Arc::new(policy), ..(*service).clone() };
-        catalog.say("edge.shop", &Served::Present(Arc::new(service)));
+        catalog.publish("edge.shop", &Served::Present(Arc::new(service)));
         assert_eq!(encodes(&both), 2, "a policy holds for the routes that lead to its service");
     }
 
     #[tokio::test]
     async fn a_backend_tls_policy_also_applies_to_a_gateway_that_keeps_its_last_valid_plan() {
-        let (catalog, mut stage) = (Told::default(), Stage::default());
-        catalog.say("edge.shop", &served(&["10.0.0.1:80"]));
+        let (catalog, mut stage) = (FakeCatalog::default(), Stage::default());
+        catalog.publish("edge.shop", &served(&["10.0.0.1:80"]));
         let mut backends = |text: &str| {
             let planned = stage.plan(&snapshot(text), &catalog, &place("a"));
             stage.serve(planned);

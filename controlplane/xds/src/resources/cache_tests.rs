@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Once;
 
 use parking_lot::Mutex;
-use portolan_core::fixtures::{Told, place, place_in, served};
+use portolan_core::fixtures::{FakeCatalog, place, place_in, served};
 
 use super::cache::{ResourceCache, Wanted, Watch, Watcher};
 use super::class::ClientClass;
@@ -23,14 +23,14 @@ impl Watcher for Listener {
 }
 
 struct Case {
-    catalog: Arc<Told>,
+    catalog: Arc<FakeCatalog>,
     cache: ResourceCache,
 }
 
 impl Case {
     fn new() -> Self {
-        let catalog = Arc::new(Told::default());
-        catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+        let catalog = Arc::new(FakeCatalog::default());
+        catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
         Self { cache: ResourceCache::new(catalog.clone()), catalog }
     }
 
@@ -63,7 +63,7 @@ async fn a_resource_is_encoded_once_for_everybody_who_needs_it() {
     let others: Vec<_> = (0..100).map(|_| case.watch(Kind::Eds, ClientClass::Envoy)).collect();
     assert!(others.iter().all(|(encoded, ..)| same_bytes(&first, encoded)), "endpoints suit every class");
     assert_eq!(case.cache.encodes(), 1);
-    case.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
+    case.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     settle().await;
     assert_eq!(case.cache.encodes(), 2);
     let Some((Kind::Eds, Lookup::Present(second))) = heard.0.lock().pop() else { panic!() };
@@ -76,11 +76,11 @@ async fn a_resource_is_encoded_once_for_everybody_who_needs_it() {
 }
 
 /// Publishes a newer value on its first notification.
-struct Restless(Arc<Told>, Once);
+struct Restless(Arc<FakeCatalog>, Once);
 
 impl Watcher for Restless {
     fn changed(&self, _: Kind, _: &Arc<str>, _: Lookup) {
-        self.1.call_once(|| self.0.say("checkout.shop", &served(&["10.0.0.3:80"])));
+        self.1.call_once(|| self.0.publish("checkout.shop", &served(&["10.0.0.3:80"])));
     }
 }
 
@@ -91,7 +91,7 @@ async fn who_is_yet_to_hear_of_a_change_hears_of_the_newest_alone() {
     let wanted = Wanted { kind: Kind::Eds, name: &SHOP.into(), client: &place("a"), class: ClientClass::Envoy };
     let _restless = case.cache.watch(wanted, &restless);
     let watching: Vec<_> = (0..1_000).map(|_| case.watch(Kind::Eds, ClientClass::Envoy)).collect();
-    case.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
+    case.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     settle().await;
     let (newest, ..) = case.watch(Kind::Eds, ClientClass::Envoy);
     for (_, _, heard) in &watching {
@@ -106,7 +106,7 @@ async fn a_change_reaches_those_alone_whom_it_concerns() {
     let case = Case::new();
     let (_, _watch, heard) = case.watch(Kind::Cds, ClientClass::Envoy);
     let before = case.cache.encodes();
-    case.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
+    case.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     settle().await;
     assert_eq!(*heard.0.lock(), [], "the cluster did not change");
     assert_eq!(case.cache.encodes(), before, "and was not built to find that out");
@@ -128,11 +128,11 @@ async fn what_nobody_watches_goes_and_can_come_back() {
         let watches: Vec<_> =
             Kind::OF_SERVICES.into_iter().map(|kind| case.watch(kind, ClientClass::Envoy).1).collect();
         assert_eq!(case.cache.len(), 4);
-        assert_eq!(case.catalog.listeners(), 1, "one question for all that is made from its answer");
+        assert_eq!(case.catalog.watchers(), 1, "one question for all that is made from its answer");
         drop(watches);
         assert!(case.cache.is_empty());
         settle().await;
-        assert_eq!(case.catalog.listeners(), 0);
+        assert_eq!(case.catalog.watchers(), 0);
     }
 }
 
@@ -150,7 +150,7 @@ async fn a_name_that_means_nothing_is_not_watched() {
 #[tokio::test]
 async fn routes_move_the_routes_of_their_service_for_the_own_clusters_clients_and_nothing_else() {
     let case = Case::new();
-    case.catalog.say("web.shop", &served(&["10.0.0.1:80"]));
+    case.catalog.publish("web.shop", &served(&["10.0.0.1:80"]));
     let route = "apiVersion: gateway.networking.k8s.io/v1
 kind: GRPCRoute
 metadata: {name: r, namespace: shop}
@@ -203,7 +203,7 @@ async fn a_pod_s_name_leads_to_that_pod_alone_and_follows_its_address() {
         Arc::new(Details { synced: true, services: [service].into() })
     };
     let case = Case::new();
-    case.catalog.say("checkout.shop", &served(&["10.0.0.1:80", "10.0.0.2:80"]));
+    case.catalog.publish("checkout.shop", &served(&["10.0.0.1:80", "10.0.0.2:80"]));
     let (source, receiver) = tokio::sync::watch::channel(details("10.0.0.1"));
     case.cache.follow_source(Some("Corp.Example."), receiver);
     let listener = Arc::new(Listener::default());

@@ -1,7 +1,7 @@
 //! Tests what is served for an invalid gateway, with and without an earlier valid plan.
 
 use parking_lot::Mutex;
-use portolan_core::fixtures::{Told, place};
+use portolan_core::fixtures::{FakeCatalog, place};
 use portolan_kube::fixtures::{GATEWAY, objects, snapshot, usable};
 
 use super::*;
@@ -43,7 +43,7 @@ struct Plane {
 impl Plane {
     /// Plans `text` and returns the resources that a newly connected Envoy gets.
     fn serves(&mut self, text: &str) -> Option<Arc<GatewayResources>> {
-        let planned = self.stage.plan(&snapshot(text), &Told::default(), &place("a"));
+        let planned = self.stage.plan(&snapshot(text), &FakeCatalog::default(), &place("a"));
         self.book.replace(self.stage.serve(planned));
         let watcher: Arc<dyn GatewayWatcher> = Arc::new(Heard::default());
         self.book.watch(&ObjectName::new("shop", "edge"), &watcher).0

@@ -53,7 +53,7 @@ async fn a_nonce_that_was_never_issued_changes_nothing() {
     ads.silent().await;
     let counts = plane.server.counts();
     assert_eq!((counts.stale_requests, counts.nacks, counts.acks), (4, 0, 1));
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     assert_eq!(addresses(&ads.take(Kind::Eds, &[SHOP]).await), ["10.0.0.2"]);
 }
 
@@ -93,13 +93,13 @@ async fn the_maximum_number_of_names_is_answered_without_affecting_other_clients
     let (plane, mut other, _) = Plane::serving(Kind::Eds).await;
     let services: Vec<String> = (0..10_000).map(|number| format!("s{number}.shop")).collect();
     let endpoints = served(&["10.1.0.1:80"]);
-    services.iter().for_each(|service| plane.catalog.say(service, &endpoints));
+    services.iter().for_each(|service| plane.catalog.publish(service, &endpoints));
     let names: Vec<&str> = services.iter().map(String::as_str).collect();
     let mut ads = plane.open().await;
     ads.subscribe(Kind::Eds, &names).await;
-    until("each is followed", || plane.catalog.listeners() == 10_001).await;
+    until("each is followed", || plane.catalog.watchers() == 10_001).await;
     // The large response is still unread.
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     assert_eq!(addresses(&other.take(Kind::Eds, &[SHOP]).await), ["10.0.0.2"]);
     assert_eq!(ads.next().await.unwrap().resources.len(), 10_000);
 }
@@ -107,7 +107,7 @@ async fn the_maximum_number_of_names_is_answered_without_affecting_other_clients
 #[tokio::test(start_paused = true)]
 async fn an_unknown_type_is_left_unanswered_and_the_stream_goes_on() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = plane.open().await;
     ads.send("type.googleapis.com/envoy.service.runtime.v3.Runtime", &["x"], None).await;
     ads.silent().await;
@@ -119,7 +119,7 @@ async fn an_unknown_type_is_left_unanswered_and_the_stream_goes_on() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_always_nacks_is_sent_each_content_once() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = plane.open().await;
     ads.subscribe(Kind::Eds, &[SHOP]).await;
     for last in 2..10 {
@@ -128,7 +128,7 @@ async fn a_client_that_always_nacks_is_sent_each_content_once() {
             ads.send(Kind::Eds.type_url(), &[SHOP], Some("never")).await;
         }
         ads.silent().await;
-        plane.catalog.say("checkout.shop", &served(&[&format!("10.0.0.{last}:80")]));
+        plane.catalog.publish("checkout.shop", &served(&[&format!("10.0.0.{last}:80")]));
     }
     ads.next().await.unwrap();
     assert_eq!(plane.server.counts().responses, 9);
@@ -143,14 +143,14 @@ fn many(second: usize) -> Served {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_does_not_read_blocks_no_other_and_skips_to_the_newest() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &many(0));
+    plane.catalog.publish("checkout.shop", &many(0));
     let mut slow = plane.open().await;
     slow.subscribe(Kind::Eds, &[SHOP]).await;
     let mut quick = plane.open().await;
     quick.subscribe(Kind::Eds, &[SHOP]).await;
     quick.take(Kind::Eds, &[SHOP]).await;
     for second in 1..=80 {
-        plane.catalog.say("checkout.shop", &many(second));
+        plane.catalog.publish("checkout.shop", &many(second));
         let response = quick.take(Kind::Eds, &[SHOP]).await;
         assert_eq!(addresses(&response)[0], format!("10.{second}.0.0"));
     }
@@ -166,12 +166,12 @@ async fn a_client_that_does_not_read_blocks_no_other_and_skips_to_the_newest() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_takes_nothing_is_cut_off() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &many(0));
+    plane.catalog.publish("checkout.shop", &many(0));
     let mut slow = plane.open().await;
     slow.subscribe(Kind::Eds, &[SHOP]).await;
     until("it is in", || plane.server.clients().len() == 1).await;
     for second in 1..=40 {
-        plane.catalog.say("checkout.shop", &many(second));
+        plane.catalog.publish("checkout.shop", &many(second));
         tokio::time::sleep(Duration::from_millis(30)).await;
     }
     assert_eq!(plane.server.clients().len(), 1);
@@ -276,7 +276,7 @@ async fn frames_that_are_no_requests_end_their_own_stream_alone() {
         }
     }
     assert_eq!(plane.server.counts().bad_frames, 24);
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     assert_eq!(addresses(&good.take(Kind::Eds, &[SHOP]).await), ["10.0.0.2"]);
 }
 

@@ -20,7 +20,7 @@ use crate::xds_common::options::XdsOptions;
 fn plane(mebibytes: u32) -> Plane {
     let options = XdsOptions { client_memory: NonZeroU32::new(mebibytes).unwrap(), ..XdsOptions::default() };
     let plane = Plane::with("use1-a", Settings::new(options, None));
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     plane
 }
 

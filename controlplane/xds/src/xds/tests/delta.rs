@@ -79,16 +79,16 @@ pub(super) fn owned(names: &[&str]) -> Vec<String> {
 #[tokio::test(start_paused = true)]
 async fn every_type_is_served_changed_and_removed() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = DeltaAds::open(&plane).await;
     for kind in Kind::OF_SERVICES {
         let name = if kind == Kind::Lds { "checkout.shop" } else { SHOP };
         ads.send(request(kind, &[name])).await;
         assert_eq!(ads.take().await, (kind, owned(&[name]), vec![]));
     }
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     assert_eq!(ads.take().await, (Kind::Eds, owned(&[SHOP]), vec![]), "nothing else changed");
-    plane.catalog.say("checkout.shop", &Served::Absent);
+    plane.catalog.publish("checkout.shop", &Served::Absent);
     let mut gone = Vec::new();
     for _ in 0..4 {
         gone.push(ads.take().await);
@@ -101,7 +101,7 @@ async fn every_type_is_served_changed_and_removed() {
 #[tokio::test(start_paused = true)]
 async fn an_absent_name_is_answered_at_once_and_a_wildcard_with_nothing() {
     let plane = Plane::start();
-    plane.catalog.say("nothing.shop", &Served::Absent);
+    plane.catalog.publish("nothing.shop", &Served::Absent);
     let mut ads = DeltaAds::open(&plane).await;
     ads.send(request(Kind::Cds, &[])).await;
     assert_eq!(ads.take().await, (Kind::Cds, vec![], vec![]));
@@ -112,7 +112,7 @@ async fn an_absent_name_is_answered_at_once_and_a_wildcard_with_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_comes_back_is_sent_what_it_lacks() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = DeltaAds::open(&plane).await;
     ads.send(request(Kind::Eds, &[SHOP])).await;
     let resource = ads.next().await.unwrap().resources.remove(0);
@@ -122,14 +122,14 @@ async fn a_client_that_comes_back_is_sent_what_it_lacks() {
     again.send(DeltaDiscoveryRequest { initial_resource_versions: held, ..request(Kind::Eds, &[SHOP]) }).await;
     again.send(request(Kind::Lds, &["checkout.shop"])).await;
     assert_eq!(again.take().await.0, Kind::Lds, "the endpoints are as they were");
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     assert_eq!(again.take().await, (Kind::Eds, owned(&[SHOP]), vec![]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_nack_is_shown_and_counted() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = DeltaAds::open(&plane).await;
     ads.send(request(Kind::Eds, &[SHOP])).await;
     let nonce = ads.next().await.unwrap().nonce;
@@ -144,7 +144,7 @@ async fn a_nack_is_shown_and_counted() {
 #[tokio::test(start_paused = true)]
 async fn endpoints_alone_by_delta() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut client = EndpointDiscoveryServiceClient::new(plane.channel.clone());
     let (requests, outgoing) = mpsc::channel(1);
     let without_type = DeltaDiscoveryRequest { type_url: String::new(), ..request(Kind::Eds, &["checkout.shop"]) };

@@ -146,7 +146,7 @@ async fn demand_of(load_reports: ReportMode, callers: &[(&str, usize, u64)]) -> 
     let trusted_reporters = certified("ns/edge/sa/listed").identity.into_iter().collect();
     let options = XdsOptions { load_reports, trusted_reporters, ..XdsOptions::default() };
     let mut plane = Plane::with("use1-a", Settings::new(options, None));
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = plane.open().await;
     ads.subscribe(Kind::Eds, &[SHOP]).await;
     ads.take(Kind::Eds, &[SHOP]).await;

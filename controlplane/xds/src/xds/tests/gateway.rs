@@ -63,7 +63,7 @@ fn serve(plane: &Plane, manifests: &str) {
 async fn a_wildcard_holds_what_the_gateway_routes_to_and_follows_it() {
     let plane = Plane::start();
     for service in ["checkout.shop", "web.shop", "other.shop"] {
-        plane.catalog.say(service, &served(&["10.0.0.1:80"]));
+        plane.catalog.publish(service, &served(&["10.0.0.1:80"]));
     }
     let mut ads = DeltaAds::open(&plane).await;
     ads.send(asks(Kind::Cds, &[])).await;
@@ -101,7 +101,7 @@ async fn a_route_leads_to_a_new_cluster_when_that_has_its_endpoints() {
     // Envoy applies a route at once, and delays a cluster's ACK until it has the endpoints.
     let plane = Plane::start();
     for service in ["checkout.shop", "web.shop"] {
-        plane.catalog.say(service, &served(&["10.0.0.1:80"]));
+        plane.catalog.publish(service, &served(&["10.0.0.1:80"]));
     }
     leads_to(&plane, "checkout");
     let mut ads = DeltaAds::open(&plane).await;
@@ -127,7 +127,7 @@ async fn a_route_leads_to_a_new_cluster_when_that_has_its_endpoints() {
 async fn an_envoy_that_comes_back_keeps_a_cluster_until_its_old_route_has_left_it() {
     let plane = Plane::start();
     for service in ["checkout.shop", "web.shop"] {
-        plane.catalog.say(service, &served(&["10.0.0.1:80"]));
+        plane.catalog.publish(service, &served(&["10.0.0.1:80"]));
     }
     leads_to(&plane, "checkout");
     let (endpoints, routes) = (["checkout.shop:8080"], ["shop/edge/8080"]);
@@ -168,7 +168,7 @@ async fn a_route_to_what_is_not_known_yet_is_not_said_yet() {
     ads.send(asks(Kind::Rds, &["shop/edge/8080"])).await;
     ads.send(asks(Kind::Lds, &[])).await;
     assert_eq!(ads.take().await, (Kind::Lds, owned(&["shop/edge/8080"]), vec![]));
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     leads_to(&plane, "checkout");
     assert_eq!(ads.take().await, (Kind::Rds, owned(&["shop/edge/8080"]), vec![]));
 }

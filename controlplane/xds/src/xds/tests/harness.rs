@@ -15,7 +15,7 @@ use envoy_types::pb::envoy::service::discovery::v3::{DiscoveryRequest, Discovery
 use envoy_types::pb::google::rpc::Status as RpcStatus;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use portolan_core::fixtures::{Told, served, topology};
+use portolan_core::fixtures::{FakeCatalog, served, topology};
 use portolan_topology::names::ServiceId;
 use portolan_topology::topology::Topology;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
@@ -43,7 +43,7 @@ use crate::xds_common::principal::Principal;
 pub(super) const STREAM_WINDOW: u32 = 2 << 20;
 
 pub(super) struct Plane {
-    pub(super) catalog: Arc<Told>,
+    pub(super) catalog: Arc<FakeCatalog>,
     pub(super) topology: watch::Sender<Arc<Topology>>,
     pub(super) server: XdsServer,
     pub(super) loads: Arc<LoadStore>,
@@ -65,7 +65,7 @@ impl Plane {
     }
 
     pub(super) fn with(cluster: &str, settings: Settings) -> Self {
-        let catalog = Arc::new(Told::default());
+        let catalog = Arc::new(FakeCatalog::default());
         let topology = watch::Sender::new(Arc::new(topology()));
         let server = XdsServer::with(catalog.clone(), topology.subscribe(), cluster.parse().unwrap(), settings.clone());
         let loads = Arc::new(LoadStore::default());
@@ -96,7 +96,7 @@ impl Plane {
     /// A control plane that serves `checkout.shop` at 10.0.0.1, and a client that has just ACKed its `kind` resource.
     pub(super) async fn serving(kind: Kind) -> (Self, Ads, DiscoveryResponse) {
         let plane = Self::start();
-        plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+        plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
         let mut ads = plane.open().await;
         ads.subscribe(kind, &[SHOP]).await;
         let first = ads.take(kind, &[SHOP]).await;

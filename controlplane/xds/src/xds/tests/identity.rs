@@ -34,7 +34,7 @@ use crate::xds_common::{KUBERNETES_NODE, NAMESPACE, Settings};
 
 fn plane(options: XdsOptions, zones: Option<NodeZones>) -> Plane {
     let plane = Plane::with("use1-a", Settings::new(options, zones));
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     plane
 }
 

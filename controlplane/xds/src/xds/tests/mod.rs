@@ -51,7 +51,7 @@ fn host(text: &str) -> String {
 #[tokio::test(start_paused = true)]
 async fn our_own_client_gets_from_a_name_to_its_endpoints_and_follows_them() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut client = SotwClient::new(&node("", "a"), BTreeMap::new());
     let target: portolan_client::xds::target::Target = "xds:///checkout.shop".parse().unwrap();
     client.watch(target.clone());
@@ -60,7 +60,7 @@ async fn our_own_client_gets_from_a_name_to_its_endpoints_and_follows_them() {
     let mut current = vec!["10.0.0.1:80".to_owned()];
     for wanted in [vec!["10.0.0.1:80"], vec!["10.0.0.1:80", "10.0.0.2:80"], vec![]] {
         if wanted != current {
-            plane.catalog.say("checkout.shop", &served(&wanted));
+            plane.catalog.publish("checkout.shop", &served(&wanted));
         }
         loop {
             while let Some(request) = client.sessions()[0].next_request() {
@@ -77,7 +77,7 @@ async fn our_own_client_gets_from_a_name_to_its_endpoints_and_follows_them() {
             client.settle();
         }
     }
-    plane.catalog.say("checkout.shop", &Served::Absent);
+    plane.catalog.publish("checkout.shop", &Served::Absent);
     while !matches!(client.resolution(&target), Some(Resolution::NotFound { .. })) {
         client.sessions()[0].received(ads.next().await.unwrap());
         client.settle();
@@ -92,12 +92,12 @@ async fn only_what_changed_is_sent() {
     let (plane, mut ads, _) = Plane::serving(Kind::Cds).await;
     ads.subscribe(Kind::Eds, &[SHOP]).await;
     let first = ads.take(Kind::Eds, &[SHOP]).await;
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     let second = ads.take(Kind::Eds, &[SHOP]).await;
     assert_eq!(addresses(&second), ["10.0.0.2"]);
     assert_ne!(first.version_info, second.version_info);
     // The same content in a new snapshot.
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     ads.silent().await;
 }
 
@@ -107,9 +107,9 @@ async fn a_service_that_is_not_known_yet_is_left_unanswered() {
     let mut ads = plane.open().await;
     ads.subscribe(Kind::Lds, &["checkout.shop"]).await;
     ads.silent().await;
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     ads.take(Kind::Lds, &["checkout.shop"]).await;
-    plane.catalog.say("checkout.shop", &Served::NotYet);
+    plane.catalog.publish("checkout.shop", &Served::NotYet);
     ads.silent().await;
 }
 
@@ -120,25 +120,25 @@ async fn a_name_that_is_none_is_answered_at_once() {
     ads.subscribe(Kind::Lds, &["no such thing"]).await;
     let response = ads.take(Kind::Lds, &["no such thing"]).await;
     assert_eq!(response.resources.len(), 1);
-    assert!(plane.catalog.asked().is_empty());
+    assert!(plane.catalog.queries().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_is_no_longer_wanted_is_released() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = plane.open().await;
     ads.subscribe(Kind::Lds, &["checkout.shop"]).await;
     ads.take(Kind::Lds, &["checkout.shop"]).await;
     ads.subscribe(Kind::Eds, &[SHOP]).await;
     ads.take(Kind::Eds, &[SHOP]).await;
-    assert_eq!(plane.catalog.listeners(), 2);
+    assert_eq!(plane.catalog.watchers(), 2);
     ads.subscribe(Kind::Lds, &[]).await;
-    until("the listener's slot is let go", || plane.catalog.listeners() == 1).await;
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
+    until("the listener's slot is let go", || plane.catalog.watchers() == 1).await;
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     ads.take(Kind::Eds, &[SHOP]).await;
     drop(ads);
-    until("the rest goes with the stream", || plane.catalog.listeners() == 0).await;
+    until("the rest goes with the stream", || plane.catalog.watchers() == 0).await;
     assert!(plane.server.clients().is_empty());
 }
 
@@ -147,7 +147,7 @@ async fn changes_that_come_fast_go_together() {
     let (plane, mut ads, _) = Plane::serving(Kind::Eds).await;
     let before = plane.server.counts().responses;
     for last in 2..=100 {
-        plane.catalog.say("checkout.shop", &served(&[&format!("10.0.0.{last}:80")]));
+        plane.catalog.publish("checkout.shop", &served(&[&format!("10.0.0.{last}:80")]));
         tokio::time::sleep(std::time::Duration::from_millis(1)).await;
     }
     while addresses(&ads.take(Kind::Eds, &[SHOP]).await) != ["10.0.0.100"] {}
@@ -159,7 +159,7 @@ async fn changes_that_come_fast_go_together() {
 #[tokio::test(start_paused = true)]
 async fn a_change_is_encoded_once_whatever_the_number_of_streams() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut streams: Vec<Ads> = Vec::new();
     for _ in 0..50 {
         let mut ads = plane.open().await;
@@ -168,7 +168,7 @@ async fn a_change_is_encoded_once_whatever_the_number_of_streams() {
         streams.push(ads);
     }
     let before = plane.server.encodes();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     for ads in &mut streams {
         assert_eq!(addresses(&ads.take(Kind::Eds, &[SHOP]).await), ["10.0.0.2"]);
     }
@@ -178,7 +178,7 @@ async fn a_change_is_encoded_once_whatever_the_number_of_streams() {
 #[tokio::test(start_paused = true)]
 async fn hundreds_of_streams_of_one_connection_may_speak_at_once() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut streams: Vec<Ads> = Vec::new();
     for _ in 0..500 {
         streams.push(plane.open().await);
@@ -208,8 +208,8 @@ async fn a_clients_locality_comes_from_its_node_and_the_topology() {
         let mut ads = plane.open().await;
         ads.node = Some(node(cluster, zone));
         ads.subscribe(Kind::Eds, &[SHOP]).await;
-        until("it asked", || !plane.catalog.asked().is_empty()).await;
-        assert_eq!(plane.catalog.asked()[0].client, expected);
+        until("it asked", || !plane.catalog.queries().is_empty()).await;
+        assert_eq!(plane.catalog.queries()[0].client, expected);
         assert_eq!(plane.server.clients().snapshot()[0].locality, expected);
     }
 }
@@ -238,7 +238,7 @@ async fn a_client_that_the_topology_moves_is_asked_to_reconnect() {
 #[tokio::test(start_paused = true)]
 async fn clients_show_what_they_have() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = plane.open().await;
     ads.subscribe(Kind::Eds, &[SHOP]).await;
     let state = || plane.server.clients().snapshot()[0].subscriptions[&Kind::Eds].clone();
@@ -246,7 +246,7 @@ async fn clients_show_what_they_have() {
     assert_eq!((state().state, &*state().sent), (SyncState::Stale, first.version_info.as_str()));
     ads.subscribe(Kind::Eds, &[SHOP]).await;
     until("it is acknowledged", || state().state == SyncState::Synced).await;
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     ads.next().await.unwrap();
     ads.send(Kind::Eds.type_url(), &[SHOP], Some("I do not like it")).await;
     until("it is refused", || state().state == SyncState::Nacked).await;
@@ -264,7 +264,7 @@ async fn clients_show_what_they_have() {
 #[tokio::test(start_paused = true)]
 async fn a_nack_shows_whenever_the_nacked_version_is_current() {
     let (plane, mut ads, _) = Plane::serving(Kind::Eds).await;
-    let say = |address: &str| plane.catalog.say("checkout.shop", &served(&[address]));
+    let say = |address: &str| plane.catalog.publish("checkout.shop", &served(&[address]));
     let state = || plane.server.clients().snapshot()[0].subscriptions[&Kind::Eds].state;
     say("10.0.0.2:80");
     ads.next().await.unwrap();
@@ -284,7 +284,7 @@ async fn a_nack_shows_whenever_the_nacked_version_is_current() {
 #[tokio::test(start_paused = true)]
 async fn a_client_may_subscribe_to_endpoints_alone() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut client = EndpointDiscoveryServiceClient::new(plane.channel.clone());
     let request = envoy_types::pb::envoy::service::discovery::v3::DiscoveryRequest {
         node: Some(node("", "a")),
@@ -302,7 +302,7 @@ async fn a_client_may_subscribe_to_endpoints_alone() {
 #[tokio::test(start_paused = true)]
 async fn a_wildcard_is_answered_with_nothing() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     type Read = fn(&[u8]) -> String;
     let kinds: [(Kind, &str, Read); 2] = [
         (Kind::Cds, SHOP, |bytes| Cluster::decode(bytes).unwrap().name),

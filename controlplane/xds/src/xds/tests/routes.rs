@@ -32,7 +32,7 @@ fn text(response: &envoy_types::pb::envoy::service::discovery::v3::DiscoveryResp
 async fn a_client_follows_the_routes_of_its_service_and_no_others() {
     let (plane, mut ads, plain) = Plane::serving(Kind::Rds).await;
     for service in ["web.shop", "a.shop"] {
-        plane.catalog.say(service, &served(&["10.0.0.1:80"]));
+        plane.catalog.publish(service, &served(&["10.0.0.1:80"]));
     }
     let mut other = plane.open().await;
     other.subscribe(Kind::Rds, &[WEB]).await;
@@ -60,7 +60,7 @@ async fn a_client_follows_the_routes_of_its_service_and_no_others() {
 #[tokio::test(start_paused = true)]
 async fn routes_are_withheld_until_it_is_known_which_services_have_them() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     plane.server.services().withhold_routes();
     let mut ads = plane.open().await;
     ads.subscribe(Kind::Rds, &[SHOP]).await;

@@ -42,7 +42,7 @@ async fn envoy_is_sent_the_endpoints_of_a_changed_cluster_again_before_it_took_t
     let (plane, mut ads, _) = Plane::serving(Kind::Cds).await;
     ads.subscribe(Kind::Eds, &[SHOP]).await;
     let first = ads.take(Kind::Eds, &[SHOP]).await;
-    plane.catalog.say("checkout.shop", &limited(&["10.0.0.1:80"], 7));
+    plane.catalog.publish("checkout.shop", &limited(&["10.0.0.1:80"], 7));
     assert_eq!(ads.next().await.unwrap().type_url, Kind::Cds.type_url());
     let again = ads.next().await.unwrap();
     assert_eq!((&again.type_url, &again.resources), (&first.type_url, &first.resources));
@@ -54,7 +54,7 @@ async fn the_endpoints_of_a_changed_cluster_come_again_by_whatever_name_it_was_a
     let of_authority = "xdstp://east/envoy.config.cluster.v3.Cluster/checkout.shop";
     for name in ["checkout.shop", "checkout.shop.svc.clusterset.local:8080", "http1/checkout.shop:8080", of_authority] {
         let plane = Plane::start();
-        plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+        plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
         let mut ads = plane.open().await;
         ads.subscribe(Kind::Cds, &[name]).await;
         let response = ads.take(Kind::Cds, &[name]).await;
@@ -62,7 +62,7 @@ async fn the_endpoints_of_a_changed_cluster_come_again_by_whatever_name_it_was_a
         let assignment = cluster.eds_cluster_config.unwrap().service_name;
         ads.subscribe(Kind::Eds, &[&assignment]).await;
         let first = ads.take(Kind::Eds, &[&assignment]).await;
-        plane.catalog.say("checkout.shop", &limited(&["10.0.0.1:80"], 7));
+        plane.catalog.publish("checkout.shop", &limited(&["10.0.0.1:80"], 7));
         ads.take(Kind::Cds, &[name]).await;
         assert_eq!(ads.take(Kind::Eds, &[&assignment]).await.resources, first.resources, "{name}");
     }
@@ -71,7 +71,7 @@ async fn the_endpoints_of_a_changed_cluster_come_again_by_whatever_name_it_was_a
 #[tokio::test(start_paused = true)]
 async fn requests_of_all_types_may_come_before_the_first_is_acknowledged() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = plane.open().await;
     let asked = [(Kind::Cds, SHOP), (Kind::Lds, "checkout.shop"), (Kind::Eds, SHOP), (Kind::Rds, SHOP)];
     for (kind, name) in asked {
@@ -94,7 +94,7 @@ async fn requests_of_all_types_may_come_before_the_first_is_acknowledged() {
 async fn a_refusal_is_told_by_its_error_alone_whatever_version_is_in_it() {
     for takes_the_version in [false, true] {
         let plane = Plane::start();
-        plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+        plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
         let mut ads = plane.open().await;
         ads.subscribe(Kind::Cds, &[SHOP, "late.shop:80"]).await;
         let response = ads.next().await.unwrap();
@@ -119,7 +119,7 @@ async fn a_name_that_was_given_up_and_comes_back_is_answered_in_each_library_s_w
     // C-core and grpc-js: the old nonce; grpc-go: that and the old version; grpc-java: that and no version.
     for keeps_version in [true, false] {
         let plane = Plane::start();
-        plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+        plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
         let mut ads = plane.open().await;
         ads.subscribe(Kind::Eds, &[SHOP]).await;
         let first = ads.take(Kind::Eds, &[SHOP]).await;
@@ -134,7 +134,7 @@ async fn a_name_that_was_given_up_and_comes_back_is_answered_in_each_library_s_w
 #[tokio::test(start_paused = true)]
 async fn a_new_stream_that_reports_what_it_held_is_answered_once_more() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = plane.open().await;
     ads.subscribe(Kind::Lds, &["checkout.shop"]).await;
     let first = ads.take(Kind::Lds, &["checkout.shop"]).await;
@@ -163,7 +163,7 @@ async fn of_a_service_all_is_answered_or_nothing() {
         ads.subscribe(kind, &[name]).await;
     }
     ads.silent().await;
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     for (kind, name) in asked {
         ads.take(kind, &[name]).await;
     }
@@ -173,7 +173,7 @@ async fn of_a_service_all_is_answered_or_nothing() {
 async fn what_goes_and_comes_back_is_never_the_same_again_in_between() {
     // After a deletion, grpc-js stays broken if identical content follows, so it is sent a placeholder instead.
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = plane.open().await;
     ads.node = Some(Node { user_agent_name: "gRPC Node Pure JS".to_owned(), ..node("", "a") });
     let asked = [(Kind::Cds, SHOP), (Kind::Eds, SHOP), (Kind::Lds, "checkout.shop"), (Kind::Rds, SHOP)];
@@ -183,7 +183,7 @@ async fn what_goes_and_comes_back_is_never_the_same_again_in_between() {
         before.push(ads.take(kind, &[name]).await);
     }
     for served in [Served::Absent, served(&["10.0.0.1:80"])] {
-        plane.catalog.say("checkout.shop", &served);
+        plane.catalog.publish("checkout.shop", &served);
         for (before, (kind, name)) in before.iter_mut().zip(asked) {
             let now = ads.take(kind, &[name]).await;
             assert_eq!(now.resources.len(), 1, "{kind}");
@@ -197,7 +197,7 @@ async fn what_goes_and_comes_back_is_never_the_same_again_in_between() {
 async fn a_service_that_is_gone_has_a_listener_that_leads_nowhere() {
     // A Listener that is left out costs a gRPC client 15 seconds.
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &Served::Absent);
+    plane.catalog.publish("checkout.shop", &Served::Absent);
     let mut ads = plane.open().await;
     ads.subscribe(Kind::Lds, &["checkout.shop"]).await;
     let response = ads.take(Kind::Lds, &["checkout.shop"]).await;
@@ -209,14 +209,14 @@ async fn a_service_that_is_gone_has_a_listener_that_leads_nowhere() {
 async fn routes_and_endpoints_that_are_gone_are_said_to_be_none() {
     // Omission deletes only a cluster or a listener. Omitted routes and endpoints stay as they were.
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let mut ads = plane.open().await;
     let asked = [(Kind::Cds, SHOP), (Kind::Eds, SHOP), (Kind::Rds, SHOP)];
     for (kind, name) in asked {
         ads.subscribe(kind, &[name]).await;
         ads.take(kind, &[name]).await;
     }
-    plane.catalog.say("checkout.shop", &Served::Absent);
+    plane.catalog.publish("checkout.shop", &Served::Absent);
     let endpoints = ads.take(Kind::Eds, &[SHOP]).await;
     assert_eq!(ClusterLoadAssignment::decode(&*endpoints.resources[0].value).unwrap().endpoints, []);
     let routes = ads.take(Kind::Rds, &[SHOP]).await;
@@ -232,7 +232,7 @@ async fn control_planes_that_stand_in_for_each_other_serve_the_same_under_the_sa
     let mut reported = Vec::new();
     for cluster in ["use1-a", "use1-b"] {
         let plane = Plane::of(cluster);
-        plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+        plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
         let mut ads = plane.open().await;
         ads.node = Some(node("use1-a", "a"));
         let mut responses = Vec::new();
@@ -241,7 +241,7 @@ async fn control_planes_that_stand_in_for_each_other_serve_the_same_under_the_sa
             let response = ads.take(kind, &[name]).await;
             responses.push((response.version_info, response.resources));
         }
-        assert!(plane.catalog.asked().iter().all(|query| query.client == place("a")), "{cluster}");
+        assert!(plane.catalog.queries().iter().all(|query| query.client == place("a")), "{cluster}");
         reported.push(responses);
     }
     assert_eq!(reported[0], reported[1]);

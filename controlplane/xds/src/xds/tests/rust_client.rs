@@ -68,7 +68,7 @@ async fn it_uses_sessions_or_a_registered_strategy_as_soon_as_a_policy_selects_i
         service.policy = Arc::new(policy);
         Served::Present(Arc::new(service))
     };
-    plane.catalog.say("checkout.shop", &under(Strategy::LeastRequest));
+    plane.catalog.publish("checkout.shop", &under(Strategy::LeastRequest));
     let bootstrap = format!(
         r#"{{"xds_servers": [{{"server_uri": "{address}", "channel_creds": [{{"type": "insecure"}}]}}],
             "node": {{"id": "test", "cluster": "use1-a", "locality": {{"region": "us-east", "zone": "a"}}}}}}"#
@@ -81,7 +81,7 @@ async fn it_uses_sessions_or_a_registered_strategy_as_soon_as_a_policy_selects_i
     assert!(anywhere.values().any(|at| at.len() > 1), "it goes by load: {anywhere:?}");
     let balancers = channel.balancers();
     for strategy in [Strategy::RingHash, Strategy::Maglev] {
-        plane.catalog.say("checkout.shop", &under(strategy));
+        plane.catalog.publish("checkout.shop", &under(strategy));
         while !format!("{:?}", channel.balancers()).contains(&format!("Erased({}", strategy.as_str())) {
             call(&channel, "meanwhile").await;
         }
@@ -89,7 +89,7 @@ async fn it_uses_sessions_or_a_registered_strategy_as_soon_as_a_policy_selects_i
         assert!(kept.values().all(|at| at.len() == 1), "{strategy:?}: {kept:?}");
         assert!(kept.values().flatten().collect::<BTreeSet<_>>().len() > 1, "{strategy:?}: {kept:?}");
     }
-    plane.catalog.say("checkout.shop", &under(Strategy::Custom));
+    plane.catalog.publish("checkout.shop", &under(Strategy::Custom));
     while !format!("{:?}", channel.balancers()).contains("Erased(PickFirst") {
         call(&channel, "meanwhile").await;
     }

@@ -38,7 +38,7 @@ fn node_id(pattern: MatchPattern) -> ClientStatusRequest {
 #[tokio::test(start_paused = true)]
 async fn a_tool_sees_what_each_client_has_since_when_and_what_it_nacked() {
     let plane = Plane::start();
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
     let state = || plane.server.clients().snapshot()[0].subscriptions[&Kind::Eds].state;
     let mut ads = plane.open().await;
     ads.subscribe(Kind::Eds, &[SHOP, "late.shop:80"]).await;
@@ -63,7 +63,7 @@ async fn a_tool_sees_what_each_client_has_since_when_and_what_it_nacked() {
     let age = Timestamp::now().as_second() - took.last_updated.unwrap().seconds;
     assert!((100..200).contains(&age), "{age}");
 
-    plane.catalog.say("checkout.shop", &served(&["10.0.0.2:80"]));
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     ads.next().await.unwrap();
     ads.send(Kind::Eds.type_url(), &[SHOP, "late.shop:80"], Some("I do not like it")).await;
     until("it is refused", || state() == SyncState::Nacked).await;
@@ -85,7 +85,7 @@ async fn a_tool_sees_what_each_client_has_since_when_and_what_it_nacked() {
 #[tokio::test(start_paused = true)]
 async fn a_cluster_that_went_is_shown_as_gone() {
     let (plane, mut ads, _) = Plane::serving(Kind::Cds).await;
-    plane.catalog.say("checkout.shop", &Served::Absent);
+    plane.catalog.publish("checkout.shop", &Served::Absent);
     ads.take(Kind::Cds, &[SHOP]).await;
     let gone = resources(&plane, ClientStatusRequest::default()).await.remove(0);
     assert_eq!((gone.client_status(), gone.xds_config), (ClientResourceStatus::DoesNotExist, None));
@@ -111,7 +111,7 @@ async fn a_tool_that_keeps_its_stream_open_gets_an_answer_to_each_request() {
 async fn a_response_stays_within_the_limit_of_tools_and_reports_omissions() {
     let plane = Plane::start();
     let addresses: Vec<String> = (0..10_000).map(|n| format!("10.0.{}.{}:80", n / 250, n % 250)).collect();
-    plane.catalog.say("checkout.shop", &served(&addresses.iter().map(String::as_str).collect::<Vec<_>>()));
+    plane.catalog.publish("checkout.shop", &served(&addresses.iter().map(String::as_str).collect::<Vec<_>>()));
     let mut clients = Vec::new();
     for _ in 0..10 {
         let mut ads = plane.open().await;
