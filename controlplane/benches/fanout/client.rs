@@ -23,7 +23,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::frames::{Framer, Response, request};
 use crate::http2::{Connection, Outgoing};
-use crate::server::{Server, Site};
+use crate::server::{Server, Workdir};
 
 pub(crate) const PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources";
 pub(crate) const LDS: &[u8] = b"type.googleapis.com/envoy.config.listener.v3.Listener";
@@ -115,8 +115,8 @@ impl Dial {
         Self { address: server.plaintext, tls: None }
     }
 
-    pub(crate) fn mutual_tls(server: &Server, site: &Site) -> Self {
-        let files = site.client_certificate();
+    pub(crate) fn mutual_tls(server: &Server, workdir: &Workdir) -> Self {
+        let files = workdir.client_certificate();
         let certificates = |path| CertificateDer::pem_file_iter(path).unwrap().map(Result::unwrap);
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(certificates(&files.ca));

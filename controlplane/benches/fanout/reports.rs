@@ -14,7 +14,7 @@ use tokio::time::{Instant, interval_at, sleep};
 
 use crate::client::{self, Dial, EDS};
 use crate::http2::{Connection, Outgoing};
-use crate::server::Site;
+use crate::server::Workdir;
 use crate::{progress, start};
 
 const PATH: &str = "/envoy.service.load_stats.v3.LoadReportingService/StreamLoadStats";
@@ -36,12 +36,12 @@ pub(crate) fn run(clients: usize) -> f64 {
 
 async fn measure(clients: usize) -> f64 {
     progress(&format!("reports: {clients} clients, {PER_CLIENT} services each"));
-    let site = Site::new();
+    let workdir = Workdir::new();
     for service in 0..SERVICES {
-        std::fs::write(site.manifests().join(format!("s{service}.yaml")), start::manifest(service)).unwrap();
+        std::fs::write(workdir.manifests().join(format!("s{service}.yaml")), start::manifest(service)).unwrap();
     }
-    let server = site.start();
-    let (dial, begun) = (Dial::mutual_tls(&server, &site), Instant::now());
+    let server = workdir.start();
+    let (dial, begun) = (Dial::mutual_tls(&server, &workdir), Instant::now());
     for number in 0..clients {
         // Real clients report at unrelated moments, so each report wakes the server.
         tokio::spawn(report(dial.clone(), number, begun + (5 * INTERVAL).mul_f64(number as f64 / clients as f64)));

@@ -15,11 +15,11 @@ const CLUSTER: &str = "use1-a";
 const CORE: &str = "0";
 
 /// A folder with a control plane's input files.
-pub(crate) struct Site {
+pub(crate) struct Workdir {
     folder: TempDir,
 }
 
-impl Site {
+impl Workdir {
     pub(crate) fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let port = free_port();
@@ -139,7 +139,7 @@ impl Server {
     }
 
     /// Sends a change number to the bare server.
-    pub(crate) fn tell(&mut self, change: usize) {
+    pub(crate) fn send_change(&mut self, change: usize) {
         writeln!(self.child.stdin.as_mut().unwrap(), "{change}").unwrap();
     }
 

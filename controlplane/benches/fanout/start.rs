@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::progress;
-use crate::server::Site;
+use crate::server::Workdir;
 
 const SERVICES: usize = 1_000;
 const PER_SERVICE: usize = 10;
@@ -24,9 +24,9 @@ pub(crate) fn run() -> Started {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         progress("start: without a service, and with 1,000");
-        let empty = Site::new();
+        let empty = Workdir::new();
         let (_, nothing) = start(&empty).await;
-        let full = Site::new();
+        let full = Workdir::new();
         for service in 0..SERVICES {
             std::fs::write(full.manifests().join(format!("s{service}.yaml")), manifest(service)).unwrap();
         }
@@ -39,9 +39,9 @@ pub(crate) fn run() -> Started {
     })
 }
 
-async fn start(site: &Site) -> (Duration, u64) {
+async fn start(workdir: &Workdir) -> (Duration, u64) {
     let begun = Instant::now();
-    let server = site.start();
+    let server = workdir.start();
     let took = begun.elapsed();
     tokio::time::sleep(SETTLE).await;
     (took, server.memory())

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::{Dial, Seen, marker};
 use crate::progress;
-use crate::server::{Server, Site, clients_cpu, start_bare};
+use crate::server::{Server, Workdir, clients_cpu, start_bare};
 
 pub(crate) const ENDPOINTS: usize = 100;
 /// The number of single changes. The reported figures are medians over them.
@@ -112,21 +112,21 @@ pub(crate) fn run(case: &Case) -> Measured {
 
 #[expect(clippy::cast_precision_loss, reason = "figures for people")]
 async fn measure(case: &Case) -> Measured {
-    let site = Site::new();
-    publish(&site.manifests(), 0);
-    let mut server = if case.speaks == Speaks::Bare { start_bare() } else { site.start() };
+    let workdir = Workdir::new();
+    publish(&workdir.manifests(), 0);
+    let mut server = if case.speaks == Speaks::Bare { start_bare() } else { workdir.start() };
     let dial = match case.speaks {
-        Speaks::MutualTls => Dial::mutual_tls(&server, &site),
+        Speaks::MutualTls => Dial::mutual_tls(&server, &workdir),
         Speaks::Plain | Speaks::Bare => Dial::plain(&server),
     };
     let publish = |server: &mut Server, change| match case.speaks {
-        Speaks::Bare => server.tell(change),
-        Speaks::Plain | Speaks::MutualTls => publish(&site.manifests(), change),
+        Speaks::Bare => server.send_change(change),
+        Speaks::Plain | Speaks::MutualTls => publish(&workdir.manifests(), change),
     };
     let seen = Rc::new(Seen::default());
     seen.make();
-    let say = |text: &str| progress(&format!("{}: {text}", case.name));
-    say(&format!("{} streams, {} a connection", case.streams, case.per_connection));
+    let log = |text: &str| progress(&format!("{}: {text}", case.name));
+    log(&format!("{} streams, {} a connection", case.streams, case.per_connection));
     sleep(SETTLE).await;
 
     let (memory, cpu, clients, begun) = (server.memory(), server.cpu(), clients_cpu(), Instant::now());
@@ -135,13 +135,13 @@ async fn measure(case: &Case) -> Measured {
     }
     seen.synced(case.streams).await;
     let storm = begun.elapsed();
-    say(&format!("all synced after {} ms, the clients busy for {}", storm.as_millis(), busy(clients)));
+    log(&format!("all synced after {} ms, the clients busy for {}", storm.as_millis(), busy(clients)));
     sleep(SETTLE).await;
     let storm_cpu = server.cpu() - cpu;
     let idle = server.memory().saturating_sub(memory);
 
     let encodes = server.encodes();
-    say(&format!("{CHANGES} single changes"));
+    log(&format!("{CHANGES} single changes"));
     let (mut singles, clients) = (Vec::new(), clients_cpu());
     for _ in 0..CHANGES {
         let cpu = server.cpu();
@@ -153,10 +153,10 @@ async fn measure(case: &Case) -> Measured {
         let delays = seen.take();
         singles.push((delays[0], delays[delays.len() / 2], delays[delays.len() - 1], server.cpu() - cpu));
     }
-    say(&format!("the clients busy for {} ms with each", busy(clients) / CHANGES as u128));
+    log(&format!("the clients busy for {} ms with each", busy(clients) / CHANGES as u128));
     let encodes = server.encodes() - encodes;
 
-    say(&format!("{ROLLING} changes, one every {} ms", ROLLING_INTERVAL.as_millis()));
+    log(&format!("{ROLLING} changes, one every {} ms", ROLLING_INTERVAL.as_millis()));
     let (mut last, clients, begun) = (0, clients_cpu(), Instant::now());
     let mut due = begun;
     for _ in 0..ROLLING {
@@ -166,7 +166,7 @@ async fn measure(case: &Case) -> Measured {
         tokio::time::sleep_until(due).await;
     }
     seen.reached(last, case.streams).await;
-    say(&format!("the clients busy for {} of {} ms", busy(clients), begun.elapsed().as_millis()));
+    log(&format!("the clients busy for {} of {} ms", busy(clients), begun.elapsed().as_millis()));
     let staleness = seen.take();
 
     let per_stream = |cpu: Duration| cpu.as_secs_f64() * 1e6 / case.streams as f64;

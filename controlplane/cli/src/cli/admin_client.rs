@@ -132,7 +132,7 @@ impl Args for At {
 /// Names the target control plane in error messages.
 impl fmt::Display for At {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.in_cluster { f.write_str(&self.cluster.place()) } else { f.write_str(self.direct()) }
+        if self.in_cluster { f.write_str(&self.cluster.describe()) } else { f.write_str(self.direct()) }
     }
 }
 

@@ -83,7 +83,7 @@ impl InCluster {
     }
 
     /// Describes the pod, or else the namespace, and the context for error messages.
-    pub(super) fn place(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let context = self.context.as_ref().map_or(String::new(), |context| format!(" of the context `{context}`"));
         format!("{}{context}", self.pod.clone().unwrap_or_else(|| format!("the namespace `{}`", self.namespace())))
     }
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_run_is_told_with_its_reason() {
+    fn a_pod_that_is_not_running_is_reported_with_its_reason() {
         let waiting = json!({"phase": "Pending", "containerStatuses": [{
             "name": "portolan", "image": "i", "imageID": "", "ready": false, "restartCount": 0,
             "state": {"waiting": {"reason": "ImagePullBackOff"}}}]});

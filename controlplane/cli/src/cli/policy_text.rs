@@ -38,16 +38,16 @@ fn row(object: &Value, wide: bool) -> Vec<String> {
 fn purpose(object: &Value) -> String {
     let spec = &object["spec"];
     if object["kind"] == "Drain" {
-        let mut said = spec["scope"].as_object().map_or(String::new(), |scope| scope_text(scope.iter().next()));
+        let mut summary = spec["scope"].as_object().map_or(String::new(), |scope| scope_text(scope.iter().next()));
         if spec["percent"] != 100 {
-            said.push_str(&format!(" {}%", spec["percent"]));
+            summary.push_str(&format!(" {}%", spec["percent"]));
         }
         if let Some(services) = spec["services"].as_array() {
             let services: Vec<&str> = services.iter().filter_map(Value::as_str).collect();
-            said.push_str(&format!(" of {}", services.join(", ")));
+            summary.push_str(&format!(" of {}", services.join(", ")));
         }
-        said.push_str(&progress(&object["status"]));
-        return said;
+        summary.push_str(&progress(&object["status"]));
+        return summary;
     }
     let targets = spec["targetRefs"].as_array().into_iter().flatten().map(|target| {
         let port = target["sectionName"].as_str().map_or(String::new(), |port| format!(":{port}"));
@@ -65,8 +65,8 @@ fn progress(status: &Value) -> String {
         (Some(phase), _) => Some(phase.to_lowercase()),
     };
     let left = status["remainingRequestsPerSecond"].as_u64().map(|left| format!("{left} rps left"));
-    let said: Vec<String> = way.into_iter().chain(left).collect();
-    if said.is_empty() { String::new() } else { format!(" ({})", said.join(", ")) }
+    let parts: Vec<String> = way.into_iter().chain(left).collect();
+    if parts.is_empty() { String::new() } else { format!(" ({})", parts.join(", ")) }
 }
 
 fn scope_text(scope: Option<(&String, &Value)>) -> String {
@@ -90,8 +90,8 @@ fn condition(status: &Value, kind: &str) -> String {
 fn because(object: &Value) -> String {
     let reason = object["spec"]["reason"].as_str();
     let conditions = object["status"]["conditions"].as_array().into_iter().flatten();
-    let said: Vec<&str> = reason.into_iter().chain(conditions.filter_map(|one| one["message"].as_str())).collect();
-    if said.is_empty() { "–".to_owned() } else { said.join("; ") }
+    let parts: Vec<&str> = reason.into_iter().chain(conditions.filter_map(|one| one["message"].as_str())).collect();
+    if parts.is_empty() { "–".to_owned() } else { parts.join("; ") }
 }
 
 /// The result of a write, one line per object.
@@ -178,7 +178,7 @@ TrafficPolicy  shop       checkout         r9        Service checkout:grpc, Name
     }
 
     #[test]
-    fn a_wide_table_says_who_and_why_and_steers_no_terminal() {
+    fn a_wide_table_shows_user_and_reason_without_control_characters() {
         let wide = objects(&two(), true);
         let ends: Vec<&str> =
             wide.lines().filter_map(|line| line.split_once("2026-12-01T02:00:00Z  ")).map(|(_, why)| why).collect();
@@ -187,7 +187,7 @@ TrafficPolicy  shop       checkout         r9        Service checkout:grpc, Name
     }
 
     #[test]
-    fn nothing_is_said_in_words() {
+    fn an_empty_result_is_described_in_words() {
         assert_eq!(objects(&[], false), "no policy objects\n");
         assert_eq!(history(&[]), "no changes\n");
     }

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_nodes_do_not_say_is_reported() {
+    fn missing_node_labels_are_reported() {
         let (nodes, mut warnings) = ([node("r", "z", "10.0.0.1"), node("r", "", "10.0.0.2")], Vec::new());
         let cluster = Cluster::of("a".to_owned(), &nodes, &[], None, |warning| warnings.push(warning)).unwrap();
         assert_eq!(cluster.address.to_string(), "a.invalid:7443");

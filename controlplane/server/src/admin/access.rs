@@ -48,7 +48,7 @@ struct Gate {
 }
 
 async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Next) -> Result<Response, Refusal> {
-    gate.check_site(request.headers())?;
+    gate.check_host_and_origin(request.headers())?;
     // Only `/api/` needs a token. The rest is health and metrics, which are public, and the dashboard's static files.
     if let Some(file) = gate.access.admin_tokens.as_ref().filter(|_| request.uri().path().starts_with("/api/")) {
         let name = authenticate(file, &request)?;
@@ -66,10 +66,10 @@ fn is_write(request: &Request) -> bool {
 }
 
 impl Gate {
-    fn check_site(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+    fn check_host_and_origin(&self, headers: &HeaderMap) -> Result<(), Refusal> {
         let text = |name| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
-        let allowed = |site: &Authority| {
-            self.access.admin_allowed_host.iter().any(|allowed| allowed.eq_ignore_ascii_case(site.host()))
+        let allowed = |authority: &Authority| {
+            self.access.admin_allowed_host.iter().any(|allowed| allowed.eq_ignore_ascii_case(authority.host()))
         };
         let refuse = |reason, what: &str, value: &str| {
             let error =
@@ -175,7 +175,7 @@ mod tests {
             let headers = [(header::HOST, host), (header::ORIGIN, origin)].into_iter();
             let headers = headers.filter(|(_, value)| !value.is_empty());
             let headers = headers.map(|(name, value)| (name, value.parse().unwrap())).collect();
-            let checked = Gate { access: access.clone(), loopback }.check_site(&headers);
+            let checked = Gate { access: access.clone(), loopback }.check_host_and_origin(&headers);
             assert_eq!(checked.err().map(|refusal| refusal.reason()), refused, "{host} {origin}");
         }
     }

@@ -205,11 +205,11 @@ impl Admin {
         if !notes.is_empty() {
             return Refusal::not_found(format!("`{host}` is not served: {}", notes.join("; ")));
         }
-        let mend = match meant(host, known.iter().map(String::as_str)) {
+        let hint = match meant(host, known.iter().map(String::as_str)) {
             none if none.is_empty() => "; `portolan services` lists the known services".to_owned(),
             meant => meant,
         };
-        Refusal::not_found(format!("unknown service `{host}`{mend}"))
+        Refusal::not_found(format!("unknown service `{host}`{hint}"))
     }
 }
 

@@ -64,12 +64,12 @@ mod tests {
         let total = json!({"requestsPerSecond": 2.5, "succeeded": 0, "failed": 0, "inProgress": 3, "hangs": true,
                            "metrics": {"named_metrics.queue": 1.5}});
         let failed = json!({"requestsPerSecond": 0.0, "succeeded": 0, "failed": 1, "inProgress": 0, "hangs": false, "metrics": {}});
-        let place = |zone| json!({"region": "us-east", "zone": zone, "cluster": "use1-a"});
+        let locality = |zone| json!({"region": "us-east", "zone": zone, "cluster": "use1-a"});
         assert_eq!(
             shown,
             json!({"service": "checkout.shop", "loads": [
-                {"source": place("a"), "upstream": place("a"), "total": total, "endpoints": {}},
-                {"source": place("a"), "upstream": place("b"), "total": total, "endpoints": {"10.0.0.1:80": failed}}]})
+                {"source": locality("a"), "upstream": locality("a"), "total": total, "endpoints": {}},
+                {"source": locality("a"), "upstream": locality("b"), "total": total, "endpoints": {"10.0.0.1:80": failed}}]})
         );
     }
 }

@@ -113,9 +113,9 @@ impl<S: Sync> FromRequestParts<S> for Author {
 
 /// The user name that the caller claims. It is not verified.
 fn user(headers: &HeaderMap) -> String {
-    let said = headers.get("x-portolan-user").and_then(|value| value.to_str().ok()).map(decoded).unwrap_or_default();
+    let claimed = headers.get("x-portolan-user").and_then(|value| value.to_str().ok()).map(decoded).unwrap_or_default();
     // The name is printed in terminals, which interpret control characters.
-    let name: String = said.trim().chars().filter(|letter| !letter.is_control()).take(LONGEST_USER).collect();
+    let name: String = claimed.trim().chars().filter(|letter| !letter.is_control()).take(LONGEST_USER).collect();
     if name.is_empty() { "unknown".to_owned() } else { name }
 }
 

@@ -48,7 +48,7 @@ impl Admin {
         let inputs = self.catalog.snapshot();
         let mut extension = Extension { tunnels: self.federation.tunnels(), ..self.extension(&inputs) };
         extension.problems = self.problems(&inputs, &extension.overrides);
-        let standing = self.federation.policy().standing().borrow().clone();
+        let policy_status = self.federation.policy().standing().borrow().clone();
         let mut source = self.source_status.borrow().as_ref().clone();
         for (kind, why) in self.forbidden.kinds().borrow().iter() {
             source.errors.entry(kind.clone()).or_insert_with(|| why.clone());
@@ -74,12 +74,12 @@ impl Admin {
             xds_security: self.xds_security,
             plaintext_from: self.plaintext_from.iter().map(ToString::to_string).collect(),
             policy: PolicyShown {
-                trouble: portolan_core::policy::voters::trouble(&standing, &inputs.topology),
-                revision: standing.revision,
-                group: standing.group,
-                leader: standing.leader,
-                voters: standing.reach.voters,
-                answering: standing.reach.answering,
+                trouble: portolan_core::policy::voters::trouble(&policy_status, &inputs.topology),
+                revision: policy_status.revision,
+                group: policy_status.group,
+                leader: policy_status.leader,
+                voters: policy_status.reach.voters,
+                answering: policy_status.reach.answering,
                 config: inputs.topology.config_clusters().map(|cluster| cluster.name.clone()).collect(),
             },
             clusters: self.clusters(&inputs, &extension),
@@ -147,15 +147,15 @@ impl Admin {
     }
 
     fn own_cluster(&self, inputs: &Inputs) -> ClusterShown {
-        let standing = self.federation.policy().standing().borrow().clone();
+        let policy_status = self.federation.policy().standing().borrow().clone();
         let sum = self.totals.endpoints(&self.cluster, &inputs.local, |local| {
             local.services.values().map(|service| local_counts(service)).fold(ReadyOfTotal::default(), add)
         });
-        let place = inputs.topology.cluster(&self.cluster);
+        let declared = inputs.topology.cluster(&self.cluster);
         ClusterShown {
             name: self.cluster.clone(),
-            region: place.map(|cluster| cluster.region.clone()),
-            zones: place.map(|cluster| cluster.zones.clone()).unwrap_or_default(),
+            region: declared.map(|cluster| cluster.region.clone()),
+            zones: declared.map(|cluster| cluster.zones.clone()).unwrap_or_default(),
             own: true,
             state: Liveness::Fresh,
             heard_ms: None,
@@ -164,9 +164,9 @@ impl Admin {
             ready: sum.ready,
             total: sum.total,
             utilization_percent: None,
-            policy: standing
+            policy: policy_status
                 .role
-                .map(|role| PolicyOfCluster { revision: standing.revision, role: role_name(role).to_owned() }),
+                .map(|role| PolicyOfCluster { revision: policy_status.revision, role: role_name(role).to_owned() }),
             topology: Some(inputs.topology.short_hash()),
             nacked: Some(self.federation.nacked()),
         }
@@ -181,8 +181,8 @@ impl Admin {
             inputs.local.services.iter().map(|(id, service)| (id.clone(), local_counts(service))).collect()
         } else {
             let remote = inputs.remote.clusters.get(name);
-            let told = remote.into_iter().flat_map(|remote| remote.services.keys().map(move |id| (remote, id)));
-            told.map(|(remote, id)| (id.clone(), remote_counts(remote, id))).collect()
+            let gossiped = remote.into_iter().flat_map(|remote| remote.services.keys().map(move |id| (remote, id)));
+            gossiped.map(|(remote, id)| (id.clone(), remote_counts(remote, id))).collect()
         };
         let lists = inputs.remote.lists.keys().filter(|(cluster, _)| cluster == name).count();
         let because = super::words::cluster(&cluster, &extension, &inputs.topology.short_hash());
@@ -257,11 +257,11 @@ fn extension(fleet: &Fleet, raft: &Progress, inputs: &Inputs) -> Extension {
 fn other_cluster(inputs: &Inputs, name: &ClusterName, lagging_ms: Option<u64>, leader: Option<&str>) -> ClusterShown {
     let remote = inputs.remote.clusters.get(name);
     let hash = remote.and_then(|remote| remote.topology_hash);
-    let place = inputs.topology.cluster(name);
+    let declared = inputs.topology.cluster(name);
     ClusterShown {
         name: name.clone(),
-        region: place.map(|cluster| cluster.region.clone()),
-        zones: place.map(|cluster| cluster.zones.clone()).unwrap_or_default(),
+        region: declared.map(|cluster| cluster.region.clone()),
+        zones: declared.map(|cluster| cluster.zones.clone()).unwrap_or_default(),
         own: false,
         state: remote.filter(|_| lagging_ms.is_none()).map_or(Liveness::Suspect, |remote| remote.liveness),
         // For a fresh cluster, `heard` is only as recent as its last change, so it would overstate the age.
@@ -277,7 +277,7 @@ fn other_cluster(inputs: &Inputs, name: &ClusterName, lagging_ms: Option<u64>, l
         utilization_percent: None,
         policy: remote
             .and_then(|remote| remote.policy)
-            .map(|standing| standing_shown(standing, leader == Some(name.as_str()))),
+            .map(|policy_status| policy_shown(policy_status, leader == Some(name.as_str()))),
         topology: hash.map(short),
         nacked: remote.and_then(|remote| remote.nacked),
     }
@@ -289,7 +289,7 @@ fn local_counts(service: &LocalService) -> ReadyOfTotal {
 
 fn remote_counts(remote: &RemoteCluster, id: &ServiceId) -> ReadyOfTotal {
     let zones = remote.services.get(id).into_iter().flat_map(|service| service.zones.values());
-    zones.map(|fact| ready_of_total(fact.endpoints)).fold(ReadyOfTotal::default(), add)
+    zones.map(|zone_state| ready_of_total(zone_state.endpoints)).fold(ReadyOfTotal::default(), add)
 }
 
 fn ready_of_total(counts: EndpointCounts) -> ReadyOfTotal {
@@ -313,9 +313,9 @@ fn unreachable(Unreachable { address, since, why }: Unreachable) -> UnreachableS
 }
 
 /// A gossiped role outlives a failed cluster, so it is shown as leader only while the local Raft state agrees.
-fn standing_shown(standing: PolicyStanding, leads: bool) -> PolicyOfCluster {
-    let role = if standing.role == Role::Leader && !leads { Role::Voter } else { standing.role };
-    PolicyOfCluster { revision: standing.revision, role: role_name(role).to_owned() }
+fn policy_shown(policy_status: PolicyStanding, leads: bool) -> PolicyOfCluster {
+    let role = if policy_status.role == Role::Leader && !leads { Role::Voter } else { policy_status.role };
+    PolicyOfCluster { revision: policy_status.revision, role: role_name(role).to_owned() }
 }
 
 fn role_name(role: Role) -> &'static str {
@@ -428,8 +428,8 @@ mod tests {
         for service in Arc::make_mut(&mut inputs.local).services.values_mut() {
             Arc::make_mut(service).capacity = NonZeroU32::new(200);
         }
-        for fact in remote(&mut inputs).services.values_mut().flat_map(|service| service.zones.values_mut()) {
-            fact.capacity = Some(200.0);
+        for zone_state in remote(&mut inputs).services.values_mut().flat_map(|service| service.zones.values_mut()) {
+            zone_state.capacity = Some(200.0);
         }
         assert_eq!(shown(&inputs), [Some(25), Some(25)]);
         (inputs.demand, remote(&mut inputs).demand) = Default::default();

@@ -18,10 +18,10 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
 }
 
 async fn show(State(admin): State<Arc<Admin>>) -> Json<Voters> {
-    let standing = admin.policy.raft().standing().borrow().clone();
+    let status = admin.policy.raft().standing().borrow().clone();
     let topology = admin.topology.borrow().clone();
-    let trouble = trouble(&standing, &topology);
-    Json(Voters { voters: standing.voters, marked: marked(&topology), trouble })
+    let trouble = trouble(&status, &topology);
+    Json(Voters { voters: status.voters, marked: marked(&topology), trouble })
 }
 
 async fn as_topology(State(admin): State<Arc<Admin>>, Author(writer): Author) -> Result<Json<VotersChanged>, Refusal> {

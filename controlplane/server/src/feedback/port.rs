@@ -86,7 +86,7 @@ pub(super) struct Port {
     pub(super) state: State,
     pub(super) paths: Vec<PathStatus>,
     /// Whether this replica has changed the limits since it last adopted the publisher's state.
-    pub(super) judged_here: bool,
+    pub(super) evaluated_here: bool,
     modes: Modes,
     /// The served plans, by source locality.
     served: BTreeMap<Locality, Arc<ServedService>>,
@@ -110,7 +110,7 @@ impl Port {
         Self {
             state: State::default(),
             paths: Vec::new(),
-            judged_here: false,
+            evaluated_here: false,
             modes: Modes::default(),
             served: BTreeMap::new(),
             silent_until: BTreeMap::new(),
@@ -130,7 +130,7 @@ impl Port {
     pub(super) fn adopt(&mut self, state: Option<State>, now: Duration) {
         self.state = state.map(|state| State { estimator: state.estimator.resumed(now), ..state }).unwrap_or_default();
         self.paths = self.state.estimator.paths(now);
-        self.judged_here = false;
+        self.evaluated_here = false;
     }
 
     /// Adds the unhealthy paths that another replica found while it ran its own estimators.
@@ -331,7 +331,7 @@ impl Port {
         let estimator = &self.state.estimator;
         let limits: Vec<_> = estimator.limits().into_iter().map(|(source, it)| (source, Vec::from_iter(it))).collect();
         let before = self.state.findings.as_ref().map(|findings| &findings.limits);
-        self.judged_here = !limits.is_empty() && (self.judged_here || before != Some(&limits));
+        self.evaluated_here = !limits.is_empty() && (self.evaluated_here || before != Some(&limits));
         self.paths = estimator.paths(now);
         self.state.findings = Some(PortFindings {
             port: key.port,

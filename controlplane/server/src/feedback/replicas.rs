@@ -87,7 +87,7 @@ impl Replicas {
     }
 
     /// Whether this replica runs the estimators.
-    pub(super) fn judges(&self) -> bool {
+    pub(super) fn evaluates(&self) -> bool {
         !matches!(self.role, Role::Follower(_))
     }
 
@@ -102,7 +102,7 @@ impl Replicas {
         let before = std::mem::replace(&mut self.seen, self.shared.borrow().clone());
         if changes.new_role {
             self.role = role;
-            self.adopt_at = (!self.judges()).then(|| if hands_over() { now + HANDOVER } else { now });
+            self.adopt_at = (!self.evaluates()).then(|| if hands_over() { now + HANDOVER } else { now });
         }
         changes.resynchronized = self.adopt_at.take_if(|at| now >= *at).is_some();
         let (seen, nothing) = (&self.seen, Snapshot::default());
@@ -147,7 +147,7 @@ impl Replicas {
         let received = std::iter::from_fn(|| self.samples.try_recv().ok());
         let received: Vec<Vec<(Query, Batch)>> = received.filter_map(|message| decode(&message.payload)).collect();
         while self.forwarded.pop_front_if(|(at, _)| now > *at + KEEP_FORWARDED).is_some() {}
-        if self.judges() {
+        if self.evaluates() {
             return received.into_iter().flatten().chain(own).collect();
         }
         let mut size = 0;
@@ -165,7 +165,7 @@ impl Replicas {
 
     /// The reports last forwarded to a publisher that has since been lost. They are the first evidence of that outage.
     pub(super) fn take_unheard(&mut self) -> Vec<(Query, Batch)> {
-        let unheard = if self.judges() { std::mem::take(&mut self.forwarded) } else { VecDeque::new() };
+        let unheard = if self.evaluates() { std::mem::take(&mut self.forwarded) } else { VecDeque::new() };
         unheard.into_iter().flat_map(|(_, batches)| batches).collect()
     }
 

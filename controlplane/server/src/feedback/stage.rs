@@ -188,8 +188,8 @@ impl Stage {
                 port.record(&query.client, batch, now);
             }
         }
-        if self.replicas.judges() {
-            self.judge(now);
+        if self.replicas.evaluates() {
+            self.evaluate(now);
         } else {
             self.zones = Zones::default();
         }
@@ -241,7 +241,7 @@ impl Stage {
     }
 
     fn follow_replicas(&mut self, now: Duration) {
-        let hands_over = || self.ports.values().any(|port| port.judged_here);
+        let hands_over = || self.ports.values().any(|port| port.evaluated_here);
         let Changes { clients, resynchronized, adopted, paths, handed_over, new_role } =
             self.replicas.take_changes(hands_over, now);
         self.dirty.shared |= new_role || resynchronized;
@@ -268,7 +268,7 @@ impl Stage {
 
     /// Discards what suspended mechanisms have learned. A follower resets only the ports that it limited itself.
     fn follow_resets(&mut self, now: Duration) {
-        let judges = self.replicas.judges();
+        let evaluates = self.replicas.evaluates();
         for reset in self.inputs.overrides.take_resets() {
             let mechanism = reset.mechanism;
             tracing::info!(%mechanism, "discarding what a suspended mechanism has learned");
@@ -276,7 +276,7 @@ impl Stage {
                 self.zones = Zones::default();
             }
             let ports = self.ports.iter_mut().filter(|(key, _)| reset.applies_to(&key.service));
-            for (key, port) in ports.filter(|(_, port)| judges || port.judged_here) {
+            for (key, port) in ports.filter(|(_, port)| evaluates || port.evaluated_here) {
                 port.reset(key, mechanism, now);
                 self.recordings.lock().interrupt(key);
                 self.dirty.ports.insert(key.clone());
@@ -317,7 +317,7 @@ impl Stage {
     }
 
     /// Steps the estimators that are due, and starts the probes that they need.
-    fn judge(&mut self, now: Duration) {
+    fn evaluate(&mut self, now: Duration) {
         let topology = self.inputs.topology.borrow().clone();
         let zones_changed = self.pool_evidence(now);
         let due: Vec<PortKey> =
@@ -346,7 +346,7 @@ impl Stage {
 
     fn probed(&mut self, Finished { key, destination, started, answered }: Finished, now: Duration) {
         tracing::debug!(port = %key.name(), %destination, answered, "probed a destination");
-        if !self.replicas.judges() {
+        if !self.replicas.evaluates() {
             return;
         }
         match self.ports.get_mut(&key).map(|port| port.probed(&destination, started, answered)) {
@@ -360,11 +360,11 @@ impl Stage {
     fn checkpoint(&mut self, most: usize, now: Duration) {
         self.next_checkpoint = now + CHECKPOINT_EVERY;
         self.recordings.lock().expire(now);
-        let judges = self.replicas.judges();
+        let evaluates = self.replicas.evaluates();
         // A follower keeps the publisher's states, because clients may reconnect to it.
-        let expired = |port: &Port| port.has_expired(now) && (judges || port.state == State::default());
+        let expired = |port: &Port| port.has_expired(now) && (evaluates || port.state == State::default());
         self.dirty.ports.extend(self.ports.extract_if(.., |_, port| expired(port)).map(|(key, _)| key));
-        let busy = self.ports.iter().filter(|(_, port)| judges && port.has_traffic(now)).map(|(key, _)| key);
+        let busy = self.ports.iter().filter(|(_, port)| evaluates && port.has_traffic(now)).map(|(key, _)| key);
         let (later, earlier): (Vec<_>, Vec<_>) = busy.partition(|key| Some(*key) > self.checkpointed.as_ref());
         let turn: Vec<PortKey> = later.into_iter().chain(earlier).take(most).cloned().collect();
         self.checkpointed = turn.last().cloned();
@@ -433,7 +433,7 @@ impl Stage {
         if self.replicas.publishes() {
             return self.states.clone();
         }
-        let names = self.ports.iter().filter(|(_, port)| port.judged_here).map(|(key, _)| key.name().to_string());
+        let names = self.ports.iter().filter(|(_, port)| port.evaluated_here).map(|(key, _)| key.name().to_string());
         names.filter_map(|name| self.states.get(&name).cloned().map(|state| (name, state))).collect()
     }
 }

@@ -50,7 +50,7 @@ pub(crate) fn start(of: Inputs) -> watch::Receiver<Arc<Local>> {
                     .collect(),
                 nacked: *nacked.borrow_and_update(),
                 topology_hash: topology.borrow_and_update().hash,
-                policy: standing(&policy.borrow_and_update()),
+                policy: policy_status(&policy.borrow_and_update()),
                 // A control plane that shuts down does not imply that its cluster's endpoints have failed.
                 failed: false,
             };
@@ -118,8 +118,8 @@ fn dns_label(zone: Option<&ZoneName>) -> Option<ZoneName> {
     zone.map(ZoneName::to_dns_label)
 }
 
-fn standing(standing: &policy::Standing) -> Option<PolicyStanding> {
-    standing.role.map(|role| PolicyStanding { revision: standing.revision, role })
+fn policy_status(status: &policy::Standing) -> Option<PolicyStanding> {
+    status.role.map(|role| PolicyStanding { revision: status.revision, role })
 }
 
 /// Keeps `slot` updated with the number of `clients` that NACK their configuration, until its receivers are dropped.
@@ -130,7 +130,7 @@ pub(crate) async fn count_nacked(clients: Arc<ClientsRegistry>, slot: watch::Sen
             () = slot.closed() => return,
         }
         let nacked = clients.nacked();
-        slot.send_if_modified(|told| std::mem::replace(told, nacked) != nacked);
+        slot.send_if_modified(|current| std::mem::replace(current, nacked) != nacked);
     }
 }
 

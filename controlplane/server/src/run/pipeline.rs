@@ -328,11 +328,11 @@ fn loaded_policy(
     policy: &policy::Policy,
     mut topology: watch::Receiver<Arc<Topology>>,
 ) -> watch::Receiver<Option<Arc<PolicySet>>> {
-    let (mut set, mut standing) = (policy.applied(), policy.standing());
+    let (mut set, mut status) = (policy.applied(), policy.standing());
     let (slot, receiver) = watch::channel(None);
     tasks::spawn("policy loader", async move {
         loop {
-            let belongs = standing.borrow_and_update().group.is_some();
+            let belongs = status.borrow_and_update().group.is_some();
             let loaded = belongs || topology.borrow_and_update().voters().is_empty();
             let policy = loaded.then(|| set.borrow_and_update().clone());
             slot.send_if_modified(|current: &mut Option<Arc<PolicySet>>| {
@@ -346,7 +346,7 @@ fn loaded_policy(
             });
             tokio::select! {
                 () = changed(&mut set) => {}
-                () = changed(&mut standing) => {}
+                () = changed(&mut status) => {}
                 () = changed(&mut topology) => {}
                 () = slot.closed() => return,
             }

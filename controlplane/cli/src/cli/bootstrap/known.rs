@@ -18,14 +18,14 @@ const PLAINTEXT_PORT: u16 = 7445;
 /// The known clusters, and the xDS addresses of the queried control plane.
 #[derive(Debug)]
 pub(super) struct Known {
-    places: Vec<Place>,
+    clusters: Vec<KnownCluster>,
     /// The queried control plane, or `None` if the values come from a topology file.
     running: Option<Running>,
 }
 
 /// A cluster.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Place {
+pub(super) struct KnownCluster {
     pub(super) cluster: ClusterName,
     pub(super) region: RegionName,
     zones: Vec<ZoneName>,
@@ -50,12 +50,12 @@ struct Port {
 
 impl Known {
     pub(super) fn from_topology(topology: &Topology) -> Self {
-        let place = |cluster: &portolan_topology::topology::Cluster| Place {
+        let entry = |cluster: &portolan_topology::topology::Cluster| KnownCluster {
             cluster: cluster.name.clone(),
             region: cluster.region.clone(),
             zones: cluster.zones.clone(),
         };
-        Self { places: topology.clusters().map(place).collect(), running: None }
+        Self { clusters: topology.clusters().map(entry).collect(), running: None }
     }
 
     /// `host` is the host at which the control plane was queried. It replaces a wildcard listening address.
@@ -64,8 +64,12 @@ impl Known {
             let host = if at.ip().is_unspecified() { host.map(str::to_owned) } else { Some(at.ip().to_string()) };
             Port { host, number: at.port() }
         };
-        let places = status.clusters.iter().filter_map(|cluster| {
-            Some(Place { cluster: cluster.name.clone(), region: cluster.region.clone()?, zones: cluster.zones.clone() })
+        let clusters = status.clusters.iter().filter_map(|cluster| {
+            Some(KnownCluster {
+                cluster: cluster.name.clone(),
+                region: cluster.region.clone()?,
+                zones: cluster.zones.clone(),
+            })
         });
         let running = Running {
             cluster: status.cluster.clone(),
@@ -73,7 +77,7 @@ impl Known {
             xds: reached(status.addresses.xds),
             plaintext: status.addresses.xds_plaintext.map(reached),
         };
-        Self { places: places.collect(), running: Some(running) }
+        Self { clusters: clusters.collect(), running: Some(running) }
     }
 
     /// Whether the control plane's main xDS port is plaintext.
@@ -82,36 +86,37 @@ impl Known {
     }
 
     /// The cluster of a client in `zone`.
-    pub(super) fn place(&self, zone: &ZoneName, cluster: Option<&ClusterName>) -> Result<&Place, String> {
+    pub(super) fn cluster_of(&self, zone: &ZoneName, cluster: Option<&ClusterName>) -> Result<&KnownCluster, String> {
         if let Some(name) = cluster {
-            let known = || self.places.iter().map(|place| place.cluster.as_str());
-            let place = self.places.iter().find(|place| place.cluster == *name);
-            let place =
-                place.ok_or_else(|| format!("--cluster {name}: {}", unknown("cluster", name.as_str(), known())))?;
-            return place.zones.contains(zone).then_some(place).ok_or_else(|| {
-                let zones = one_of(place.zones.iter().map(ZoneName::as_str));
+            let known = || self.clusters.iter().map(|entry| entry.cluster.as_str());
+            let entry = self.clusters.iter().find(|entry| entry.cluster == *name);
+            let entry =
+                entry.ok_or_else(|| format!("--cluster {name}: {}", unknown("cluster", name.as_str(), known())))?;
+            return entry.zones.contains(zone).then_some(entry).ok_or_else(|| {
+                let zones = one_of(entry.zones.iter().map(ZoneName::as_str));
                 format!("--zone {zone}: cluster `{name}` does not span this zone; expected {zones}")
             });
         }
-        let spanning: Vec<_> = self.places.iter().filter(|place| place.zones.contains(zone)).collect();
-        let own = |place: &&&Place| self.running.as_ref().is_some_and(|running| running.cluster == place.cluster);
+        let spanning: Vec<_> = self.clusters.iter().filter(|entry| entry.zones.contains(zone)).collect();
+        let own =
+            |entry: &&&KnownCluster| self.running.as_ref().is_some_and(|running| running.cluster == entry.cluster);
         match (spanning.iter().find(own), spanning.as_slice()) {
             (Some(own), _) => Ok(own),
             (None, [only]) => Ok(only),
             (None, []) => {
-                let zones = self.places.iter().flat_map(|place| place.zones.iter().map(ZoneName::as_str));
+                let zones = self.clusters.iter().flat_map(|entry| entry.zones.iter().map(ZoneName::as_str));
                 Err(format!("--zone {zone}: {}", unknown("zone", zone.as_str(), zones)))
             }
             (None, several) => {
-                let names = one_of(several.iter().map(|place| place.cluster.as_str()));
+                let names = one_of(several.iter().map(|entry| entry.cluster.as_str()));
                 Err(format!("several clusters span {zone}: add --cluster with {names}"))
             }
         }
     }
 
-    /// The xDS address for a client in `place`.
-    pub(super) fn server(&self, place: &Place, plaintext: bool) -> Result<HostPort, String> {
-        let port = match self.running.as_ref().filter(|running| running.cluster == place.cluster) {
+    /// The xDS address for a client in `entry`.
+    pub(super) fn server(&self, entry: &KnownCluster, plaintext: bool) -> Result<HostPort, String> {
+        let port = match self.running.as_ref().filter(|running| running.cluster == entry.cluster) {
             Some(running) if plaintext && !self.is_plaintext() => running.plaintext.clone().ok_or(
                 "--plaintext: this control plane has no plaintext port; enable one with --xds-plaintext-addr (in the \
                  chart, xds.plaintext.enabled), or name one with --server",
@@ -122,7 +127,7 @@ impl Known {
         };
         let Port { host, number } = port;
         host.map(|host| HostPort { host, port: number }).ok_or_else(|| {
-            let cluster = &place.cluster;
+            let cluster = &entry.cluster;
             format!(
                 "the xDS address of cluster `{cluster}` is unknown; add --server HOST:PORT, such as {SERVICE}:{number}"
             )

@@ -166,16 +166,16 @@ impl Common {
 
     /// Fills in the values that the flags omit from `known`. An error names the flag to add.
     fn complete(&self, kind: &str, id: Option<String>, known: &Known) -> Result<Client, String> {
-        let place = known.place(&self.zone, self.cluster.as_ref())?;
+        let entry = known.cluster_of(&self.zone, self.cluster.as_ref())?;
         Ok(Client {
             id: id.unwrap_or_else(|| format!("{kind}-{}", self.zone)),
-            region: place.region.clone(),
+            region: entry.region.clone(),
             zone: self.zone.clone(),
-            cluster: place.cluster.clone(),
+            cluster: entry.cluster.clone(),
             security: self.security(known)?,
             server: match &self.server {
                 Some(server) => server.clone(),
-                None => known.server(place, self.plaintext)?,
+                None => known.server(entry, self.plaintext)?,
             },
         })
     }

@@ -163,7 +163,7 @@ fn a_host_name_is_resolved_and_checked_by_envoy() {
 }
 
 #[test]
-fn the_envoy_of_a_gateway_says_so() {
+fn the_envoy_of_a_gateway_identifies_its_gateway() {
     let of = complete("--zone us-east-1b --plaintext --server a:1", &known()).unwrap();
     let gateway = "shop/edge".parse().unwrap();
     let printed = envoy::bootstrap(&of, Some(&gateway), "127.0.0.1:9901".parse().unwrap());
@@ -171,7 +171,7 @@ fn the_envoy_of_a_gateway_says_so() {
 }
 
 #[test]
-fn what_a_running_control_plane_knows_need_not_be_said() {
+fn a_running_control_plane_supplies_omitted_flags() {
     let dev = running(Some("127.0.0.1"), "127.0.0.1:7444", "plaintext", None);
     let of = complete("--zone us-east-1a", &dev).unwrap();
     assert_eq!((of.cluster.as_str(), of.server.to_string().as_str()), ("use1-b", "127.0.0.1:7444"));
@@ -183,7 +183,7 @@ fn what_a_running_control_plane_knows_need_not_be_said() {
 }
 
 #[test]
-fn what_is_missing_is_named_with_the_mend() {
+fn a_missing_value_is_named_with_its_fix() {
     let forwarded = |plaintext| running(None, "0.0.0.0:7444", "tls", plaintext);
     for (arguments, known, why) in [
         (

@@ -19,20 +19,20 @@ pub(super) fn ahead(headers: &HeaderMap, now: Timestamp) -> Option<SignedDuratio
 }
 
 /// Evaluates the largest skew among the named servers.
-pub(super) fn judge(clocks: &[(String, Option<SignedDuration>)]) -> Option<Finding> {
+pub(super) fn evaluate(clocks: &[(String, Option<SignedDuration>)]) -> Option<Finding> {
     let known: Vec<_> = clocks.iter().filter_map(|(name, ahead)| Some((name, (*ahead)?))).collect();
     let (name, ahead) = known.iter().max_by_key(|(_, ahead)| ahead.abs())?;
     let seconds = ahead.abs().as_secs();
     let side = if ahead.is_negative() { "behind" } else { "ahead of" };
     let seen = format!("the clock of {name} is {seconds} s {side} this machine's");
-    let mend = "run an NTP client on both; clock skew can make valid certificates fail";
+    let fix = "run an NTP client on both; clock skew can make valid certificates fail";
     Some(if ahead.abs() <= EQUAL {
         let names: Vec<_> = known.iter().map(|(name, _)| name.as_str()).collect();
         Finding::good("clocks", format!("{} and this machine agree", names.join(", ")))
     } else if ahead.abs() < FAR {
-        Finding::warning("clocks", seen, mend)
+        Finding::warning("clocks", seen, fix)
     } else {
-        Finding::bad("clocks", seen, mend)
+        Finding::bad("clocks", seen, fix)
     })
 }
 
@@ -41,19 +41,19 @@ mod tests {
     use super::super::finding::Mark;
     use super::*;
 
-    fn judged(seconds: &[i64]) -> Finding {
+    fn evaluated(seconds: &[i64]) -> Finding {
         let named = |seconds: &i64| (format!("c{seconds}"), Some(SignedDuration::from_secs(*seconds)));
-        judge(&seconds.iter().map(named).collect::<Vec<_>>()).unwrap()
+        evaluate(&seconds.iter().map(named).collect::<Vec<_>>()).unwrap()
     }
 
     #[test]
-    fn the_worst_clock_is_told() {
-        assert_eq!(judged(&[0, -2]).mark, Mark::Good);
-        assert_eq!(judged(&[0, -2]).seen, "c0, c-2 and this machine agree");
-        assert_eq!(judged(&[1, -40]).mark, Mark::Warning);
-        assert_eq!(judged(&[1, -40]).seen, "the clock of c-40 is 40 s behind this machine's");
-        assert_eq!(judged(&[90, -40]).mark, Mark::Bad);
-        assert_eq!(judge(&[("x".into(), None)]), None);
+    fn the_worst_clock_is_reported() {
+        assert_eq!(evaluated(&[0, -2]).mark, Mark::Good);
+        assert_eq!(evaluated(&[0, -2]).seen, "c0, c-2 and this machine agree");
+        assert_eq!(evaluated(&[1, -40]).mark, Mark::Warning);
+        assert_eq!(evaluated(&[1, -40]).seen, "the clock of c-40 is 40 s behind this machine's");
+        assert_eq!(evaluated(&[90, -40]).mark, Mark::Bad);
+        assert_eq!(evaluate(&[("x".into(), None)]), None);
     }
 
     #[test]

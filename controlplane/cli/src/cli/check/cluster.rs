@@ -89,7 +89,7 @@ pub(super) fn leases<'a>(
 /// Checks that every node has a zone label and, if `cluster` is given, that the cluster spans that zone.
 pub(super) async fn zones(client: &Client, cluster: Option<&Cluster>) -> Finding {
     match Api::<Node>::all(client.clone()).list(&ListParams::default()).await {
-        Ok(nodes) => judge_zones(&nodes.items, cluster),
+        Ok(nodes) => evaluate_zones(&nodes.items, cluster),
         Err(error) => Finding::warning(
             "zones",
             format!("cannot list nodes: {}", Causes(&error)),
@@ -99,7 +99,7 @@ pub(super) async fn zones(client: &Client, cluster: Option<&Cluster>) -> Finding
 }
 
 /// Region labels are ignored, because the topology maps zones to regions.
-fn judge_zones(nodes: &[Node], cluster: Option<&Cluster>) -> Finding {
+fn evaluate_zones(nodes: &[Node], cluster: Option<&Cluster>) -> Finding {
     if nodes.is_empty() {
         return Finding::warning("zones", "the cluster has no nodes", "endpoints get their zone from their node");
     }
@@ -111,8 +111,8 @@ fn judge_zones(nodes: &[Node], cluster: Option<&Cluster>) -> Finding {
         }
     }
     if let Some(first) = without.first() {
-        let mend = format!("kubectl label node {first} {ZONE}=ZONE, as the topology names it");
-        return Finding::bad("zones", format!("no zone label on {}", some(&without)), mend);
+        let fix = format!("kubectl label node {first} {ZONE}=ZONE, as the topology names it");
+        return Finding::bad("zones", format!("no zone label on {}", some(&without)), fix);
     }
     if let Some(cluster) = cluster {
         let spans = |zone: &str| cluster.zones.iter().any(|known| known.as_str() == zone);
@@ -120,8 +120,8 @@ fn judge_zones(nodes: &[Node], cluster: Option<&Cluster>) -> Finding {
         let unknown: Vec<_> = unknown.map(|(zone, nodes)| format!("{zone} of {}", some(nodes))).collect();
         if !unknown.is_empty() {
             let name = &cluster.name;
-            let mend = format!("add it to the zones of {name}; until then its Pods and clients have no zone");
-            return Finding::bad("zones", format!("not in the topology: {}", some(&unknown)), mend);
+            let fix = format!("add it to the zones of {name}; until then its Pods and clients have no zone");
+            return Finding::bad("zones", format!("not in the topology: {}", some(&unknown)), fix);
         }
     }
     let zones: Vec<_> = zones.into_keys().map(str::to_owned).collect();
@@ -131,7 +131,7 @@ fn judge_zones(nodes: &[Node], cluster: Option<&Cluster>) -> Finding {
 /// Checks that there is a default StorageClass for the control plane's volume.
 pub(super) async fn storage(client: &Client) -> Finding {
     match Api::<StorageClass>::all(client.clone()).list(&ListParams::default()).await {
-        Ok(classes) => judge_storage(&classes.items),
+        Ok(classes) => evaluate_storage(&classes.items),
         Err(error) => Finding::warning(
             "storage",
             format!("cannot list StorageClasses: {}", Causes(&error)),
@@ -141,7 +141,7 @@ pub(super) async fn storage(client: &Client) -> Finding {
 }
 
 /// A missing default is only a warning: the chart can name a class, or the volume can be provisioned manually.
-fn judge_storage(classes: &[StorageClass]) -> Finding {
+fn evaluate_storage(classes: &[StorageClass]) -> Finding {
     let is_default = |class: &&StorageClass| {
         DEFAULT_CLASS.iter().any(|name| class.annotations().get(*name).is_some_and(|value| value == "true"))
     };
@@ -149,13 +149,13 @@ fn judge_storage(classes: &[StorageClass]) -> Finding {
         return Finding::good("storage", format!("the default StorageClass is {}", class.name_any()));
     }
     let seen = "no default StorageClass: portolan-0 would wait for its volume";
-    let mend = if classes.is_empty() {
+    let fix = if classes.is_empty() {
         "install one, and set persistence.storageClassName if it is not the default".to_owned()
     } else {
         let names: Vec<_> = classes.iter().map(StorageClass::name_any).collect();
         format!("helm install with persistence.storageClassName=NAME; available: {}", some(&names))
     };
-    Finding::warning("storage", seen, mend)
+    Finding::warning("storage", seen, fix)
 }
 
 /// Returns the `wanted` CRDs that are not established, and a warning if one cannot be read.
@@ -188,10 +188,10 @@ fn is_established(crd: &Crd) -> bool {
 }
 
 /// Whether every control plane's pod is ready.
-pub(super) fn pods(pods: &[Pod], place: &str) -> Finding {
+pub(super) fn pods(pods: &[Pod], location: &str) -> Finding {
     if pods.is_empty() {
-        let mend = "install it (docs/kubernetes.md), or select its namespace with -n; before installing, use --pre";
-        return Finding::bad("pods", format!("no control plane in {place}"), mend);
+        let fix = "install it (docs/kubernetes.md), or select its namespace with -n; before installing, use --pre";
+        return Finding::bad("pods", format!("no control plane in {location}"), fix);
     }
     let not: Vec<_> = pods.iter().filter(|pod| !is_ready(pod)).collect();
     let Some(first) = not.first() else {
@@ -199,19 +199,19 @@ pub(super) fn pods(pods: &[Pod], place: &str) -> Finding {
     };
     let states: Vec<_> = not.iter().map(|pod| format!("{} is {}", pod.name_any(), state(pod))).collect();
     let seen = format!("{} of {} ready: {}", pods.len() - not.len(), pods.len(), some(&states));
-    let mend = format!("kubectl -n {} describe pod {}", first.namespace().unwrap_or_default(), first.name_any());
+    let fix = format!("kubectl -n {} describe pod {}", first.namespace().unwrap_or_default(), first.name_any());
     // Clients are served as long as one replica is ready.
-    if not.len() < pods.len() { Finding::warning("pods", seen, mend) } else { Finding::bad("pods", seen, mend) }
+    if not.len() < pods.len() { Finding::warning("pods", seen, fix) } else { Finding::bad("pods", seen, fix) }
 }
 
 /// Whether the control plane survives the loss of a node or zone.
 pub(super) async fn replicas(client: &Client, pods: &[Pod]) -> Option<Finding> {
     // `zones` reports a failure to list the nodes.
     let nodes = Api::<Node>::all(client.clone()).list(&ListParams::default()).await.map(|list| list.items);
-    judge_replicas(pods, &nodes.unwrap_or_default())
+    evaluate_replicas(pods, &nodes.unwrap_or_default())
 }
 
-fn judge_replicas(pods: &[Pod], nodes: &[Node]) -> Option<Finding> {
+fn evaluate_replicas(pods: &[Pod], nodes: &[Node]) -> Option<Finding> {
     if pods.len() == 1 {
         let seen = "a single replica: clients get no failover while its node is down";
         return Some(Finding::warning("replicas", seen, "helm upgrade with replicas=2"));
@@ -228,8 +228,8 @@ fn judge_replicas(pods: &[Pod], nodes: &[Node]) -> Option<Finding> {
         (_, zone) if ours.len() == 1 && all.len() > 1 => format!("in the zone {zone}"),
         _ => return Some(Finding::good("replicas", format!("{} in {}", pods.len(), some(&Vec::from_iter(ours))))),
     };
-    let mend = "delete the volume claim and the Pod of the last replica, so that it is scheduled anew";
-    Some(Finding::warning("replicas", format!("all {} are {shared}", pods.len()), mend))
+    let fix = "delete the volume claim and the Pod of the last replica, so that it is scheduled anew";
+    Some(Finding::warning("replicas", format!("all {} are {shared}", pods.len()), fix))
 }
 
 /// The service account that control planes run as.
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_say_where_they_are_as_the_topology_names_it() {
+    fn node_zone_labels_must_match_the_topology() {
         let text = "\
 apiVersion: portolan.dev/v1alpha1
 kind: Topology
@@ -271,32 +271,32 @@ spec:
 ";
         let (topology, _) = Topology::parse("topology.yaml", text).unwrap();
         let cluster = topology.clusters().next();
-        let good = judge_zones(&[node("n1", "e1"), node("n2", "e2")], cluster);
+        let good = evaluate_zones(&[node("n1", "e1"), node("n2", "e2")], cluster);
         assert_eq!((good.mark, good.seen.as_str()), (Mark::Good, "2 nodes in e1, e2"));
         let nodes: Vec<_> = (1..=5).map(|i| node(&format!("n{i}"), "")).collect();
-        let bare = judge_zones(&nodes, None);
+        let bare = evaluate_zones(&nodes, None);
         assert_eq!((bare.mark, bare.seen.as_str()), (Mark::Bad, "no zone label on n1, n2, n3 and 2 more"));
         let nodes = [node("n1", "e1"), node("n2", "e9"), node("n3", "e9")];
-        let other = judge_zones(&nodes, cluster);
+        let other = evaluate_zones(&nodes, cluster);
         assert_eq!((other.mark, other.seen.as_str()), (Mark::Bad, "not in the topology: e9 of n2, n3"));
-        assert!(other.mend.unwrap().starts_with("add it to the zones of east-a; "));
-        assert_eq!(judge_zones(&nodes, None).mark, Mark::Good);
-        assert_eq!(judge_zones(&[], None).mark, Mark::Warning);
+        assert!(other.fix.unwrap().starts_with("add it to the zones of east-a; "));
+        assert_eq!(evaluate_zones(&nodes, None).mark, Mark::Good);
+        assert_eq!(evaluate_zones(&[], None).mark, Mark::Warning);
     }
 
     #[test]
     fn replicas_that_would_fail_together_are_a_warning() {
         let nodes = [node("n1", "e1"), node("n2", "e1"), node("n3", "e2")];
-        let judged = |hosts: &[&str], nodes: &[Node]| {
+        let evaluated = |hosts: &[&str], nodes: &[Node]| {
             let pod = |host| serde_json::from_value(json!({"spec": {"nodeName": host, "containers": []}})).unwrap();
-            let finding = judge_replicas(&hosts.iter().map(pod).collect::<Vec<Pod>>(), nodes).unwrap();
+            let finding = evaluate_replicas(&hosts.iter().map(pod).collect::<Vec<Pod>>(), nodes).unwrap();
             format!("{:?} {}", finding.mark, finding.seen)
         };
-        assert!(judged(&["n1"], &nodes).starts_with("Warning a single replica"));
-        assert_eq!(judged(&["n1", "n1"], &nodes), "Warning all 2 are on the node n1");
-        assert_eq!(judged(&["n1", "n2"], &nodes), "Warning all 2 are in the zone e1");
-        assert_eq!(judged(&["n1", "n3"], &nodes), "Good 2 in e1, e2");
-        assert_eq!(judged(&["n1", "n2"], &nodes[..2]), "Good 2 in e1");
+        assert!(evaluated(&["n1"], &nodes).starts_with("Warning a single replica"));
+        assert_eq!(evaluated(&["n1", "n1"], &nodes), "Warning all 2 are on the node n1");
+        assert_eq!(evaluated(&["n1", "n2"], &nodes), "Warning all 2 are in the zone e1");
+        assert_eq!(evaluated(&["n1", "n3"], &nodes), "Good 2 in e1, e2");
+        assert_eq!(evaluated(&["n1", "n2"], &nodes[..2]), "Good 2 in e1");
     }
 
     #[test]
@@ -307,14 +307,14 @@ spec:
         };
         let (slow, fast) = (class("slow", json!({DEFAULT_CLASS[0]: "false"})), class("fast", json!({})));
         for annotation in DEFAULT_CLASS {
-            let good = judge_storage(&[slow.clone(), class("standard", json!({annotation: "true"}))]);
+            let good = evaluate_storage(&[slow.clone(), class("standard", json!({annotation: "true"}))]);
             assert_eq!((good.mark, good.seen.as_str()), (Mark::Good, "the default StorageClass is standard"));
         }
-        let none = judge_storage(&[slow, fast]);
+        let none = evaluate_storage(&[slow, fast]);
         assert_eq!(none.mark, Mark::Warning);
-        let mend = "helm install with persistence.storageClassName=NAME; available: slow, fast";
-        assert_eq!(none.mend.as_deref(), Some(mend));
-        let bare = judge_storage(&[]);
+        let fix = "helm install with persistence.storageClassName=NAME; available: slow, fast";
+        assert_eq!(none.fix.as_deref(), Some(fix));
+        let bare = evaluate_storage(&[]);
         assert_eq!((bare.mark, bare.seen), (Mark::Warning, none.seen));
     }
 
@@ -323,7 +323,9 @@ spec:
         let leases = |arguments: &[&str]| {
             let spec = json!({"containers": [{"name": "portolan", "args": arguments}]});
             let pod: Pod = serde_json::from_value(json!({"metadata": {"name": "p-0"}, "spec": spec})).unwrap();
-            leases(&[pod], "here").map(|(what, (place, name))| format!("{what} {place}/{name}")).collect::<Vec<_>>()
+            leases(&[pod], "here")
+                .map(|(what, (namespace, name))| format!("{what} {namespace}/{name}"))
+                .collect::<Vec<_>>()
         };
         assert_eq!(leases(&["serve"]), ["writer here/portolan"]);
         assert_eq!(
@@ -333,7 +335,7 @@ spec:
     }
 
     #[test]
-    fn pods_are_judged_by_whether_anybody_is_served() {
+    fn pods_are_evaluated_by_whether_any_serves() {
         let pod = |name: &str, ready: &str| -> Pod {
             serde_json::from_value(json!({"metadata": {"name": name, "namespace": "portolan"},
                 "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": ready}]}}))
@@ -342,7 +344,7 @@ spec:
         assert_eq!(pods(&[pod("p-0", "True")], "").seen, "1 of 1 ready");
         let one = pods(&[pod("p-0", "True"), pod("p-1", "False")], "");
         assert_eq!(
-            (one.mark, one.seen.as_str(), one.mend.as_deref()),
+            (one.mark, one.seen.as_str(), one.fix.as_deref()),
             (
                 Mark::Warning,
                 "1 of 2 ready: p-1 is Running, but not ready",

@@ -22,24 +22,24 @@ pub(super) struct Finding {
     /// What was observed.
     pub(super) seen: String,
     /// The suggested fix.
-    pub(super) mend: Option<String>,
+    pub(super) fix: Option<String>,
 }
 
 impl Finding {
     pub(super) fn good(what: &'static str, seen: impl Into<String>) -> Self {
-        Self { mark: Mark::Good, what, seen: seen.into(), mend: None }
+        Self { mark: Mark::Good, what, seen: seen.into(), fix: None }
     }
 
-    pub(super) fn advice(what: &'static str, seen: impl Into<String>, mend: impl Into<String>) -> Self {
-        Self { mark: Mark::Advice, what, seen: seen.into(), mend: Some(mend.into()) }
+    pub(super) fn advice(what: &'static str, seen: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { mark: Mark::Advice, what, seen: seen.into(), fix: Some(fix.into()) }
     }
 
-    pub(super) fn warning(what: &'static str, seen: impl Into<String>, mend: impl Into<String>) -> Self {
-        Self { mark: Mark::Warning, what, seen: seen.into(), mend: Some(mend.into()) }
+    pub(super) fn warning(what: &'static str, seen: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { mark: Mark::Warning, what, seen: seen.into(), fix: Some(fix.into()) }
     }
 
-    pub(super) fn bad(what: &'static str, seen: impl Into<String>, mend: impl Into<String>) -> Self {
-        Self { mark: Mark::Bad, what, seen: seen.into(), mend: Some(mend.into()) }
+    pub(super) fn bad(what: &'static str, seen: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { mark: Mark::Bad, what, seen: seen.into(), fix: Some(fix.into()) }
     }
 }
 
@@ -47,7 +47,7 @@ impl Finding {
 pub(super) fn text(findings: &[Finding]) -> String {
     let width = findings.iter().map(|finding| finding.what.len()).max().unwrap_or(0);
     let mut text = String::new();
-    for Finding { mark, what, seen, mend } in findings {
+    for Finding { mark, what, seen, fix } in findings {
         let sign = match mark {
             Mark::Good => '✓',
             Mark::Advice => 'i',
@@ -56,8 +56,8 @@ pub(super) fn text(findings: &[Finding]) -> String {
         };
         // Keep each finding on one line, even if its error has several.
         let seen = seen.split_whitespace().collect::<Vec<_>>().join(" ");
-        let mend = mend.as_ref().map_or(String::new(), |mend| format!(" → {mend}"));
-        text.push_str(&format!("{sign} {what:<width$}  {seen}{mend}\n"));
+        let fix = fix.as_ref().map_or(String::new(), |fix| format!(" → {fix}"));
+        text.push_str(&format!("{sign} {what:<width$}  {seen}{fix}\n"));
     }
     let count = |mark| findings.iter().filter(|finding| finding.mark == mark).count();
     text.push_str(&format!(
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_line_a_check_with_its_mend() {
+    fn each_check_is_one_line_with_its_fix() {
         let findings = [
             Finding::good("API server", "Kubernetes 1.37.2"),
             Finding::warning("zones", "n1 has no zone", "kubectl label node n1 topology.kubernetes.io/zone=ZONE"),

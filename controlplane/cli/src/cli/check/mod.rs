@@ -101,7 +101,7 @@ impl Check {
                 report.clocks.push((peer.cluster.to_string(), peer.ahead));
             }
         }
-        report.findings.extend(clock::judge(&report.clocks));
+        report.findings.extend(clock::evaluate(&report.clocks));
         Ok(report.findings)
     }
 
@@ -155,9 +155,9 @@ impl Check {
         let namespace = self.at.cluster.namespace();
         if self.pre {
             report.findings.push(cluster::storage(&client).await);
-            let mend = "install as a cluster administrator";
+            let fix = "install as a cluster administrator";
             let rights = permissions::INSTALL;
-            report.findings.push(permissions::check(&client, "permissions", Who::Us, rights, namespace, mend).await);
+            report.findings.push(permissions::check(&client, "permissions", Who::Us, rights, namespace, fix).await);
         } else {
             report.own_definitions(&client).await;
         }
@@ -169,32 +169,32 @@ impl Check {
 
     async fn control_planes(&self, client: &Client, topology: Option<&Topology>, report: &mut Report) {
         let namespace = self.at.cluster.namespace();
-        let mend = "request a role with these permissions in that namespace";
+        let fix = "request a role with these permissions in that namespace";
         let rights = permissions::COMMAND_LINE;
-        report.findings.push(permissions::check(client, "permissions", Who::Us, rights, namespace, mend).await);
+        report.findings.push(permissions::check(client, "permissions", Who::Us, rights, namespace, fix).await);
         let pods = match self.at.cluster.pods(client).await {
             Ok(pods) => pods,
-            Err(error) => return report.findings.push(Finding::bad("pods", error.to_string(), mend)),
+            Err(error) => return report.findings.push(Finding::bad("pods", error.to_string(), fix)),
         };
-        report.findings.push(cluster::pods(&pods, &self.at.cluster.with_pod(None).place()));
+        report.findings.push(cluster::pods(&pods, &self.at.cluster.with_pod(None).describe()));
         report.findings.extend(cluster::replicas(client, &pods).await);
         if let Some(account) = cluster::account(&pods) {
             let who = Who::Account(namespace, &account);
-            let mend = "helm upgrade with rbac.create=true, or grant it these permissions";
+            let fix = "helm upgrade with rbac.create=true, or grant it these permissions";
             let rights = permissions::CONTROL_PLANE;
-            report.findings.push(permissions::check(client, "permissions", who, rights, namespace, mend).await);
+            report.findings.push(permissions::check(client, "permissions", who, rights, namespace, fix).await);
             for (what, (namespace, name)) in cluster::leases(&pods, namespace) {
                 let rights = permissions::lease(name);
-                report.findings.push(permissions::check(client, what, who, &rights, namespace, mend).await);
+                report.findings.push(permissions::check(client, what, who, &rights, namespace, fix).await);
             }
             if cluster::setting(&pods, "--xds-token-audience").is_some() {
                 let rights = permissions::TOKENS;
-                report.findings.push(permissions::check(client, "tokens", who, rights, namespace, mend).await);
+                report.findings.push(permissions::check(client, "tokens", who, rights, namespace, fix).await);
             }
             if cluster::have_flag(&pods, "--mark-silent-replicas") {
                 let names: Vec<_> = pods.iter().map(|pod| pod.name_any()).collect();
                 let rights: Vec<_> = names.iter().flat_map(|name| permissions::replica(name)).collect();
-                report.findings.push(permissions::check(client, "replicas", who, &rights, namespace, mend).await);
+                report.findings.push(permissions::check(client, "replicas", who, &rights, namespace, fix).await);
             }
             let apart = [
                 ("--watch-pods", "watched pods", permissions::PODS),
@@ -202,7 +202,7 @@ impl Check {
                 ("--write-imports", "imports", permissions::IMPORTS),
             ];
             for (_, what, rights) in apart.into_iter().filter(|(flag, ..)| cluster::have_flag(&pods, flag)) {
-                report.findings.push(permissions::check(client, what, who, rights, namespace, mend).await);
+                report.findings.push(permissions::check(client, what, who, rights, namespace, fix).await);
             }
         }
         let running =
@@ -210,8 +210,8 @@ impl Check {
         for pod in running {
             let mut at = self.at.clone();
             (at.cluster, at.in_cluster) = (at.cluster.with_pod(Some(pod.name_any())), true);
-            let mend = format!("kubectl -n {namespace} logs {}", pod.name_any());
-            report.ask(&at, topology, &mend).await;
+            let fix = format!("kubectl -n {namespace} logs {}", pod.name_any());
+            report.ask(&at, topology, &fix).await;
         }
         if !pods.is_empty() {
             report.findings.extend(hardening::of_pods(&pods));
@@ -221,7 +221,7 @@ impl Check {
 
 impl Report {
     /// Queries a control plane's status and adds its findings, or a failure if the query fails.
-    async fn ask(&mut self, at: &At, topology: Option<&Topology>, mend: &str) {
+    async fn ask(&mut self, at: &At, topology: Option<&Topology>, fix: &str) {
         let status = at.read("/api/v1/status").await.and_then(|answer| {
             serde_json::from_value::<Extended<Status>>(answer)
                 .context("this version of portolan cannot parse the response")
@@ -231,14 +231,14 @@ impl Report {
                 if std::mem::take(&mut self.defined) {
                     self.findings.extend(plane::objects(&status));
                 }
-                self.findings.extend(plane::judge(&status, topology));
+                self.findings.extend(plane::evaluate(&status, topology));
                 self.add_new(extension.problems.into_iter().map(plane::problem).collect());
                 // Older versions have neither this route nor the hardening settings.
                 if let Ok(security) = at.read("/api/v1/security").await {
                     self.add_new(hardening::of_control_plane(&security));
                 }
             }
-            Err(error) => self.findings.push(Finding::bad("control plane", Causes(error.as_ref()).to_string(), mend)),
+            Err(error) => self.findings.push(Finding::bad("control plane", Causes(error.as_ref()).to_string(), fix)),
         }
     }
 
@@ -255,8 +255,8 @@ impl Report {
             if missing.is_empty() {
                 Finding::good("definitions", DEFINITIONS.join(", "))
             } else {
-                let mend = "helm upgrade with crds.install=true; until then only the command line can write policy";
-                Finding::bad("definitions", format!("missing: {}", missing.join(", ")), mend)
+                let fix = "helm upgrade with crds.install=true; until then only the command line can write policy";
+                Finding::bad("definitions", format!("missing: {}", missing.join(", ")), fix)
             }
         }));
     }
@@ -267,9 +267,9 @@ impl Report {
             if missing.is_empty() {
                 Finding::good("multi-cluster", MULTICLUSTER.join(", "))
             } else {
-                let mend = "install the Multi-Cluster Services API, or export services by namespace label, or export all \
+                let fix = "install the Multi-Cluster Services API, or export services by namespace label, or export all \
                      of them";
-                Finding::warning("multi-cluster", format!("missing: {}", missing.join(", ")), mend)
+                Finding::warning("multi-cluster", format!("missing: {}", missing.join(", ")), fix)
             }
         }));
     }

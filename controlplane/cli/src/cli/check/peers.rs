@@ -68,7 +68,7 @@ async fn one(topology: &Topology, cluster: &Cluster, credentials: Option<&Creden
 
 fn unreachable(name: &ClusterName, address: &str, error: &io::Error, pre: bool) -> Finding {
     let seen = format!("{name}: {address}: {error}");
-    let mend = match error.kind() {
+    let fix = match error.kind() {
         io::ErrorKind::InvalidData | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
             "both clusters' certificates must come from one CA and carry the cluster's SPIFFE id"
         }
@@ -76,7 +76,7 @@ fn unreachable(name: &ClusterName, address: &str, error: &io::Error, pre: bool) 
         io::ErrorKind::ConnectionRefused => "check that a control plane listens at the topology's controlPlane.address",
         _ => "check the address, and that every firewall on the path allows the port",
     };
-    Finding::bad("peers", seen, mend)
+    Finding::bad("peers", seen, fix)
 }
 
 /// Connects with mTLS and sends a request. A response proves that the peer accepts the certificate, and has a `Date`.
@@ -109,10 +109,10 @@ mod tests {
     #[test]
     fn before_an_install_a_peer_may_not_be_there_yet() {
         let name: ClusterName = "west".parse().unwrap();
-        let judged = |kind: io::ErrorKind, pre| unreachable(&name, "w.test:7443", &io::Error::from(kind), pre).mark;
+        let evaluated = |kind: io::ErrorKind, pre| unreachable(&name, "w.test:7443", &io::Error::from(kind), pre).mark;
         for kind in [io::ErrorKind::ConnectionRefused, io::ErrorKind::TimedOut] {
-            assert_eq!((judged(kind, true), judged(kind, false)), (Mark::Warning, Mark::Bad));
+            assert_eq!((evaluated(kind, true), evaluated(kind, false)), (Mark::Warning, Mark::Bad));
         }
-        assert_eq!(judged(io::ErrorKind::InvalidData, true), Mark::Bad, "who answers is there");
+        assert_eq!(evaluated(io::ErrorKind::InvalidData, true), Mark::Bad, "who answers is there");
     }
 }

@@ -145,7 +145,7 @@ pub(super) async fn check(
     who: Who<'_>,
     rights: &[Right<'_>],
     namespace: &str,
-    mend: &str,
+    fix: &str,
 ) -> Finding {
     let whose = match who {
         Who::Us => "you".to_owned(),
@@ -158,15 +158,15 @@ pub(super) async fn check(
             Ok(false) => missing.push(words(right)),
             Err(error) => {
                 let seen = format!("cannot check the permissions of {whose}: {}", Causes(&error));
-                let mend = "run as a user who can create subjectaccessreviews";
-                return Finding::warning(what, seen, mend);
+                let fix = "run as a user who can create subjectaccessreviews";
+                return Finding::warning(what, seen, fix);
             }
         }
     }
     if missing.is_empty() {
         return Finding::good(what, format!("all {} required permissions are granted to {whose}", rights.len()));
     }
-    Finding::bad(what, format!("{whose} may not {}", missing.join(", ")), mend)
+    Finding::bad(what, format!("{whose} may not {}", missing.join(", ")), fix)
 }
 
 /// Formats a permission in kubectl's notation: `get leases.coordination.k8s.io/portolan`.

@@ -11,7 +11,7 @@ use super::finding::Finding;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Evaluates one control plane. `topology` is the file that the cluster should run, if one was given.
-pub(super) fn judge(status: &Status, topology: Option<&Topology>) -> Vec<Finding> {
+pub(super) fn evaluate(status: &Status, topology: Option<&Topology>) -> Vec<Finding> {
     let mut findings = vec![version(status), ready(status), source(status), policy(status)];
     findings.extend(running_topology(status, topology));
     findings.extend(status.clusters.iter().filter(|cluster| !cluster.own).map(|cluster| {
@@ -37,8 +37,8 @@ pub(super) fn judge(status: &Status, topology: Option<&Topology>) -> Vec<Finding
 /// Warns if policy custom resources have no effect because the topology has no config cluster.
 pub(super) fn objects(status: &Status) -> Option<Finding> {
     let seen = "TrafficPolicies and Drains in Kubernetes have no effect: the topology has no config cluster";
-    let mend = "add config: true to one cluster's controlPlane; until then use portolan policy apply";
-    status.policy.config.is_empty().then(|| Finding::warning("policy", seen, mend))
+    let fix = "add config: true to one cluster's controlPlane; until then use portolan policy apply";
+    status.policy.config.is_empty().then(|| Finding::warning("policy", seen, fix))
 }
 
 pub(super) fn problem(Problem { kind, severity, message, fix, .. }: Problem) -> Finding {
@@ -54,8 +54,8 @@ fn version(status: &Status) -> Finding {
     if theirs == VERSION {
         Finding::good("version", format!("{node} runs {theirs}, the same version as this program"))
     } else {
-        let mend = "use the same version on both sides; responses may not parse";
-        Finding::warning("version", format!("{node} runs {theirs}, this program is {VERSION}"), mend)
+        let fix = "use the same version on both sides; responses may not parse";
+        Finding::warning("version", format!("{node} runs {theirs}, this program is {VERSION}"), fix)
     }
 }
 
@@ -112,8 +112,8 @@ fn running_topology(status: &Status, given: Option<&Topology>) -> Vec<Finding> {
     let ours = &status.topology;
     let mut findings = Vec::new();
     if let Some(error) = &ours.file.error {
-        let mend = "fix the file; the previous topology remains in effect";
-        findings.push(Finding::bad("topology", first_line(error), mend));
+        let fix = "fix the file; the previous topology remains in effect";
+        findings.push(Finding::bad("topology", first_line(error), fix));
     }
     let given = given.map(Topology::short_hash);
     // If the given file is the running topology, its warnings have already been reported.

@@ -184,10 +184,10 @@ mod tests {
     /// Three clusters: `a` is healthy, `b` is modified by `change`, and `old` sends no summary.
     fn status(change: impl FnOnce(&mut u64, &mut LoadSummary)) -> Status {
         let at = Locality { region: "r".parse().unwrap(), zone: None, cluster: "a".parse().unwrap() };
-        let well = LoadSummary { drill: 7, replicas: 2, destinations: vec![(at, 100.0)], ..LoadSummary::default() };
-        let (mut age, mut load) = (0, well.clone());
+        let healthy = LoadSummary { drill: 7, replicas: 2, destinations: vec![(at, 100.0)], ..LoadSummary::default() };
+        let (mut age, mut load) = (0, healthy.clone());
         change(&mut age, &mut load);
-        let clusters = [("a", Some(0), Some(well)), ("b", Some(age), Some(load)), ("old", None, None)];
+        let clusters = [("a", Some(0), Some(healthy)), ("b", Some(age), Some(load)), ("old", None, None)];
         let clusters =
             clusters.map(|(name, age_ms, load)| ClusterLoad { cluster: name.parse().unwrap(), age_ms, load });
         Status { id: Some(7), clusters: clusters.into() }

@@ -80,7 +80,7 @@ pub(super) async fn run(drill: &Drill, predicted: &Case) -> anyhow::Result<Run> 
         duration: Duration::ZERO,
     });
     let session = Session { drill, id, started: Instant::now(), run };
-    session.say("waiting for the load reports of every cluster");
+    session.log("waiting for the load reports of every cluster");
     // The lease is renewed only while both watches run.
     let abort = tokio::select! {
         result = session.drain() => result.err(),
@@ -105,7 +105,7 @@ async fn ask(
 }
 
 impl Session<'_> {
-    fn say(&self, text: &str) {
+    fn log(&self, text: &str) {
         let _ = output::prompt(&format!("{:>6.1} s  {text}\n", self.started.elapsed().as_secs_f64()));
     }
 
@@ -142,7 +142,7 @@ impl Session<'_> {
     async fn hold(&self, drained: u32, over: Duration, until: Instant, done: impl Fn() -> bool) -> Result<(), Abort> {
         let Drill { scope, lease, .. } = self.drill;
         let mut renew_at = if drained == 0 { self.started + lease.0 / 3 } else { Instant::now() };
-        let mut say_at = Instant::now();
+        let mut log_at = Instant::now();
         loop {
             if renew_at <= Instant::now() {
                 renew_at = Instant::now() + lease.0 / 3;
@@ -151,10 +151,10 @@ impl Session<'_> {
                 let renewed = self.write(Method::PUT, body).await;
                 renewed.map_err(|error| Abort::Other(format!("cannot renew the drain: {error:#}")))?;
             }
-            if let Some(sample) = self.latest().filter(|_| drained > 0 && say_at <= Instant::now()) {
-                say_at = Instant::now() + SILENCE;
+            if let Some(sample) = self.latest().filter(|_| drained > 0 && log_at <= Instant::now()) {
+                log_at = Instant::now() + SILENCE;
                 let (share, rate, failed) = (percent(sample.share(scope)), sample.rate(), sample.failed_per_second);
-                self.say(&format!(
+                self.log(&format!(
                     "draining {drained}%: {scope} gets {share} of {rate:.0} calls/s; {failed:.1}/s fail"
                 ));
             }
@@ -182,7 +182,7 @@ impl Session<'_> {
         loop {
             let exists = self.poll().await;
             if let Err(error) = &exists {
-                self.say(&format!("cannot read the load reports: {error:#}"));
+                self.log(&format!("cannot read the load reports: {error:#}"));
             }
             if matches!(exists, Ok(false)) && self.run.borrow().monitor.baseline.is_some() {
                 return Abort::Other("the drain has expired or was deleted".to_owned());
@@ -196,8 +196,8 @@ impl Session<'_> {
 
     /// Detects overload with a what-if query without changes, which compares the current demand with capacity.
     async fn watch_overload(&self, predicted: &Case) -> Abort {
-        let was_well = predicted.services.iter().filter(|service| service.before.outcome < Outcome::OverCapacity);
-        let was_well: std::collections::BTreeSet<_> = was_well.map(|service| &service.service).collect();
+        let was_healthy = predicted.services.iter().filter(|service| service.before.outcome < Outcome::OverCapacity);
+        let was_healthy: std::collections::BTreeSet<_> = was_healthy.map(|service| &service.service).collect();
         let mut answered = Instant::now();
         loop {
             sleep(OVERLOAD_EVERY).await;
@@ -209,7 +209,7 @@ impl Session<'_> {
             };
             answered = Instant::now();
             let mut run = self.run.borrow_mut();
-            for service in cases.iter().flat_map(|case| &case.services).filter(|it| was_well.contains(&it.service)) {
+            for service in cases.iter().flat_map(|case| &case.services).filter(|it| was_healthy.contains(&it.service)) {
                 let (name, now) = (&service.service, service.after);
                 run.utilization = run.utilization.into_iter().chain(now.utilization).reduce(f64::max);
                 match (now.outcome, now.utilization) {
@@ -231,7 +231,7 @@ impl Session<'_> {
     /// Deletes the drain and, after a complete drill, waits for the traffic to return. A signal interrupts both.
     async fn restore(&self, abort: Option<Abort>, signals: &mut Signals) {
         let Drill { scope, lease, restore_over, .. } = self.drill;
-        abort.iter().for_each(|abort| self.say(&format!("aborting: {}", abort.reason())));
+        abort.iter().for_each(|abort| self.log(&format!("aborting: {}", abort.reason())));
         let (complete, drained) = (abort.is_none(), self.latest());
         self.run.borrow_mut().steps.push((self.started.elapsed(), 0));
         let deleted = tokio::select! {
@@ -240,7 +240,7 @@ impl Session<'_> {
         };
         let unrestored =
             deleted.err().map(|error| format!("the drain expires within {lease}; cannot delete it: {error:#}"));
-        self.say(unrestored.as_ref().unwrap_or(&format!("restoring {scope} over {restore_over}")));
+        self.log(unrestored.as_ref().unwrap_or(&format!("restoring {scope} over {restore_over}")));
         let baseline = self.run.borrow().monitor.baseline.as_ref().map_or(0.0, |sample| sample.share(scope));
         let returned = async {
             while self.latest().is_none_or(|sample| sample.share(scope) < RETURNED * baseline) {

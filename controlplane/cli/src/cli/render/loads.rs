@@ -60,9 +60,9 @@ mod tests {
     use super::*;
 
     fn reported() -> Loads {
-        let place =
+        let locality =
             |region: &str, zone: &str, cluster: &str| json!({"region": region, "zone": zone, "cluster": cluster});
-        let here = place("us-east", "us-east-1a", "use1-a");
+        let here = locality("us-east", "us-east-1a", "use1-a");
         let figures = |rate: f64, ended: (u64, u64), open: u64, metrics: serde_json::Value| {
             json!({"requestsPerSecond": rate, "succeeded": ended.0, "failed": ended.1, "inProgress": open,
                    "hangs": open > 0 && ended == (0, 0), "metrics": metrics})
@@ -71,7 +71,7 @@ mod tests {
             {"source": here, "upstream": here,
              "total": figures(204.5, (2041, 4), 3, json!({"cpu_utilization": 0.314, "named_metrics.queue": 1.5})),
              "endpoints": {"10.0.0.7:8080": figures(102.0, (1020, 0), 1, json!({}))}},
-            {"source": here, "upstream": place("us-west", "us-west-2a", "usw2-a"),
+            {"source": here, "upstream": locality("us-west", "us-west-2a", "usw2-a"),
              "total": figures(0.4, (0, 0), 4, json!({})), "endpoints": {}}]}))
         .unwrap()
     }
@@ -92,7 +92,7 @@ us-east-1a/use1-a  us-west-2a/usw2-a  0 rps     0     0       4
     }
 
     #[test]
-    fn load_wide_has_endpoints_and_what_servers_say() {
+    fn load_wide_has_endpoints_and_server_reports() {
         let text = loads(&reported(), true);
         let lines: Vec<_> = text.lines().take(3).collect();
         assert_eq!(

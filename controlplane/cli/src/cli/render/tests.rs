@@ -93,37 +93,38 @@ usw2-a    us-west  stale  74s    80/80    –     r41         9f3c      –
 fn status_names_a_cluster_that_is_heard_and_does_not_answer() {
     let mut amiss = a_status();
     amiss.clusters = vec![cluster("use1-a", "us-east", true), cluster("usw2-a", "us-west", false)];
-    for (seconds, told) in [(5, 0), (200, 1)] {
+    for (seconds, expected) in [(5, 0), (200, 1)] {
         let it = json!({"address": "w.test:7443", "seconds": seconds, "why": "connection refused"});
         amiss.unreachable = serde_json::from_value(json!({"usw2-a": it})).unwrap();
         let text = status(&amiss, false);
         let notes: Vec<_> = text.lines().filter(|line| line.starts_with('!')).collect();
-        assert_eq!(notes.len(), told, "{text}");
+        assert_eq!(notes.len(), expected, "{text}");
         let begins = "! usw2-a: heartbeats arrive, but w.test:7443 has been unreachable for 3m, ";
         assert!(notes.iter().all(|note| note.starts_with(begins) && note.contains("refused")), "{text}");
     }
 }
 
 #[test]
-fn status_tells_what_is_amiss_with_gateways() {
+fn status_reports_gateway_problems() {
     let mut amiss = a_status();
     let condition = serde_json::json!({
         "object": "HTTPRoute shop/r", "type": "ResolvedRefs", "status": false, "reason": "BackendNotFound",
         "message": "there is no Service shop/gone with the port 80",
     });
     amiss.gateway_troubles = vec![serde_json::from_value(condition).unwrap()];
-    let told = "! HTTPRoute shop/r: ResolvedRefs no, BackendNotFound: there is no Service shop/gone with the port 80";
-    assert_eq!(status(&amiss, false).lines().last(), Some(told));
+    let expected =
+        "! HTTPRoute shop/r: ResolvedRefs no, BackendNotFound: there is no Service shop/gone with the port 80";
+    assert_eq!(status(&amiss, false).lines().last(), Some(expected));
 }
 
 #[test]
-fn status_tells_what_is_amiss_with_policy_once() {
+fn status_reports_a_policy_problem_once() {
     let mut broken = a_status();
     (broken.policy.leader, broken.policy.voters, broken.policy.answering) = (None, 0, 0);
     broken.policy.trouble = Some("policy does not change here any more".to_owned());
     let text = status(&broken, false);
-    let told: Vec<_> = text.lines().filter(|line| line.contains("policy")).collect();
-    assert_eq!(told, ["! policy does not change here any more"]);
+    let reported: Vec<_> = text.lines().filter(|line| line.contains("policy")).collect();
+    assert_eq!(reported, ["! policy does not change here any more"]);
 }
 
 #[test]
@@ -177,8 +178,8 @@ fn clients_of_another_node_that_refuse_are_found_there() {
     let mut bad = a_status();
     bad.clusters.truncate(1);
     bad.clusters[0].nacked = Some(3);
-    let told = "! use1-a: 3 of its clients NACKed their configuration. Next: portolan clients --pod NAME";
-    assert_eq!(status(&bad, false).lines().last(), Some(told));
+    let expected = "! use1-a: 3 of its clients NACKed their configuration. Next: portolan clients --pod NAME";
+    assert_eq!(status(&bad, false).lines().last(), Some(expected));
 }
 
 #[test]
@@ -280,7 +281,7 @@ fn explained() -> Explained {
 }
 
 #[test]
-fn explain_tells_that_a_service_has_routes() {
+fn explain_reports_that_a_service_has_routes() {
     let mut routed = explained();
     let before = explain(&routed, false);
     routed.routes = 3;
@@ -379,7 +380,7 @@ fn status_gives_a_zone_verdict_one_line() {
 }
 
 #[test]
-fn explain_tells_of_what_is_not_served() {
+fn explain_reports_what_is_not_served() {
     let mut explained = explained();
     explained.watched = false;
     explained.waiting = [locality("us-west", "us-west-2b", "usw2-a")].into();
@@ -402,10 +403,10 @@ failover 70%  us-west-2a/usw2-a  40/40  –        0%     1         1       regi
 fn every_reason_reads_as_a_clause() {
     let plan = explained().plan;
     let here = || locality("us-west", "us-west-2a", "usw2-a");
-    let said = |because| {
-        let place =
+    let rendered = |because| {
+        let entry =
             planned(here(), Tier::Failover { percent: 70 }, (4, 10), Carries::FractionOfLoad(0.56), 0.125, because);
-        (super::because(&place, &plan), carries(&place), percent(place.share))
+        (super::because(&entry, &plan), carries(&entry), percent(entry.share))
     };
     let drain = || "region-us-east".to_owned();
     for (because, clause) in [
@@ -423,7 +424,7 @@ fn every_reason_reads_as_a_clause() {
         (Reason::Ramping { from: 0.1, to: 0.7 }, "ramping from 10% to 70%"),
         (Reason::HeldDown, "recovered, in hold-down until it is stable"),
     ] {
-        assert_eq!(said(because), (clause.to_owned(), "56%".to_owned(), "12.5%".to_owned()));
+        assert_eq!(rendered(because), (clause.to_owned(), "56%".to_owned(), "12.5%".to_owned()));
     }
 }
 
@@ -492,7 +493,7 @@ CLIENT  AGENT  LOCALITY  CONNECTED  LDS  RDS  CDS  EDS
 }
 
 #[test]
-fn a_gateway_shows_how_its_secrets_stand_too() {
+fn a_gateway_also_shows_the_status_of_its_secrets() {
     let held = |name: &str| json!({"names": [name], "state": "SYNCED", "stateMs": 60000, "sent": "a1", "accepted": "a1", "nack": null, "nackMs": null});
     let refused = json!({"names": ["shop/edge"], "state": "NACKED", "stateMs": 4200, "sent": "b2", "accepted": "b1",
                          "nack": "Failed to load certificate chain", "nackMs": 4200});
@@ -568,19 +569,19 @@ fn ages_are_short() {
 }
 
 #[test]
-fn a_certificate_that_nobody_renews_is_told() {
-    let told = |seconds: i64, error: Option<&str>| {
-        let mut told = a_status();
-        told.clusters.truncate(1);
-        told.certificate.expires_in_seconds = seconds;
-        told.certificate.error = error.map(str::to_owned);
-        status(&told, false).lines().skip(2).map(str::to_owned).collect::<Vec<_>>()
+fn an_unrenewed_certificate_is_reported() {
+    let notes = |seconds: i64, error: Option<&str>| {
+        let mut current = a_status();
+        current.clusters.truncate(1);
+        current.certificate.expires_in_seconds = seconds;
+        current.certificate.error = error.map(str::to_owned);
+        status(&current, false).lines().skip(2).map(str::to_owned).collect::<Vec<_>>()
     };
-    assert_eq!(told(EXPIRES_SOON, None), [""; 0]);
-    assert_eq!(told(EXPIRES_SOON - 1, None), ["! the certificate of use1-a expires in 2d"]);
-    assert_eq!(told(-7_300, None), ["! the certificate of use1-a expired 2h ago"]);
+    assert_eq!(notes(EXPIRES_SOON, None), [""; 0]);
+    assert_eq!(notes(EXPIRES_SOON - 1, None), ["! the certificate of use1-a expires in 2d"]);
+    assert_eq!(notes(-7_300, None), ["! the certificate of use1-a expired 2h ago"]);
     assert_eq!(
-        told(EXPIRES_SOON, Some("key.pem: expected a private key in PEM: no items found")),
+        notes(EXPIRES_SOON, Some("key.pem: expected a private key in PEM: no items found")),
         ["! key.pem: expected a private key in PEM: no items found; the previous certificate remains in use"]
     );
 }

@@ -83,7 +83,7 @@ fn service_row(service: &ServicePrediction) -> Vec<String> {
         (None, _) if after.outcome != Outcome::Ok => "unknown".to_owned(),
         (None | Some(0), _) => "-".to_owned(),
         (Some(pods), None) => format!("+{pods}"),
-        (Some(pods), Some(places)) => format!("+{pods} ({places})"),
+        (Some(pods), Some(localities)) => format!("+{pods} ({localities})"),
     };
     vec![
         service.service.to_string(),

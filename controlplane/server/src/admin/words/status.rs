@@ -82,10 +82,10 @@ fn certificate(status: &Status, extension: &Extension) -> Vec<String> {
         .iter()
         .filter(|_| unlisted)
         .map(|error| format!("{}; the previous certificate remains in use", first_line(error)));
-    let away = age(own.expires_in_seconds.unsigned_abs().saturating_mul(1_000));
+    let interval = age(own.expires_in_seconds.unsigned_abs().saturating_mul(1_000));
     let when = match own.expires_in_seconds {
-        ..0 => Some(format!("the certificate of {} expired {away} ago", status.cluster)),
-        0..EXPIRES_SOON => Some(format!("the certificate of {} expires in {away}", status.cluster)),
+        ..0 => Some(format!("the certificate of {} expired {interval} ago", status.cluster)),
+        0..EXPIRES_SOON => Some(format!("the certificate of {} expires in {interval}", status.cluster)),
         _ => None,
     };
     in_force.chain(when).collect()
@@ -95,8 +95,8 @@ fn certificate(status: &Status, extension: &Extension) -> Vec<String> {
 fn node_notes(nodes: &[NodeShown]) -> Vec<String> {
     let mut notes = Vec::new();
     for node in nodes.iter().filter(|node| !node.reachable) {
-        let seat = if node.seat { "; this cluster rejects policy writes until it returns" } else { "" };
-        notes.push(format!("replica {} is unreachable{seat}", node.name));
+        let consequence = if node.seat { "; this cluster rejects policy writes until it returns" } else { "" };
+        notes.push(format!("replica {} is unreachable{consequence}", node.name));
     }
     match nodes.iter().filter(|node| node.publisher).count() {
         0 if !nodes.is_empty() => {
@@ -156,8 +156,8 @@ fn notes(status: &Status, extension: &Extension) -> Vec<String> {
     }));
     notes.extend(topology.warnings.iter().map(|warning| first_line(warning).to_owned()));
     notes.extend(status.source_silent_seconds.map(|seconds| {
-        let away = age(seconds.saturating_mul(1_000));
-        format!("{}: fully or partly unreachable for {away}; serving the last known state", status.source.source)
+        let silence = age(seconds.saturating_mul(1_000));
+        format!("{}: fully or partly unreachable for {silence}; serving the last known state", status.source.source)
     }));
     notes.extend(status.source_remembered_seconds.map(|seconds| {
         let saved = age(seconds.saturating_mul(1_000));
