@@ -137,8 +137,8 @@ impl Arrivals {
                 let (fraction, _) = step(warmup, *age);
                 cold += f64::from(endpoint.weight.get()) * (1.0 - fraction);
             }
-            if let Some(facts) = aged.assembled.view.localities.get_mut(locality) {
-                facts.cold_weight = cold;
+            if let Some(state) = aged.assembled.view.localities.get_mut(locality) {
+                state.cold_weight = cold;
             }
             let next = new.iter().map(|(age, _)| step(warmup, *age).1);
             aged.changes_in = next.fold(aged.changes_in, Duration::min);
@@ -164,14 +164,14 @@ impl Aged {
     /// Treats `held` endpoints as unlisted, so that they count neither as failures nor as capacity.
     fn leave_out(&mut self, locality: &Locality, held: &[Endpoint]) {
         let Assembled { view, endpoints, .. } = &mut self.assembled;
-        let (Some(listed), Some(facts)) = (endpoints.get_mut(locality), view.localities.get_mut(locality)) else {
+        let (Some(listed), Some(state)) = (endpoints.get_mut(locality), view.localities.get_mut(locality)) else {
             return;
         };
         listed.retain(|endpoint| held.iter().all(|held| held.address != endpoint.address));
         // The gossiped counts may already be lower than those of the list.
-        let (left, counts) = (EndpointCounts::of(listed), facts.endpoints);
+        let (left, counts) = (EndpointCounts::of(listed), state.endpoints);
         let ready = counts.ready.min(left.ready);
-        facts.recount(EndpointCounts {
+        state.recount(EndpointCounts {
             total: counts.total.min(left.total).max(ready),
             ready,
             draining: counts.draining.min(left.draining),
@@ -208,22 +208,22 @@ mod tests {
     /// The planner's view of a zone one second after its list changed from `before` to `now`. Each endpoint can serve
     /// 100 requests per second, and new ones are held for a minute.
     fn seen(before: &[&str], now: &[&str]) -> LocalityFacts {
-        let place = place("a");
+        let locality = place("a");
         let list = |texts: &[&str]| -> Vec<Endpoint> { texts.iter().map(|text| endpoint(text)).collect() };
-        let in_zone = |texts: &[&str]| EndpointsByZone::from([(place.zone.clone(), list(texts))]);
+        let in_zone = |texts: &[&str]| EndpointsByZone::from([(locality.zone.clone(), list(texts))]);
         let port = port_of(&"checkout.shop".parse().unwrap(), 80);
         let mut arrivals = Arrivals::default();
-        arrivals.note(port.clone(), &place.cluster, &in_zone(before), &in_zone(now), NOW);
+        arrivals.note(port.clone(), &locality.cluster, &in_zone(before), &in_zone(now), NOW);
 
         let endpoints = EndpointCounts::of(&list(now));
         let capacity = Some(100.0 * f64::from(endpoints.ready));
         let view = ServiceView {
             service: port.service.clone(),
-            localities: [(place.clone(), LocalityFacts { endpoints, capacity, ..LocalityFacts::default() })].into(),
+            localities: [(locality.clone(), LocalityFacts { endpoints, capacity, ..LocalityFacts::default() })].into(),
             demand: BTreeMap::new(),
             liveness: BTreeMap::new(),
         };
-        let listed = [(place.clone(), list(now))].into();
+        let listed = [(locality.clone(), list(now))].into();
         let assembled = Assembled {
             view,
             endpoints: listed,
@@ -233,19 +233,19 @@ mod tests {
         };
         let warmup = Warmup { hold: Duration::from_secs(60), window: Duration::ZERO, ..Warmup::default() };
         let aged = arrivals.age(&assembled, &port, &warmup, NOW + Duration::from_secs(1));
-        aged.map_or(assembled, |aged| aged.assembled).view.localities[&place].clone()
+        aged.map_or(assembled, |aged| aged.assembled).view.localities[&locality].clone()
     }
 
     #[test]
-    fn what_is_held_is_no_capacity() {
+    fn held_endpoints_do_not_count_as_capacity() {
         let both = &["10.0.0.1:80", "10.0.0.2:80"];
-        let facts = seen(&["10.0.0.1:80"], both);
-        assert_eq!((facts.endpoints.ready, facts.capacity), (1, Some(100.0)));
+        let state = seen(&["10.0.0.1:80"], both);
+        assert_eq!((state.endpoints.ready, state.capacity), (1, Some(100.0)));
         assert_eq!(seen(both, both).capacity, Some(200.0));
     }
 
     #[test]
-    fn who_has_never_been_ready_counts_as_listed() {
+    fn an_endpoint_that_was_never_ready_counts_as_listed() {
         let counts = seen(&["10.0.0.1:80"], &["10.0.0.1:80", "10.0.0.2:80!", "10.0.0.3:80"]).endpoints;
         assert_eq!((counts.ready, counts.total), (1, 2), "one is held, and one is missed");
     }

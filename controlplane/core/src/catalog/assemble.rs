@@ -71,9 +71,9 @@ pub(super) fn assemble(inputs: &Inputs, key: &PlanKey, waiting: Waiting) -> Asse
         });
     }
     // A cluster that has not gossiped since a restart may still have endpoint lists on disk.
-    let told = inputs.others().map(|cluster| &cluster.name);
+    let gossiping = inputs.others().map(|cluster| &cluster.name);
     let clusters: BTreeSet<&ClusterName> =
-        told.chain(inputs.topology.clusters().map(|cluster| &cluster.name)).collect();
+        gossiping.chain(inputs.topology.clusters().map(|cluster| &cluster.name)).collect();
     for cluster in clusters.into_iter().filter(|cluster| **cluster != inputs.cluster && in_scope(key, cluster)) {
         join.remote(cluster, inputs.remote.clusters.get(cluster).map(AsRef::as_ref));
     }
@@ -135,35 +135,35 @@ impl Join<'_> {
         self.made.waiting.insert(locality);
     }
 
-    /// Adds listed endpoints. `fact` returns the gossiped state for a zone and its listed counts. Clusters that are not
+    /// Adds listed endpoints. `gossip` returns the state for a zone and its listed counts. Clusters that are not
     /// in the topology have no locality and are skipped.
     fn zones(
         &mut self,
         cluster: &ClusterName,
         endpoints: &EndpointsByZone,
-        fact: impl Fn(&Option<ZoneName>, EndpointCounts) -> Option<Fact>,
+        gossip: impl Fn(&Option<ZoneName>, EndpointCounts) -> Option<Fact>,
     ) {
         for (zone, endpoints) in endpoints.iter().filter(|(_, endpoints)| !endpoints.is_empty()) {
             let Some(locality) = self.inputs.topology.locality(cluster, zone.as_ref()) else { continue };
             let listed = EndpointCounts::of(endpoints);
-            self.count(&locality, listed, fact(zone, listed).as_ref());
+            self.count(&locality, listed, gossip(zone, listed).as_ref());
             self.made.endpoints.entry(locality).or_default().extend(endpoints.iter().cloned());
         }
     }
 
     /// Adds counts and capacity to a locality of the view.
-    fn count(&mut self, locality: &Locality, listed: EndpointCounts, fact: Option<&Fact>) {
-        let counts = fact.map_or(listed, |fact| fewer(fact.endpoints, listed));
-        let facts = self.made.view.localities.entry(locality.clone()).or_default();
-        add(&mut facts.endpoints, counts);
-        if let Some(fact) = fact {
-            merge_fact(facts, fact);
+    fn count(&mut self, locality: &Locality, listed: EndpointCounts, gossip: Option<&Fact>) {
+        let counts = gossip.map_or(listed, |gossip| fewer(gossip.endpoints, listed));
+        let state = self.made.view.localities.entry(locality.clone()).or_default();
+        add(&mut state.endpoints, counts);
+        if let Some(gossip) = gossip {
+            merge_gossip(state, gossip);
         }
     }
 
-    fn remote(&mut self, name: &ClusterName, told: Option<&RemoteCluster>) {
+    fn remote(&mut self, name: &ClusterName, remote: Option<&RemoteCluster>) {
         let Some(cluster) = self.inputs.topology.cluster(name) else { return };
-        let service = told.and_then(|told| told.services.get(&self.key.service));
+        let service = remote.and_then(|remote| remote.services.get(&self.key.service));
         let Some(number) = self.number_in(service.map_or(&[], |service| &service.ports)) else { return };
         // A gateway selects the port by the number that the client dialed.
         let through_gateways = self.through_gateways(cluster);
@@ -176,22 +176,22 @@ impl Join<'_> {
         if port.as_ref().is_some_and(RemotePort::is_unknown) && self.made.view.liveness_of(name) != Liveness::Failed {
             self.wait_for(Locality { region: cluster.region.clone(), zone: None, cluster: name.clone() }, true);
         }
-        let facts = port.map(|port| port.zones()).unwrap_or_default();
+        let by_zone = port.map(|port| port.zones()).unwrap_or_default();
         if through_gateways {
-            self.gateways(cluster, &facts);
+            self.gateways(cluster, &by_zone);
             return;
         }
         let port = ServicePort { service: self.key.service.clone(), port: number };
         if let Some(list) = self.inputs.remote.lists.get(&(name.clone(), port)) {
-            self.zones(name, &list.endpoints, |zone, _| facts.get(zone).cloned());
+            self.zones(name, &list.endpoints, |zone, _| by_zone.get(zone).cloned());
         }
-        for (zone, fact) in facts.iter().filter(|(_, fact)| fact.endpoints.total > 0) {
+        for (zone, gossip) in by_zone.iter().filter(|(_, gossip)| gossip.endpoints.total > 0) {
             let Some(locality) = self.inputs.topology.locality(name, zone.as_ref()) else { continue };
             if !self.made.endpoints.contains_key(&locality) {
                 if self.keep_waiting {
-                    self.count(&locality, fact.endpoints, Some(fact));
+                    self.count(&locality, gossip.endpoints, Some(gossip));
                 }
-                self.wait_for(locality, fact.endpoints.ready > 0 || fact.endpoints.draining > 0);
+                self.wait_for(locality, gossip.endpoints.ready > 0 || gossip.endpoints.draining > 0);
             }
         }
     }
@@ -202,16 +202,16 @@ impl Join<'_> {
     }
 
     /// Adds a cluster on another network. Its zones are planned from gossiped state, and its gateways are served.
-    fn gateways(&mut self, cluster: &Cluster, facts: &BTreeMap<Option<ZoneName>, Fact>) {
-        let zones = || facts.iter().filter(|(_, fact)| fact.endpoints.total > 0);
+    fn gateways(&mut self, cluster: &Cluster, by_zone: &BTreeMap<Option<ZoneName>, Fact>) {
+        let zones = || by_zone.iter().filter(|(_, gossip)| gossip.endpoints.total > 0);
         if zones().next().is_none() {
             return;
         }
         let locality = Locality { region: cluster.region.clone(), zone: None, cluster: cluster.name.clone() };
         let resolved = cluster.gateways.iter().filter_map(|gateway| self.inputs.gateways.get(gateway)).flatten();
-        let health = if zones().any(|(_, fact)| fact.endpoints.ready > 0) {
+        let health = if zones().any(|(_, gossip)| gossip.endpoints.ready > 0) {
             Health::Ready
-        } else if zones().any(|(_, fact)| fact.endpoints.draining > 0) {
+        } else if zones().any(|(_, gossip)| gossip.endpoints.draining > 0) {
             Health::Draining
         } else {
             Health::NotReady
@@ -223,9 +223,9 @@ impl Join<'_> {
         // yet, the locality is marked as waiting.
         let cannot_be_served = endpoints.is_empty() && !cluster.gateways.is_empty();
         if !cannot_be_served || self.keep_waiting {
-            for (zone, fact) in zones() {
-                if let Some(place) = self.inputs.topology.locality(&cluster.name, zone.as_ref()) {
-                    self.count(&place, fact.endpoints, Some(fact));
+            for (zone, gossip) in zones() {
+                if let Some(zone_locality) = self.inputs.topology.locality(&cluster.name, zone.as_ref()) {
+                    self.count(&zone_locality, gossip.endpoints, Some(gossip));
                 }
             }
         }
@@ -254,11 +254,11 @@ fn add(sum: &mut EndpointCounts, more: EndpointCounts) {
 }
 
 /// Merges gossiped capacity and recovery age. The latest recovery determines the locality's ramp.
-fn merge_fact(facts: &mut LocalityFacts, fact: &Fact) {
-    if let Some(capacity) = fact.capacity {
-        facts.capacity = Some(facts.capacity.unwrap_or(0.0) + capacity);
+fn merge_gossip(state: &mut LocalityFacts, gossip: &Fact) {
+    if let Some(capacity) = gossip.capacity {
+        state.capacity = Some(state.capacity.unwrap_or(0.0) + capacity);
     }
-    facts.recovering = match (facts.recovering, fact.recovering.map(|since| since.elapsed())) {
+    state.recovering = match (state.recovering, gossip.recovering.map(|since| since.elapsed())) {
         (Some(a), Some(b)) => Some(a.min(b)),
         (a, b) => a.or(b),
     };
@@ -292,14 +292,14 @@ spec:
     - {name: three, zones: [e3], network: three, gateways: ['203.0.113.3:15443'], controlPlane: {address: d.test}}
 ";
 
-    /// `checkout.shop` with ports 80 and 90. Each (cluster, zone) in `told` gossips two endpoints, one of them ready.
-    fn inputs(told: &[(&str, &str)]) -> Inputs {
+    /// `checkout.shop` with ports 80 and 90. Each (cluster, zone) in `remotes` gossips two endpoints, one ready.
+    fn inputs(remotes: &[(&str, &str)]) -> Inputs {
         let ports = [80, 90].map(|number| Port { number, name: Some(format!("port-{number}")) });
         let endpoints = EndpointCounts { total: 2, ready: 1, draining: 0, ready_weight: 1 };
         let cluster = |(name, zone): &(&str, &str)| {
             let zones = [(Some(zone.parse().unwrap()), Fact { endpoints, ..Fact::default() })].into();
             let service = RemoteService { ports: ports.to_vec(), zones, export: None };
-            let told = RemoteCluster {
+            let remote = RemoteCluster {
                 name: name.parse().unwrap(),
                 liveness: Liveness::Fresh,
                 heard: None,
@@ -311,13 +311,13 @@ spec:
                 demand: BTreeMap::new(),
                 nacked: None,
             };
-            (told.name.clone(), Arc::new(told))
+            (remote.name.clone(), Arc::new(remote))
         };
         Inputs {
             cluster: "own".parse().unwrap(),
             topology: Arc::new(Topology::parse("topology.yaml", TOPOLOGY).unwrap().0),
             local: Arc::default(),
-            remote: Arc::new(Remote { clusters: told.iter().map(cluster).collect(), lists: BTreeMap::new() }),
+            remote: Arc::new(Remote { clusters: remotes.iter().map(cluster).collect(), lists: BTreeMap::new() }),
             policy: None,
             demand: Arc::default(),
             gateways: Arc::default(),
@@ -334,21 +334,23 @@ spec:
     }
 
     #[test]
-    fn who_is_ready_behind_another_port_than_the_first_is_known_by_its_list() {
+    fn readiness_on_a_port_other_than_the_first_comes_from_its_list() {
         let cases = [(80, 1, true, 1), (90, 1, true, 2), (90, 1, false, 1), (90, 0, true, 0)];
-        for (port, told, synced, expected) in cases {
+        for (port, gossiped_ready, synced, expected) in cases {
             let mut inputs = inputs(&[("near", "e1")]);
             let mut clusters = inputs.remote.clusters.clone();
             let services = clusters.values_mut().flat_map(|cluster| Arc::make_mut(cluster).services.values_mut());
-            services.flat_map(|service| service.zones.values_mut()).for_each(|fact| fact.endpoints.ready = told);
+            services
+                .flat_map(|service| service.zones.values_mut())
+                .for_each(|gossip| gossip.endpoints.ready = gossiped_ready);
             let listed = vec![ready("10.1.0.1:8090"), ready("10.1.0.2:8090")];
             let endpoints = [(Some("e1".parse().unwrap()), listed)].into();
             let list = RemoteList { synced, version: (1, 1), endpoints, last_resort: [].into() };
             let lists = [(("near".parse().unwrap(), key(port).service_port()), Arc::new(list))].into();
             inputs.remote = Arc::new(Remote { clusters, lists });
             let assembled = assemble(&inputs, &key(port), Waiting::LeftOut);
-            let found: Vec<u32> = assembled.view.localities.values().map(|facts| facts.endpoints.ready).collect();
-            assert_eq!(found, [expected], "port {port}, {told} ready, synced: {synced}");
+            let found: Vec<u32> = assembled.view.localities.values().map(|state| state.endpoints.ready).collect();
+            assert_eq!(found, [expected], "port {port}, {gossiped_ready} ready, synced: {synced}");
         }
     }
 

@@ -28,14 +28,14 @@ use super::backlog::{Backlog, Priority};
 use super::compat::Slot;
 use super::distinct::Duplicate;
 use super::findings::{Controls, Findings};
-use super::horizon::{self, Horizon};
 use super::inputs::{Inputs, RemoteChange, Seen};
 use super::model::{Served, ServedService};
 use super::observer::{Observer, Replanned};
 use super::planner::{Basis, Planner, Prepared};
 use super::plans::{Planned, Plans};
-use super::resolve::{FIRST_ANSWER, Meaning, SETTLE, all_heard, resolve};
+use super::resolve::{FIRST_ANSWER, Meaning, SETTLE, all_reported, resolve};
 use super::served::{NameScope, Query};
+use super::standby_set::{self, StandbySet};
 use super::{policies, schedule};
 
 /// A batch of planning ends once its plans have this many localities together, which takes about 10 ms. Subscriptions and
@@ -435,7 +435,7 @@ impl Core {
         }
         let planned = self.plan(&[key], now, Waiting::Counted).pop()?;
         let waiting = BTreeSet::new();
-        let plan = horizon::trim(&planned.paced.plan, |locality| planned.regions.contains(&locality.region));
+        let plan = standby_set::trim(&planned.paced.plan, |locality| planned.regions.contains(&locality.region));
         Some(Explanation { port, plan, watched: false, duplicates: planned.duplicates, waiting })
     }
 
@@ -560,17 +560,17 @@ impl Core {
         let listed_solution = OnceCell::new();
         let plan = |key: &PlanKey| {
             let wanted = solution.plan(&key.client);
-            let horizon = complete.horizon(&wanted);
-            if waiting == Waiting::Counted || !missing.iter().any(|locality| horizon.contains(&locality.region)) {
-                return self.pace(key, &wanted, &complete, horizon, false, now);
+            let standby_set = complete.standby_set(&wanted);
+            if waiting == Waiting::Counted || !missing.iter().any(|locality| standby_set.contains(&locality.region)) {
+                return self.pace(key, &wanted, &complete, standby_set, false, now);
             }
             // Until all lists in the standby set have arrived, the plan uses only the endpoints received so far.
             let awaits_share =
                 wanted.priorities.iter().flatten().any(|it| it.share > 0.0 && missing.contains(&it.locality));
             let listed: &Prepared = listed.get_or_init(|| self.planner.prepare(first, now, Waiting::LeftOut));
             let interim = listed_solution.get_or_init(|| listed.solve(topology)).plan(&key.client);
-            let horizon = horizon.into_iter().chain(listed.horizon(&interim)).collect();
-            self.pace(key, &interim, listed, horizon, awaits_share, now)
+            let standby_set = standby_set.into_iter().chain(listed.standby_set(&interim)).collect();
+            self.pace(key, &interim, listed, standby_set, awaits_share, now)
         };
         keys.iter().map(plan).collect()
     }
@@ -581,12 +581,12 @@ impl Core {
         key: &PlanKey,
         wanted: &Plan,
         prepared: &Prepared,
-        mut horizon: Horizon,
+        mut standby_set: StandbySet,
         awaits_share: bool,
         now: Duration,
     ) -> Planned {
         let Prepared { assembled, policy, feedback, duplicates, changes_in, .. } = prepared;
-        let target = reconcile::digest(wanted, &horizon);
+        let target = reconcile::digest(wanted, &standby_set);
         // No client has seen a plan that was withheld, so nothing ramps from it.
         let before = self.plans.get(key).filter(|planned| !planned.unanswered);
         let resumed = match before {
@@ -595,13 +595,14 @@ impl Core {
         };
         let previous = before.map(|planned| &planned.paced).or(resumed.as_ref());
         let (paced, due_in) = pace_with(previous, wanted, &assembled.view, policy, feedback, now);
-        let in_use = paced.plan.priorities.iter().flatten().filter(|place| place.share > 0.0);
-        horizon.extend(in_use.map(|place| place.locality.region.clone()));
+        let in_use = paced.plan.priorities.iter().flatten().filter(|entry| entry.share > 0.0);
+        standby_set.extend(in_use.map(|entry| entry.locality.region.clone()));
         let waiting: BTreeSet<_> =
-            assembled.waiting.iter().filter(|it| horizon.contains(&it.region)).cloned().collect();
+            assembled.waiting.iter().filter(|it| standby_set.contains(&it.region)).cloned().collect();
         // A plan that is still ramping may name localities that have no endpoints left.
-        let listed =
-            horizon::trim(&paced.plan, |it| horizon.contains(&it.region) && assembled.endpoints.contains_key(it));
+        let listed = standby_set::trim(&paced.plan, |it| {
+            standby_set.contains(&it.region) && assembled.endpoints.contains_key(it)
+        });
         let served = serve(key, listed, assembled, policy, before.map(|planned| planned.served.as_ref()));
         // The timeout starts when the first plan needs the lists. If each query restarted it, a client could be sent an
         // xDS cluster and then get no answer when it subscribes to that cluster.
@@ -615,17 +616,17 @@ impl Core {
             if assembled.awaits_serving && !waiting.is_empty() && (stranded || awaits_share) {
                 Some(since + FIRST_ANSWER)
             } else {
-                let unheard = stranded && key.scope == NameScope::Federation && !all_heard(self.inputs());
-                unheard.then(|| self.started + FIRST_ANSWER)
+                let awaits_gossip = stranded && key.scope == NameScope::Federation && !all_reported(self.inputs());
+                awaits_gossip.then(|| self.started + FIRST_ANSWER)
             }
         };
         let settles_in = withheld_until.map(|until| until.saturating_sub(now)).filter(|left| !left.is_zero());
         let wake = due_in.into_iter().chain(*changes_in).chain(settles_in).min().map(|due_in| now + due_in);
         let regions = assembled.view.localities.keys().chain(&assembled.waiting).map(|locality| &locality.region);
-        let further_regions = regions.filter(|region| !horizon.contains(region)).collect::<BTreeSet<_>>().len();
-        let everywhere = self.inputs().topology.regions.iter().all(|region| horizon.contains(&region.name));
+        let further_regions = regions.filter(|region| !standby_set.contains(region)).collect::<BTreeSet<_>>().len();
+        let everywhere = self.inputs().topology.regions.iter().all(|region| standby_set.contains(&region.name));
         Planned {
-            regions: if everywhere { Selection::all() } else { horizon.into_iter().collect() },
+            regions: if everywhere { Selection::all() } else { standby_set.into_iter().collect() },
             further_regions,
             target,
             paced,

@@ -61,13 +61,15 @@ pub(super) fn keep_nearest(assembled: &mut Assembled, plan: &Plan) -> Vec<Duplic
         // Gateways are not counted as endpoints, and they represent all zones of their cluster.
         let gateways =
             plan.priorities.iter().flatten().any(|one| one.locality == locality && one.route == Route::Gateway);
-        let is_it = |place: &Locality| if gateways { place.cluster == locality.cluster } else { *place == locality };
-        let places = &mut assembled.view.localities;
+        let is_affected = |candidate: &Locality| {
+            if gateways { candidate.cluster == locality.cluster } else { *candidate == locality }
+        };
+        let localities = &mut assembled.view.localities;
         if endpoints.is_empty() {
             assembled.endpoints.remove(&locality);
-            places.retain(|place, _| !is_it(place));
-        } else if !gateways && let Some(facts) = places.get_mut(&locality) {
-            facts.recount(without(facts.endpoints, EndpointCounts::of(&dropped)));
+            localities.retain(|candidate, _| !is_affected(candidate));
+        } else if !gateways && let Some(state) = localities.get_mut(&locality) {
+            state.recount(without(state.endpoints, EndpointCounts::of(&dropped)));
         }
     }
     duplicates.sort();
@@ -95,17 +97,17 @@ mod tests {
     use crate::fixtures::{place, place_in, ready, topology};
 
     /// A service with these localities and addresses. Each endpoint can serve 100 requests per second.
-    fn assembled(places: &[(Locality, &[&str])]) -> Assembled {
-        let facts = |endpoints: &Vec<Endpoint>| {
+    fn assembled(localities: &[(Locality, &[&str])]) -> Assembled {
+        let state = |endpoints: &Vec<Endpoint>| {
             let capacity = Some(100.0 * endpoints.len() as f64);
             LocalityFacts { endpoints: EndpointCounts::of(endpoints), capacity, ..LocalityFacts::default() }
         };
         let listed = |addresses: &[&str]| -> Vec<Endpoint> { addresses.iter().map(|address| ready(address)).collect() };
         let endpoints: BTreeMap<_, _> =
-            places.iter().map(|(place, addresses)| (place.clone(), listed(addresses))).collect();
+            localities.iter().map(|(locality, addresses)| (locality.clone(), listed(addresses))).collect();
         let view = ServiceView {
             service: "checkout.shop".parse().unwrap(),
-            localities: endpoints.iter().map(|(place, endpoints)| (place.clone(), facts(endpoints))).collect(),
+            localities: endpoints.iter().map(|(locality, endpoints)| (locality.clone(), state(endpoints))).collect(),
             demand: BTreeMap::new(),
             liveness: BTreeMap::new(),
         };
@@ -113,14 +115,14 @@ mod tests {
     }
 
     #[test]
-    fn what_a_nearer_place_keeps_is_no_capacity_of_the_farther() {
+    fn a_duplicate_address_counts_as_capacity_only_in_the_nearer_locality() {
         let (own, other) = (place("a"), place_in("use1-b", "a"));
         let mut assembled =
             assembled(&[(own.clone(), &["10.0.0.1:80"]), (other.clone(), &["10.0.0.1:80", "10.0.0.2:80"])]);
         let plan = target(&assembled.view, &own, &topology(), &EffectivePolicy::default());
         assert_eq!(keep_nearest(&mut assembled, &plan).len(), 1);
-        let facts = &assembled.view.localities[&other];
-        assert_eq!((facts.endpoints.ready, facts.capacity), (1, Some(100.0)));
+        let state = &assembled.view.localities[&other];
+        assert_eq!((state.endpoints.ready, state.capacity), (1, Some(100.0)));
     }
 
     #[test]
@@ -135,7 +137,7 @@ mod tests {
             (one.clone(), &["192.168.0.1:80"]),
             (two.clone(), &["192.168.0.2:80"]),
         ]);
-        assembled.endpoints.retain(|place, _| *place == own);
+        assembled.endpoints.retain(|locality, _| *locality == own);
         assembled.endpoints.insert(place_in("use1-b", ""), vec![ready("10.0.0.1:80")]);
         let plan = target(&assembled.view, &own, &topology, &EffectivePolicy::default());
         assert_eq!(keep_nearest(&mut assembled, &plan).len(), 1);

@@ -312,7 +312,7 @@ impl LiveCatalog {
         let _resolver = Tasks::current().spawn_finite("gateway resolver", resolver);
         // The writer is a separate task, so that a hung volume does not delay updates.
         let ended = CancellationToken::new();
-        let keeper = tasks::spawn("catalog writer", self.clone().keep(ended.clone()));
+        let writer_task = tasks::spawn("catalog writer", self.clone().keep(ended.clone()));
         let ended = ended.drop_guard();
         loop {
             let timer = self.next_tick();
@@ -351,7 +351,7 @@ impl LiveCatalog {
             tokio::task::yield_now().await;
         }
         drop(ended);
-        if let Err(error) = keeper.await {
+        if let Err(error) = writer_task.await {
             tracing::error!(%error, "cannot save the plans at shutdown");
         }
     }

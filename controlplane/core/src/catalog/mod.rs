@@ -17,7 +17,6 @@ pub mod exports;
 #[doc(hidden)]
 pub mod findings;
 mod gateways;
-mod horizon;
 mod inputs;
 mod live;
 #[doc(hidden)]
@@ -36,6 +35,7 @@ mod restart_tests;
 mod saver;
 mod schedule;
 pub mod served;
+mod standby_set;
 mod terminating;
 #[cfg(test)]
 mod tests;

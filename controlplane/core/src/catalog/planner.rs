@@ -16,11 +16,11 @@ use super::assemble::{Assembled, Waiting, assemble, listed_regions};
 use super::core::{PlanKey, timestamp};
 use super::distinct::{Duplicate, has_duplicates, keep_nearest};
 use super::findings::{AllFindings, Controls};
-use super::horizon::{self, Horizon};
 use super::inputs::Inputs;
 use super::policies::Index;
 use super::resolve::port_name;
 use super::served::NameScope;
+use super::standby_set::{self, StandbySet};
 use super::terminating;
 use super::usage::{Usages, usages};
 
@@ -54,7 +54,7 @@ pub(super) struct Prepared {
     /// Whether terminating endpoints are served as ready.
     pub(super) terminating: bool,
     /// The regions that are in every standby set, because only their lists show which pods have the port.
-    listed_regions: Horizon,
+    listed_regions: StandbySet,
 }
 
 impl Prepared {
@@ -63,10 +63,10 @@ impl Prepared {
             .with_cluster_local(&self.local_demand)
     }
 
-    pub(super) fn horizon(&self, plan: &Plan) -> Horizon {
-        let mut horizon = horizon::of(plan, &self.assembled.view, self.feedback.limits.get(&plan.client));
-        horizon.extend(self.listed_regions.iter().cloned());
-        horizon
+    pub(super) fn standby_set(&self, plan: &Plan) -> StandbySet {
+        let mut standby_set = standby_set::of(plan, &self.assembled.view, self.feedback.limits.get(&plan.client));
+        standby_set.extend(self.listed_regions.iter().cloned());
+        standby_set
     }
 }
 

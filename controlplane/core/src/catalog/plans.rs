@@ -38,7 +38,7 @@ pub(super) struct Planned {
 impl Planned {
     /// Whether a locality of `cluster` has a share.
     pub(super) fn sends_to(&self, cluster: &ClusterName) -> bool {
-        self.paced.plan.priorities.iter().flatten().any(|place| place.share > 0.0 && place.locality.cluster == *cluster)
+        self.paced.plan.priorities.iter().flatten().any(|entry| entry.share > 0.0 && entry.locality.cluster == *cluster)
     }
 }
 

@@ -88,11 +88,11 @@ fn pick(ports: &[Port], wanted: &PortRef) -> Option<u16> {
 }
 
 /// Whether every other cluster has sent its complete state, or has failed.
-pub(super) fn all_heard(inputs: &Inputs) -> bool {
-    inputs.topology.clusters().all(|cluster| heard(inputs, &cluster.name))
+pub(super) fn all_reported(inputs: &Inputs) -> bool {
+    inputs.topology.clusters().all(|cluster| has_reported(inputs, &cluster.name))
 }
 
-fn heard(inputs: &Inputs, name: &ClusterName) -> bool {
+fn has_reported(inputs: &Inputs, name: &ClusterName) -> bool {
     let remote = inputs.remote.clusters.get(name);
     *name == inputs.cluster || remote.is_some_and(|cluster| cluster.complete || cluster.liveness == Liveness::Failed)
 }
@@ -102,7 +102,7 @@ fn absence_is_known(inputs: &Inputs, query: &Query, age: Duration) -> bool {
     match query.scope {
         // A name is never absent before the local source has synced, however long that takes.
         NameScope::Cluster if query.client.cluster == inputs.cluster => inputs.local.synced,
-        NameScope::Cluster => heard(inputs, &query.client.cluster) || settled,
-        NameScope::Federation => inputs.local.synced && ((inputs.policy.is_some() && all_heard(inputs)) || settled),
+        NameScope::Cluster => has_reported(inputs, &query.client.cluster) || settled,
+        NameScope::Federation => inputs.local.synced && ((inputs.policy.is_some() && all_reported(inputs)) || settled),
     }
 }

@@ -74,8 +74,8 @@ fn query() -> Query {
 /// The share of the client's own zone.
 fn own_share(served: &Served) -> f64 {
     let Served::Present(service) = served else { panic!("{served:?}") };
-    let places = service.plan.priorities.iter().flatten();
-    places.filter(|planned| planned.locality == place("a")).map(|planned| planned.share).sum()
+    let entries = service.plan.priorities.iter().flatten();
+    entries.filter(|planned| planned.locality == place("a")).map(|planned| planned.share).sum()
 }
 
 fn remembered(core: &Core, now: Duration) -> HashMap<super::PlanKey, Remembered> {
@@ -83,7 +83,7 @@ fn remembered(core: &Core, now: Duration) -> HashMap<super::PlanKey, Remembered>
 }
 
 #[test]
-fn a_drain_that_was_on_its_way_is_complete_after_a_restart() {
+fn a_drain_in_progress_is_complete_after_a_restart() {
     let mut core = Core::new(inputs(), HashMap::new(), START);
     let slot = core.watch(query(), START);
     assert!((own_share(&slot.borrow()) - 1.0).abs() < 1e-9);
@@ -98,7 +98,7 @@ fn a_drain_that_was_on_its_way_is_complete_after_a_restart() {
 }
 
 #[test]
-fn a_drain_that_began_while_nobody_asked_for_long_counts_as_complete() {
+fn a_drain_that_began_during_a_long_time_without_clients_counts_as_complete() {
     let mut core = Core::new(inputs(), HashMap::new(), START);
     drop(core.watch(query(), START));
     core.tick(after(10));
@@ -108,7 +108,7 @@ fn a_drain_that_began_while_nobody_asked_for_long_counts_as_complete() {
 }
 
 #[test]
-fn a_client_that_is_away_for_a_moment_finds_its_ramp_where_it_is() {
+fn a_client_that_disconnects_briefly_resumes_its_ramp() {
     let mut core = Core::new(inputs(), HashMap::new(), START);
     let slot = core.watch(query(), START);
     core.update(drained(), START);

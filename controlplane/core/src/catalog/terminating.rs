@@ -17,8 +17,8 @@ pub(super) fn fall_back(
 ) -> bool {
     let Assembled { view, endpoints, .. } = assembled;
     let localities = || view.localities.iter();
-    if localities().all(|(_, facts)| facts.endpoints.draining == 0)
-        || localities().any(|(locality, facts)| locality.cluster == client.cluster && facts.endpoints.ready > 0)
+    if localities().all(|(_, state)| state.endpoints.draining == 0)
+        || localities().any(|(locality, state)| locality.cluster == client.cluster && state.endpoints.ready > 0)
         || target(view, client, topology, policy).priorities.iter().flatten().any(|it| it.ready > 0 && !it.unhealthy)
     {
         return false;
@@ -26,13 +26,13 @@ pub(super) fn fall_back(
     for endpoint in endpoints.values_mut().flatten().filter(|endpoint| endpoint.health == Health::Draining) {
         endpoint.health = Health::Ready;
     }
-    for (locality, facts) in view.localities.iter_mut().filter(|(_, facts)| facts.endpoints.draining > 0) {
-        let EndpointCounts { total, ready, draining, .. } = facts.endpoints;
+    for (locality, state) in view.localities.iter_mut().filter(|(_, state)| state.endpoints.draining > 0) {
+        let EndpointCounts { total, ready, draining, .. } = state.endpoints;
         let ready = ready.saturating_add(draining).min(total);
         // The endpoints behind gateways are not listed.
         let listed = endpoints.get(locality).map(|listed| EndpointCounts::of(listed).ready_weight);
-        facts.endpoints = EndpointCounts { total, ready, draining: 0, ready_weight: listed.unwrap_or(ready.into()) };
-        facts.capacity = None;
+        state.endpoints = EndpointCounts { total, ready, draining: 0, ready_weight: listed.unwrap_or(ready.into()) };
+        state.capacity = None;
     }
     true
 }

@@ -49,7 +49,7 @@ pub fn usages(inputs: &Inputs, findings: &AllFindings, configured: impl Fn(&Serv
         });
         let remote = inputs.others().flat_map(|cluster| {
             let zones = cluster.services.get(id).into_iter().flat_map(|service| &service.zones);
-            zones.map(|(zone, fact)| (&cluster.name, zone, fact.endpoints, fact.capacity))
+            zones.map(|(zone, state)| (&cluster.name, zone, state.endpoints, state.capacity))
         });
         // A locality without an estimate uses the lowest estimate of the other localities.
         let inferred = estimates.values().map(|estimate| estimate.per_endpoint).reduce(f64::min);

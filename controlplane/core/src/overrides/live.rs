@@ -210,7 +210,7 @@ impl Inner {
                 () = self.edited.notified() => {}
                 () = changed(&mut shared) => {
                     let before = std::mem::replace(&mut last_shared, shared.borrow_and_update().clone());
-                    if !self.is_news(&last_shared, &before) {
+                    if !self.has_start_or_end(&last_shared, &before) {
                         continue;
                     }
                 }
@@ -226,7 +226,7 @@ impl Inner {
 
     /// Whether another replica has begun or ended an override. An update of only the time left waits for the next
     /// regular merge, because merging it at once would make the replicas trigger each other endlessly.
-    fn is_news(&self, shared: &Snapshot<NodeName>, before: &Snapshot<NodeName>) -> bool {
+    fn has_start_or_end(&self, shared: &Snapshot<NodeName>, before: &Snapshot<NodeName>) -> bool {
         let state = self.state.lock();
         shared.changes(before, NAME).into_iter().any(|(replica, id, payload)| {
             let Some(record) = payload.and_then(decode) else { return false };

@@ -268,7 +268,7 @@ mod tests {
     proptest! {
         /// Three replicas add, end, restart and exchange in any order, each on a clock of its own.
         #[test]
-        fn replicas_converge_on_what_nobody_ended(
+        fn replicas_converge_on_the_overrides_that_were_not_ended(
             steps in prop::collection::vec((0..4_u8, 0..3_usize, 0..3_usize), 0..40),
         ) {
             let (mut sets, clocks) = (<[Set; 3]>::default(), [0, 5 * HOUR, 900 * HOUR]);

@@ -13,7 +13,7 @@ use portolan_topology::topology::API_VERSION;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::difference::{self, Difference};
-use super::refusal::without_places;
+use super::refusal::without_positions;
 use super::{PolicyService, Refusal, WriteOptions, Writer};
 
 /// The largest backup that is restored. The history in it is limited to 16 MiB.
@@ -103,7 +103,7 @@ impl PolicyService {
 /// Parses and validates a backup file.
 fn read(bytes: &[u8]) -> Result<Arc<Machine>, String> {
     let invalid = |error| format!("not a complete policy backup ({error}); `portolan policy backup` writes one");
-    let text = decode("backup", bytes).map_err(|errors| without_places(&errors).to_string())?;
+    let text = decode("backup", bytes).map_err(|errors| without_positions(&errors).to_string())?;
     let backup: Backup = serde_json::from_str(&text).map_err(invalid)?;
     if (backup.api_version.as_str(), backup.kind.as_str()) != (API_VERSION, KIND) {
         return Err(format!("expected apiVersion {API_VERSION} and kind {KIND}; was it taken with a newer version?"));
@@ -118,7 +118,7 @@ fn read(bytes: &[u8]) -> Result<Arc<Machine>, String> {
             return Err(format!("the key or revision of {key:?} is inconsistent; use an unmodified backup"));
         }
         let parsed = parse(key, &stored.object.to_json().to_string(), None);
-        parsed.map_err(|errors| format!("{key:?} is invalid: {}", without_places(&errors)))?;
+        parsed.map_err(|errors| format!("{key:?} is invalid: {}", without_positions(&errors)))?;
     }
     Ok(backup.policy)
 }

@@ -9,14 +9,15 @@ use portolan_topology::policy::model::PolicyObject;
 use portolan_topology::policy::model::parse;
 use serde_json::Value;
 
-use super::refusal::without_places;
+use super::refusal::without_positions;
 use super::{PolicyService, Refusal, WriteOptions, Writer};
 
 impl PolicyService {
     /// Parses a custom resource and validates it against the topology in effect.
     pub fn read_object(&self, key: &str, object: &Value) -> Result<PolicyObject, Refusal> {
         let topology = self.topology.borrow().clone();
-        let objects = parse(key, &object.to_string(), Some(&topology)).map_err(|mistakes| without_places(&mistakes))?;
+        let objects =
+            parse(key, &object.to_string(), Some(&topology)).map_err(|diagnostics| without_positions(&diagnostics))?;
         match objects.as_slice() {
             [object] => Ok(object.clone()),
             _ => Err(Refusal::invalid(format!("{} objects where one was expected", objects.len()))),
@@ -29,8 +30,8 @@ impl PolicyService {
         let by = owner.to_string();
         let writer = || Writer { owner: owner.clone(), by: by.clone(), token: None };
         // Dry run first: an object with another owner is retried every few seconds, and must not load the Raft leader.
-        let foretold = WriteOptions { dry_run: true, ..WriteOptions::default() };
-        self.write(change.clone(), &foretold, writer()).await?;
+        let dry_run = WriteOptions { dry_run: true, ..WriteOptions::default() };
+        self.write(change.clone(), &dry_run, writer()).await?;
         self.write(change, &WriteOptions::default(), writer()).await.map(drop)
     }
 

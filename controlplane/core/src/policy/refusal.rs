@@ -64,8 +64,8 @@ impl Refusal {
 }
 
 impl From<Diagnostics> for Refusal {
-    fn from(mistakes: Diagnostics) -> Self {
-        Self::invalid(mistakes)
+    fn from(diagnostics: Diagnostics) -> Self {
+        Self::invalid(diagnostics)
     }
 }
 
@@ -100,11 +100,11 @@ impl fmt::Display for Refusal {
 }
 
 /// Formats validation errors without line and column numbers, which are meaningless for a generated document.
-pub(crate) fn without_places(mistakes: &Diagnostics) -> Refusal {
-    let said = mistakes.iter().map(|mistake| {
-        let expected = mistake.expected.iter().map(|expected| format!("; expected {expected}"));
-        let meant = mistake.suggestion.iter().map(|meant| format!("; did you mean `{meant}`?"));
-        [mistake.message.clone()].into_iter().chain(expected).chain(meant).collect::<String>()
+pub(crate) fn without_positions(diagnostics: &Diagnostics) -> Refusal {
+    let messages = diagnostics.iter().map(|diagnostic| {
+        let expected = diagnostic.expected.iter().map(|expected| format!("; expected {expected}"));
+        let suggestion = diagnostic.suggestion.iter().map(|suggestion| format!("; did you mean `{suggestion}`?"));
+        [diagnostic.message.clone()].into_iter().chain(expected).chain(suggestion).collect::<String>()
     });
-    Refusal::invalid(said.collect::<Vec<_>>().join("\n"))
+    Refusal::invalid(messages.collect::<Vec<_>>().join("\n"))
 }

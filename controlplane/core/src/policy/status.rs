@@ -103,8 +103,8 @@ impl Known<'_> {
         if let PolicyObject::Drain(drain) = &stored.object {
             let since = drains_since(drain, stored, &(self.history)(key));
             let progress = progress(self.inputs, self.exported, self.set, drain, since, self.now);
-            let living = clusters.iter().filter(|cluster| !self.has_failed(&cluster.name));
-            conditions.push(drained(&drain.spec, &progress, &programmed(stored.revision, living, self.mismatches)));
+            let live = clusters.iter().filter(|cluster| !self.has_failed(&cluster.name));
+            conditions.push(drained(&drain.spec, &progress, &programmed(stored.revision, live, self.mismatches)));
             drain_status = Some(DrainStatus {
                 phase: progress.phase,
                 percent: progress.percent,
@@ -127,13 +127,13 @@ impl Known<'_> {
     }
 
     fn clusters(&self) -> Vec<ClusterStatus> {
-        let said = |name: &ClusterName| match self.inputs.remote.clusters.get(name) {
+        let reported = |name: &ClusterName| match self.inputs.remote.clusters.get(name) {
             _ if *name == self.inputs.cluster => (Some(self.set.revision), Some(self.nacked)),
-            Some(other) => (other.policy.map(|standing| standing.revision), other.nacked),
+            Some(other) => (other.policy.map(|status| status.revision), other.nacked),
             None => (None, None),
         };
         let status = |name: &ClusterName| {
-            let (revision, nacked) = said(name);
+            let (revision, nacked) = reported(name);
             let revision = revision.filter(|_| self.mismatches.get(name) != Some(&Mismatch::OtherGroup));
             ClusterStatus { name: name.clone(), revision, nacked }
         };
@@ -146,13 +146,13 @@ impl Known<'_> {
 
     /// The topology may have changed since the object was checked.
     fn unknown_names(&self, object: &PolicyObject) -> Option<Condition> {
-        let mistakes = parse(&object.key(), &object.to_yaml(), Some(&self.inputs.topology)).err()?;
-        let said: Vec<_> = mistakes.iter().map(|mistake| mistake.message.clone()).collect();
+        let diagnostics = parse(&object.key(), &object.to_yaml(), Some(&self.inputs.topology)).err()?;
+        let messages: Vec<_> = diagnostics.iter().map(|diagnostic| diagnostic.message.clone()).collect();
         Some(Condition {
             kind: "ResolvedRefs",
             status: "False",
             reason: "NotInTopology",
-            message: Some(said.join("; ")),
+            message: Some(messages.join("; ")),
         })
     }
 }
@@ -161,8 +161,8 @@ fn accepted(conflicts: &[Conflict]) -> Condition {
     if conflicts.is_empty() {
         return Condition { kind: "Accepted", status: "True", reason: "Accepted", message: None };
     }
-    let said: Vec<_> = conflicts.iter().map(conflict).collect();
-    Condition { kind: "Accepted", status: "False", reason: "Conflicted", message: Some(said.join("; ")) }
+    let messages: Vec<_> = conflicts.iter().map(conflict).collect();
+    Condition { kind: "Accepted", status: "False", reason: "Conflicted", message: Some(messages.join("; ")) }
 }
 
 /// Describes a conflict for a status message.
@@ -190,7 +190,7 @@ fn programmed<'a>(
         return condition("False", "Diverged", Some(different.join(", ")));
     }
     let behind: Vec<_> = clusters.clone().filter(|cluster| cluster.revision.is_some_and(|r| r < revision)).collect();
-    let unheard: Vec<_> = clusters.filter(|cluster| cluster.revision.is_none()).collect();
+    let unreported: Vec<_> = clusters.filter(|cluster| cluster.revision.is_none()).collect();
     if !behind.is_empty() {
         let at = |cluster: &&ClusterStatus| match cluster.revision {
             Some(revision) => format!("{} is at r{revision}", cluster.name),
@@ -199,8 +199,8 @@ fn programmed<'a>(
         let message = behind.iter().map(at).collect::<Vec<_>>().join(", ");
         return condition("False", "Pending", Some(message));
     }
-    if !unheard.is_empty() {
-        let names: Vec<_> = unheard.iter().map(|cluster| cluster.name.to_string()).collect();
+    if !unreported.is_empty() {
+        let names: Vec<_> = unreported.iter().map(|cluster| cluster.name.to_string()).collect();
         return condition("Unknown", "NotHeard", Some(format!("no status received from {}", names.join(", "))));
     }
     condition("True", "AllClusters", None)
@@ -270,13 +270,13 @@ spec:
         )
     }
 
-    /// The statuses of `texts`, written at revisions 1, 2, …, when `use1-b` reports `told` as its applied revision.
-    fn statuses(texts: &[String], told: Option<u64>) -> Vec<Value> {
-        statuses_while(Liveness::Fresh, texts, told)
+    /// The statuses of `texts`, written at revisions 1, 2, …, when `use1-b` has applied the revision `reported`.
+    fn statuses(texts: &[String], reported: Option<u64>) -> Vec<Value> {
+        statuses_while(Liveness::Fresh, texts, reported)
     }
 
     /// Like `statuses`, with `use1-b` in the state `liveness`.
-    fn statuses_while(liveness: Liveness, texts: &[String], told: Option<u64>) -> Vec<Value> {
+    fn statuses_while(liveness: Liveness, texts: &[String], reported: Option<u64>) -> Vec<Value> {
         let (topology, _) = Topology::parse("topology", TOPOLOGY).unwrap();
         let mut set = PolicySet::default();
         for text in texts {
@@ -300,10 +300,10 @@ spec:
             complete: true,
             version: (1, 1),
             topology_hash: None,
-            policy: told.map(|revision| PolicyStanding { revision, role: Role::Learner }),
+            policy: reported.map(|revision| PolicyStanding { revision, role: Role::Learner }),
             services: BTreeMap::new(),
             demand: BTreeMap::new(),
-            nacked: told.map(|_| 3),
+            nacked: reported.map(|_| 3),
         };
         let clusters = [(other.name.clone(), Arc::new(other))].into();
         let inputs = Inputs {
@@ -336,7 +336,7 @@ spec:
     }
 
     #[test]
-    fn what_everybody_has_is_programmed() {
+    fn a_revision_that_all_clusters_have_is_programmed() {
         let status = statuses(&[policy("a")], Some(1)).remove(0);
         assert_eq!(
             status,
@@ -354,7 +354,7 @@ spec:
     }
 
     #[test]
-    fn what_somebody_lacks_is_pending_and_what_nobody_said_is_unknown() {
+    fn a_missing_revision_is_pending_and_an_unreported_one_is_unknown() {
         let two = [policy("a"), drain("scope: {region: us-east}")];
         let [drain, policy] = &statuses(&two, Some(1))[..] else { panic!() };
         assert_eq!(condition(policy, "Programmed"), json!({"status": "True", "reason": "AllClusters"}));
@@ -382,14 +382,14 @@ spec:
     }
 
     #[test]
-    fn a_name_that_left_the_topology_is_told() {
+    fn a_name_that_left_the_topology_is_reported() {
         let status = statuses(&[drain("scope: {region: eu-west}")], Some(1)).remove(0);
         let wanted = json!({"status": "False", "reason": "NotInTopology", "message": "unknown region `eu-west`"});
         assert_eq!(condition(&status, "ResolvedRefs"), wanted);
     }
 
     #[test]
-    fn a_drain_says_how_far_it_is_and_whether_it_is_done() {
+    fn a_drain_reports_its_progress_and_whether_it_is_done() {
         for (spec, phase, percent, status, reason) in [
             ("", "Complete", 100, "True", "Drained"),
             ("percent: 50, ", "Complete", 50, "False", "Partial"),
@@ -407,10 +407,10 @@ spec:
 
     #[test]
     fn a_drain_is_done_only_once_every_cluster_is_known_to_have_it() {
-        for (told, status, message) in
+        for (reported, status, message) in
             [(Some(0), "False", "use1-b is at r0"), (None, "Unknown", "no status received from use1-b")]
         {
-            let found = statuses(&[drain("scope: {region: us-east}")], told).remove(0);
+            let found = statuses(&[drain("scope: {region: us-east}")], reported).remove(0);
             assert_eq!(found["phase"], "Complete");
             let wanted = json!({"status": status, "reason": "NotProgrammed", "message": message});
             assert_eq!(condition(&found, "Drained"), wanted);
@@ -419,8 +419,8 @@ spec:
 
     #[test]
     fn a_drain_does_not_wait_for_a_dead_cluster() {
-        for told in [Some(0), None] {
-            let found = statuses_while(Liveness::Failed, &[drain("scope: {region: us-east}")], told).remove(0);
+        for reported in [Some(0), None] {
+            let found = statuses_while(Liveness::Failed, &[drain("scope: {region: us-east}")], reported).remove(0);
             assert_ne!(condition(&found, "Programmed")["status"], "True");
             assert_eq!(condition(&found, "Drained"), json!({"status": "True", "reason": "Drained"}));
         }

@@ -31,15 +31,15 @@ pub fn marked(topology: &Topology) -> BTreeSet<ClusterName> {
 }
 
 /// What is wrong with this cluster's Raft member or with the voters, and the fix.
-pub fn trouble(standing: &Standing, topology: &Topology) -> Option<String> {
-    if let Some(why) = &standing.ended {
+pub fn trouble(status: &Standing, topology: &Topology) -> Option<String> {
+    if let Some(why) = &status.ended {
         return Some(WriteError::Ended { why: why.clone() }.to_string());
     }
     let marked: Vec<String> = marked(topology).iter().map(ToString::to_string).collect();
     if marked.is_empty() {
         return None;
     }
-    if standing.group.is_none() {
+    if status.group.is_none() {
         return Some(format!(
             "this cluster has not joined a Raft group, so it has no Drains or TrafficPolicies. The leader must be able \
              to reach it. A new group needs all voters ({}) running, with the same topology and no earlier group. If \
@@ -47,16 +47,16 @@ pub fn trouble(standing: &Standing, topology: &Topology) -> Option<String> {
             marked.join(", ")
         ));
     }
-    let count = |answers| standing.voters.iter().filter(|voter| voter.answers == answers).count();
-    let (all, replaced) = (standing.voters.len(), count(Answers::WithAnotherSeat));
+    let count = |answers| status.voters.iter().filter(|voter| voter.answers == answers).count();
+    let (all, replaced) = (status.voters.len(), count(Answers::WithAnotherSeat));
     // Changing the voters needs a quorum.
     if all > 0 && (all - replaced) * 2 <= all {
         return Some(format!(
             "{replaced} of {all} voters lost their data directory, so the quorum cannot return. Next: portolan policy recover"
         ));
     }
-    if all > 0 && standing.leader.is_none() && count(Answers::Yes) * 2 <= all {
-        let missing = standing.voters.iter().filter(|voter| voter.answers != Answers::Yes);
+    if all > 0 && status.leader.is_none() && count(Answers::Yes) * 2 <= all {
+        let missing = status.voters.iter().filter(|voter| voter.answers != Answers::Yes);
         let missing: Vec<&str> = missing.map(|voter| voter.cluster.as_str()).collect();
         return Some(format!(
             "unreachable Raft voters: {}. Bring them back; only if their data is lost for good, run \
@@ -64,7 +64,7 @@ pub fn trouble(standing: &Standing, topology: &Topology) -> Option<String> {
             missing.join(", ")
         ));
     }
-    let voters = standing.voters.iter().map(|voter| match voter.answers {
+    let voters = status.voters.iter().map(|voter| match voter.answers {
         Answers::WithAnotherSeat => format!("{} (data directory lost)", voter.cluster),
         Answers::Yes | Answers::No => voter.cluster.clone(),
     });
@@ -98,31 +98,31 @@ spec:
         - {name: c, controlPlane: {address: c.test}}
 ";
 
-    fn told(group: Option<&str>, voters: &[(&str, Answers)]) -> Option<String> {
+    fn problem(group: Option<&str>, voters: &[(&str, Answers)]) -> Option<String> {
         let (topology, _) = Topology::parse("topology.yaml", TOPOLOGY).unwrap();
         let voters = voters.iter().map(|&(cluster, answers)| Voter { cluster: cluster.to_owned(), answers });
-        let standing = Standing { group: group.map(str::to_owned), voters: voters.collect(), ..Standing::default() };
-        trouble(&standing, &topology)
+        let status = Standing { group: group.map(str::to_owned), voters: voters.collect(), ..Standing::default() };
+        trouble(&status, &topology)
     }
 
     #[test]
-    fn voters_other_than_the_topology_s_are_told_with_the_mend() {
-        assert_eq!(told(Some("g"), &[("a", Answers::Yes), ("b", Answers::Yes)]), None);
-        assert_eq!(told(Some("g"), &[]), None, "not known yet");
+    fn voters_that_differ_from_the_topology_are_reported_with_the_fix() {
+        assert_eq!(problem(Some("g"), &[("a", Answers::Yes), ("b", Answers::Yes)]), None);
+        assert_eq!(problem(Some("g"), &[]), None, "not known yet");
         let next = "Next: portolan policy voters --as-topology";
         assert_eq!(
-            told(Some("g"), &[("a", Answers::Yes)]),
+            problem(Some("g"), &[("a", Answers::Yes)]),
             Some(format!("the Raft voters are a, but the topology marks a, b. {next}"))
         );
         assert_eq!(
-            told(Some("g"), &[("a", Answers::WithAnotherSeat), ("b", Answers::Yes), ("c", Answers::Yes)]),
+            problem(Some("g"), &[("a", Answers::WithAnotherSeat), ("b", Answers::Yes), ("c", Answers::Yes)]),
             Some(format!("the Raft voters are a (data directory lost), b, c, but the topology marks a, b. {next}"))
         );
     }
 
     #[test]
     fn without_a_quorum_the_advice_is_a_command_that_works() {
-        let of = |a, b| told(Some("g"), &[("a", a), ("b", b), ("c", Answers::Yes)]).unwrap();
+        let of = |a, b| problem(Some("g"), &[("a", a), ("b", b), ("c", Answers::Yes)]).unwrap();
         assert!(of(Answers::WithAnotherSeat, Answers::WithAnotherSeat).ends_with("Next: portolan policy recover"));
         assert!(
             of(Answers::WithAnotherSeat, Answers::No).starts_with("unreachable Raft voters: a, b. Bring them back")
@@ -130,11 +130,14 @@ spec:
     }
 
     #[test]
-    fn a_control_plane_without_a_group_or_with_a_broken_disk_says_so() {
-        assert!(told(None, &[]).unwrap().contains("has not joined a Raft group"));
+    fn a_missing_group_or_a_broken_disk_is_reported() {
+        assert!(problem(None, &[]).unwrap().contains("has not joined a Raft group"));
         let (topology, _) = Topology::parse("topology.yaml", TOPOLOGY).unwrap();
         let broken = Standing { ended: Some("no space left".to_owned()), ..Standing::default() };
-        let said = trouble(&broken, &topology).unwrap();
-        assert!(said.contains("has stopped (no space left)") && said.ends_with("restart the control plane"), "{said}");
+        let message = trouble(&broken, &topology).unwrap();
+        assert!(
+            message.contains("has stopped (no space left)") && message.ends_with("restart the control plane"),
+            "{message}"
+        );
     }
 }

@@ -113,8 +113,8 @@ impl PolicyService {
             unforced.extend(drains(objects).filter(|drain| !drain.spec.force).cloned());
             let conflicts = conflicts(&after);
             for (key, conflict) in objects.iter().filter_map(|object| conflicts.get_key_value(&object.key())) {
-                let said = conflict.iter().map(status::conflict);
-                warnings.extend(said.map(|said| format!("{key} is Conflicted: {said}")));
+                let messages = conflict.iter().map(status::conflict);
+                warnings.extend(messages.map(|message| format!("{key} is Conflicted: {message}")));
             }
         }
         let unchanged = |key: &str| {
@@ -174,7 +174,7 @@ impl PolicyService {
         let inputs = self.catalog.snapshot();
         let abandoned = |owner: &Owner| match owner {
             Owner::Admin => false,
-            Owner::Kubernetes(cluster) => has_given_up(&inputs, cluster),
+            Owner::Kubernetes(cluster) => has_released(&inputs, cluster),
         };
         let keys = change.keys();
         let owners = keys.iter().filter_map(|key| set.objects.get(key)).map(|stored| &stored.owner);
@@ -186,15 +186,15 @@ impl PolicyService {
     /// Rejects Drains that would leave a service without ready endpoints. Forced Drains only get a warning.
     fn check_reach(&self, after: &PolicySet, objects: &[PolicyObject], now: Timestamp) -> Result<Vec<String>, Refusal> {
         let inputs = self.catalog.snapshot();
-        let (forced, careful): (Vec<&Drain>, Vec<&Drain>) = drains(objects).partition(|drain| drain.spec.force);
-        let refused = self.stranded(after, &careful, now);
+        let (forced, not_forced): (Vec<&Drain>, Vec<&Drain>) = drains(objects).partition(|drain| drain.spec.force);
+        let refused = self.stranded(after, &not_forced, now);
         if !refused.is_empty() {
             let services: Vec<String> = refused.keys().map(ToString::to_string).collect();
-            let error = format!("{}; use --force or `force: true` to drain anyway", left_nothing(&refused));
+            let error = format!("{}; use --force or `force: true` to drain anyway", stranded_message(&refused));
             return Err(Refusal::conflict("LeavesNothing", error).with("services", services));
         }
         let left = self.stranded(after, &forced, now);
-        let mut warnings: Vec<String> = (!left.is_empty()).then(|| left_nothing(&left)).into_iter().collect();
+        let mut warnings: Vec<String> = (!left.is_empty()).then(|| stranded_message(&left)).into_iter().collect();
         for drain in drains(objects) {
             let unknown = unknown_services(&inputs, &drain.spec);
             warnings.extend(unknown.iter().map(|service| format!("no cluster has a service {service}")));
@@ -224,7 +224,7 @@ impl PolicyService {
         let mut all = set.objects.iter().filter(|(_, it)| matches!(it.object, PolicyObject::Drain(_)));
         let (other, _) = all.find(|(_, stored)| between.contains(&stored.revision))?;
         let stranded = self.stranded(&set, &Vec::from_iter(drains), now);
-        let problem = (!stranded.is_empty()).then(|| left_nothing(&stranded))?;
+        let problem = (!stranded.is_empty()).then(|| stranded_message(&stranded))?;
         Some(format!("{other} was written at the same time, and with it {problem}; end one of them"))
     }
 
@@ -238,7 +238,7 @@ impl PolicyService {
 
 /// Whether `cluster` has stopped being a config cluster and knows it. A live cluster with a different topology may
 /// still act as one, and the two owners would take the objects from each other until their topologies match.
-fn has_given_up(inputs: &Inputs, cluster: &ClusterName) -> bool {
+fn has_released(inputs: &Inputs, cluster: &ClusterName) -> bool {
     let topology = &inputs.topology;
     let agrees = || match inputs.remote.clusters.get(cluster) {
         _ if *cluster == inputs.cluster => true,
@@ -255,7 +255,7 @@ fn drains(objects: &[PolicyObject]) -> impl Iterator<Item = &Drain> {
     })
 }
 
-fn left_nothing(stranded: &BTreeMap<ServiceId, String>) -> String {
+fn stranded_message(stranded: &BTreeMap<ServiceId, String>) -> String {
     let names: Vec<String> = stranded.values().cloned().collect();
     let which = if let [only] = names.as_slice() {
         only.clone()
@@ -332,11 +332,11 @@ fn check_size(command: &Command) -> Result<(), Refusal> {
 }
 
 fn owned(key: &str, owner: &Owner) -> Refusal {
-    let mend = match owner {
+    let fix = match owner {
         Owner::Admin => format!("release it with `portolan policy delete {key}`"),
         Owner::Kubernetes(_) => "change or delete the object there, with kubectl".to_owned(),
     };
-    let error = format!("{key} is owned by {owner} and can be changed only there: {mend}");
+    let error = format!("{key} is owned by {owner} and can be changed only there: {fix}");
     Refusal::conflict("Owned", error).with("key", key).with("owner", owner.to_string())
 }
 
@@ -361,19 +361,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_has_given_up_its_objects_once_it_knows_that_it_is_no_config_cluster() {
+    fn a_cluster_has_released_its_objects_once_it_knows_that_it_is_not_a_config_cluster() {
         let mut inputs = inputs(&["use1-b/a", "usw1-a/d"], &["usw1-a"]);
-        let gave_up = |inputs: &Inputs| {
+        let released = |inputs: &Inputs| {
             let names = ["use1-a", "use1-b", "euw1-a", "usw1-a", "gone"];
-            names.into_iter().filter(|name| has_given_up(inputs, &name.parse().unwrap())).collect::<Vec<_>>()
+            names.into_iter().filter(|name| has_released(inputs, &name.parse().unwrap())).collect::<Vec<_>>()
         };
         // The local cluster, a failed one, and one that is not in the topology.
-        assert_eq!(gave_up(&inputs), ["use1-a", "usw1-a", "gone"]);
+        assert_eq!(released(&inputs), ["use1-a", "usw1-a", "gone"]);
         let hash = Some(inputs.topology.hash);
         for other in Arc::make_mut(&mut inputs.remote).clusters.values_mut() {
             Arc::make_mut(other).topology_hash = hash;
         }
-        assert_eq!(gave_up(&inputs), ["use1-a", "use1-b", "usw1-a", "gone"]);
+        assert_eq!(released(&inputs), ["use1-a", "use1-b", "usw1-a", "gone"]);
     }
 
     #[test]

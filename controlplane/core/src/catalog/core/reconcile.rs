@@ -14,8 +14,8 @@ use xxhash_rust::xxh3::Xxh3Default;
 use super::Core;
 use crate::catalog::assemble::Waiting;
 use crate::catalog::backlog::Priority;
-use crate::catalog::horizon::Horizon;
 use crate::catalog::plans::Planned;
+use crate::catalog::standby_set::StandbySet;
 
 /// The time between two batches. Each has at least one service.
 const STEP: Duration = Duration::from_millis(500);
@@ -106,12 +106,12 @@ impl Core {
 
 /// How the `held` plan differs from a freshly computed one.
 fn compare(held: &Planned, fresh: &Planned) -> Option<&'static str> {
-    // The two may list different standby regions, because the horizon includes the regions in use.
+    // The two may list different standby regions, because the standby set includes the regions in use.
     let mut endpoints = fresh.served.endpoints.iter();
     let mut shares = fresh.paced.plan.priorities.iter().flatten();
-    let has_moved = |place: &PlannedLocality| {
-        let before = held.paced.plan.priorities.iter().flatten().find(|it| it.locality == place.locality);
-        (before.map_or(0.0, |before| before.share) - place.share).abs() > SHARE_TOLERANCE
+    let has_moved = |entry: &PlannedLocality| {
+        let before = held.paced.plan.priorities.iter().flatten().find(|it| it.locality == entry.locality);
+        (before.map_or(0.0, |before| before.share) - entry.share).abs() > SHARE_TOLERANCE
     };
     if held.served.policy != fresh.served.policy {
         Some("policy")
@@ -127,11 +127,11 @@ fn compare(held: &Planned, fresh: &Planned) -> Option<&'static str> {
 }
 
 /// A hash of everything in a target that reaches clients. Keeping the target itself would double a plan's memory.
-pub(super) fn digest(target: &Plan, horizon: &Horizon) -> u64 {
+pub(super) fn digest(target: &Plan, standby_set: &StandbySet) -> u64 {
     let mut hasher = Xxh3Default::new();
-    horizon.hash(&mut hasher);
-    for (priority, places) in target.priorities.iter().enumerate() {
-        for PlannedLocality { locality, route, weight, share, ready, total, unhealthy, .. } in places {
+    standby_set.hash(&mut hasher);
+    for (priority, entries) in target.priorities.iter().enumerate() {
+        for PlannedLocality { locality, route, weight, share, ready, total, unhealthy, .. } in entries {
             let direct = *route == Route::Direct;
             (priority, locality, direct, weight, share.to_bits(), ready, total, unhealthy).hash(&mut hasher);
         }
@@ -206,8 +206,8 @@ mod tests {
     #[test]
     fn a_lost_timer_is_repaired() {
         let served = repaired(|world| {
-            world.facts("east-b", "a.shop", &[("e1", &["10.1.0.1:80!"])]);
-            world.facts("east-b", "a.shop", &[("e1", &["10.1.0.1:80"])]);
+            world.gossip("east-b", "a.shop", &[("e1", &["10.1.0.1:80!"])]);
+            world.gossip("east-b", "a.shop", &[("e1", &["10.1.0.1:80"])]);
             world.wait(Duration::from_secs(40));
             world.now += Duration::from_secs(300);
             assert_eq!(world.core.plans.take_due(world.now).len(), 1);

@@ -50,11 +50,14 @@ impl<'a> RemotePort<'a> {
             listed.total = listed.total.checked_sub(u32::try_from(removed).ok()?).filter(|total| *total > 0)?;
             let gossiped = self.service.zones.get(zone);
             let bound = gossiped.filter(|_| self.number == self.first || self.is_loss_unlisted(zone));
-            let endpoints = bound.map_or(listed, |fact| fewer(fact.endpoints, listed));
-            let capacity = gossiped.filter(|fact| fact.endpoints.ready_weight > 0).and_then(|fact| {
-                Some(fact.capacity? * endpoints.ready_weight as f64 / fact.endpoints.ready_weight as f64)
+            let endpoints = bound.map_or(listed, |gossip| fewer(gossip.endpoints, listed));
+            let capacity = gossiped.filter(|gossip| gossip.endpoints.ready_weight > 0).and_then(|gossip| {
+                Some(gossip.capacity? * endpoints.ready_weight as f64 / gossip.endpoints.ready_weight as f64)
             });
-            Some((zone.clone(), Fact { endpoints, capacity, recovering: gossiped.and_then(|fact| fact.recovering) }))
+            Some((
+                zone.clone(),
+                Fact { endpoints, capacity, recovering: gossiped.and_then(|gossip| gossip.recovering) },
+            ))
         });
         Cow::Owned(zones.collect())
     }
@@ -66,7 +69,7 @@ impl<'a> RemotePort<'a> {
     }
 
     fn is_lost(&self, zone: &Option<ZoneName>) -> bool {
-        self.service.zones.get(zone).is_some_and(|fact| fact.endpoints.total > 0 && fact.endpoints.ready == 0)
+        self.service.zones.get(zone).is_some_and(|gossip| gossip.endpoints.total > 0 && gossip.endpoints.ready == 0)
     }
 
     /// The first port, if its list is needed to determine whether a gossiped loss affects this port.
@@ -83,7 +86,7 @@ impl<'a> RemotePort<'a> {
     /// Whether the list is needed even if no plan uses the cluster, because gossip alone may be wrong about whether the
     /// port has a ready endpoint.
     pub(in crate::catalog) fn needs_list(&self) -> bool {
-        if self.service.zones.values().any(|fact| fact.endpoints.ready > 0) {
+        if self.service.zones.values().any(|gossip| gossip.endpoints.ready > 0) {
             self.list.is_some_and(|list| !list.endpoints.iter().any(|(zone, _)| has_ready(list, zone)))
         } else {
             self.number != self.first

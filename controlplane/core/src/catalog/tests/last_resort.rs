@@ -10,7 +10,7 @@ fn the_first_answer_waits_for_the_list_that_has_ready_endpoints() {
     for own in ["10.0.0.1:80!", "10.0.0.1:80~"] {
         let mut world = World::new();
         world.local("a.shop", &[("e1", &[own])]);
-        world.facts("west-a", "a.shop", WEST);
+        world.gossip("west-a", "a.shop", WEST);
         let answer = world.watch(query("a.shop", "e1/east-a"));
         assert_eq!(shown(&answer.borrow()), ["?"]);
         world.list("west-a", "a.shop", list(zones(WEST)));
@@ -33,7 +33,7 @@ fn the_first_answer_waits_for_the_list_that_takes_over_from_a_drained_cluster() 
 fn the_first_answer_after_a_start_waits_for_the_other_clusters() {
     let mut world = World::new();
     world.local("a.shop", &[("e1", &["10.0.0.1:80!"])]);
-    world.told("west-a", |west| west.complete = false);
+    world.update_remote("west-a", |west| west.complete = false);
     world.restart();
     let answer = world.watch(query("a.shop", "e1/east-a"));
     assert_eq!(shown(&answer.borrow()), ["?"]);
@@ -46,8 +46,8 @@ fn the_wait_is_short_and_does_not_apply_to_a_failed_cluster() {
     for (liveness, wait) in [(Liveness::Fresh, FIRST_ANSWER), (Liveness::Failed, Duration::ZERO)] {
         let mut world = World::new();
         world.local("a.shop", &[("e1", &["10.0.0.1:80~"])]);
-        world.facts("west-a", "a.shop", WEST);
-        world.told("west-a", |west| west.liveness = liveness);
+        world.gossip("west-a", "a.shop", WEST);
+        world.update_remote("west-a", |west| west.liveness = liveness);
         let answer = world.watch(query("a.shop", "e1/east-a"));
         world.wait(wait);
         assert_eq!(shown(&answer.borrow()), ["0 e1/east-a 100% 10.0.0.1:80"]);
@@ -73,7 +73,7 @@ fn terminating_endpoints_take_calls_only_while_none_is_ready() {
     assert_eq!(shown(&answer.borrow()), ["0 w1/west-a 100% 10.2.0.1:80", "1 e1/east-a 0% 10.0.0.1:80! 10.0.0.2:80!"]);
     let local = Query { scope: NameScope::Cluster, ..query("a.shop", "e1/east-a") };
     assert_eq!(world.shown(local), ["0 e1/east-a 100% 10.0.0.1:80 10.0.0.2:80!"]);
-    world.told("west-a", |west| west.liveness = Liveness::Failed);
+    world.update_remote("west-a", |west| west.liveness = Liveness::Failed);
     assert_eq!(shown(&answer.borrow())[0], "0 e1/east-a 100% 10.0.0.1:80 10.0.0.2:80!");
 }
 

@@ -38,7 +38,7 @@ fn streams(world: &World) -> (Slots, Streams) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_reach_whoever_watches_and_plans_outlive_the_process() {
+async fn changes_reach_watchers_and_plans_outlive_the_process() {
     let mut world = World::new();
     world.local("a.shop", &[("e1", &["10.0.0.1:80"])]);
     let disk = Arc::new(MemoryDisk::default());
@@ -51,7 +51,7 @@ async fn changes_reach_whoever_watches_and_plans_outlive_the_process() {
     let mut answer = catalog.subscribe(query("a.shop", "e1/east-a"));
     assert_eq!(shown(&answer.borrow_and_update()), ["0 e1/east-a 100% 10.0.0.1:80"]);
 
-    world.facts("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
+    world.gossip("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
     slots.remote.send_replace(world.inputs.remote.clone());
     let mut wanted = catalog.wanted();
     wanted.wait_for(|wanted| wanted.len() == 1).await.unwrap();
@@ -114,7 +114,7 @@ async fn a_change_that_is_never_announced_is_served_within_a_minute_and_counted(
 }
 
 #[test]
-fn a_record_that_cannot_be_understood_is_said_to_be_so() {
+fn an_unreadable_record_is_reported() {
     for record in [&b"{"[..], b"{\"format\": 9, \"plans\": 7}", b"{\"format\": 1}", b"\xff"] {
         let disk = MemoryDisk::default();
         disk.write("plans", record).unwrap();

@@ -23,7 +23,7 @@ fn seconds(seconds: u64) -> Duration {
 }
 
 #[test]
-fn the_own_zone_serves_and_the_rest_stands_by() {
+fn the_local_zone_serves_and_the_rest_are_standbys() {
     let mut world = World::new();
     world.local("a.shop", &[("e1", &["10.0.0.1:80"]), ("e2", &["10.0.0.2:80"])]);
     world.remote("east-b", "a.shop", &[("e1", &["10.1.0.1:80"])]);
@@ -40,14 +40,14 @@ fn the_own_zone_serves_and_the_rest_stands_by() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_recovery_is_as_old_for_whoever_asks_late() {
+async fn a_recovery_has_the_same_age_for_a_late_client() {
     let mut world = World::new();
     world.remote("east-b", "a.shop", &[("e1", &["10.1.0.1:80"])]);
     world.remote("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
     let back = tokio::time::Instant::now();
-    world.told("east-b", |told| {
-        let facts = told.services.values_mut().flat_map(|service| service.zones.values_mut());
-        facts.for_each(|fact| fact.recovering = Some(back));
+    world.update_remote("east-b", |remote| {
+        let states = remote.services.values_mut().flat_map(|service| service.zones.values_mut());
+        states.for_each(|state| state.recovering = Some(back));
     });
     // The hold-down and half of the ramp have passed.
     tokio::time::advance(seconds(61)).await;
@@ -72,28 +72,28 @@ fn a_port_is_named_by_number_name_or_not_at_all() {
 }
 
 #[test]
-fn absence_is_said_only_when_it_is_known() {
+fn absence_is_reported_only_when_it_is_known() {
     let mut world = World::new();
-    world.told("west-a", |told| told.complete = false);
+    world.update_remote("west-a", |remote| remote.complete = false);
     world.restart();
     let answer = world.watch(query("b.shop", "e1/east-a"));
     assert_eq!(shown(&answer.borrow()), ["?"]);
     world.wait(SETTLE - seconds(1));
     assert_eq!(shown(&answer.borrow()), ["?"]);
-    world.told("west-a", |told| told.complete = true);
+    world.update_remote("west-a", |remote| remote.complete = true);
     assert_eq!(shown(&answer.borrow()), ["-"]);
 
-    world.told("west-a", |told| told.complete = false);
+    world.update_remote("west-a", |remote| remote.complete = false);
     world.restart();
     let answer = world.watch(query("b.shop", "e1/east-a"));
-    world.told("west-a", |told| told.liveness = Liveness::Failed);
+    world.update_remote("west-a", |remote| remote.liveness = Liveness::Failed);
     assert_eq!(shown(&answer.borrow()), ["-"], "a dead cluster is not waited for");
 }
 
 #[test]
 fn after_settle_what_is_not_known_is_absent_unless_our_own_source_is_not_synced() {
     let mut world = World::new();
-    world.told("west-a", |told| told.complete = false);
+    world.update_remote("west-a", |remote| remote.complete = false);
     world.own_synced(false);
     world.restart();
     let answer = world.watch(query("b.shop", "e1/east-a"));
@@ -138,7 +138,7 @@ fn without_policy_nothing_is_called_absent_before_settle() {
 fn a_remote_locality_is_served_once_its_list_is_here() {
     let mut world = World::new();
     world.local("a.shop", &[("e1", &["10.0.0.1:80"])]);
-    world.facts("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
+    world.gossip("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
     let answer = world.watch(query("a.shop", "e1/east-a"));
     assert_eq!(shown(&answer.borrow()), ["0 e1/east-a 100% 10.0.0.1:80"]);
     assert_eq!(world.wanted(), [port("a.shop")].into());
@@ -151,7 +151,7 @@ fn a_remote_locality_is_served_once_its_list_is_here() {
 #[test]
 fn a_service_that_is_only_elsewhere_is_waited_for() {
     let mut world = World::new();
-    world.facts("west-a", "b.shop", &[("w1", &["10.2.0.1:80"])]);
+    world.gossip("west-a", "b.shop", &[("w1", &["10.2.0.1:80"])]);
     let answer = world.watch(query("b.shop", "e1/east-a"));
     assert_eq!(shown(&answer.borrow()), ["?"]);
     assert_eq!(world.wanted(), [port("b.shop")].into());
@@ -159,17 +159,17 @@ fn a_service_that_is_only_elsewhere_is_waited_for() {
     assert_eq!(shown(&answer.borrow()), ["0 w1/west-a 100% 10.2.0.1:80"]);
 
     let mut world = World::new();
-    world.facts("west-a", "b.shop", &[("w1", &["10.2.0.1:80"])]);
+    world.gossip("west-a", "b.shop", &[("w1", &["10.2.0.1:80"])]);
     let answer = world.watch(query("b.shop", "e1/east-a"));
     world.wait(SETTLE);
     assert_eq!(shown(&answer.borrow()), Vec::<String>::new(), "it exists, and nothing of it can be reached");
 }
 
 #[test]
-fn who_asks_later_for_what_is_not_here_waits_no_longer_than_the_first() {
+fn a_later_query_for_a_missing_list_waits_no_longer_than_the_first() {
     let mut world = World::new();
     world.wait(SETTLE * 2);
-    world.facts("west-a", "b.shop", &[("w1", &["10.2.0.1:80"])]);
+    world.gossip("west-a", "b.shop", &[("w1", &["10.2.0.1:80"])]);
     let by_number = |client| Query { port: PortRef::Number(80), ..query("b.shop", client) };
     let mut answers = vec![world.watch(query("b.shop", "e1/east-a"))];
     world.wait(SETTLE - seconds(1));
@@ -191,9 +191,9 @@ fn who_asks_later_for_what_is_not_here_waits_no_longer_than_the_first() {
 fn lists_outlive_a_restart_during_a_partition() {
     let mut world = World::new();
     world.list("west-a", "b.shop", list(zones(&[("w1", &["10.2.0.1:80"])])));
-    world.told("west-a", |told| {
-        told.complete = false;
-        told.liveness = Liveness::Suspect;
+    world.update_remote("west-a", |remote| {
+        remote.complete = false;
+        remote.liveness = Liveness::Suspect;
     });
     world.restart();
     let answer = world.watch(query("b.shop", "e1/east-a"));
@@ -201,7 +201,7 @@ fn lists_outlive_a_restart_during_a_partition() {
     world.wait(SETTLE * 10);
     assert_eq!(shown(&answer.borrow()), ["0 w1/west-a 100% 10.2.0.1:80"]);
     // The catalog serves a list until the federation empties it, even if gossip omits the service.
-    world.told("west-a", |told| told.complete = true);
+    world.update_remote("west-a", |remote| remote.complete = true);
     assert_eq!(shown(&answer.borrow()), ["0 w1/west-a 100% 10.2.0.1:80"]);
     world.list("west-a", "b.shop", list(zones(&[])));
     assert_eq!(shown(&answer.borrow()), ["-"]);
@@ -210,14 +210,14 @@ fn lists_outlive_a_restart_during_a_partition() {
 #[test]
 fn a_last_resort_is_served_last_and_weighs_on_nothing() {
     let mut world = World::new();
-    world.facts("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
+    world.gossip("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
     world.list("west-a", "a.shop", list(zones(&[("w1", &["10.2.0.1:80", "10.2.0.2:80!", "10.2.0.3:80!"])])));
     world.local("a.shop", &[("e1", &["10.0.0.1:80"])]);
     let served = world::present(&world.watch(query("a.shop", "w1/west-a")).borrow());
     let planned = &served.plan.priorities[0][0];
     assert_eq!((&planned.locality, planned.ready, planned.total, planned.share), (&place("w1/west-a"), 1, 1, 1.0));
     // A locality with only last-resort endpoints has the lowest priority and gets no calls.
-    world.told("west-a", |told| told.services.clear());
+    world.update_remote("west-a", |remote| remote.services.clear());
     world.list("west-a", "a.shop", list(zones(&[("w1", &["10.2.0.2:80!", "10.2.0.3:80!"])])));
     let answer = world.watch(query("a.shop", "w1/west-a"));
     assert_eq!(shown(&answer.borrow()), ["0 e1/east-a 100% 10.0.0.1:80", "1 w1/west-a 0% 10.2.0.2:80! 10.2.0.3:80!"]);
@@ -225,12 +225,12 @@ fn a_last_resort_is_served_last_and_weighs_on_nothing() {
 }
 
 #[test]
-fn a_place_that_grows_does_not_look_half_dead_while_its_list_travels() {
+fn a_growing_locality_does_not_look_unhealthy_before_its_list_arrives() {
     let mut world = World::new();
     world.remote("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
     world.local("a.shop", &[("e1", &["10.0.0.1:80"])]);
     let answer = world.watch(query("a.shop", "w1/west-a"));
-    world.facts("west-a", "a.shop", &[("w1", &["10.2.0.1:80", "10.2.0.2:80", "10.2.0.3:80", "10.2.0.4:80"])]);
+    world.gossip("west-a", "a.shop", &[("w1", &["10.2.0.1:80", "10.2.0.2:80", "10.2.0.3:80", "10.2.0.4:80"])]);
     assert_eq!(shown(&answer.borrow())[0], "0 w1/west-a 100% 10.2.0.1:80");
 }
 
@@ -244,9 +244,9 @@ fn an_address_in_two_clusters_stays_with_the_nearer() {
         world.shown(query("a.shop", "e1/east-a")),
         ["0 e1/east-a 100% 10.0.0.1:80", "1 e2/east-a 0% 10.0.0.2:80", "2 w1/west-a 0% 10.2.0.1:80"]
     );
-    let told = &world.core.duplicates()[&service("a.shop")];
-    let told: Vec<_> = told.iter().map(|it| format!("{} {} {}", it.address, it.kept, it.dropped)).collect();
-    assert_eq!(told, ["10.0.0.1:80 e1/east-a e1/east-b", "10.0.0.1:80 e1/east-a w1/west-a"]);
+    let duplicates = &world.core.duplicates()[&service("a.shop")];
+    let duplicates: Vec<_> = duplicates.iter().map(|it| format!("{} {} {}", it.address, it.kept, it.dropped)).collect();
+    assert_eq!(duplicates, ["10.0.0.1:80 e1/east-a e1/east-b", "10.0.0.1:80 e1/east-a w1/west-a"]);
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn a_cluster_local_name_stays_in_the_clients_cluster() {
 #[test]
 fn another_network_is_reached_through_its_gateways() {
     let mut world = World::new();
-    world.facts("far-a", "a.shop", &[("f1", &["192.168.0.1:80", "192.168.0.2:80!"])]);
+    world.gossip("far-a", "a.shop", &[("f1", &["192.168.0.1:80", "192.168.0.2:80!"])]);
     assert_eq!(world.shown(query("a.shop", "e1/east-a")), ["0 far/far-a 100% 203.0.113.1:15443"]);
     // Clients in far-a get its pods directly. east-a has no gateway, so they have no route to it.
     world.local("a.shop", &[("e1", &["10.0.0.1:80"])]);
@@ -277,7 +277,7 @@ fn another_network_is_reached_through_its_gateways() {
 fn a_gateway_that_does_not_resolve_is_waited_for() {
     let mut world = World::new();
     let resolved = std::mem::take(&mut world.inputs.gateways);
-    world.facts("far-a", "a.shop", &[("f1", &["192.168.0.1:80"])]);
+    world.gossip("far-a", "a.shop", &[("f1", &["192.168.0.1:80"])]);
     let answer = world.watch(query("a.shop", "e1/east-a"));
     assert_eq!(shown(&answer.borrow()), ["?"]);
     world.inputs.gateways = resolved;
@@ -286,13 +286,13 @@ fn a_gateway_that_does_not_resolve_is_waited_for() {
 }
 
 #[test]
-fn a_fact_tells_of_a_failure_before_the_list_does() {
+fn gossip_reports_a_failure_before_the_list_does() {
     let mut world = World::new();
     world.remote("east-b", "a.shop", &[("e1", &["10.1.0.1:80"])]);
     world.remote("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
     let answer = world.watch(query("a.shop", "e1/east-a"));
     assert_eq!(shown(&answer.borrow())[0], "0 e1/east-b 100% 10.1.0.1:80");
-    world.facts("east-b", "a.shop", &[("e1", &["10.1.0.1:80!"])]);
+    world.gossip("east-b", "a.shop", &[("e1", &["10.1.0.1:80!"])]);
     assert_eq!(shown(&answer.borrow())[0], "0 w1/west-a 100% 10.2.0.1:80");
 }
 
@@ -310,9 +310,9 @@ fn what_does_not_concern_a_service_is_not_answered_again() {
 }
 
 #[test]
-fn what_nobody_asks_any_more_is_let_go() {
+fn unwatched_queries_are_released() {
     let mut world = World::new();
-    world.facts("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
+    world.gossip("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
     let answer = world.watch(query("a.shop", "e1/east-a"));
     world.wait(seconds(60));
     assert_eq!(world.wanted(), [port("a.shop")].into());
@@ -433,9 +433,9 @@ fn a_drain_ends_although_the_clock_is_set_back_just_after_its_end_time() {
 }
 
 #[test]
-fn explain_shows_what_a_client_would_get_before_anybody_asks() {
+fn explain_shows_what_a_client_would_get_before_any_subscribes() {
     let mut world = World::new();
-    world.facts("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
+    world.gossip("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
     let explained = world.core.explain(&query("a.shop", "e1/east-a"), world.now).unwrap();
     assert!(!explained.watched);
     assert_eq!(explained.plan.priorities[0][0].locality, place("w1/west-a"));
@@ -462,7 +462,7 @@ fn endpoints_that_did_not_change_are_the_same_allocation() {
     let before = world::present(&answer.borrow());
     world.local("a.shop", &[("e1", &["10.0.0.1:80"]), ("e2", &["10.0.0.2:80", "10.0.0.3:80"])]);
     let after = world::present(&answer.borrow());
-    let same = |place: &Locality| std::sync::Arc::ptr_eq(&before.endpoints[place], &after.endpoints[place]);
+    let same = |locality: &Locality| std::sync::Arc::ptr_eq(&before.endpoints[locality], &after.endpoints[locality]);
     assert!(same(&place("e1/east-a")));
     assert!(!same(&place("e2/east-a")));
     assert_eq!(after.endpoints[&place("e2/east-a")][1], endpoint("10.0.0.3:80"));
@@ -488,7 +488,7 @@ fn a_policy_of_a_port_holds_for_that_port_wherever_it_is_known_from() {
 }
 
 #[test]
-fn a_service_says_how_its_endpoints_warm_up_where_no_policy_does() {
+fn a_service_sets_its_warm_up_where_no_policy_does() {
     let mut world = World::new();
     world.local("a.shop", &[("e1", &["10.0.0.1:80"])]);
     let answer = world.watch(query("a.shop", "e1/east-a"));

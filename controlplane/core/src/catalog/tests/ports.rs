@@ -5,7 +5,7 @@ use std::sync::Arc;
 use portolan_topology::names::ServicePort;
 use portolan_topology::service::{EndpointsByZone, LocalService, Port};
 
-use super::world::{cluster, facts, local_service};
+use super::world::{cluster, local_service, remote_service};
 use super::*;
 use crate::catalog::details::Details;
 use crate::catalog::{PlanKey, notes};
@@ -30,9 +30,9 @@ fn world(east: &str, west: &str) -> World {
         let key = (cluster("west-a"), ServicePort { service: service("a.shop"), port: number });
         Arc::make_mut(&mut world.inputs.remote).lists.insert(key, Arc::new(list(endpoints)));
     }
-    let mut facts = facts(&zones(&[("w1", &["10.2.0.1:1"])]));
-    facts.ports = ports(west);
-    world.told("west-a", |west| drop(west.services.insert(service("a.shop"), facts)));
+    let mut gossiped = remote_service(&zones(&[("w1", &["10.2.0.1:1"])]));
+    gossiped.ports = ports(west);
+    world.update_remote("west-a", |west| drop(west.services.insert(service("a.shop"), gossiped)));
     world
 }
 
@@ -96,13 +96,13 @@ impl Uneven {
         let zone = if owner == "far-a" { "f1" } else { "w1" };
         let in_zone = |all: &[&str]| if all.is_empty() { zones(&[]) } else { zones(&[(zone, all)]) };
         let lists = [(80, in_zone(endpoints[0])), (90, in_zone(endpoints[1]))];
-        let mut facts = facts(&lists[usize::from(counted == 90)].1);
-        facts.ports = ports("admin:80 grpc:90");
-        for fact in facts.zones.values_mut() {
-            fact.capacity = Some(100.0 * f64::from(fact.endpoints.ready));
+        let mut gossiped = remote_service(&lists[usize::from(counted == 90)].1);
+        gossiped.ports = ports("admin:80 grpc:90");
+        for state in gossiped.zones.values_mut() {
+            state.capacity = Some(100.0 * f64::from(state.endpoints.ready));
         }
         let mut world = World::new();
-        world.told(owner, |told| drop(told.services.insert(service("a.shop"), facts)));
+        world.update_remote(owner, |remote| drop(remote.services.insert(service("a.shop"), gossiped)));
         Self { world, owner, lists }
     }
 

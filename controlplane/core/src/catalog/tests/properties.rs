@@ -22,7 +22,7 @@ type Borrowed<'a> = [(&'a str, &'a [&'a str])];
 #[derive(Debug, Clone)]
 enum Event {
     Local(InZones),
-    Facts(&'static str, InZones),
+    Gossip(&'static str, InZones),
     List(&'static str, bool, InZones),
     Liveness(&'static str, Liveness, bool),
     Wait(u64),
@@ -59,7 +59,7 @@ fn event() -> impl Strategy<Value = Event> {
         select(vec![Liveness::Fresh, Liveness::Suspect, Liveness::Stale, Liveness::Failed, Liveness::Isolated]);
     prop_oneof![
         in_zones(&["e1", "e2"]).prop_map(Event::Local),
-        other().prop_map(|(cluster, zones)| Event::Facts(cluster, zones)),
+        other().prop_map(|(cluster, zones)| Event::Gossip(cluster, zones)),
         (other(), any::<bool>()).prop_map(|((cluster, zones), synced)| Event::List(cluster, synced, zones)),
         (other(), liveness, any::<bool>())
             .prop_map(|((cluster, _), state, complete)| Event::Liveness(cluster, state, complete)),
@@ -88,13 +88,13 @@ fn apply(world: &mut World, event: Event) {
     };
     match event {
         Event::Local(of) => all(&of, &mut |of| world.local("a.shop", of)),
-        Event::Facts(cluster, of) => all(&of, &mut |of| world.facts(cluster, "a.shop", of)),
+        Event::Gossip(cluster, of) => all(&of, &mut |of| world.gossip(cluster, "a.shop", of)),
         Event::List(cluster, synced, of) => {
             all(&of, &mut |of| world.list(cluster, "a.shop", RemoteList { synced, ..list(zones(of)) }));
         }
-        Event::Liveness(cluster, state, complete) => world.told(cluster, |told| {
-            told.liveness = state;
-            told.complete = complete;
+        Event::Liveness(cluster, state, complete) => world.update_remote(cluster, |remote| {
+            remote.liveness = state;
+            remote.complete = complete;
         }),
         Event::Wait(time) => world.wait(seconds(time)),
     }

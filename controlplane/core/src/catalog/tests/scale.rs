@@ -15,7 +15,8 @@ use portolan_topology::view::Liveness;
 use tokio::sync::watch;
 
 use super::world::{
-    START, World, cluster, endpoint, facts, list, local_service, port, present, query, service, shown, silent, zones,
+    START, World, cluster, endpoint, list, local_service, port, present, query, remote_service, service, shown, silent,
+    zones,
 };
 use crate::catalog::core::{Core, timestamp};
 use crate::catalog::memory;
@@ -37,7 +38,7 @@ fn large() -> (World, Vec<watch::Receiver<Served>>) {
         local.services.insert(service(&name), Arc::new(local_service(&name, here.clone())));
         Arc::make_mut(remote.clusters.get_mut(&cluster("west-a")).unwrap())
             .services
-            .insert(service(&name), facts(&there));
+            .insert(service(&name), remote_service(&there));
         remote.lists.insert((cluster("west-a"), port(&name)), Arc::new(list(there.clone())));
     }
     world.inputs.policy = Some(Arc::default());
@@ -82,7 +83,7 @@ fn a_change_plans_only_the_services_that_it_concerns() {
     set_timeout(&mut world, Some(3), 7);
     assert_eq!(replans(&mut world, World::apply), 1);
     assert_eq!(present(&answers[3].borrow()).policy.timeout, Some(Duration::from_secs(7)));
-    assert_eq!(replans(&mut world, |world| world.told("west-a", |west| west.liveness = Liveness::Suspect)), 0);
+    assert_eq!(replans(&mut world, |world| world.update_remote("west-a", |west| west.liveness = Liveness::Suspect)), 0);
 
     let mut restarted = list(zones(&[("w1", &["10.2.0.1:80"])]));
     restarted.version = (2, 1);
@@ -144,8 +145,8 @@ fn cost_of_reconciliation() {
     for name in (0..1000).map(name) {
         local.services.insert(service(&name), Arc::new(local_service(&name, pods(0, &["e1", "e2"]))));
         for (other, pods) in [("east-b", pods(1, &["e1", "e2"])), ("west-a", pods(2, &["w1"]))] {
-            let told = Arc::make_mut(remote.clusters.get_mut(&cluster(other)).unwrap());
-            told.services.insert(service(&name), facts(&pods));
+            let state = Arc::make_mut(remote.clusters.get_mut(&cluster(other)).unwrap());
+            state.services.insert(service(&name), remote_service(&pods));
             remote.lists.insert((cluster(other), port(&name)), Arc::new(list(pods)));
         }
     }
@@ -185,7 +186,7 @@ fn many_regions() -> World {
         names().map(|it| (cluster(&it), Arc::new(silent(&it)))).collect();
     world.core = Core::new(world.inputs.clone(), HashMap::new(), world.now);
     world.local("a.shop", &[("e1", &["10.0.0.1:80"])]);
-    names().zip(1..).for_each(|(it, number)| world.facts(&it, "a.shop", &[(&it, &[&format!("10.{number}.0.1:80")])]));
+    names().zip(1..).for_each(|(it, number)| world.gossip(&it, "a.shop", &[(&it, &[&format!("10.{number}.0.1:80")])]));
     world
 }
 
@@ -214,7 +215,7 @@ fn standby_regions_are_bounded_and_widen_when_they_are_used_or_too_small() {
 
     world.local("a.shop", &[("e1", &["10.0.0.1:80!"])]);
     for failed in ["r20", "r02"] {
-        world.told(failed, |told| told.liveness = Liveness::Failed);
+        world.update_remote(failed, |state| state.liveness = Liveness::Failed);
     }
     assert_eq!(fetch(&mut world, &answer), "r01 r03 r04 east r20");
 }

@@ -61,7 +61,7 @@ fn a_new_endpoint_is_left_out_and_then_its_zone_counts_it_by_its_warm_up() {
 }
 
 #[test]
-fn a_service_that_goes_while_it_warms_up_wakes_nobody_any_more() {
+fn a_service_deleted_during_warm_up_leaves_no_timer() {
     let mut world = world();
     let answer = world.watch(query("a.shop", "e1/east-a"));
     world.local("a.shop", &[("e1", &["10.0.0.1:80", "10.0.0.3:80"]), ("e2", &["10.0.0.2:80"])]);
@@ -94,7 +94,7 @@ fn at_most_half_of_a_zone_is_held() {
 }
 
 #[test]
-fn what_was_there_before_somebody_looked_is_not_new() {
+fn endpoints_that_predate_the_first_watch_are_not_new() {
     let mut world = world();
     world.restart();
     let whole = ["0 e1/east-a 50% 10.0.0.1:80", "0 e2/east-a 50% 10.0.0.2:80"];
@@ -111,7 +111,7 @@ fn what_was_there_before_somebody_looked_is_not_new() {
 }
 
 #[test]
-fn who_was_new_goes_with_the_list_that_nobody_wants() {
+fn arrivals_are_dropped_with_an_unwanted_list() {
     let mut world = world();
     let both: (&str, &[&str]) = ("e1", &["10.1.0.1:80", "10.1.0.2:80"]);
     world.remote("east-b", "a.shop", &[("e1", &["10.1.0.1:80"])]);
@@ -143,7 +143,7 @@ fn an_endpoint_that_was_ready_once_is_not_held_again_and_one_that_never_was_is()
 }
 
 #[test]
-fn new_endpoints_serve_where_nobody_else_is_left_to() {
+fn new_endpoints_serve_when_no_others_are_left() {
     let mut world = world();
     let answer = world.watch(query("a.shop", "e1/east-a"));
     world.local("a.shop", &[("e1", &["10.0.0.1:80", "10.0.0.3:80"])]);

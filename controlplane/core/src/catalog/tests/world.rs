@@ -110,11 +110,11 @@ pub(in crate::catalog) fn silent(name: &str) -> RemoteCluster {
 }
 
 /// The gossiped state that matches an endpoint list.
-pub(in crate::catalog) fn facts(endpoints: &EndpointsByZone) -> RemoteService {
-    let fact = |endpoints: &Vec<Endpoint>| Fact { endpoints: EndpointCounts::of(endpoints), ..Fact::default() };
+pub(in crate::catalog) fn remote_service(endpoints: &EndpointsByZone) -> RemoteService {
+    let zone_state = |endpoints: &Vec<Endpoint>| Fact { endpoints: EndpointCounts::of(endpoints), ..Fact::default() };
     RemoteService {
         ports: vec![Port { number: 80, name: Some("grpc".to_owned()) }],
-        zones: endpoints.iter().map(|(zone, endpoints)| (zone.clone(), fact(endpoints))).collect(),
+        zones: endpoints.iter().map(|(zone, endpoints)| (zone.clone(), zone_state(endpoints))).collect(),
         export: None,
     }
 }
@@ -187,19 +187,19 @@ impl World {
     }
 
     /// Changes another cluster's gossiped state.
-    pub(in crate::catalog) fn told(&mut self, name: &str, change: impl FnOnce(&mut RemoteCluster)) {
+    pub(in crate::catalog) fn update_remote(&mut self, name: &str, change: impl FnOnce(&mut RemoteCluster)) {
         let mut remote = self.inputs.remote.as_ref().clone();
-        let mut told = remote.clusters[&cluster(name)].as_ref().clone();
-        change(&mut told);
-        remote.clusters.insert(cluster(name), Arc::new(told));
+        let mut state = remote.clusters[&cluster(name)].as_ref().clone();
+        change(&mut state);
+        remote.clusters.insert(cluster(name), Arc::new(state));
         self.inputs.remote = Arc::new(remote);
         self.apply();
     }
 
-    pub(in crate::catalog) fn facts(&mut self, name: &str, of: &str, endpoints: &[(&str, &[&str])]) {
-        let facts = facts(&zones(endpoints));
-        self.told(name, |told| {
-            told.services.insert(service(of), facts);
+    pub(in crate::catalog) fn gossip(&mut self, name: &str, of: &str, endpoints: &[(&str, &[&str])]) {
+        let gossiped = remote_service(&zones(endpoints));
+        self.update_remote(name, |state| {
+            state.services.insert(service(of), gossiped);
         });
     }
 
@@ -212,7 +212,7 @@ impl World {
 
     /// Sets both the gossiped state and the endpoint list.
     pub(in crate::catalog) fn remote(&mut self, name: &str, of: &str, endpoints: &[(&str, &[&str])]) {
-        self.facts(name, of, endpoints);
+        self.gossip(name, of, endpoints);
         self.list(name, of, list(zones(endpoints)));
     }
 

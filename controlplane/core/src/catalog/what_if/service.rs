@@ -95,7 +95,7 @@ impl<'a> Service<'a> {
             let ready = if failed(&locality) { 0 } else { ready };
             (locality, Figures { ready, ..Figures::default() })
         };
-        let ready = view.localities.iter().map(|(locality, facts)| (locality.clone(), facts.endpoints.ready));
+        let ready = view.localities.iter().map(|(locality, state)| (locality.clone(), state.endpoints.ready));
         let mut localities: BTreeMap<Locality, Figures> = ready.map(figures).collect();
         let demand = view.demand.values().chain(self.prepared.local_demand.values()).fold(0.0, |sum, it| sum + it);
         let flows = if demand > 0.0 { self.flows() } else { Vec::new() };
@@ -120,8 +120,8 @@ impl<'a> Service<'a> {
     fn apply(&mut self, change: &Change) {
         let Prepared { assembled, local_demand, policy, .. } = &mut self.prepared;
         let view = &mut assembled.view;
-        for (_, facts) in view.localities.iter_mut().filter(|(locality, _)| contains(&change.lose, locality)) {
-            facts.recount(EndpointCounts { total: facts.endpoints.total, ..EndpointCounts::default() });
+        for (_, state) in view.localities.iter_mut().filter(|(locality, _)| contains(&change.lose, locality)) {
+            state.recount(EndpointCounts { total: state.endpoints.total, ..EndpointCounts::default() });
         }
         let ends = |source: &Locality| change.lost_demand == LostDemand::Ends && contains(&change.lose, source);
         // Calls that cannot leave their cluster end when the cluster is lost.
@@ -176,7 +176,7 @@ impl<'a> Service<'a> {
         let is_drained = |locality: &Locality| contains(&change.drain, locality);
         let stays = used().any(is_drained) && (summary.demand > 0.0 || used().all(is_drained));
         let before = &self.prepared.assembled.view.localities;
-        let lost_some = before.iter().any(|(at, facts)| facts.endpoints.ready > 0 && contains(&change.lose, at));
+        let lost_some = before.iter().any(|(at, state)| state.endpoints.ready > 0 && contains(&change.lose, at));
         let lost_all = lost_some && localities.values().all(|figures| figures.ready == 0);
         match summary.utilization.unwrap_or_default() {
             _ if summary.unserved > 0.0 || (lost_all && applies(&change.lose)) => Outcome::NoEndpoints,
@@ -220,7 +220,7 @@ impl<'a> Service<'a> {
     /// The mean capacity of the service's ready pods.
     fn capacity_per_pod(&self) -> Option<f64> {
         let localities = &self.prepared.assembled.view.localities;
-        let ready = |locality| localities.get(locality).map_or(0.0, |facts| f64::from(facts.endpoints.ready));
+        let ready = |locality| localities.get(locality).map_or(0.0, |state| f64::from(state.endpoints.ready));
         let each = self.capacities.iter().map(|(locality, (capacity, _))| (*capacity, ready(locality)));
         each.reduce(|a, b| (a.0 + b.0, a.1 + b.1)).map(|(capacity, pods)| capacity / pods)
     }

@@ -17,12 +17,12 @@ const SERVICE: &str = "cart.shop";
 fn world(capacity: Option<u32>) -> World {
     let mut world = World::new();
     world.local(SERVICE, &[("e1", &["10.0.0.1:80", "10.0.0.2:80"]), ("e2", &["10.0.0.3:80", "10.0.0.4:80"])]);
-    world.facts("west-a", SERVICE, &[("w1", &["10.1.0.1:80", "10.1.0.2:80"])]);
+    world.gossip("west-a", SERVICE, &[("w1", &["10.1.0.1:80", "10.1.0.2:80"])]);
     let demand = |zone: &str| ((service(SERVICE), Some(zone.parse().unwrap())), 100.0);
-    world.told("west-a", |west| {
+    world.update_remote("west-a", |west| {
         west.demand = [demand("w1")].into();
-        let facts = west.services.values_mut().flat_map(|service| service.zones.values_mut());
-        facts.for_each(|fact| fact.capacity = capacity.map(|each| f64::from(2 * each)));
+        let states = west.services.values_mut().flat_map(|service| service.zones.values_mut());
+        states.for_each(|state| state.capacity = capacity.map(|each| f64::from(2 * each)));
     });
     let mut local = world.inputs.local.as_ref().clone();
     local.services.values_mut().for_each(|it| Arc::make_mut(it).capacity = capacity.and_then(NonZeroU32::new));
@@ -103,7 +103,7 @@ fn changes_combine_and_each_scope_is_a_case() {
 #[test]
 fn a_service_can_be_left_with_nothing_or_with_the_drained_scope() {
     let mut world = world(Some(100));
-    world.facts("west-a", "idle.shop", &[("w1", &["10.1.0.9:80"])]);
+    world.gossip("west-a", "idle.shop", &[("w1", &["10.1.0.9:80"])]);
     let outcomes = |question: &Question| {
         let services = ask(&world, question).unwrap().cases.remove(0).services;
         Vec::from_iter(services.iter().map(|it| format!("{} {}", it.service, it.after.outcome)))
@@ -175,7 +175,7 @@ fn local_drains_and_private_endpoints_apply_to_their_own_cluster() {
 #[test]
 fn a_failed_cluster_has_neither_endpoints_nor_demand() {
     let mut world = world(Some(100));
-    world.told("west-a", |west| west.liveness = Liveness::Failed);
+    world.update_remote("west-a", |west| west.liveness = Liveness::Failed);
     let prediction = ask(&world, &lose(&["zone=e1"])).unwrap();
     assert_eq!(prediction.assumptions[2], "Cluster west-a has failed; its endpoints and demand do not count.");
     let cart = only(Ok(prediction));

@@ -43,15 +43,15 @@ pub fn inputs(ready: &[&str], failed: &[&str]) -> Inputs {
     let ports = vec![Port { number: 80, name: None }];
     let (topology, _) = Topology::parse("topology", TOPOLOGY).unwrap();
     let (mut zones, mut clusters) = (BTreeMap::new(), BTreeMap::new());
-    for place in ready {
-        let (cluster, zone) = place.split_once('/').unwrap();
+    for locality in ready {
+        let (cluster, zone) = locality.split_once('/').unwrap();
         let zone = Some(zone.parse().unwrap());
         if cluster == "use1-a" {
             zones.insert(zone, vec![fixtures::ready("10.0.0.1:80")]);
             continue;
         }
         let liveness = if failed.contains(&cluster) { Liveness::Failed } else { Liveness::Fresh };
-        let told = clusters.entry(cluster.parse().unwrap()).or_insert_with(|| RemoteCluster {
+        let remote = clusters.entry(cluster.parse().unwrap()).or_insert_with(|| RemoteCluster {
             name: cluster.parse().unwrap(),
             liveness,
             heard: None,
@@ -64,8 +64,8 @@ pub fn inputs(ready: &[&str], failed: &[&str]) -> Inputs {
             demand: BTreeMap::new(),
             nacked: None,
         });
-        let fact = Fact { endpoints: EndpointCounts { total: 1, ready: 1, ..Default::default() }, ..Fact::default() };
-        told.services.get_mut(&id).unwrap().zones.insert(zone, fact);
+        let state = Fact { endpoints: EndpointCounts { total: 1, ready: 1, ..Default::default() }, ..Fact::default() };
+        remote.services.get_mut(&id).unwrap().zones.insert(zone, state);
     }
     let endpoints = [(80, zones.into())].into();
     let local = LocalService { id: id.clone(), ports, endpoints, capacity: None, warmup: None };

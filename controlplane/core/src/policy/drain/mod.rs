@@ -19,7 +19,7 @@ use portolan_topology::topology::API_VERSION;
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::refusal::without_places;
+use super::refusal::without_positions;
 use super::{PolicyService, Refusal, WriteOptions, Writer, Written};
 
 impl PolicyService {
@@ -48,8 +48,8 @@ impl PolicyService {
         let metadata = json!({"name": name(spec).unwrap_or_else(|| "drain".to_owned())});
         let document = json!({"apiVersion": API_VERSION, "kind": "Drain", "metadata": metadata, "spec": spec});
         let topology = self.topology.borrow().clone();
-        let mut objects =
-            parse("drain", &document.to_string(), Some(&topology)).map_err(|mistakes| without_places(&mistakes))?;
+        let mut objects = parse("drain", &document.to_string(), Some(&topology))
+            .map_err(|diagnostics| without_positions(&diagnostics))?;
         match objects.pop() {
             Some(PolicyObject::Drain(drain)) => Ok(drain),
             _ => Err(Refusal::invalid("the body is not a Drain spec")),
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_drain_is_named_by_its_place_and_services() {
+    fn a_drain_is_named_by_its_scope_and_services() {
         let named = |spec: Value| name(&spec).unwrap();
         let of = |services: &[&str]| named(json!({"scope": {"zone": "a"}, "services": services}));
         assert_eq!(named(json!({"scope": {"zone": "a"}})), "zone-a");

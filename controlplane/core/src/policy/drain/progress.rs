@@ -58,7 +58,7 @@ pub(crate) fn drains_since(drain: &Drain, stored: &StoredPolicy, history: &[Chan
     for change in history.iter().rev().filter(|change| change.revision < stored.revision) {
         match &change.object {
             Some(PolicyObject::Drain(before))
-                if drains_alike(&before.spec, &drain.spec) && before.spec.end_time.is_none_or(|end| since < end) =>
+                if has_same_effect(&before.spec, &drain.spec) && before.spec.end_time.is_none_or(|end| since < end) =>
             {
                 since = change.at;
             }
@@ -68,7 +68,7 @@ pub(crate) fn drains_since(drain: &Drain, stored: &StoredPolicy, history: &[Chan
     since
 }
 
-fn drains_alike(a: &DrainSpec, b: &DrainSpec) -> bool {
+fn has_same_effect(a: &DrainSpec, b: &DrainSpec) -> bool {
     (&a.scope, &a.services, a.percent, a.over, a.start_time) == (&b.scope, &b.services, b.percent, b.over, b.start_time)
 }
 
@@ -131,21 +131,21 @@ fn remaining(inputs: &Inputs, set: &PolicySet, drain: &Drain, taken: f64, now: T
 fn share(inputs: &Inputs, key: &PlanKey, policy: &EffectivePolicy, scope: &Scope) -> f64 {
     let (plan, view) = intended(inputs, key, policy);
     let first = plan.priorities.first().into_iter().flatten();
-    first.map(|place| place.share * part(place, &view, policy, scope)).sum()
+    first.map(|entry| entry.share * part(entry, &view, policy, scope)).sum()
 }
 
-/// The fraction of `place`'s traffic that goes to `scope`. A cluster behind gateways is planned as one locality. Its
+/// The fraction of `entry`'s traffic that goes to `scope`. A cluster behind gateways is planned as one locality. Its
 /// zones are weighted by their undrained ready endpoints, or by all ready endpoints if the whole cluster is drained.
-fn part(place: &PlannedLocality, view: &ServiceView, policy: &EffectivePolicy, scope: &Scope) -> f64 {
-    if place.route == Route::Direct {
-        return if scope.contains(&place.locality) { 1.0 } else { 0.0 };
+fn part(entry: &PlannedLocality, view: &ServiceView, policy: &EffectivePolicy, scope: &Scope) -> f64 {
+    if entry.route == Route::Direct {
+        return if scope.contains(&entry.locality) { 1.0 } else { 0.0 };
     }
     let percent_left = |zone: &Locality| {
         let drains = policy.drains.iter().filter(|drain| drain.scope.contains(zone));
         drains.map(|drain| u64::from(100 - drain.percent.min(100))).min().unwrap_or(100)
     };
-    let zones = view.localities.iter().filter(|(zone, _)| zone.cluster == place.locality.cluster);
-    let ready: Vec<(&Locality, u64)> = zones.map(|(zone, facts)| (zone, facts.endpoints.ready.into())).collect();
+    let zones = view.localities.iter().filter(|(zone, _)| zone.cluster == entry.locality.cluster);
+    let ready: Vec<(&Locality, u64)> = zones.map(|(zone, state)| (zone, state.endpoints.ready.into())).collect();
     let left: Vec<(&Locality, u64)> = ready.iter().map(|(zone, ready)| (*zone, ready * percent_left(zone))).collect();
     let weights = if left.iter().any(|(_, weight)| *weight > 0) { left } else { ready };
     let all: u64 = weights.iter().map(|(_, weight)| weight).sum();

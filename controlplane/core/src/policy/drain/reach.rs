@@ -73,20 +73,22 @@ pub(crate) fn stranded_at(
     let replaced = |old: &Drain| drains.iter().any(|new| new.name == old.name);
     let old: Vec<&DrainSpec> = all_drains(after).filter(|old| !replaced(old)).map(|drain| &drain.spec).collect();
     let new: Vec<&DrainSpec> = drains.iter().map(|drain| &drain.spec).collect();
-    for (service, mut ready) in ready_places(inputs) {
+    for (service, mut ready) in ready_localities(inputs) {
         // Until the exports have synced, any service may have clients in other clusters.
         let is_private = exported.synced && !exported.services.contains_key(&service);
         if is_private && is_own_cluster_drained(inputs, after, &service, at) {
-            ready.retain(|place| place.cluster != inputs.cluster);
+            ready.retain(|locality| locality.cluster != inputs.cluster);
         }
-        let locality = after.effective(&service, None, at).base.locality;
-        let drained = |place: &Locality, by: &[&DrainSpec]| by.iter().any(|drain| takes(drain, &service, place, at));
+        let policy = after.effective(&service, None, at).base.locality;
+        let drained =
+            |locality: &Locality, by: &[&DrainSpec]| by.iter().any(|drain| takes(drain, &service, locality, at));
         // For each network whose clients have endpoints, whether they keep any under the new drains.
         let keeps = networks.iter().copied().filter_map(|network| {
-            let has = |place: &&Locality| usable(&inputs.topology, network, place, &locality) && !drained(place, &old);
+            let has =
+                |locality: &&Locality| usable(&inputs.topology, network, locality, &policy) && !drained(locality, &old);
             let mut has = ready.iter().filter(has).peekable();
             has.peek()?;
-            Some((network, has.any(|place| !drained(place, &new))))
+            Some((network, has.any(|locality| !drained(locality, &new))))
         });
         let (kept, lost): (Vec<_>, Vec<_>) = keeps.partition(|(_, keeps)| *keeps);
         if !lost.is_empty() {
@@ -100,19 +102,19 @@ pub(crate) fn stranded_at(
 
 /// The services that a drain names but that no cluster is known to have.
 pub(crate) fn unknown_services<'a>(inputs: &Inputs, drain: &'a DrainSpec) -> Vec<&'a ServiceId> {
-    let told = |service: &ServiceId| {
+    let is_known = |service: &ServiceId| {
         inputs.local.services.contains_key(service)
             || inputs.remote.clusters.values().any(|cluster| cluster.services.contains_key(service))
     };
-    drain.services.iter().flatten().filter(|service| !told(service)).collect()
+    drain.services.iter().flatten().filter(|service| !is_known(service)).collect()
 }
 
 /// The localities in which each known service has ready endpoints.
-fn ready_places(inputs: &Inputs) -> BTreeMap<ServiceId, BTreeSet<Locality>> {
-    let mut places: BTreeMap<ServiceId, BTreeSet<Locality>> = BTreeMap::new();
-    let mut add = |service: &ServiceId, place: Option<Locality>| {
-        if let Some(place) = place {
-            places.entry(service.clone()).or_default().insert(place);
+fn ready_localities(inputs: &Inputs) -> BTreeMap<ServiceId, BTreeSet<Locality>> {
+    let mut localities: BTreeMap<ServiceId, BTreeSet<Locality>> = BTreeMap::new();
+    let mut add = |service: &ServiceId, locality: Option<Locality>| {
+        if let Some(locality) = locality {
+            localities.entry(service.clone()).or_default().insert(locality);
         }
     };
     for service in inputs.local.services.values() {
@@ -125,12 +127,12 @@ fn ready_places(inputs: &Inputs) -> BTreeMap<ServiceId, BTreeSet<Locality>> {
     let others = inputs.remote.clusters.values().filter(|cluster| cluster.name != inputs.cluster);
     for cluster in others.filter(|cluster| cluster.liveness != Liveness::Failed) {
         for (id, service) in &cluster.services {
-            for (zone, _) in service.zones.iter().filter(|(_, fact)| fact.endpoints.ready > 0) {
+            for (zone, _) in service.zones.iter().filter(|(_, state)| state.endpoints.ready > 0) {
                 add(id, inputs.topology.locality(&cluster.name, zone.as_ref()));
             }
         }
     }
-    places
+    localities
 }
 
 fn all_drains(set: &PolicySet) -> impl Iterator<Item = &Drain> {
@@ -143,23 +145,24 @@ fn all_drains(set: &PolicySet) -> impl Iterator<Item = &Drain> {
 /// Whether drains without a `services` list fully drain every zone of the local cluster for `service` at `at`.
 fn is_own_cluster_drained(inputs: &Inputs, set: &PolicySet, service: &ServiceId, at: Timestamp) -> bool {
     let zones = inputs.topology.cluster(&inputs.cluster).into_iter().flat_map(|own| &own.zones);
-    let mut places = zones.filter_map(|zone| inputs.topology.locality(&inputs.cluster, Some(zone)));
+    let mut localities = zones.filter_map(|zone| inputs.topology.locality(&inputs.cluster, Some(zone)));
     let drains = || all_drains(set).map(|drain| &drain.spec).filter(|drain| drain.services.is_none());
-    places.all(|place| drains().any(|drain| takes(drain, service, &place, at)))
+    localities.all(|locality| drains().any(|drain| takes(drain, service, &locality, at)))
 }
 
-/// Whether `drain` removes 100% of `place` for `service` at the time `at`.
-fn takes(drain: &DrainSpec, service: &ServiceId, place: &Locality, at: Timestamp) -> bool {
-    drain.percent == 100 && drain.is_active(service, at) && drain.scope.contains(place)
+/// Whether `drain` removes 100% of `locality` for `service` at the time `at`.
+fn takes(drain: &DrainSpec, service: &ServiceId, locality: &Locality, at: Timestamp) -> bool {
+    drain.percent == 100 && drain.is_active(service, at) && drain.scope.contains(locality)
 }
 
-/// Whether clients on `network` may be sent to `place`.
-fn usable(topology: &Topology, network: &NetworkName, place: &Locality, policy: &LocalityPolicy) -> bool {
-    let Some(cluster) = topology.cluster(&place.cluster) else { return false };
-    let allowed = policy.allowed_regions.as_ref().is_none_or(|allowed| allowed.contains(&place.region));
+/// Whether clients on `network` may be sent to `locality`.
+fn usable(topology: &Topology, network: &NetworkName, locality: &Locality, policy: &LocalityPolicy) -> bool {
+    let Some(cluster) = topology.cluster(&locality.cluster) else { return false };
+    let allowed = policy.allowed_regions.as_ref().is_none_or(|allowed| allowed.contains(&locality.region));
     let weights = policy.cluster_weights.as_ref();
-    let weighted = weights
-        .is_none_or(|weights| weights.iter().any(|weighted| weighted.cluster == place.cluster && weighted.weight > 0));
+    let weighted = weights.is_none_or(|weights| {
+        weights.iter().any(|weighted| weighted.cluster == locality.cluster && weighted.weight > 0)
+    });
     allowed && weighted && (cluster.network == *network || !cluster.gateways.is_empty())
 }
 
@@ -188,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_whose_every_ready_place_is_drained_is_left_nothing() {
+    fn a_service_is_stranded_when_all_its_ready_localities_are_drained() {
         check(&["use1-a/a"], &[], drain("zone=a"), &["checkout.shop"]);
         check(&["use1-a/a", "use1-b/a", "use1-b/b"], &[], drain("region=us-east"), &["checkout.shop"]);
         check(&["use1-a/a", "use1-b/b"], &[drain("zone=b")], drain("zone=a"), &["checkout.shop"]);
@@ -261,12 +264,12 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_that_says_more_of_the_same_scope_is_judged_anew() {
+    fn a_stronger_drain_of_the_same_scope_is_evaluated_again() {
         check(&["use1-a/a"], &[drain("zone=a")], drain("zone=a"), &["checkout.shop"]);
     }
 
     #[test]
-    fn services_that_nobody_tells_of_are_named() {
+    fn services_that_no_cluster_reports_are_named() {
         let services = ["checkout.shop", "chekout.shop"].map(|name| name.parse().unwrap());
         let spec = DrainSpec { services: Some(services.into()), ..drain("zone=a").spec };
         let inputs = inputs(&["use1-a/a"], &[]);
