@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn what_servers_say_of_their_load_is_summed_by_metric() {
+    fn what_servers_report_of_their_load_is_summed_by_metric() {
         let recorder = LoadRecorder::new();
         let (cluster, service, locality) = names();
         let load = recorder.locality(&cluster, &service, &locality);

@@ -23,8 +23,8 @@ impl Arguments {
                 wanted.seed = seed.parse().map_err(|_| format!("the seed is a whole number, not `{seed}`"))?;
             } else if let Some(times) = argument.strip_prefix("cold=") {
                 let coldness = times.parse().ok().filter(|times: &f64| times.is_finite() && *times >= 1.0);
-                let mistake = || format!("what is cold is some number of times slower, at least 1, not `{times}`");
-                wanted.coldness = Some(coldness.ok_or_else(mistake)?);
+                let error = || format!("what is cold is some number of times slower, at least 1, not `{times}`");
+                wanted.coldness = Some(coldness.ok_or_else(error)?);
             } else if let Some(strategy) = Strategy::ALL.into_iter().find(|strategy| strategy.name() == argument) {
                 wanted.strategies.push(strategy);
             } else if names.contains(&argument.as_str()) {

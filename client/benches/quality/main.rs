@@ -38,8 +38,8 @@ fn main() -> ExitCode {
     let names: Vec<&str> = all.iter().map(|scenario| scenario.name).chain([INFERENCE]).collect();
     let wanted = match Arguments::parse(std::env::args().skip(1), &names) {
         Ok(wanted) => wanted,
-        Err(mistake) => {
-            println!("{mistake}");
+        Err(error) => {
+            println!("{error}");
             return ExitCode::from(2);
         }
     };
@@ -85,6 +85,6 @@ fn main() -> ExitCode {
     exit(results.is_ahead())
 }
 
-fn exit(well: bool) -> ExitCode {
-    if well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+fn exit(success: bool) -> ExitCode {
+    if success { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -80,11 +80,11 @@ impl Results {
         }
         let weighted = self.collapse(Strategy::WeightedRoundRobin);
         let prequal = self.collapse(Strategy::Prequal);
-        let told = |found: Option<(&str, f64)>| match found {
+        let describe = |found: Option<(&str, f64)>| match found {
             Some((name, _)) => format!("collapses at {name}"),
             None => "holds to 1.74".to_owned(),
         };
-        let what = format!("weighted round robin {}, Prequal {}", told(weighted), told(prequal));
+        let what = format!("weighted round robin {}, Prequal {}", describe(weighted), describe(prequal));
         let as_known = weighted.is_some_and(|(_, load)| (0.94..1.2).contains(&load)) && prequal.is_none();
         if as_known { Ok(what) } else { Err(what) }
     }

@@ -178,9 +178,9 @@ impl Server {
         Some(request)
     }
 
-    pub(crate) fn answered(&mut self, well: bool) {
+    pub(crate) fn answered(&mut self, success: bool) {
         self.report.rps += 1.0 / SMOOTHING;
-        if !well {
+        if !success {
             self.report.eps += 1.0 / SMOOTHING;
         }
     }

@@ -97,7 +97,7 @@ impl Soonest {
     }
 }
 
-enum Said {
+enum Feedback {
     Report(Report),
     Probe(Probe),
 }
@@ -113,7 +113,7 @@ pub(crate) struct Simulation<'a> {
     deadlines: VecDeque<(f64, u32, u64)>,
     failures: VecDeque<(f64, u32, u64)>,
     asked: VecDeque<(f64, usize, usize)>,
-    said: VecDeque<(f64, usize, usize, Said)>,
+    feedback: VecDeque<(f64, usize, usize, Feedback)>,
     tenants: Soonest,
     arrivals: Draws,
     chance: Draws,
@@ -134,7 +134,7 @@ impl<'a> Simulation<'a> {
             deadlines: VecDeque::new(),
             failures: VecDeque::new(),
             asked: VecDeque::new(),
-            said: VecDeque::new(),
+            feedback: VecDeque::new(),
             tenants: Soonest::new(n),
             arrivals: Draws::new(seed, 1),
             chance: Draws::new(seed, 2),
@@ -156,11 +156,11 @@ impl<'a> Simulation<'a> {
             let deadline = self.deadlines.front().map_or(f64::INFINITY, |d| d.0);
             let failure = self.failures.front().map_or(f64::INFINITY, |f| f.0);
             let asked = self.asked.front().map_or(f64::INFINITY, |a| a.0);
-            let said = self.said.front().map_or(f64::INFINITY, |s| s.0);
+            let feedback = self.feedback.front().map_or(f64::INFINITY, |s| s.0);
             let event = events.peek().map_or(f64::INFINITY, |e| e.0);
             let (end, ending) = self.soonest.first();
             let (tenant, changing) = self.tenants.first();
-            let now = [arrival, deadline, failure, asked, said, event, end, tenant, tick]
+            let now = [arrival, deadline, failure, asked, feedback, event, end, tenant, tick]
                 .into_iter()
                 .fold(f64::INFINITY, f64::min);
             if now >= scenario.until {
@@ -181,8 +181,8 @@ impl<'a> Simulation<'a> {
                 self.fail(now);
             } else if now == asked {
                 self.answer_probe(now);
-            } else if now == said {
-                self.hear(now);
+            } else if now == feedback {
+                self.deliver_feedback(now);
             } else if now == tenant {
                 self.tenants(now, changing);
             } else {
@@ -326,7 +326,12 @@ impl<'a> Simulation<'a> {
         client.finished(now, id, request.server, outcome);
         let report = self.servers[request.server].report();
         if self.scenario.stale > 0.0 {
-            self.said.push_back((now + self.scenario.stale, request.client, request.server, Said::Report(report)));
+            self.feedback.push_back((
+                now + self.scenario.stale,
+                request.client,
+                request.server,
+                Feedback::Report(report),
+            ));
         } else {
             client.reported(now, request.server, report);
         }
@@ -350,15 +355,15 @@ impl<'a> Simulation<'a> {
         if self.servers[server].alive {
             let probe = self.servers[server].probe();
             // Reports and probes have the same delay, so a single queue stays in time order.
-            self.said.push_back((now + PROBE / 2.0 + self.scenario.stale, client, server, Said::Probe(probe)));
+            self.feedback.push_back((now + PROBE / 2.0 + self.scenario.stale, client, server, Feedback::Probe(probe)));
         }
     }
 
-    fn hear(&mut self, now: f64) {
-        let Some((_, client, server, said)) = self.said.pop_front() else { return };
-        match said {
-            Said::Report(report) => self.clients[client].reported(now, server, report),
-            Said::Probe(probe) => self.clients[client].probed(now, server, probe),
+    fn deliver_feedback(&mut self, now: f64) {
+        let Some((_, client, server, feedback)) = self.feedback.pop_front() else { return };
+        match feedback {
+            Feedback::Report(report) => self.clients[client].reported(now, server, report),
+            Feedback::Probe(probe) => self.clients[client].probed(now, server, probe),
         }
     }
 

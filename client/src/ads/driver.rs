@@ -291,7 +291,7 @@ impl Link {
     }
 
     /// Records why a server is not responding, or `None` if it responds.
-    fn heard(&mut self, server: usize, silence: Option<&str>) {
+    fn record_silence(&mut self, server: usize, silence: Option<&str>) {
         self.silences[server] = silence.map(Into::into);
     }
 
@@ -376,7 +376,7 @@ impl Link {
             Err(error) => {
                 tracing::warn!(server = self.servers[server].uri, %error, "control plane is unreachable");
                 self.backoffs[server].failed(Instant::now(), &mut self.random);
-                self.heard(server, Some(&error.to_string()));
+                self.record_silence(server, Some(&error.to_string()));
             }
         }
     }
@@ -390,7 +390,7 @@ impl Link {
         let responses = stream(channel.clone(), UnboundedReceiverStream::new(sent));
         let opened = Instant::now();
         self.stream = Some(Ads { server, channel, requests, responses, opened, answered: false, reporter: None });
-        self.heard(server, Some("connected, waiting for the first response"));
+        self.record_silence(server, Some("connected, waiting for the first response"));
     }
 
     fn received(&mut self, response: DiscoveryResponse, session: &mut Session) {
@@ -398,7 +398,7 @@ impl Link {
         let server = stream.server;
         self.backoffs[server].succeeded();
         if !std::mem::replace(&mut stream.answered, true) {
-            self.heard(server, None);
+            self.record_silence(server, None);
         }
         match session.received(response) {
             Outcome::Rejected(kind, error) => {
@@ -428,7 +428,7 @@ impl Link {
         }
         session.disconnected();
         self.deadlines.clear();
-        self.heard(stream.server, Some(&format!("ADS stream ended: {reason}")));
+        self.record_silence(stream.server, Some(&format!("ADS stream ended: {reason}")));
     }
 }
 

@@ -138,12 +138,12 @@ impl Report {
             tokio::select! {
                 answer = wishes.message() => return Ok(answer?.map(Wish::of)),
                 _ = ticks.tick() => {
-                    let Ok(place) = requests.try_reserve() else { continue };
+                    let Ok(permit) = requests.try_reserve() else { continue };
                     let cluster_stats = self.drain(wish);
                     let empty = cluster_stats.is_empty();
                     // One empty report signals that traffic stopped. Further ones add nothing.
                     if !(empty && was_empty) {
-                        place.send(LoadStatsRequest { node: None, cluster_stats });
+                        permit.send(LoadStatsRequest { node: None, cluster_stats });
                     }
                     was_empty = empty;
                 }

@@ -11,7 +11,7 @@ use super::Outcome;
 use super::cell::Seat;
 use super::health::{Interval, Vitals};
 use super::latency::{Latency, Peers};
-use super::stripe::Ledger;
+use super::stripe::OpenRequests;
 use crate::load::LocalityLoad;
 use crate::orca::OrcaReport;
 use crate::xds::model::LocalityName;
@@ -20,14 +20,14 @@ use crate::xds::model::LocalityName;
 const WARMTH: &str = "warmth";
 
 /// An endpoint. `T` is the transport's per-endpoint state, such as its connections.
-// The field order puts everything that a pick reads, up to `ledger`, on one cache line. That line is never written: the
+// The field order puts everything that a pick reads, up to `open_requests`, on one cache line. That line is never written: the
 // reference counts of the endpoint's `Arc` are on another.
 #[derive(Debug)]
 #[repr(C, align(64))]
 pub struct Endpoint<T> {
     pub(super) seat: Seat,
     address: SocketAddr,
-    pub(super) ledger: Arc<Ledger>,
+    pub(super) open_requests: Arc<OpenRequests>,
     pub(super) place: ArcSwap<Place>,
     succeeded: AtomicU64,
     failed: AtomicU64,
@@ -51,12 +51,12 @@ impl<T> Endpoint<T> {
     pub(super) fn new(
         address: SocketAddr,
         place: Arc<Place>,
-        (seat, ledger): (Seat, Arc<Ledger>),
+        (seat, open_requests): (Seat, Arc<OpenRequests>),
         transport: T,
     ) -> Self {
         let place = ArcSwap::new(place);
         let (succeeded, failed, vitals, latency) = Default::default();
-        Self { address, seat, ledger, place, succeeded, failed, vitals, latency, transport }
+        Self { address, seat, open_requests, place, succeeded, failed, vitals, latency, transport }
     }
 
     /// Returns the endpoint's address.
@@ -76,7 +76,7 @@ impl<T> Endpoint<T> {
 
     /// Returns the number of requests that this balancer has in flight to the endpoint.
     pub fn in_flight(&self) -> u32 {
-        self.seat.cell().in_flight() + self.ledger.pending_of(self.seat.number())
+        self.seat.cell().in_flight() + self.open_requests.pending_of(self.seat.number())
     }
 
     /// Returns the endpoint's recent latency relative to its fastest peers, as measured by this balancer. At least 1.
@@ -111,7 +111,7 @@ impl<T> Endpoint<T> {
         let warmth = report.and_then(|report| report.named_metrics.get(WARMTH)).copied();
         // A success without the metric clears it. A failure does not, because it may not have come from the server.
         if warmth.is_some() || outcome == Outcome::Success {
-            self.vitals.says_warmth(warmth);
+            self.vitals.report_warmth(warmth);
         }
     }
 

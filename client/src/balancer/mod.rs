@@ -4,7 +4,6 @@
 //! balancer does no I/O and reads no clock: the transport reports connectivity and passes in the time. Only ready
 //! endpoints are picked.
 
-mod area;
 mod candidates;
 mod cell;
 mod chosen;
@@ -13,6 +12,7 @@ mod error;
 mod explain;
 mod health;
 mod latency;
+mod locality;
 mod pick;
 mod ramp;
 mod rng;
@@ -45,7 +45,7 @@ use self::candidates::Draws;
 use self::cell::Cells;
 use self::snapshot::Snapshot;
 use self::state::State;
-use self::stripe::{Ledger, stripe};
+use self::stripe::{OpenRequests, stripe};
 use crate::load::LoadRecorder;
 use crate::xds::model::Assignment;
 
@@ -89,7 +89,7 @@ use crate::xds::model::Assignment;
 pub struct Balancer<T = ()> {
     snapshot: ArcSwap<Snapshot<T>>,
     rng: Rng,
-    ledger: Arc<Ledger>,
+    open_requests: Arc<OpenRequests>,
     cells: Arc<Cells>,
     state: Mutex<State<T>>,
     changed: watch::Sender<()>,
@@ -104,12 +104,12 @@ impl<T: Default> Balancer<T> {
 
     /// Like [`Balancer::new`], for a transport that reports load. Each endpoint's [`Place`] holds its counters.
     pub fn with_load(strategy: impl Into<Chosen>, seed: u64, load: LoadRecorder) -> Self {
-        let (ledger, cells) = (Arc::<Ledger>::default(), Arc::<Cells>::default());
-        let state = State::new(strategy.into(), Arc::clone(&ledger), Arc::clone(&cells), load);
+        let (open_requests, cells) = (Arc::<OpenRequests>::default(), Arc::<Cells>::default());
+        let state = State::new(strategy.into(), Arc::clone(&open_requests), Arc::clone(&cells), load);
         Self {
             snapshot: ArcSwap::from_pointee(state.nothing()),
             rng: Rng::new(seed),
-            ledger,
+            open_requests,
             cells,
             state: Mutex::new(state),
             changed: watch::Sender::new(()),
@@ -149,14 +149,14 @@ impl<T> Balancer<T> {
     pub fn pick(&self, request: &RequestInfo<'_>) -> Result<Pick<T>, PickError> {
         let snapshot = self.snapshot.load();
         let stripe = stripe();
-        let draws = Draws { rng: &self.rng, stripe, pending: self.ledger.pending(stripe) };
+        let draws = Draws { rng: &self.rng, stripe, pending: self.open_requests.pending(stripe) };
         let Some(drawn) = snapshot.choose(draws, request) else { return Err(snapshot.nothing()) };
         if let Some(assignment) = &snapshot.dropping
             && let Some(dropped) = snapshot.dropped(assignment, drawn, &self.rng)
         {
             return Err(dropped);
         }
-        match self.ledger.enter(stripe, drawn.cell, snapshot.limit) {
+        match self.open_requests.enter(stripe, drawn.cell, snapshot.limit) {
             Ok(None) => {}
             Ok(Some(last)) => self.cells.publish(last),
             Err(_) => return Err(snapshot.refused(drawn)),
@@ -170,7 +170,7 @@ impl<T> Balancer<T> {
         if snapshot.routes.is_empty() {
             return Some(snapshot.nothing());
         }
-        (self.ledger.open() >= u64::from(snapshot.limit)).then(|| snapshot.too_much())
+        (self.open_requests.open() >= u64::from(snapshot.limit)).then(|| snapshot.too_much())
     }
 
     /// Like [`Balancer::pick`], but waits while an endpoint may still become ready. The caller should set a deadline.

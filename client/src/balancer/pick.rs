@@ -8,7 +8,7 @@ use arc_swap::Guard;
 use super::cell::Cell;
 use super::chosen::Seated;
 use super::snapshot::{Drawn, Snapshot};
-use super::stripe::Ledger;
+use super::stripe::OpenRequests;
 use super::{Cost, End, Endpoint, Outcome, RequestInfo};
 use crate::orca::OrcaReport;
 
@@ -25,7 +25,7 @@ pub struct Pick<T> {
     /// The time from the start of the request to the first response byte.
     first: Option<Duration>,
     /// The strategy state to notify of the request's progress, if any.
-    told: Option<Told>,
+    tracked: Option<Tracked>,
 }
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ enum From<T> {
 }
 
 #[derive(Debug)]
-struct Told {
+struct Tracked {
     seated: Arc<dyn Seated>,
     cost: Cost,
     answered: bool,
@@ -51,11 +51,11 @@ impl<T> Pick<T> {
         stripe: usize,
         request: &RequestInfo<'_>,
     ) -> Self {
-        let told = snapshot.seated(drawn).map(|seated| {
+        let tracked = snapshot.seated(drawn).map(|seated| {
             seated.started(request);
-            Told { seated: Arc::clone(seated), cost: request.cost, answered: false }
+            Tracked { seated: Arc::clone(seated), cost: request.cost, answered: false }
         });
-        Self { from: From::Snapshot(snapshot), drawn, stripe, first: None, told }
+        Self { from: From::Snapshot(snapshot), drawn, stripe, first: None, tracked }
     }
 
     /// Returns the chosen endpoint.
@@ -85,7 +85,7 @@ impl<T> Pick<T> {
     pub fn hold(mut self) -> Self {
         if let From::Snapshot(snapshot) = &self.from {
             let endpoint = Arc::clone(snapshot.endpoint(self.drawn));
-            if endpoint.ledger.take_pending(self.stripe, self.drawn.cell) {
+            if endpoint.open_requests.take_pending(self.stripe, self.drawn.cell) {
                 endpoint.seat.cell().add(1);
             }
             self.from = From::Held(endpoint);
@@ -108,9 +108,9 @@ impl<T> Pick<T> {
     /// Reports the time from the start of the request to the first byte of the response.
     pub fn answered(&mut self, after: Duration) {
         self.first.get_or_insert(after);
-        if let Some(told) = self.told.as_mut().filter(|told| !told.answered) {
-            told.answered = true;
-            told.seated.answered(after, told.cost);
+        if let Some(tracked) = self.tracked.as_mut().filter(|tracked| !tracked.answered) {
+            tracked.answered = true;
+            tracked.seated.answered(after, tracked.cost);
         }
     }
 
@@ -118,20 +118,20 @@ impl<T> Pick<T> {
     pub fn finish(mut self, outcome: Outcome, latency: Option<Duration>, report: Option<&OrcaReport>) {
         // A stream's duration depends on how much it sends, so the time to first byte measures the endpoint's speed.
         self.endpoint().count(outcome, self.first.or(latency), report);
-        self.tell(outcome, latency, report);
+        self.notify_strategy(outcome, latency, report);
     }
 
-    fn tell(&mut self, outcome: Outcome, latency: Option<Duration>, report: Option<&OrcaReport>) {
-        if let Some(Told { seated, cost, answered }) = self.told.take() {
+    fn notify_strategy(&mut self, outcome: Outcome, latency: Option<Duration>, report: Option<&OrcaReport>) {
+        if let Some(Tracked { seated, cost, answered }) = self.tracked.take() {
             seated.ended(&End { outcome, latency, report, cost, answered });
         }
     }
 
     #[inline]
-    fn ledger(&self) -> &Ledger {
+    fn open_requests(&self) -> &OpenRequests {
         match &self.from {
-            From::Snapshot(snapshot) => &snapshot.ledger,
-            From::Held(endpoint) => &endpoint.ledger,
+            From::Snapshot(snapshot) => &snapshot.open_requests,
+            From::Held(endpoint) => &endpoint.open_requests,
         }
     }
 
@@ -146,10 +146,10 @@ impl<T> Pick<T> {
 impl<T> Drop for Pick<T> {
     #[inline]
     fn drop(&mut self) {
-        if self.told.is_some() {
-            self.tell(Outcome::Cancelled, None, None);
+        if self.tracked.is_some() {
+            self.notify_strategy(Outcome::Cancelled, None, None);
         }
-        if self.ledger().leave(self.stripe, self.drawn.cell) {
+        if self.open_requests().leave(self.stripe, self.drawn.cell) {
             self.cell().add(-1);
         }
     }

@@ -6,7 +6,7 @@ use super::candidates::Draws;
 use super::cell::{Cell, Chunks};
 use super::chosen::{Chooser, Chosen, Seated};
 use super::slots::Slots;
-use super::stripe::Ledger;
+use super::stripe::OpenRequests;
 use super::{Endpoint, Member, PickError, RequestInfo, Rng};
 use crate::load::LocalityLoad;
 use crate::xds::model::Assignment;
@@ -29,7 +29,7 @@ pub(super) struct Snapshot<T> {
     pub(super) overloaded: PickError,
     /// The assignment, if it has a drop policy.
     pub(super) dropping: Option<Arc<Assignment>>,
-    pub(super) ledger: Arc<Ledger>,
+    pub(super) open_requests: Arc<OpenRequests>,
     pub(super) chosen: Chosen,
 }
 
@@ -95,7 +95,7 @@ pub(super) struct Taker<T> {
 
 /// Maps the localities' shares onto 0..2³². The result is empty if no locality has a share.
 pub(super) fn routes<T>(takers: impl Iterator<Item = Taker<T>>) -> Vec<Route<T>> {
-    let (takers, standing_by): (Vec<_>, Vec<_>) = takers.partition(|taker| taker.share > 0.0);
+    let (takers, standby): (Vec<_>, Vec<_>) = takers.partition(|taker| taker.share > 0.0);
     let mut sum = 0.0;
     let mut routes = Vec::new();
     for Taker { share, priority, locality } in takers {
@@ -105,7 +105,7 @@ pub(super) fn routes<T>(takers: impl Iterator<Item = Taker<T>>) -> Vec<Route<T>>
     }
     if let Some(last) = routes.last_mut() {
         last.until = ALL;
-        routes.extend(standing_by.into_iter().map(|Taker { priority, locality, .. }| Route {
+        routes.extend(standby.into_iter().map(|Taker { priority, locality, .. }| Route {
             until: ALL,
             priority,
             locality,

@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::area::{Area, Standing};
 use super::cell::{Admission, Cells};
 use super::chosen::{Chosen, Seated};
 use super::explain::{EndpointState, LocalityShare, because};
 use super::health;
 use super::latency::Peers;
+use super::locality::{Availability, LocalityState};
 use super::ramp::Presence;
 use super::shares::{Tier, shares};
 use super::snapshot::{Laid, Locality, Snapshot, Taker, routes};
-use super::stripe::Ledger;
+use super::stripe::OpenRequests;
 use super::{Endpoint, PickError, Place, Rng, Status};
 use crate::load::LoadRecorder;
 use crate::xds::model::{Assignment, EndpointHealth, OutlierDetection, Warmup};
@@ -34,8 +34,8 @@ pub(super) struct State<T> {
     assignment: Option<Arc<Assignment>>,
     entries: HashMap<SocketAddr, Entry<T>>,
     /// The assignment's localities, in its order.
-    areas: Vec<Area<T>>,
-    ledger: Arc<Ledger>,
+    localities: Vec<LocalityState<T>>,
+    open_requests: Arc<OpenRequests>,
     cells: Arc<Cells>,
     chosen: Chosen,
     load: LoadRecorder,
@@ -75,19 +75,19 @@ struct Entry<T> {
     lost: bool,
     /// The admission set through `Balancer::admit`. It applies while the endpoint is ready.
     admission: Admission,
-    area: usize,
+    locality: usize,
     /// Whether the assignment marks the endpoint healthy.
     healthy: bool,
     /// Whether the endpoint is in its locality's layout.
     laid: bool,
     /// Ejection and warm-up state, derived from request outcomes.
-    health: health::Standing,
+    health: health::HealthStatus,
 }
 
 impl<T> Entry<T> {
-    fn standing(&self) -> Standing {
+    fn availability(&self) -> Availability {
         let closed = self.admission == Admission::CLOSED || self.health.is_ejected();
-        Standing {
+        Availability {
             usable: self.status == Status::Ready && !closed,
             dead: matches!(self.status, Status::Down(_)) || closed,
             laid: self.laid,
@@ -112,12 +112,12 @@ impl<T> Entry<T> {
 }
 
 impl<T: Default> State<T> {
-    pub(super) fn new(chosen: Chosen, ledger: Arc<Ledger>, cells: Arc<Cells>, load: LoadRecorder) -> Self {
+    pub(super) fn new(chosen: Chosen, open_requests: Arc<OpenRequests>, cells: Arc<Cells>, load: LoadRecorder) -> Self {
         Self {
             assignment: None,
             entries: HashMap::new(),
-            areas: Vec::new(),
-            ledger,
+            localities: Vec::new(),
+            open_requests,
             cells,
             chosen,
             load,
@@ -153,22 +153,24 @@ impl<T: Default> State<T> {
         (self.outliers, self.warmup) = (assignment.outlier_detection, assignment.warmup);
         let mut before = std::mem::take(&mut self.entries);
         // If no endpoint is serving yet, all are equally cold, so new ones skip warm-up.
-        let serves = before.values().any(|entry| entry.standing().usable);
-        let health = if serves { health::Standing::NEW } else { health::Standing::WHOLE };
-        let past: HashMap<_, _> = self.areas.drain(..).map(|area| ((area.cluster, area.name), area.past)).collect();
+        let serves = before.values().any(|entry| entry.availability().usable);
+        let health = if serves { health::HealthStatus::NEW } else { health::HealthStatus::WHOLE };
+        let past: HashMap<_, _> =
+            self.localities.drain(..).map(|locality| ((locality.cluster, locality.name), locality.past)).collect();
         for (priority, localities) in (0u32..).zip(&assignment.priorities) {
             let weights: f64 = localities.iter().map(|locality| f64::from(locality.weight)).sum();
-            for locality in localities {
-                let name = &locality.locality;
+            for group in localities {
+                let name = &group.locality;
                 let cluster = Arc::clone(assignment.cluster_of(priority));
                 let key = (cluster, name.clone());
                 let mut past = past.get(&key).copied().unwrap_or_default();
-                past.part = if priority == 0 { f64::from(locality.weight) / weights } else { 0.0 };
-                let mut area = Area::new(key.0, key.1, priority, (locality.weight, locality.endpoints.len()), past);
+                past.part = if priority == 0 { f64::from(group.weight) / weights } else { 0.0 };
+                let mut locality =
+                    LocalityState::new(key.0, key.1, priority, (group.weight, group.endpoints.len()), past);
                 let reported = assignment.reported(priority);
                 let load = reported.map(|(cluster, service)| self.load.locality(cluster, service, name));
                 let place = Arc::new(Place { locality: name.clone(), priority, load });
-                for assigned in &locality.endpoints {
+                for assigned in &group.endpoints {
                     // xDS validation rejects duplicate addresses. In assignments from other sources, the first wins.
                     if self.entries.contains_key(&assigned.address) {
                         continue;
@@ -180,16 +182,16 @@ impl<T: Default> State<T> {
                         }
                         None => self.newcomer(assigned.address, &place, health),
                     };
-                    entry.area = self.areas.len();
+                    entry.locality = self.localities.len();
                     entry.healthy = assigned.health == EndpointHealth::Healthy;
                     entry.laid = false;
                     entry.settle(&self.warmup);
                     if entry.healthy {
-                        area.join(entry.standing());
+                        locality.join(entry.availability());
                     }
                     self.entries.insert(assigned.address, entry);
                 }
-                self.areas.push(area);
+                self.localities.push(locality);
             }
         }
         // Requests that picked a removed endpoint from an older snapshot continue, but it gets no new ones.
@@ -198,8 +200,8 @@ impl<T: Default> State<T> {
         self.forget_published();
     }
 
-    fn newcomer(&self, address: SocketAddr, place: &Arc<Place>, health: health::Standing) -> Entry<T> {
-        let counts = (self.cells.seat(), Arc::clone(&self.ledger));
+    fn newcomer(&self, address: SocketAddr, place: &Arc<Place>, health: health::HealthStatus) -> Entry<T> {
+        let counts = (self.cells.seat(), Arc::clone(&self.open_requests));
         let endpoint = Endpoint::new(address, Arc::clone(place), counts, T::default());
         Entry {
             endpoint: Arc::new(endpoint),
@@ -207,7 +209,7 @@ impl<T: Default> State<T> {
             status: Status::Idle,
             lost: false,
             admission: Admission::OPEN,
-            area: 0,
+            locality: 0,
             healthy: false,
             laid: false,
             health,
@@ -225,7 +227,7 @@ impl<T> State<T> {
         (self.assignment, self.nothing) = (None, why);
         self.entries.values().for_each(|gone| gone.endpoint.seat.cell().admit(Admission::CLOSED));
         self.entries.clear();
-        self.areas.clear();
+        self.localities.clear();
         self.forget_published();
     }
 
@@ -257,11 +259,11 @@ impl<T> State<T> {
     fn update(&mut self, endpoint: &Arc<Endpoint<T>>, change: impl FnOnce(&mut Entry<T>)) {
         let Some(entry) = self.entries.get_mut(&endpoint.address()) else { return };
         if Arc::ptr_eq(&entry.endpoint, endpoint) {
-            let before = entry.standing();
+            let before = entry.availability();
             change(entry);
             entry.settle(&self.warmup);
             if entry.healthy {
-                self.areas[entry.area].change(before, entry.standing());
+                self.localities[entry.locality].change(before, entry.availability());
             }
         }
     }
@@ -302,32 +304,32 @@ impl<T> State<T> {
             self.uncompared = Duration::ZERO;
         }
         let (mut changed, mut calls) = (false, health::Counts::default());
-        for (at, locality) in assignment.priorities.iter().flatten().enumerate() {
-            let connected = |entry: &Entry<T>| entry.healthy && entry.area == at && entry.status == Status::Ready;
-            let addresses = locality.endpoints.iter().map(|assigned| assigned.address);
+        for (at, group) in assignment.priorities.iter().flatten().enumerate() {
+            let connected = |entry: &Entry<T>| entry.healthy && entry.locality == at && entry.status == Status::Ready;
+            let addresses = group.endpoints.iter().map(|assigned| assigned.address);
             let connected: Vec<SocketAddr> =
                 addresses.filter(|address| self.entries.get(address).is_some_and(connected)).collect();
             // Recounted for each locality, so that the last serving one is not ejected along with the earlier ones.
-            let serving = self.areas.iter().filter(|area| area.is_usable()).count();
-            let was_usable = self.areas[at].is_usable();
+            let serving = self.localities.iter().filter(|locality| locality.is_usable()).count();
+            let was_usable = self.localities[at].is_usable();
             let others = serving > usize::from(was_usable) && !self.outage.is_suspended();
             let chance = |percent| rng.below(100) < percent;
             let (ejected, typical, own) = self.look_at(at, &connected, compare, (others, &chance), now, passed);
-            self.areas[at].past.saw(typical, now, passed, assignment.failback);
+            self.localities[at].past.saw(typical, now, passed, assignment.failback);
             changed |= ejected;
-            let area = &mut self.areas[at];
-            if area.is_usable() {
+            let locality = &mut self.localities[at];
+            if locality.is_usable() {
                 calls += own;
-                area.past.ejected &= area.past.presence != Presence::Whole;
+                locality.past.ejected &= locality.past.presence != Presence::Whole;
             } else if was_usable {
-                area.past.ejected = true;
+                locality.past.ejected = true;
                 self.outage.locality_ejected(own);
             }
         }
         // With success-rate comparison off, the thresholds are absolute: do not compare localities either.
         if self.outliers.success_rate.enforced_percent == 0 {
             self.outage = health::Outage::default();
-        } else if self.outage.observe(calls, passed, self.areas.iter().any(|area| area.past.ejected)) {
+        } else if self.outage.observe(calls, passed, self.localities.iter().any(|locality| locality.past.ejected)) {
             self.take_back();
             changed = true;
         }
@@ -336,13 +338,13 @@ impl<T> State<T> {
 
     /// Restores the full share of ejected localities immediately, because calls do no better elsewhere.
     fn take_back(&mut self) {
-        let entries = self.entries.values().filter(|entry| self.areas[entry.area].past.ejected);
+        let entries = self.entries.values().filter(|entry| self.localities[entry.locality].past.ejected);
         let endpoints: Vec<_> = entries.map(|entry| Arc::clone(&entry.endpoint)).collect();
         for endpoint in &endpoints {
-            self.update(endpoint, |entry| entry.health = health::Standing::WHOLE);
+            self.update(endpoint, |entry| entry.health = health::HealthStatus::WHOLE);
         }
-        for area in self.areas.iter_mut().filter(|area| area.past.ejected) {
-            (area.past.presence, area.past.ejected) = (Presence::Whole, false);
+        for locality in self.localities.iter_mut().filter(|locality| locality.past.ejected) {
+            (locality.past.presence, locality.past.ejected) = (Presence::Whole, false);
         }
     }
 
@@ -372,14 +374,14 @@ impl<T> State<T> {
         let peers = Peers::of(entries().zip(&members).filter_map(latency));
         let new = entries().zip(&members).filter(|(entry, _)| entry.health.is_new());
         let newcomers =
-            self.areas[at].past.newcomers.after(new.map(|(_, member)| member.interval.latency), peers.typical);
-        let out = health::judge(&members, others, &self.outliers, chance);
+            self.localities[at].past.newcomers.after(new.map(|(_, member)| member.interval.latency), peers.typical);
+        let out = health::evaluate(&members, others, &self.outliers, chance);
         let (mut changed, mut calls) = (false, health::Counts::default());
         for ((address, member), out) in connected.iter().zip(members).zip(out) {
             let Some(entry) = self.entries.get_mut(address) else { continue };
             calls += health::Counts { succeeded: member.interval.succeeded, failed: member.interval.failed };
             entry.endpoint.settle(&member.interval, &peers);
-            let before = entry.standing();
+            let before = entry.availability();
             entry.health = if out {
                 // Reset consecutive failures, or the endpoint would be ejected again before its probe finishes.
                 entry.endpoint.vitals.forget();
@@ -395,9 +397,9 @@ impl<T> State<T> {
             changed |= entry.health.is_ejected() != member.ejected;
             self.has_ejected |= entry.health.is_ejected();
             entry.settle(&self.warmup);
-            self.areas[entry.area].change(before, entry.standing());
+            self.localities[entry.locality].change(before, entry.availability());
         }
-        self.areas[at].past.newcomers = newcomers;
+        self.localities[at].past.newcomers = newcomers;
         (changed, peers.typical, calls)
     }
 
@@ -420,32 +422,36 @@ impl<T> State<T> {
             (self.due, self.batch) = (None, None);
             return Some(self.nothing());
         };
-        if self.areas.iter().all(Area::is_dead) && std::mem::take(&mut self.has_ejected) {
+        if self.localities.iter().all(LocalityState::is_dead) && std::mem::take(&mut self.has_ejected) {
             self.end_ejections();
         }
         let relaid = self.lay_out(&assignment, now);
         let failback = assignment.failback;
         let mut tiers = self.tiers(&assignment);
-        if self.areas.iter().all(Area::is_dead) {
+        if self.localities.iter().all(LocalityState::is_dead) {
             // As at the first start, no locality is more trustworthy than another. A hold-down would give all calls to the
             // first that returns.
-            self.areas.iter_mut().for_each(|area| area.past.presence = Presence::New);
+            self.localities.iter_mut().for_each(|locality| locality.past.presence = Presence::New);
         }
-        for area in &mut self.areas {
-            area.past.presence = area.past.presence.observe(area.is_usable(), area.is_dead(), now, failback);
-            let carries = assignment.carries(area.priority, area.available(), area.total);
-            tiers[area.priority as usize].stands.push(area.stand(area.past.fraction(now, failback), carries));
+        for locality in &mut self.localities {
+            locality.past.presence =
+                locality.past.presence.observe(locality.is_usable(), locality.is_dead(), now, failback);
+            let carries = assignment.carries(locality.priority, locality.available(), locality.total);
+            tiers[locality.priority as usize]
+                .capacities
+                .push(locality.capacity(locality.past.fraction(now, failback), carries));
         }
-        self.due = self.areas.iter().filter_map(|area| area.past.presence.next_change(now, failback)).min();
+        self.due =
+            self.localities.iter().filter_map(|locality| locality.past.presence.next_change(now, failback)).min();
         self.look_at_tiers(&tiers);
         let shares: Vec<f64> = shares(&tiers).into_iter().flatten().collect();
         let nobody = shares.iter().all(|share| *share == 0.0);
         if !relaid && !nobody && shares == self.published {
             return None;
         }
-        let takers = self.areas.iter().zip(&shares).filter_map(|(area, share)| {
-            let locality = area.layout.clone()?;
-            Some(Taker { share: *share, priority: area.priority, locality })
+        let takers = self.localities.iter().zip(&shares).filter_map(|(locality, share)| {
+            let layout = locality.layout.clone()?;
+            Some(Taker { share: *share, priority: locality.priority, locality: layout })
         });
         let limit = assignment.max_requests.unwrap_or(u32::MAX);
         let overloaded = PickError::Overloaded { cluster: Arc::clone(&assignment.cluster), limit };
@@ -479,13 +485,13 @@ impl<T> State<T> {
     /// Returns the fraction of traffic that each priority can carry. The caller adds the localities.
     fn tiers(&self, assignment: &Assignment) -> Vec<Tier> {
         let mut endpoints = vec![(0, 0); assignment.priorities.len()];
-        for area in &self.areas {
-            let (available, total) = &mut endpoints[area.priority as usize];
-            (*available, *total) = (*available + area.available(), *total + area.total);
+        for locality in &self.localities {
+            let (available, total) = &mut endpoints[locality.priority as usize];
+            (*available, *total) = (*available + locality.available(), *total + locality.total);
         }
         let tier = |(priority, (available, total))| Tier {
             carries: assignment.carries(priority, available, total),
-            stands: Vec::new(),
+            capacities: Vec::new(),
         };
         (0..).zip(endpoints).map(tier).collect()
     }
@@ -506,22 +512,22 @@ impl<T> State<T> {
     /// Returns each locality's share and the reason for it.
     pub(super) fn explain(&self, now: Instant) -> Vec<LocalityShare> {
         let failback = self.assignment.as_ref().map(|assignment| assignment.failback).unwrap_or_default();
-        let areas = || self.areas.iter().zip(&self.published);
-        let highest = areas().filter(|(_, share)| **share > 0.0).map(|(area, _)| area.priority).min();
-        let line = |(area, share): (&Area<T>, &f64)| LocalityShare {
-            locality: area.name.clone(),
-            priority: area.priority,
+        let localities = || self.localities.iter().zip(&self.published);
+        let highest = localities().filter(|(_, share)| **share > 0.0).map(|(locality, _)| locality.priority).min();
+        let line = |(locality, share): (&LocalityState<T>, &f64)| LocalityShare {
+            locality: locality.name.clone(),
+            priority: locality.priority,
             share: *share,
-            usable: area.usable(),
-            healthy: area.healthy(),
+            usable: locality.usable(),
+            healthy: locality.healthy(),
             because: because(
-                area.is_usable(),
+                locality.is_usable(),
                 *share,
-                highest == Some(area.priority),
-                (area.past.presence, area.past.fraction(now, failback)),
+                highest == Some(locality.priority),
+                (locality.past.presence, locality.past.fraction(now, failback)),
             ),
         };
-        areas().map(line).collect()
+        localities().map(line).collect()
     }
 
     /// Rebuilds the locality layouts that need it. Returns whether any was rebuilt.
@@ -529,26 +535,26 @@ impl<T> State<T> {
         let over = self.batch.is_some_and(|at| at <= now);
         let mut relaid = false;
         let localities = assignment.priorities.iter().flatten();
-        for ((at, area), locality) in self.areas.iter_mut().enumerate().zip(localities) {
-            if !(area.is_stale() || over && area.newcomers() > 0) {
+        for ((at, locality), group) in self.localities.iter_mut().enumerate().zip(localities) {
+            if !(locality.is_stale() || over && locality.newcomers() > 0) {
                 continue;
             }
             relaid = true;
-            let mut usable = Vec::with_capacity(area.usable());
-            for assigned in &locality.endpoints {
+            let mut usable = Vec::with_capacity(locality.usable());
+            for assigned in &group.endpoints {
                 let entry = self.entries.get_mut(&assigned.address);
-                let Some(entry) = entry.filter(|entry| entry.healthy && entry.area == at) else { continue };
-                let before = entry.standing();
+                let Some(entry) = entry.filter(|entry| entry.healthy && entry.locality == at) else { continue };
+                let before = entry.availability();
                 entry.laid = before.usable;
-                area.change(before, entry.standing());
+                locality.change(before, entry.availability());
                 if entry.laid {
                     let (endpoint, seated) = (Arc::clone(&entry.endpoint), entry.seated.clone());
                     usable.push(Laid { endpoint, weight: assigned.weight.max(1), seated });
                 }
             }
-            area.layout = Locality::new(&self.chosen, &self.cells.chunks(), usable);
+            locality.layout = Locality::new(&self.chosen, &self.cells.chunks(), usable);
         }
-        let waiting = self.areas.iter().any(|area| area.newcomers() > 0);
+        let waiting = self.localities.iter().any(|locality| locality.newcomers() > 0);
         self.batch = waiting.then(|| self.batch.filter(|at| *at > now).unwrap_or(now + BATCH));
         relaid
     }
@@ -572,20 +578,20 @@ impl<T> State<T> {
     }
 
     fn empty(&self, empty: PickError, overloaded: PickError, limit: u32) -> Snapshot<T> {
-        let (ledger, chosen) = (Arc::clone(&self.ledger), self.chosen.clone());
-        Snapshot { routes: Vec::new(), limit, empty, overloaded, dropping: None, ledger, chosen }
+        let (open_requests, chosen) = (Arc::clone(&self.open_requests), self.chosen.clone());
+        Snapshot { routes: Vec::new(), limit, empty, overloaded, dropping: None, open_requests, chosen }
     }
 
     /// Returns the error for picks when no endpoint is usable.
     fn why_nothing(&self, cluster: &Arc<str>) -> PickError {
         let cluster = Arc::clone(cluster);
-        let healthy: usize = self.areas.iter().map(Area::healthy).sum();
+        let healthy: usize = self.localities.iter().map(LocalityState::healthy).sum();
         match &self.last_failure {
             _ if healthy == 0 => PickError::NoEndpoints { cluster, total: self.entries.len() },
-            Some(reason) if self.areas.iter().all(Area::is_dead) => {
+            Some(reason) if self.localities.iter().all(LocalityState::is_dead) => {
                 PickError::Unreachable { cluster, healthy, reason: Arc::clone(reason) }
             }
-            None if self.areas.iter().all(Area::is_dead) => {
+            None if self.localities.iter().all(LocalityState::is_dead) => {
                 PickError::Unreachable { cluster, healthy, reason: "all endpoints are ejected".into() }
             }
             _ => PickError::Connecting { cluster },

@@ -48,7 +48,7 @@ pub(super) struct Full;
 
 /// The open requests of a balancer.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct OpenRequests {
     stripes: [Stripe; STRIPES],
     /// Set when a stripe reaches its share of the limit. While clear, the sum is within the limit and is not computed.
     crowded: Crowded,
@@ -59,7 +59,7 @@ pub(crate) struct Ledger {
 #[repr(align(128))]
 struct Crowded(AtomicBool);
 
-impl Ledger {
+impl OpenRequests {
     #[inline(always)]
     fn is_full(&self, mine: u64, limit: u64) -> bool {
         let part = limit / STRIPES as u64;
@@ -150,51 +150,51 @@ mod tests {
 
     #[test]
     fn a_limit_holds_over_all_stripes() {
-        let ledger = Ledger::default();
+        let open_requests = OpenRequests::default();
         for i in 0..20 {
-            assert!(ledger.enter(i % 3, 7, 20).is_ok());
+            assert!(open_requests.enter(i % 3, 7, 20).is_ok());
         }
-        assert_eq!(ledger.enter(5, 7, 20), Err(Full));
-        ledger.leave(0, 7);
-        assert!(ledger.enter(5, 7, 20).is_ok());
-        assert_eq!(ledger.open(), 20);
-        ledger.leave(5, 7);
+        assert_eq!(open_requests.enter(5, 7, 20), Err(Full));
+        open_requests.leave(0, 7);
+        assert!(open_requests.enter(5, 7, 20).is_ok());
+        assert_eq!(open_requests.open(), 20);
+        open_requests.leave(5, 7);
         for i in 0..18 {
-            ledger.leave(i % 3, 7);
+            open_requests.leave(i % 3, 7);
         }
-        assert!(ledger.enter(4, 7, 64).is_ok());
-        assert!(!ledger.crowded.0.load(Relaxed), "and nobody looks at the others any more");
+        assert!(open_requests.enter(4, 7, 64).is_ok());
+        assert!(!open_requests.crowded.0.load(Relaxed), "and nobody looks at the others any more");
     }
 
     proptest! {
         /// For any order of starts, holds and ends on any stripes, published and pending picks sum to the open ones.
         #[test]
         fn nothing_is_lost(steps in proptest::collection::vec((0usize..3, 0u32..3, 0usize..3, any::<prop::sample::Index>()), 1..200)) {
-            let ledger = Ledger::default();
+            let open_requests = OpenRequests::default();
             let mut cells = [0i32; 3];
             let mut open: Vec<(usize, u32)> = Vec::new();
             for (stripe, cell, what, which) in steps {
                 match what {
                     0 => {
-                        if let Some(last) = ledger.enter(stripe, cell, u32::MAX).unwrap() {
+                        if let Some(last) = open_requests.enter(stripe, cell, u32::MAX).unwrap() {
                             cells[last as usize] += 1;
                         }
                         open.push((stripe, cell));
                     }
                     1 if !open.is_empty() => {
                         let (stripe, cell) = open[which.index(open.len())];
-                        cells[cell as usize] += i32::from(ledger.take_pending(stripe, cell));
+                        cells[cell as usize] += i32::from(open_requests.take_pending(stripe, cell));
                     }
                     _ if !open.is_empty() => {
                         let (stripe, cell) = open.swap_remove(which.index(open.len()));
-                        cells[cell as usize] -= i32::from(ledger.leave(stripe, cell));
+                        cells[cell as usize] -= i32::from(open_requests.leave(stripe, cell));
                     }
                     _ => {}
                 }
-                prop_assert_eq!(ledger.open(), open.len() as u64);
+                prop_assert_eq!(open_requests.open(), open.len() as u64);
                 for cell in 0..3u32 {
                     let expected = open.iter().filter(|(_, at)| *at == cell).count() as i32;
-                    prop_assert_eq!(cells[cell as usize] + ledger.pending_of(cell) as i32, expected);
+                    prop_assert_eq!(cells[cell as usize] + open_requests.pending_of(cell) as i32, expected);
                 }
             }
         }

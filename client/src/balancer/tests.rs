@@ -186,16 +186,16 @@ async fn a_half_dead_priority_keeps_what_it_can_carry_and_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn why_nothing_can_be_picked_is_told_without_a_pick() {
-    let told = Arc::default();
-    let balancer = Balancer::<()>::new(Greatest { told: Arc::clone(&told) }, 1);
+async fn why_nothing_can_be_picked_is_reported_without_a_pick() {
+    let events = Arc::default();
+    let balancer = Balancer::<()>::new(Greatest { events: Arc::clone(&events) }, 1);
     assert_eq!(balancer.problem(), Some(PickError::NoAssignment));
     let limited = Assignment { max_requests: Some(1), ..assignment(&[&[("a", 1, &[(1, 1, OK)])]]) };
     balancer.assign(Arc::new(limited), Instant::now());
     assert_eq!(balancer.problem(), Some(PickError::Connecting { cluster: "checkout".into() }));
     all_ready(&balancer);
     assert_eq!(balancer.problem(), None);
-    assert!(told.lock().unwrap().is_empty());
+    assert!(events.lock().unwrap().is_empty());
     let held = balancer.pick(&ANY).unwrap();
     assert_eq!(balancer.problem(), balancer.pick(&ANY).err());
     drop(held);
@@ -252,7 +252,7 @@ async fn the_breaker_opens_at_its_limit() {
     );
     drop(held);
     let pick = balancer.pick(&ANY).unwrap();
-    assert_eq!(pick.endpoint().ledger.open(), 1);
+    assert_eq!(pick.endpoint().open_requests.open(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -318,7 +318,7 @@ async fn a_retry_goes_to_another_endpoint_if_there_is_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_is_served_when_an_endpoint_is_ready_or_told_when_none_will_be() {
+async fn who_waits_is_served_when_an_endpoint_is_ready_or_notified_when_none_will_be() {
     let balancer = Arc::new(balancer(&[&[("a", 1, &[(1, 1, OK)])]]));
     let wait = || {
         let balancer = Arc::clone(&balancer);
@@ -381,7 +381,7 @@ fn picks_from_many_threads_leave_nothing_in_flight() {
         assert!(endpoints.iter().all(|e| e.in_flight() == 0));
         assert_eq!(endpoints.iter().map(|e| e.outcomes().0).sum::<u64>(), 4 * 2500);
         all_ready(&balancer);
-        assert_eq!(balancer.pick(&ANY).unwrap().endpoint().ledger.open(), 1);
+        assert_eq!(balancer.pick(&ANY).unwrap().endpoint().open_requests.open(), 1);
     });
 }
 
@@ -447,7 +447,7 @@ async fn a_locality_whose_endpoints_are_all_ejected_is_dead() {
 /// Sends all requests to the endpoint with the highest port, and records the callbacks that it receives.
 #[derive(Debug, Default)]
 struct Greatest {
-    told: Arc<Mutex<Vec<String>>>,
+    events: Arc<Mutex<Vec<String>>>,
 }
 
 impl Strategy for Greatest {
@@ -471,23 +471,23 @@ impl Strategy for Greatest {
     }
 
     fn started(&self, node: &SocketAddr, request: &RequestInfo<'_>) {
-        self.told.lock().unwrap().push(format!("start {} {}", node.port(), request.cost.rest));
+        self.events.lock().unwrap().push(format!("start {} {}", node.port(), request.cost.rest));
     }
 
     fn answered(&self, node: &SocketAddr, after: Duration, _: Cost) {
-        self.told.lock().unwrap().push(format!("first {} {after:?}", node.port()));
+        self.events.lock().unwrap().push(format!("first {} {after:?}", node.port()));
     }
 
     fn ended(&self, node: &SocketAddr, end: &End<'_>) {
         let End { outcome, cost, answered, .. } = end;
-        self.told.lock().unwrap().push(format!("end {} {outcome:?} {} {answered}", node.port(), cost.rest));
+        self.events.lock().unwrap().push(format!("end {} {outcome:?} {} {answered}", node.port(), cost.rest));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_strategy_of_ones_own_chooses_and_is_told() {
-    let told = Arc::default();
-    let balancer = Balancer::<()>::new(Greatest { told: Arc::clone(&told) }, 1);
+async fn a_strategy_of_ones_own_chooses_and_is_notified() {
+    let events = Arc::default();
+    let balancer = Balancer::<()>::new(Greatest { events: Arc::clone(&events) }, 1);
     balancer.assign(
         Arc::new(assignment(&[&[("a", 1, &[(1, 1, OK), (9, 1, OK), (4, 1, OK)]), ("b", 1, &[(3, 1, OK)])]])),
         Instant::now(),
@@ -500,7 +500,7 @@ async fn a_strategy_of_ones_own_chooses_and_is_told() {
     pick.finish(Outcome::Success, None, None);
     drop(balancer.pick(&RequestInfo { hash: Some(u64::MAX), ..ANY }).unwrap());
     let expected = ["start 9 5", "first 9 1s", "end 9 Success 5 true", "start 3 0", "end 3 Cancelled 0 false"];
-    assert_eq!(*told.lock().unwrap(), expected);
+    assert_eq!(*events.lock().unwrap(), expected);
 }
 
 #[tokio::test(start_paused = true)]
@@ -529,7 +529,7 @@ async fn a_change_in_a_large_locality_lays_nothing_out_anew() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_address_that_stands_twice_is_one_endpoint() {
+async fn an_address_that_is_listed_twice_is_one_endpoint() {
     let balancer = balancer(&[&[("a", 1, &[(1, 1, OK), (1, 1, OK)]), ("b", 1, &[(1, 1, OK)])]]);
     all_ready(&balancer);
     assert_eq!(&*balancer.pick(&ANY).unwrap().endpoint().place().locality.zone, "a");

@@ -47,7 +47,7 @@ fn held_at(balancer: &Balancer, port: u16, n: u32) -> usize {
     held.iter().filter(|pick| pick.endpoint().address() == address(port)).count()
 }
 
-fn well(_: u16) -> (Outcome, Duration) {
+fn healthy(_: u16) -> (Outcome, Duration) {
     (Outcome::Success, Duration::from_millis(10))
 }
 
@@ -65,7 +65,7 @@ async fn the_slower_one_gets_less() {
     seconds(&balancer, 5, end).await;
     assert!(shares_of(&balancer, &[2, 1, 3], 3000)[0] < 0.05);
     // The slow endpoint is tried again and found to have recovered.
-    seconds(&balancer, 300, well).await;
+    seconds(&balancer, 300, healthy).await;
     let second = held_at(&balancer, 2, 300);
     assert!((60..140).contains(&second), "{second} of 300");
 }
@@ -73,8 +73,8 @@ async fn the_slower_one_gets_less() {
 #[tokio::test(start_paused = true)]
 async fn one_that_fails_at_once_attracts_nothing_is_ejected_and_proves_itself() {
     let balancer = ready(THREE);
-    seconds(&balancer, 2, well).await;
-    let fail = |port| if port == 2 { (Outcome::Failure, Duration::from_millis(1)) } else { well(port) };
+    seconds(&balancer, 2, healthy).await;
+    let fail = |port| if port == 2 { (Outcome::Failure, Duration::from_millis(1)) } else { healthy(port) };
     let failed = || balancer.wanted().iter().map(|endpoint| endpoint.outcomes().1).sum::<u64>();
     serve(&balancer, 1000, fail);
     assert!(failed() <= 3, "{}", failed());
@@ -95,24 +95,24 @@ async fn one_that_fails_at_once_attracts_nothing_is_ejected_and_proves_itself() 
     // After the ten-second ejection, the endpoint gets one request at a time.
     idle(&balancer, 30).await;
     assert_eq!(held_at(&balancer, 2, 300), 1);
-    seconds(&balancer, 90, well).await;
+    seconds(&balancer, 90, healthy).await;
     assert!(balancer.wanted().iter().any(|it| it.address() == address(2) && it.outcomes().0 > 100));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_endpoint_among_others_begins_with_one_request() {
     let balancer = ready(&[&[("a", 1, &[(1, 1, OK), (2, 1, OK)])]]);
-    seconds(&balancer, 2, well).await;
+    seconds(&balancer, 2, healthy).await;
     balancer.assign(Arc::new(assignment(THREE)), Instant::now());
     report(&balancer, 3, &Status::Ready);
     let tried = (0..50).filter(|_| held_at(&balancer, 3, 10) > 0).count();
     assert!(tried < 40, "{tried} of 50: not every client at once");
     idle(&balancer, 20).await;
     assert_eq!(held_at(&balancer, 3, 100), 1);
-    seconds(&balancer, 2, well).await;
+    seconds(&balancer, 2, healthy).await;
     let early = held_at(&balancer, 3, 300);
     assert!((1..40).contains(&early), "{early}");
-    seconds(&balancer, 70, well).await;
+    seconds(&balancer, 70, healthy).await;
     let late = held_at(&balancer, 3, 300);
     assert!((80..120).contains(&late), "{late}");
 }
@@ -120,7 +120,7 @@ async fn a_new_endpoint_among_others_begins_with_one_request() {
 #[tokio::test(start_paused = true)]
 async fn a_stream_shows_by_its_first_byte_that_a_new_endpoint_serves_and_by_its_head_that_it_may_be_tried() {
     let balancer = ready(&[&[("a", 1, &[(1, 1, OK), (2, 1, OK)])]]);
-    seconds(&balancer, 2, well).await;
+    seconds(&balancer, 2, healthy).await;
     balancer.assign(Arc::new(assignment(THREE)), Instant::now());
     report(&balancer, 3, &Status::Ready);
     idle(&balancer, 20).await;
@@ -134,7 +134,7 @@ async fn a_stream_shows_by_its_first_byte_that_a_new_endpoint_serves_and_by_its_
     let few = held_at(&balancer, 3, 300);
     assert!((1..40).contains(&few), "{few}");
     stream.accepted();
-    seconds(&balancer, 70, well).await;
+    seconds(&balancer, 70, healthy).await;
     let beside = held_at(&balancer, 3, 300);
     assert!((80..120).contains(&beside), "{beside}");
 }
@@ -151,7 +151,7 @@ async fn ejection_and_warm_up_are_as_the_assignment_says() {
     balancer.assign(Arc::new(assignment), Instant::now());
     report(&balancer, 3, &Status::Ready);
     // With no warm-up window, the first success gives the new endpoint its full share.
-    seconds(&balancer, 2, well).await;
+    seconds(&balancer, 2, healthy).await;
     let held: Vec<_> = (0..300).map(|_| balancer.pick(&RequestInfo::default()).unwrap().hold()).collect();
     let third = held.iter().filter(|pick| pick.endpoint().address() == address(3)).count();
     assert!((80..120).contains(&third), "{third}");
@@ -196,7 +196,7 @@ async fn peers_are_compared_over_the_interval_that_the_assignment_names() {
 #[tokio::test(start_paused = true)]
 async fn a_process_that_came_back_is_a_new_one() {
     let balancer = ready(THREE);
-    seconds(&balancer, 2, well).await;
+    seconds(&balancer, 2, healthy).await;
     report(&balancer, 3, &down());
     report(&balancer, 3, &Status::Ready);
     idle(&balancer, 20).await;
@@ -206,7 +206,7 @@ async fn a_process_that_came_back_is_a_new_one() {
 #[tokio::test(start_paused = true)]
 async fn streams_that_outlive_a_connection_do_not_keep_others_from_the_next_one() {
     let balancer = ready(THREE);
-    seconds(&balancer, 2, well).await;
+    seconds(&balancer, 2, healthy).await;
     let streams: Vec<_> = (0..30).map(|_| balancer.pick(&RequestInfo::default()).unwrap().hold()).collect();
     report(&balancer, 3, &down());
     report(&balancer, 3, &Status::Ready);
@@ -221,11 +221,11 @@ async fn streams_that_outlive_a_connection_do_not_keep_others_from_the_next_one(
 #[tokio::test(start_paused = true)]
 async fn one_that_was_out_of_reach_is_a_new_one_whatever_it_was_called_meanwhile() {
     let balancer = ready(THREE);
-    seconds(&balancer, 2, well).await;
+    seconds(&balancer, 2, healthy).await;
     report(&balancer, 3, &down());
     // The control plane marks the endpoint unhealthy too, so the client does not connect until it is healthy again.
-    let unwell = assignment(&[&[("a", 1, &[(1, 1, OK), (2, 1, OK), (3, 1, EndpointHealth::Unhealthy)])]]);
-    balancer.assign(Arc::new(unwell), Instant::now());
+    let unhealthy = assignment(&[&[("a", 1, &[(1, 1, OK), (2, 1, OK), (3, 1, EndpointHealth::Unhealthy)])]]);
+    balancer.assign(Arc::new(unhealthy), Instant::now());
     report(&balancer, 3, &Status::Idle);
     idle(&balancer, 20).await;
     balancer.assign(Arc::new(assignment(THREE)), Instant::now());
@@ -234,7 +234,7 @@ async fn one_that_was_out_of_reach_is_a_new_one_whatever_it_was_called_meanwhile
     idle(&balancer, 20).await;
     assert_eq!(held_at(&balancer, 3, 100), 1);
     // Probing happens only once: replacing a connection later does not restart it.
-    serve(&balancer, 200, well);
+    serve(&balancer, 200, healthy);
     idle(&balancer, 100).await;
     report(&balancer, 3, &Status::Connecting);
     report(&balancer, 3, &Status::Ready);
@@ -244,7 +244,7 @@ async fn one_that_was_out_of_reach_is_a_new_one_whatever_it_was_called_meanwhile
 #[tokio::test(start_paused = true)]
 async fn a_locality_that_fails_whole_is_ejected_whole() {
     let balancer = ready(&[&[("a", 1, &[(1, 1, OK), (2, 1, OK)])], &[("b", 1, &[(3, 1, OK)])]]);
-    seconds(&balancer, 2, |port| if port < 3 { (Outcome::Failure, Duration::from_millis(1)) } else { well(port) })
+    seconds(&balancer, 2, |port| if port < 3 { (Outcome::Failure, Duration::from_millis(1)) } else { healthy(port) })
         .await;
     assert_eq!(shares_of(&balancer, &[3, 1, 2], 100), [1.0, 0.0, 0.0]);
 }
@@ -273,7 +273,7 @@ async fn many_new_ones_are_tried_later_when_the_first_that_were_are_slow() {
         balancer.assign(Arc::new(assignment(&[&[("a", 1, &ports[..40])]])), Instant::now());
         all_ready(&balancer);
         balancer.tick(Instant::now());
-        seconds(&balancer, 2, well).await;
+        seconds(&balancer, 2, healthy).await;
         balancer.assign(Arc::new(assignment(&[&[("a", 1, &ports)]])), Instant::now());
         (41..=60).for_each(|port| report(&balancer, port, &Status::Ready));
         let end = |port| (Outcome::Success, if port > 40 { cold } else { Duration::from_millis(10) });
@@ -287,9 +287,9 @@ async fn many_new_ones_are_tried_later_when_the_first_that_were_are_slow() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_locality_that_comes_back_slow_takes_little_of_its_share_until_it_is_well_and_all_in_the_end() {
+async fn a_locality_that_comes_back_slow_takes_little_of_its_share_until_it_is_healthy_and_all_in_the_end() {
     let balancer = ready(&[&[("a", 1, &[(1, 1, OK), (2, 1, OK)]), ("b", 1, &[(3, 1, OK), (4, 1, OK)])]]);
-    seconds(&balancer, 3, well).await;
+    seconds(&balancer, 3, healthy).await;
     (3..5).for_each(|port| report(&balancer, port, &down()));
     (3..5).for_each(|port| report(&balancer, port, &Status::Ready));
     let share = |balancer: &Balancer| balancer.explain(Instant::now())[1].share;
@@ -298,7 +298,7 @@ async fn a_locality_that_comes_back_slow_takes_little_of_its_share_until_it_is_w
     seconds(&balancer, 14, slow).await;
     let held = share(&balancer);
     assert!(held > 0.0 && held < 0.05, "{held}");
-    seconds(&balancer, 8, well).await;
+    seconds(&balancer, 8, healthy).await;
     let better = share(&balancer);
     assert!(better > 2.0 * held, "{held} {better}");
     seconds(&balancer, 40, slow).await;
@@ -306,13 +306,14 @@ async fn a_locality_that_comes_back_slow_takes_little_of_its_share_until_it_is_w
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_says_how_warm_it_is_gets_as_much() {
+async fn a_server_that_reports_how_warm_it_is_gets_as_much() {
     let balancer = ready(&[&[("a", 1, &[(1, 1, OK), (2, 1, OK)])]]);
-    seconds(&balancer, 2, well).await;
+    seconds(&balancer, 2, healthy).await;
     balancer.assign(Arc::new(assignment(THREE)), Instant::now());
     report(&balancer, 3, &Status::Ready);
-    seconds(&balancer, 20, well).await;
-    let says = |warmth: f64| OrcaReport { named_metrics: [("warmth".into(), warmth)].into(), ..OrcaReport::default() };
+    seconds(&balancer, 20, healthy).await;
+    let reporting =
+        |warmth: f64| OrcaReport { named_metrics: [("warmth".into(), warmth)].into(), ..OrcaReport::default() };
     let third = || balancer.wanted().into_iter().find(|it| it.address() == address(3)).unwrap();
     let answer = |report: &OrcaReport| {
         loop {
@@ -325,14 +326,14 @@ async fn a_server_that_says_how_warm_it_is_gets_as_much() {
         }
     };
     let got = || third().seat.cell().admission().factor();
-    answer(&says(0.8));
+    answer(&reporting(0.8));
     idle(&balancer, 7).await;
     assert!((got() - 0.8).abs() < 1e-3, "{}: nothing else was heard since", got());
     // For six seconds, responses report no warmth, so the normal ramp continues from the last reported value.
-    seconds(&balancer, 6, well).await;
+    seconds(&balancer, 6, healthy).await;
     assert!((got() - 0.9).abs() < 1e-3, "{}", got());
     for (warmth, factor) in [(0.5, 0.5), (0.2, 0.2), (0.0, 0.1), (7.0, 1.0)] {
-        answer(&says(warmth));
+        answer(&reporting(warmth));
         tokio::time::advance(Duration::from_secs(1)).await;
         balancer.tick(Instant::now());
         assert!((got() - factor).abs() < 1e-3, "{warmth}: {}", got());
@@ -394,7 +395,7 @@ async fn who_was_ejected_is_tried_at_once_when_nobody_else_is_left() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_says_it_is_cold_is_believed_by_a_client_that_has_just_begun() {
+async fn a_server_that_reports_it_is_cold_is_believed_by_a_client_that_has_just_begun() {
     let balancer = ready(THREE);
     let cold = OrcaReport { named_metrics: [("warmth".into(), 0.2)].into(), ..OrcaReport::default() };
     end_at(&balancer, 3, Outcome::Success, Some(&cold));

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_deadline_is_the_failure_of_an_endpoint_that_said_nothing_and_not_of_one_that_had_more_to_say() {
+    async fn a_deadline_is_the_failure_of_an_endpoint_that_sent_nothing_and_not_of_one_that_had_more_to_send() {
         for (words, failures) in [(0, 1), (1, 0)] {
             let (mut body, endpoint) = body_of(words, Duration::from_secs(1)).await;
             for _ in 0..words {

@@ -186,7 +186,7 @@ impl Call {
         self.attempts += 1;
         let (picked, reason) = self.core.upstream.begin(&pick, self.attempts, cause);
         if let Some(observer) = &self.observer {
-            observer.tell(&picked);
+            observer.notify(&picked);
         }
         self.tried.push(picked.address);
         self.picked = Some(picked.clone());

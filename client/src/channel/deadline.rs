@@ -63,9 +63,9 @@ mod tests {
     }
 
     #[test]
-    fn the_server_is_told_in_at_most_eight_digits() {
+    fn the_timeout_is_sent_in_at_most_eight_digits() {
         let (s, ms) = (Duration::from_secs, Duration::from_millis);
-        for (left, told) in [
+        for (left, expected) in [
             (ms(0), "1u"),
             (ms(1500), "1500000u"),
             (s(99), "99000000u"),
@@ -75,7 +75,7 @@ mod tests {
             (s(100_000) + ms(1), "100001S"),
             (s(1 << 40), "99999999S"),
         ] {
-            assert_eq!(format(left), told);
+            assert_eq!(format(left), expected);
         }
     }
 

@@ -197,7 +197,7 @@ pub(super) async fn exchange(
         Ok(Some(Ok(mut response))) => {
             status::translate(&mut response);
             status::drop_bad_details(response.headers_mut());
-            attempt.request.head(begins_well(&response));
+            attempt.request.head(begins_successfully(&response));
             Ok(Answered { response, attempt, stream })
         }
         Ok(Some(Err(error))) => {
@@ -223,7 +223,7 @@ async fn before<T>(until: Option<Instant>, future: impl Future<Output = T>) -> O
 }
 
 /// Whether the response headers show no error: HTTP 200 and no `grpc-status`, which marks a trailers-only response.
-fn begins_well(response: &Response<RecvStream>) -> bool {
+fn begins_successfully(response: &Response<RecvStream>) -> bool {
     response.status() == StatusCode::OK && !response.headers().contains_key("grpc-status")
 }
 

@@ -115,8 +115,8 @@ impl Channel {
         // Strip the port, which may be a name and so is not valid in an authority.
         let tls = tls.map(|tls| tls.for_service(service.split(':').next().unwrap_or(service)));
         let connector = Arc::new(Connector::new(dial, tls, silence));
-        let keeper = Box::new(move |balancer: &_| connection::keeper(Arc::clone(&connector), balancer));
-        let upstream = Upstream::new(service, resolutions, xds, Parts { strategies, load, seed, subset, keeper });
+        let reconnector = Box::new(move |balancer: &_| connection::reconnector(Arc::clone(&connector), balancer));
+        let upstream = Upstream::new(service, resolutions, xds, Parts { strategies, load, seed, subset, reconnector });
         Self { core: Arc::new(Core { upstream, scheme, authority, hedge, timeout, retry }) }
     }
 

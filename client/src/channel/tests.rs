@@ -208,7 +208,7 @@ async fn connecting_waits_for_the_control_planes_word_and_says_when_it_is_no() {
 }
 
 #[tokio::test]
-async fn a_wrong_target_or_bootstrap_is_refused_with_its_mend() {
+async fn a_wrong_target_or_bootstrap_is_refused_with_its_fix() {
     let error = Channel::connect("http://checkout.shop").await.unwrap_err();
     assert!(matches!(error, ConnectError::Target(_)));
     assert_eq!(error.to_string(), "`http://checkout.shop` is not an xDS target; use `xds:///SERVICE.NAMESPACE`");

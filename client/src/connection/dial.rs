@@ -91,8 +91,8 @@ mod tests {
         let stream = TcpStream::from_std(stream).unwrap();
         for (limit, kernels) in [(100, 1000), (2000, 2000)] {
             stream.limit_silence(Duration::from_millis(limit)).unwrap();
-            let told = socket2::SockRef::from(&stream).tcp_user_timeout().unwrap();
-            assert_eq!(told, Some(Duration::from_millis(kernels)));
+            let configured = socket2::SockRef::from(&stream).tcp_user_timeout().unwrap();
+            assert_eq!(configured, Some(Duration::from_millis(kernels)));
         }
     }
 }

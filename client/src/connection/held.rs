@@ -103,7 +103,7 @@ impl<'a> Held<'a> {
                         self.growth.failed(Instant::now());
                     }
                 },
-                () = slot.pressed() => {}
+                () = slot.overloaded() => {}
                 () = look => {}
             }
         }

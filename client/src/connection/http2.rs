@@ -121,7 +121,7 @@ pub(crate) async fn begin(
     // Every HTTP/2 server sends SETTINGS first, so a peer that accepts and sends nothing is not connected.
     tokio::select! {
         biased;
-        () = traffic.first_heard.notified() => {}
+        () = traffic.first_received.notified() => {}
         ended = &mut connection => {
             ended.map_err(broken)?;
             return Err(format!("{address}: HTTP/2 handshake: closed by the peer"));
@@ -182,11 +182,11 @@ impl Driver {
                 }
                 // The peer's SETTINGS may have changed.
                 traffic.limit(connection.max_concurrent_send_streams());
-                let said_goodbye = match probe {
+                let sent_goaway = match probe {
                     Some(requests) => matches!(requests.poll_ready(cx), Poll::Ready(Err(_))),
                     None => false,
                 };
-                if said_goodbye {
+                if sent_goaway {
                     *probe = None;
                     return Poll::Ready(Ended::Goodbye);
                 }
@@ -198,7 +198,7 @@ impl Driver {
                 ended = driven => return ended,
                 pong = pong => match pong {
                     // Use the last read time. With the slightly later `now`, the ACK could be mistaken for later data.
-                    Ok(_) => self.liveness.answered(self.traffic.seen().heard),
+                    Ok(_) => self.liveness.answered(self.traffic.seen().last_received),
                     Err(error) => return Ended::Over(error.to_string()),
                 },
                 quiet = wake => if quiet {
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_without_requests_says_something_now_and_then() {
+    async fn a_connection_without_requests_sends_something_now_and_then() {
         let (connection, mut driver) = connected().await;
         let mut run = pin!(driver.run());
         assert!(run.as_mut().now_or_never().is_none());

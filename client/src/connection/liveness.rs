@@ -20,8 +20,8 @@ pub(crate) struct Seen {
     /// Streams that are open.
     pub(crate) open: usize,
     /// When data was last received.
-    pub(crate) heard: Instant,
-    /// When the first request was opened since then; older than `heard` if there was none.
+    pub(crate) last_received: Instant,
+    /// When the first request was opened since then; older than `last_received` if there was none.
     pub(crate) asked: Instant,
     /// When the last request was opened.
     pub(crate) last_asked: Instant,
@@ -70,21 +70,21 @@ impl Liveness {
     /// Returns the next action.
     pub(crate) fn step(&mut self, now: Instant, seen: Seen) -> Step {
         if let Some(Ping { sent, answered: None }) = self.last {
-            if seen.heard > sent {
+            if seen.last_received > sent {
                 // Any data proves liveness as well as the ACK, which will follow.
-                self.answered(seen.heard);
+                self.answered(seen.last_received);
             } else {
                 let end = sent + self.half;
                 return if now >= end { Step::Dead } else { Step::Until(end) };
             }
         }
         // A cancelled request counts as outstanding until data arrives, so cancellations cannot hide a dead peer.
-        if seen.open == 0 && seen.asked <= seen.heard {
+        if seen.open == 0 && seen.asked <= seen.last_received {
             return Step::Rest;
         }
-        let mut due = seen.heard.max(seen.asked) + self.half;
+        let mut due = seen.last_received.max(seen.asked) + self.half;
         if let Some(Ping { sent, answered: Some(answered) }) = self.last
-            && seen.heard <= answered
+            && seen.last_received <= answered
         {
             // Only the PING's ACK has arrived, so this is the same silent period.
             let again = if seen.last_asked > sent { AGAIN_FOR_REQUEST } else { AGAIN };
@@ -106,9 +106,9 @@ mod tests {
         Duration::from_secs_f64(seconds)
     }
 
-    /// One request opened at `asked` seconds, still open; the last bytes came at `heard`.
-    fn seen(start: Instant, heard: f64, asked: f64) -> Seen {
-        Seen { open: 1, heard: start + s(heard), asked: start + s(asked), last_asked: start + s(asked) }
+    /// One request opened at `asked` seconds, still open; the last bytes came at `last_received`.
+    fn seen(start: Instant, last_received: f64, asked: f64) -> Seen {
+        Seen { open: 1, last_received: start + s(last_received), asked: start + s(asked), last_asked: start + s(asked) }
     }
 
     #[tokio::test(start_paused = true)]

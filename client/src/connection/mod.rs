@@ -11,12 +11,12 @@ pub mod dial;
 mod growth;
 mod held;
 mod http2;
-mod keeper;
 mod liveness;
 #[cfg(test)]
 pub(crate) mod memory;
 mod pem;
 mod pool;
+mod reconnect;
 mod sent;
 mod slot;
 mod tls;
@@ -36,10 +36,10 @@ use std::sync::Arc;
 use crate::balancer::Balancer;
 
 /// Starts the tasks that keep endpoints connected over HTTP/2.
-pub(crate) fn keeper(connector: Arc<Connector>, balancer: &Arc<Balancer<Slot>>) -> Keep<Slot> {
+pub(crate) fn reconnector(connector: Arc<Connector>, balancer: &Arc<Balancer<Slot>>) -> Keep<Slot> {
     let balancer = Arc::clone(balancer);
     Box::new(move |endpoint, stop| {
-        tokio::spawn(keeper::keep(endpoint, Arc::clone(&balancer), Arc::clone(&connector), stop));
+        tokio::spawn(reconnect::keep(endpoint, Arc::clone(&balancer), Arc::clone(&connector), stop));
     })
 }
 

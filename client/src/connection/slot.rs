@@ -41,9 +41,9 @@ pub(crate) struct Crowd {
     /// for a free stream, while a finishing request frees its stream and then reads this.
     waiting: AtomicUsize,
     freed: Notify,
-    /// Whether the reconnect task is waiting for `pressed` before it re-evaluates.
+    /// Whether the reconnect task is waiting for `overloaded` before it re-evaluates.
     resting: AtomicBool,
-    pressed: Notify,
+    overloaded: Notify,
 }
 
 impl Crowd {
@@ -57,7 +57,7 @@ impl Crowd {
     /// Wakes the reconnect task because usage is near the stream limit.
     fn press(&self) {
         if self.resting.swap(false, SeqCst) {
-            self.pressed.notify_one();
+            self.overloaded.notify_one();
         }
     }
 }
@@ -106,7 +106,7 @@ impl Slot {
     async fn wait(&self) -> Option<(Arc<Connection>, Owed)> {
         self.crowd.waiting.fetch_add(1, SeqCst);
         let waiting = Waiting(&self.crowd);
-        self.crowd.pressed.notify_one();
+        self.crowd.overloaded.notify_one();
         let _turn = self.turn.lock().await;
         loop {
             match self.look() {
@@ -177,7 +177,7 @@ impl Slot {
         self.crowd.resting.store(true, SeqCst);
     }
 
-    pub(super) async fn pressed(&self) {
-        self.crowd.pressed.notified().await;
+    pub(super) async fn overloaded(&self) {
+        self.crowd.overloaded.notified().await;
     }
 }

@@ -19,7 +19,7 @@ use super::slot::Crowd;
 #[derive(Debug)]
 pub(crate) struct Traffic {
     start: Instant,
-    heard: AtomicU64,
+    last_received: AtomicU64,
     asked: AtomicU64,
     last_asked: AtomicU64,
     last_stream: AtomicU32,
@@ -33,7 +33,7 @@ pub(crate) struct Traffic {
     /// reads `open`, while a request increments `open` and then reads this.
     resting: AtomicBool,
     pub(crate) opened: Notify,
-    pub(crate) first_heard: Notify,
+    pub(crate) first_received: Notify,
 }
 
 impl Traffic {
@@ -41,7 +41,7 @@ impl Traffic {
     pub(crate) fn new(crowd: Arc<Crowd>) -> Arc<Self> {
         Arc::new(Self {
             start: Instant::now(),
-            heard: AtomicU64::new(0),
+            last_received: AtomicU64::new(0),
             asked: AtomicU64::new(0),
             last_asked: AtomicU64::new(0),
             last_stream: AtomicU32::new(0),
@@ -52,7 +52,7 @@ impl Traffic {
             crowd,
             resting: AtomicBool::new(false),
             opened: Notify::new(),
-            first_heard: Notify::new(),
+            first_received: Notify::new(),
         })
     }
 
@@ -70,7 +70,7 @@ impl Traffic {
         }
         let now = self.now();
         self.last_asked.store(now, Relaxed);
-        if self.asked.load(Relaxed) <= self.heard.load(Relaxed) {
+        if self.asked.load(Relaxed) <= self.last_received.load(Relaxed) {
             self.asked.store(now, Relaxed);
         }
         if self.resting.swap(false, SeqCst) {
@@ -111,7 +111,7 @@ impl Traffic {
         let at = |micros: &AtomicU64| self.start + std::time::Duration::from_micros(micros.load(Relaxed));
         Seen {
             open: self.open.load(SeqCst),
-            heard: at(&self.heard),
+            last_received: at(&self.last_received),
             asked: at(&self.asked),
             last_asked: at(&self.last_asked),
         }
@@ -158,8 +158,8 @@ impl AsyncRead for Wire {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.transport).poll_read(cx, buf))?;
-        if buf.filled().len() > before && self.traffic.heard.swap(self.traffic.now(), Relaxed) == 0 {
-            self.traffic.first_heard.notify_one();
+        if buf.filled().len() > before && self.traffic.last_received.swap(self.traffic.now(), Relaxed) == 0 {
+            self.traffic.first_received.notify_one();
         }
         Poll::Ready(Ok(()))
     }

@@ -320,8 +320,8 @@ mod tests {
             let elsewhere = RequestInfo { avoid: &[old], ..RequestInfo::default() };
             let first = InFlight::new(balancer.pick(&elsewhere).unwrap(), 1);
             let guard = Guard::new(first, StatusCode::from_u16(status).unwrap(), None);
-            let said = (0..words).map(|_| Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"word"))));
-            let mut answer = CountedBody::new(StreamBody::new(iter(said).chain(pending())), guard);
+            let frames = (0..words).map(|_| Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"word"))));
+            let mut answer = CountedBody::new(StreamBody::new(iter(frames).chain(pending())), guard);
             for _ in 0..words {
                 assert_eq!(answer.frame().await.unwrap().unwrap().into_data().unwrap(), "word");
             }

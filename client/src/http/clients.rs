@@ -79,14 +79,14 @@ impl<S: Clone> Clients<S> {
 impl<S: Clone> Each<S> {
     fn client(&self, endpoint: &Arc<Endpoint<Probe>>) -> S {
         let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = Arc::as_ptr(endpoint).addr();
-        if let Some((_, client)) = made.get(&place) {
+        let key = Arc::as_ptr(endpoint).addr();
+        if let Some((_, client)) = made.get(&key) {
             return client.clone();
         }
         // Drop the clients of removed endpoints, which closes their idle connections.
         made.retain(|_, (of, _)| of.strong_count() > 0);
         let client = (self.make)(endpoint.address());
-        made.insert(place, (Arc::downgrade(endpoint), client.clone()));
+        made.insert(key, (Arc::downgrade(endpoint), client.clone()));
         client
     }
 }

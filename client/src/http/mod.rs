@@ -98,8 +98,8 @@ impl BalanceLayer {
     pub fn over(service: &str, resolutions: watch::Receiver<Resolution>, options: Options) -> Self {
         let timeout = options.capped_timeout();
         let Options { dial, strategies, seed, load, subset, xds, .. } = options;
-        let keeper = Box::new(move |balancer: &_| probe::keeper(Arc::clone(&dial), balancer));
-        let upstream = Upstream::new(service, resolutions, xds, Parts { strategies, load, seed, subset, keeper });
+        let reconnector = Box::new(move |balancer: &_| probe::reconnector(Arc::clone(&dial), balancer));
+        let upstream = Upstream::new(service, resolutions, xds, Parts { strategies, load, seed, subset, reconnector });
         Self { core: Arc::new(Core { upstream, timeout }) }
     }
 
@@ -239,9 +239,9 @@ mod tests {
     ) -> impl Body<Data = Bytes, Error = HttpError> + Unpin {
         let client = service_fn(move |_: Request<SentBody<Empty<Bytes>>>| async move {
             sleep(LIMIT / 2).await;
-            let said = (0..words).map(|_| Ok(Frame::data(Bytes::from_static(b"word"))));
+            let frames = (0..words).map(|_| Ok(Frame::data(Bytes::from_static(b"word"))));
             let error = breaks.then(|| Err(io::Error::from(io::ErrorKind::ConnectionReset)));
-            let body = StreamBody::new(stream::iter(said.chain(error)).chain(stream::pending()));
+            let body = StreamBody::new(stream::iter(frames.chain(error)).chain(stream::pending()));
             Ok::<_, BoxError>(Response::new(body))
         });
         layer.layer(client).oneshot(get()).await.unwrap().into_body()

@@ -42,7 +42,7 @@ impl Probe {
 }
 
 /// Starts the tasks that probe endpoints.
-pub(super) fn keeper(dial: Arc<dyn Dial>, balancer: &Arc<Balancer<Probe>>) -> Keep<Probe> {
+pub(super) fn reconnector(dial: Arc<dyn Dial>, balancer: &Arc<Balancer<Probe>>) -> Keep<Probe> {
     let balancer = Arc::clone(balancer);
     Box::new(move |endpoint, stop| {
         let keep = keep(endpoint, Arc::clone(&balancer), Arc::clone(&dial));
@@ -118,7 +118,7 @@ mod tests {
         let network = Arc::new(Memory::default());
         let looks = || network.0.lock().unwrap().len();
         let (_stop, stopped) = oneshot::channel();
-        keeper(network.clone(), &balancer)(Arc::clone(&endpoint), stopped);
+        reconnector(network.clone(), &balancer)(Arc::clone(&endpoint), stopped);
         for _ in 0..10 {
             sleep(IDLE / 2).await;
             balancer.pick(&RequestInfo::default()).unwrap().finish(Outcome::Success, None, None);

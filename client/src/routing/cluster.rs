@@ -45,7 +45,7 @@ pub(super) struct Wanted {
 }
 
 /// Creates the function that starts reconnect tasks for a balancer's endpoints.
-type Keeper<T> = Box<dyn Fn(&Arc<Balancer<T>>) -> Keep<T> + Send + Sync>;
+type Reconnector<T> = Box<dyn Fn(&Arc<Balancer<T>>) -> Keep<T> + Send + Sync>;
 
 /// The inputs for building a transport's clusters.
 pub(crate) struct Parts<T> {
@@ -55,7 +55,7 @@ pub(crate) struct Parts<T> {
     /// Which of a large locality's endpoints are used; `None`: all.
     pub(crate) subset: Option<Subset>,
     /// How endpoints of a balancer are kept connected.
-    pub(crate) keeper: Keeper<T>,
+    pub(crate) reconnector: Reconnector<T>,
 }
 
 impl<T> fmt::Debug for Parts<T> {
@@ -71,7 +71,7 @@ impl<T: Default + Send + Sync + 'static> Cluster<T> {
         let chosen = parts.strategies.choose(&assignment.balancing, parts.seed);
         let balancer = Arc::new(Balancer::with_load(chosen.clone(), seed, parts.load.clone()));
         balancer.assign(part(&assignment, parts.subset.as_ref()), Instant::now());
-        let pool = Pool::new(Arc::clone(&balancer), (parts.keeper)(&balancer));
+        let pool = Pool::new(Arc::clone(&balancer), (parts.reconnector)(&balancer));
         let (wanted, newest) = watch::channel(Wanted { assignment: Arc::clone(&assignment), chosen });
         let cluster = Self {
             name,

@@ -124,8 +124,8 @@ impl<T: Default + Send + Sync + 'static> Table<T> {
         let at = route(&table.routes, request, draw)?;
         let cluster = table.targets[at.route][at.share].as_ref().map_err(none)?;
         let forward = table.routes[at.route].forward.as_ref();
-        let said = forward.and_then(|forward| forward.timeout);
-        let timeout = said.or(table.timeout).filter(|timeout| !timeout.is_zero());
+        let route_timeout = forward.and_then(|forward| forward.timeout);
+        let timeout = route_timeout.or(table.timeout).filter(|timeout| !timeout.is_zero());
         let hash = forward.and_then(|forward| hash(&forward.hash, request, channel));
         let cluster = cluster.shard(request).unwrap_or_else(|| Arc::clone(cluster));
         Ok(Routed { cluster, timeout, hash, routes: Arc::clone(&table.routes), route: at.route })

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pick_tells_what_was_compared() {
+    fn a_pick_reports_what_was_compared() {
         let address = |port| SocketAddr::from(([10, 0, 0, 1], port));
         let picked = Picked { address: address(1), locality: Default::default(), priority: 0, attempts: 1 };
         let burden = Burden { in_flight: 2, slowness: 1.0 };

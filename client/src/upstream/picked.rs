@@ -34,7 +34,7 @@ impl CallObserver {
         Self(Arc::new(callback))
     }
 
-    pub(crate) fn tell(&self, picked: &Picked) {
+    pub(crate) fn notify(&self, picked: &Picked) {
         (self.0)(picked);
     }
 }

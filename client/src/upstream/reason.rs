@@ -11,13 +11,13 @@ use crate::connection::Cause;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Reason {
     cause: Cause,
-    burden: Burden,
+    load: Burden,
     preferred_to: Option<(SocketAddr, Burden)>,
 }
 
 impl Reason {
     pub(crate) fn new(cause: Cause, pick: &LastPick) -> Self {
-        Self { cause, burden: pick.burden, preferred_to: pick.preferred_to }
+        Self { cause, load: pick.burden, preferred_to: pick.preferred_to }
     }
 
     /// Creates the attempt's tracing span.
@@ -35,7 +35,7 @@ impl fmt::Display for Reason {
             Cause::Untouched => "transparent retry",
             Cause::Hedge => "hedged attempt",
         };
-        write!(f, "{cause}: {}", self.burden)?;
+        write!(f, "{cause}: {}", self.load)?;
         match &self.preferred_to {
             Some((other, theirs)) => write!(f, "; preferred to {other} with {theirs}"),
             None => write!(f, "; no other endpoint compared"),
@@ -49,9 +49,9 @@ mod tests {
 
     #[test]
     fn it_says_why_there_is_an_attempt_and_why_there() {
-        let burden = |in_flight| Burden { in_flight, slowness: 1.0 };
-        let other = (SocketAddr::from(([10, 0, 0, 1], 2)), burden(3));
-        let reason = Reason { cause: Cause::Hedge, burden: burden(1), preferred_to: Some(other) };
+        let load = |in_flight| Burden { in_flight, slowness: 1.0 };
+        let other = (SocketAddr::from(([10, 0, 0, 1], 2)), load(3));
+        let reason = Reason { cause: Cause::Hedge, load: load(1), preferred_to: Some(other) };
         assert_eq!(reason.to_string(), "hedged attempt: 1 in flight; preferred to 10.0.0.1:2 with 3 in flight");
         let reason = Reason { cause: Cause::First, preferred_to: None, ..reason };
         assert_eq!(reason.to_string(), "first attempt: 1 in flight; no other endpoint compared");

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_has_a_prime_number_of_places() {
+    fn a_table_has_a_prime_number_of_slots() {
         for prime in [2, 3, 5, 1009, 65_537, 5_000_011] {
             assert_eq!(TableSize::new(prime).map(TableSize::get), u32::try_from(prime).ok());
         }

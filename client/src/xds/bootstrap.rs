@@ -597,7 +597,7 @@ mod tests {
     }
 
     #[test]
-    fn each_mistake_names_its_field_and_its_mend() {
+    fn each_error_names_its_field_and_its_fix() {
         #[track_caller]
         fn check(text: &str, expected: &str) {
             let error = parse(text).unwrap_err().to_string();

@@ -21,7 +21,7 @@ use super::resolve::{Found, Inputs, Resolver};
 use super::resources::cluster::Discovery;
 use super::resources::listener::Routes;
 use super::resources::{self, Decoded, Kind};
-use super::status::{self, Standing};
+use super::status::{self, ResourceStatus};
 use super::target::{Target, authority_of};
 
 /// The gRPC status code of a NACK.
@@ -85,7 +85,7 @@ struct Entry {
     /// Why there is no valid resource; `None` while it is awaited.
     missing: Option<Missing>,
     /// The last NACKed version and its error, unless a valid version followed.
-    refused: Option<(String, String)>,
+    nacked: Option<(String, String)>,
     /// Whether a full-state response on this stream omitted the resource, though the same server had sent it before.
     left_out: bool,
 }
@@ -164,16 +164,16 @@ impl SotwClient {
     /// Returns the accepted, requested and NACKed resources in CSDS format.
     #[must_use]
     pub fn status(&self) -> ClientStatusResponse {
-        let standings = Kind::ALL.into_iter().flat_map(|kind| {
-            self.entries(kind).map(move |(name, entry)| Standing {
+        let statuses = Kind::ALL.into_iter().flat_map(|kind| {
+            self.entries(kind).map(move |(name, entry)| ResourceStatus {
                 kind,
                 name,
                 good: entry.good.as_ref().map(|good| (&good.raw, good.version.as_str())),
                 absent: matches!(entry.missing, Some(Missing::Absent)),
-                refused: entry.refused.as_ref().map(|(version, why)| (version.as_str(), why.as_str())),
+                nacked: entry.nacked.as_ref().map(|(version, why)| (version.as_str(), why.as_str())),
             })
         });
-        status::response(&self.sessions[0].node, standings)
+        status::response(&self.sessions[0].node, statuses)
     }
 
     /// Returns the targets whose resolution changed since the last call, with the new resolution.
@@ -478,7 +478,7 @@ impl TypeState {
                 Ok(content) => entry.replace(raw, content, version, server),
                 Err(invalid) => {
                     let error = format!("errors validating {kind} resource: [{invalid}]");
-                    entry.refused = Some((version.to_owned(), error.clone()));
+                    entry.nacked = Some((version.to_owned(), error.clone()));
                     errors.push(format!("resource index {i}: {name}: {error}"));
                     if entry.good.is_none() {
                         entry.missing = Some(Missing::Rejected(invalid.to_string()));
@@ -505,7 +505,7 @@ impl TypeState {
 
 impl Entry {
     fn replace(&mut self, raw: Any, content: Decoded, version: &str, server: ServerIndex) {
-        (self.missing, self.refused) = (None, None);
+        (self.missing, self.nacked) = (None, None);
         let version = version.to_owned();
         match &mut self.good {
             // An unchanged resource keeps its `Arc`s, so that nothing is re-resolved.

@@ -12,7 +12,7 @@ use super::resources::Kind;
 
 /// The status of a subscribed resource.
 #[derive(Debug)]
-pub(super) struct Standing<'a> {
+pub(super) struct ResourceStatus<'a> {
     pub(super) kind: Kind,
     pub(super) name: &'a str,
     /// The resource in use, and its version.
@@ -20,18 +20,18 @@ pub(super) struct Standing<'a> {
     /// Whether the resource is known not to exist on the server.
     pub(super) absent: bool,
     /// The last NACKed version and its error, unless a valid version followed.
-    pub(super) refused: Option<(&'a str, &'a str)>,
+    pub(super) nacked: Option<(&'a str, &'a str)>,
 }
 
-impl Standing<'_> {
+impl ResourceStatus<'_> {
     fn config(&self) -> GenericXdsConfig {
         let status = match self {
-            Self { refused: Some(_), .. } => ClientResourceStatus::Nacked,
+            Self { nacked: Some(_), .. } => ClientResourceStatus::Nacked,
             Self { good: Some(_), .. } => ClientResourceStatus::Acked,
             Self { absent: true, .. } => ClientResourceStatus::DoesNotExist,
             _ => ClientResourceStatus::Requested,
         };
-        let failure = self.refused.map(|(version, why)| UpdateFailureState {
+        let failure = self.nacked.map(|(version, why)| UpdateFailureState {
             details: why.to_owned(),
             version_info: version.to_owned(),
             ..UpdateFailureState::default()
@@ -49,7 +49,7 @@ impl Standing<'_> {
 }
 
 /// Builds the CSDS response for all resources.
-pub(super) fn response<'a>(node: &Node, resources: impl Iterator<Item = Standing<'a>>) -> ClientStatusResponse {
+pub(super) fn response<'a>(node: &Node, resources: impl Iterator<Item = ResourceStatus<'a>>) -> ClientStatusResponse {
     let generic_xds_configs = resources.map(|resource| resource.config()).collect();
     let config = ClientConfig { node: Some(node.clone()), generic_xds_configs, ..ClientConfig::default() };
     ClientStatusResponse { config: vec![config] }

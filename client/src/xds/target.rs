@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused_with_its_mend() {
+    fn anything_else_is_refused_with_its_fix() {
         for (text, problem) in [
             ("checkout.shop", "is not an xDS target"),
             ("dns:///checkout.shop", "is not an xDS target"),

@@ -69,9 +69,9 @@ impl Trace {
 
     /// The session's next prompt: the conversation so far, and a new question.
     pub(crate) fn prompt(&mut self, session: usize) -> Prompt {
-        let (draws, said) = &mut self.sessions[session];
+        let (draws, history) = &mut self.sessions[session];
         let question = lengths(draws, 80.0, 3.0, 4000);
-        let mut prefixes = said.clone();
+        let mut prefixes = history.clone();
         let before = prefixes.last().map_or(0, |(_, tokens)| *tokens);
         prefixes.push((draws.bits(), before + question));
         Prompt { prefixes, answer: lengths(draws, 150.0, 2.5, 2000) }
@@ -79,9 +79,9 @@ impl Trace {
 
     /// Records the answer to `prompt`. Returns the seconds until the session's next turn, if it has one.
     pub(crate) fn answered(&mut self, session: usize, prompt: &Prompt) -> Option<f64> {
-        let (draws, said) = &mut self.sessions[session];
-        said.clone_from(&prompt.prefixes);
-        said.push((draws.bits(), prompt.tokens() + prompt.answer));
+        let (draws, history) = &mut self.sessions[session];
+        history.clone_from(&prompt.prefixes);
+        history.push((draws.bits(), prompt.tokens() + prompt.answer));
         let goes_on = draws.chance(TURNS / (TURNS + 1.0)) && prompt.tokens() + prompt.answer < LONGEST;
         goes_on.then(|| draws.wait(PAUSE))
     }

@@ -99,7 +99,7 @@ async fn a_name_is_resolved_and_kept_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tool_is_told_what_the_client_holds() {
+async fn a_tool_is_sent_what_the_client_holds() {
     use envoy_types::pb::envoy::service::status::v3::ClientStatusRequest;
     use envoy_types::pb::envoy::service::status::v3::client_status_discovery_service_server::ClientStatusDiscoveryService as _;
 
@@ -109,10 +109,10 @@ async fn a_tool_is_told_what_the_client_holds() {
     let mut slot = watch(&client, "l");
     let _ads = resolved(&mut plane, &mut slot).await;
     let asked = client.fetch_client_status(tonic::Request::new(ClientStatusRequest::default())).await;
-    let told = asked.unwrap().into_inner();
-    let names: Vec<_> = told.config[0].generic_xds_configs.iter().map(|it| it.name.as_str()).collect();
+    let reported = asked.unwrap().into_inner();
+    let names: Vec<_> = reported.config[0].generic_xds_configs.iter().map(|it| it.name.as_str()).collect();
     assert_eq!(names, ["l", "r", "c", "c"]);
-    assert_eq!(told, client.status().await);
+    assert_eq!(reported, client.status().await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -161,7 +161,7 @@ async fn a_broken_stream_is_taken_up_again_and_the_last_state_stays_meanwhile() 
     ads.fail(Status::unavailable("going down"));
     let mut again = plane.ads().await;
     assert!(broke.elapsed() <= Duration::from_millis(250), "{:?}", broke.elapsed());
-    let first = again.hear().await;
+    let first = again.receive().await;
     assert_eq!((first.version_info.as_str(), first.response_nonce.as_str()), ("1", ""));
     assert!(first.node.is_some());
     assert!(!slot.has_changed().unwrap());
@@ -190,7 +190,7 @@ async fn a_plane_that_stays_dead_costs_nothing_but_updates() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_resource_is_told_and_the_next_good_one_is_taken() {
+async fn a_nacked_resource_is_reported_and_the_next_good_one_is_taken() {
     let network = Arc::new(Network::default());
     let mut plane = network.plane("one:1", None);
     let client = client(&network, &["one:1", "two:1"]);
@@ -209,16 +209,16 @@ async fn a_refused_resource_is_told_and_the_next_good_one_is_taken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_that_does_not_exist_is_said_at_once_and_a_silence_after_fifteen_seconds() {
+async fn a_service_that_does_not_exist_is_reported_at_once_and_a_silence_after_fifteen_seconds() {
     let network = Arc::new(Network::default());
     let mut plane = network.plane("one:1", None);
     let client = client(&network, &["one:1", "two:1"]);
-    let mut said = watch(&client, "absent");
+    let mut watched = watch(&client, "absent");
     let mut ads = plane.ads().await;
     let start = Instant::now();
     ads.give(Kind::Listener, "1", vec![absent_listener("absent")]);
     until(
-        &mut said,
+        &mut watched,
         |it| matches!(it, Resolution::NotFound { reason, .. } if reason.contains("does not know service `absent`")),
     )
     .await;
@@ -254,7 +254,7 @@ async fn a_listener_that_is_left_out_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_server_stands_in_until_the_first_is_back() {
+async fn the_next_server_is_the_fallback_until_the_first_is_back() {
     let network = Arc::new(Network::default());
     let mut first = network.plane("one:1", None);
     let mut second = network.plane("two:1", None);
@@ -265,31 +265,31 @@ async fn the_next_server_stands_in_until_the_first_is_back() {
 
     network.silence("one:1");
     drop(ads);
-    let mut stand_in = second.ads().await;
-    let request = stand_in.hear().await;
+    let mut fallback = second.ads().await;
+    let request = fallback.receive().await;
     assert_eq!(request.version_info, "", "another server's versions mean nothing here");
     assert_eq!(address(&slot.borrow()).as_deref(), Some("10.0.0.1:80"));
-    give_all(&mut stand_in, "7", "10.0.0.7:80").await;
+    give_all(&mut fallback, "7", "10.0.0.7:80").await;
     until_address(&mut slot, "10.0.0.7:80").await;
 
     let mut first = network.plane("one:1", None);
     let mut probe = first.ads().await;
-    assert_eq!(probe.hear().await.resource_names, ["l"]);
-    stand_in.give(Kind::ClusterLoadAssignment, "8", vec![assignment("c", &["10.0.0.6:80"])]);
+    assert_eq!(probe.receive().await.resource_names, ["l"]);
+    fallback.give(Kind::ClusterLoadAssignment, "8", vec![assignment("c", &["10.0.0.6:80"])]);
     until_address(&mut slot, "10.0.0.6:80").await;
-    stand_in.give(Kind::ClusterLoadAssignment, "9", vec![assignment("c", &["10.0.0.7:80"])]);
+    fallback.give(Kind::ClusterLoadAssignment, "9", vec![assignment("c", &["10.0.0.7:80"])]);
     until_address(&mut slot, "10.0.0.7:80").await;
     probe.give(Kind::Listener, "1", vec![listener("l", "r")]);
     let mut back = first.ads().await;
     probe.closed().await;
-    stand_in.closed().await;
+    fallback.closed().await;
     assert_eq!(address(&slot.borrow()).as_deref(), Some("10.0.0.7:80"));
     give_all(&mut back, "8", "10.0.0.8:80").await;
     until_address(&mut slot, "10.0.0.8:80").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_stand_in_does_not_know_stays() {
+async fn what_a_fallback_does_not_know_stays() {
     let network = Arc::new(Network::default());
     let mut first = network.plane("one:1", None);
     let mut second = network.plane("two:1", None);
@@ -299,15 +299,15 @@ async fn what_a_stand_in_does_not_know_stays() {
     slot.mark_unchanged();
     network.silence("one:1");
     drop(ads);
-    let mut stand_in = second.ads().await;
-    stand_in.give(Kind::Listener, "1", vec![]);
-    stand_in.answer_to(Kind::Listener, "1").await;
+    let mut fallback = second.ads().await;
+    fallback.give(Kind::Listener, "1", vec![]);
+    fallback.answer_to(Kind::Listener, "1").await;
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(!slot.has_changed().unwrap());
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_another_authority_has_comes_from_its_own_servers_and_stays_while_they_are_away() {
+async fn what_another_authority_has_comes_from_its_own_servers_and_stays_while_they_are_unreachable() {
     const FAR: &str = "xdstp://east/envoy.config.cluster.v3.Cluster/c";
     let network = Arc::new(Network::default());
     let (mut west, mut east) = (network.plane("west:1", None), network.plane("east:1", None));
@@ -340,14 +340,14 @@ async fn what_another_authority_has_comes_from_its_own_servers_and_stays_while_t
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_is_reached_but_says_nothing_is_passed_over() {
+async fn a_server_that_is_reached_but_sends_nothing_is_passed_over() {
     let network = Arc::new(Network::default());
     let mut first = network.plane("one:1", None);
     let mut second = network.plane("two:1", None);
     let client = client(&network, &["one:1", "two:1"]);
     let mut slot = watch(&client, "l");
     let mut mute = first.ads().await;
-    mute.hear().await;
+    mute.receive().await;
     until(
         &mut slot,
         |it| matches!(it, Resolution::NoAnswer(why) if why.to_string().contains("one:1: connected, waiting")),
@@ -359,7 +359,7 @@ async fn a_server_that_is_reached_but_says_nothing_is_passed_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hanging_first_server_does_not_take_the_stand_ins_place() {
+async fn a_hanging_first_server_does_not_replace_the_fallback() {
     let network = Arc::new(Network::default());
     let _hanging = network.frozen("one:1");
     let mut second = network.plane("two:1", None);
@@ -443,9 +443,9 @@ async fn a_name_that_nobody_watches_is_unsubscribed() {
     let mut ads = resolved(&mut plane, &mut slot).await;
     drop(twice);
     let other = watch(&client, "other");
-    assert_eq!(ads.hear().await.resource_names, ["l", "other"], "somebody else still wants it");
+    assert_eq!(ads.receive().await.resource_names, ["l", "other"], "somebody else still wants it");
     drop(slot);
-    assert_eq!(ads.hear().await.resource_names, ["other"]);
+    assert_eq!(ads.receive().await.resource_names, ["other"]);
     drop((client, other));
     ads.closed().await;
 }
@@ -462,7 +462,7 @@ async fn load_is_reported_as_the_server_asks() {
         .await;
 
     let mut lrs = plane.lrs().await;
-    let node = lrs.hear().await.node.unwrap();
+    let node = lrs.receive().await.node.unwrap();
     assert!(node.client_features.iter().any(|feature| feature == "envoy.lrs.supports_send_all_clusters"));
     let locality = LocalityName { region: "us".into(), zone: "a".into(), sub_zone: "one".into() };
     let load = client.load().locality(&"c".into(), &"".into(), &locality);
@@ -479,12 +479,12 @@ async fn load_is_reported_as_the_server_asks() {
     // If the control plane requests reports late, the first report includes everything counted so far.
     tokio::time::sleep(Duration::from_secs(60)).await;
     let asked = Instant::now();
-    lrs.say(LoadStatsResponse {
+    lrs.send(LoadStatsResponse {
         clusters: vec!["c".to_owned(), "elsewhere".to_owned()],
         load_reporting_interval: Some(ProtoDuration { seconds: 2, nanos: 0 }),
         ..LoadStatsResponse::default()
     });
-    let report = lrs.hear().await;
+    let report = lrs.receive().await;
     assert!(asked.elapsed() >= Duration::from_secs(2));
     let [stats] = report.cluster_stats.as_slice() else { panic!("{report:?}") };
     assert_eq!((stats.cluster_name.as_str(), stats.load_report_interval.unwrap().seconds), ("c", 62));
@@ -521,7 +521,7 @@ async fn a_cluster_that_left_the_routes_is_reported_once_more_then_forgotten() {
     give_all_of(&mut ads, "1", reporting_cluster("c"), "10.0.0.1:80").await;
     until_address(&mut slot, "10.0.0.1:80").await;
     let mut lrs = plane.lrs().await;
-    lrs.hear().await;
+    lrs.receive().await;
     let load = client.load().locality(&"c".into(), &"".into(), &LocalityName::default());
 
     ads.give(Kind::RouteConfiguration, "2", vec![routes("r", "d")]);
@@ -533,8 +533,8 @@ async fn a_cluster_that_left_the_routes_is_reported_once_more_then_forgotten() {
     load.started();
     load.finished(true);
     drop(load);
-    lrs.say(LoadStatsResponse { send_all_clusters: true, ..LoadStatsResponse::default() });
-    let report = lrs.hear().await;
+    lrs.send(LoadStatsResponse { send_all_clusters: true, ..LoadStatsResponse::default() });
+    let report = lrs.receive().await;
     let [stats] = report.cluster_stats.as_slice() else { panic!("{report:?}") };
     assert_eq!((stats.cluster_name.as_str(), stats.upstream_locality_stats[0].total_issued_requests), ("c", 1));
     assert!(!client.load().clusters().contains("c"));

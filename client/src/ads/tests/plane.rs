@@ -117,7 +117,7 @@ impl Plane {
 }
 
 impl<Q, R> Peer<Q, R> {
-    pub(super) async fn hear(&mut self) -> Q {
+    pub(super) async fn receive(&mut self) -> Q {
         soon("a request", self.requests.message()).await.unwrap().expect("the client ended the stream")
     }
 
@@ -126,7 +126,7 @@ impl<Q, R> Peer<Q, R> {
         soon("the stream's end", async { while let Ok(Some(_)) = self.requests.message().await {} }).await;
     }
 
-    pub(super) fn say(&self, response: R) {
+    pub(super) fn send(&self, response: R) {
         assert!(self.responses.send(Ok(response)).is_ok(), "the client ended the stream");
     }
 
@@ -137,7 +137,7 @@ impl<Q, R> Peer<Q, R> {
 
 impl Peer<DiscoveryRequest, DiscoveryResponse> {
     pub(super) fn give(&self, kind: Kind, version: &str, resources: Vec<Any>) {
-        self.say(DiscoveryResponse {
+        self.send(DiscoveryResponse {
             version_info: version.to_owned(),
             nonce: version.to_owned(),
             type_url: kind.type_url().to_owned(),
@@ -149,7 +149,7 @@ impl Peer<DiscoveryRequest, DiscoveryResponse> {
     /// Reads requests until the ACK or NACK for this resource type and version.
     pub(super) async fn answer_to(&mut self, kind: Kind, version: &str) -> DiscoveryRequest {
         loop {
-            let request = self.hear().await;
+            let request = self.receive().await;
             if request.type_url == kind.type_url() && request.response_nonce == version {
                 return request;
             }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 pub(super) use self::newcomers::Newcomers;
 pub(super) use self::outage::Outage;
-pub(super) use self::outlier::{Member, judge};
+pub(super) use self::outlier::{Member, evaluate};
 pub(super) use self::vitals::{Counts, Interval, Vitals};
 
 use super::Admission;
@@ -23,7 +23,7 @@ use crate::xds::model::{OutlierDetection, Warmup};
 
 /// An endpoint's ejection and warm-up status.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Standing {
+pub(super) struct HealthStatus {
     now: State,
     /// The number of past ejections that still lengthen the next one.
     ejections: u32,
@@ -62,13 +62,13 @@ impl State {
         Self::Proving { waited: Duration::ZERO, beside: busy }
     }
 
-    /// The state of an endpoint that has been healthy for the duration `well`.
-    fn warm_for(well: Duration, warmup: &Warmup) -> Self {
-        if well >= warmup.window { Self::Whole } else { Self::Warming(well) }
+    /// The state of an endpoint that has been healthy for the duration `healthy_for`.
+    fn warm_for(healthy_for: Duration, warmup: &Warmup) -> Self {
+        if healthy_for >= warmup.window { Self::Whole } else { Self::Warming(healthy_for) }
     }
 }
 
-impl Standing {
+impl HealthStatus {
     /// Full share without warm-up. When the balancer starts, all endpoints are cold and some must serve.
     pub(super) const WHOLE: Self = Self { now: State::Whole, ejections: 0, forgiven: None };
     /// A new endpoint that joins others that are already serving.
@@ -81,7 +81,7 @@ impl Standing {
             // Never zero, even if the ramp starts at zero, because this fraction does not grow over time.
             State::Proving { beside: true, .. } => Admission::beside(warmup.least.max(FIRST)),
             State::Proving { waited, .. } => Admission::probing(probing(waited, warmup.window)),
-            State::Warming(well) => Admission::fraction(warmup.fraction(well)),
+            State::Warming(healthy_for) => Admission::fraction(warmup.fraction(healthy_for)),
             State::Ejected(_) => Admission::CLOSED,
         }
     }
@@ -90,7 +90,7 @@ impl Standing {
         matches!(self.now, State::Ejected(_))
     }
 
-    /// Whether the endpoint is being probed and has only failed. [`judge`] decides whether to eject it.
+    /// Whether the endpoint is being probed and has only failed. [`evaluate`] decides whether to eject it.
     pub(super) fn failed_its_probe(self, interval: &Interval) -> bool {
         matches!(self.now, State::Proving { .. }) && interval.consecutive > 0 && !interval.has_answer()
     }
@@ -145,8 +145,8 @@ impl Standing {
                 State::warm_for(warmup.window.mul_f64(warmup.time_of(warmth)), warmup)
             }
             // Warm-up pauses while the endpoint fails or is much slower than its peers.
-            State::Warming(well) if interval.failed == 0 && !warmup.is_slow(interval.latency, typical) => {
-                State::warm_for(well + passed, warmup)
+            State::Warming(healthy_for) if interval.failed == 0 && !warmup.is_slow(interval.latency, typical) => {
+                State::warm_for(healthy_for + passed, warmup)
             }
             as_it_was => as_it_was,
         };
@@ -185,26 +185,26 @@ mod tests {
         Interval { succeeded, failed, consecutive: failed, latency: Some(0.01), ..Interval::default() }
     }
 
-    fn step(standing: Standing, interval: Interval, now: Instant) -> Standing {
+    fn step(status: HealthStatus, interval: Interval, now: Instant) -> HealthStatus {
         let around = Around { typical: Some(0.01), newcomers: Newcomers::default() };
-        standing.after(&interval, around, now, SECOND, (&OutlierDetection::default(), &Warmup::default()))
+        status.after(&interval, around, now, SECOND, (&OutlierDetection::default(), &Warmup::default()))
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_new_endpoint_proves_itself_then_ramps_then_is_whole() {
         let (now, warmup) = (Instant::now(), Warmup::default());
-        let mut standing = Standing::NEW;
-        assert_eq!(standing.admission(&warmup), Admission::probing(0.01));
-        standing = (0..3).fold(standing, |standing, _| step(standing, answered(0, 0), now));
-        assert_eq!(standing.admission(&warmup), Admission::probing(0.02), "it waits");
-        assert_eq!(step(standing, Interval { busy: true, ..answered(0, 0) }, now), standing, "it was asked");
-        standing = (0..17).fold(standing, |standing, _| step(standing, answered(0, 0), now));
-        assert_eq!(standing.admission(&warmup), Admission::ONE_AT_A_TIME);
-        standing = step(standing, answered(1, 0), now);
-        let mut seen = vec![standing.admission(&warmup).factor()];
-        while standing != Standing::WHOLE {
-            standing = step(standing, answered(3, 0), now);
-            seen.push(standing.admission(&warmup).factor());
+        let mut status = HealthStatus::NEW;
+        assert_eq!(status.admission(&warmup), Admission::probing(0.01));
+        status = (0..3).fold(status, |status, _| step(status, answered(0, 0), now));
+        assert_eq!(status.admission(&warmup), Admission::probing(0.02), "it waits");
+        assert_eq!(step(status, Interval { busy: true, ..answered(0, 0) }, now), status, "it was asked");
+        status = (0..17).fold(status, |status, _| step(status, answered(0, 0), now));
+        assert_eq!(status.admission(&warmup), Admission::ONE_AT_A_TIME);
+        status = step(status, answered(1, 0), now);
+        let mut seen = vec![status.admission(&warmup).factor()];
+        while status != HealthStatus::WHOLE {
+            status = step(status, answered(3, 0), now);
+            seen.push(status.admission(&warmup).factor());
         }
         assert!(seen.is_sorted(), "{seen:?}");
         assert!((seen[0] - 0.1).abs() < 1e-3, "{seen:?}");
@@ -212,20 +212,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_errs_or_is_slow_does_not_get_on_and_one_that_says_it_is_warm_does() {
+    async fn one_that_errs_or_is_slow_does_not_get_on_and_one_that_reports_it_is_warm_does() {
         let (now, warmup) = (Instant::now(), Warmup::default());
-        let warming = step(Standing::NEW, answered(1, 0), now);
+        let warming = step(HealthStatus::NEW, answered(1, 0), now);
         assert_eq!(step(warming, answered(9, 1), now), warming);
         assert_eq!(step(warming, Interval { latency: Some(0.1), ..answered(9, 0) }, now), warming);
-        let says = |warmth| step(warming, Interval { warmth: Some(warmth), ..answered(9, 1) }, now);
-        assert!((says(0.5).admission(&warmup).factor() - 0.5).abs() < 1e-3);
-        assert_eq!(says(1.0), Standing::WHOLE);
+        let reporting = |warmth| step(warming, Interval { warmth: Some(warmth), ..answered(9, 1) }, now);
+        assert!((reporting(0.5).admission(&warmup).factor() - 0.5).abs() < 1e-3);
+        assert_eq!(reporting(1.0), HealthStatus::WHOLE);
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_ejection_ends_in_a_probe_and_its_failure_doubles_it() {
         let (start, limits, warmup) = (Instant::now(), OutlierDetection::default(), Warmup::default());
-        let out = Standing::WHOLE.eject(start, &limits);
+        let out = HealthStatus::WHOLE.eject(start, &limits);
         assert_eq!(out.admission(&warmup), Admission::CLOSED);
         let before = start + limits.base_ejection_time - Duration::from_millis(1);
         assert!(step(out, answered(0, 0), before).is_ejected());
@@ -240,10 +240,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_outlives_an_ejection_neither_keeps_other_requests_away_nor_proves_that_it_is_well() {
+    async fn what_outlives_an_ejection_neither_keeps_other_requests_away_nor_proves_that_it_is_healthy() {
         let (start, limits, warmup) = (Instant::now(), OutlierDetection::default(), Warmup::default());
         let open = Interval { busy: true, ..Interval::default() };
-        let out = step(Standing::WHOLE.eject(start, &limits), open, start);
+        let out = step(HealthStatus::WHOLE.eject(start, &limits), open, start);
         assert_eq!(out.admission(&warmup), Admission::CLOSED);
         let end = start + limits.base_ejection_time;
         let back = step(out, open, end);
@@ -261,7 +261,7 @@ mod tests {
     async fn a_head_alone_proves_nothing_but_lets_others_try() {
         let (now, warmup) = (Instant::now(), Warmup::default());
         let quiet = Interval { opened: true, busy: true, ..Interval::default() };
-        let asked = step(Standing::NEW, quiet, now);
+        let asked = step(HealthStatus::NEW, quiet, now);
         assert_eq!(asked.admission(&warmup), Admission::beside(warmup.least));
         assert_eq!((0..99).fold(asked, |asked, _| step(asked, quiet, now)), asked);
         let none = Warmup { least: 0.0, ..warmup };
@@ -283,7 +283,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn one_that_comes_back_while_it_is_ejected_is_probed_at_once() {
         let (now, limits, warmup) = (Instant::now(), OutlierDetection::default(), Warmup::default());
-        let back = Standing::WHOLE.eject(now, &limits).reconnected(false);
+        let back = HealthStatus::WHOLE.eject(now, &limits).reconnected(false);
         assert_eq!(back.admission(&warmup), Admission::probing(0.01));
         assert!(back.failed_its_probe(&answered(0, 1)));
     }
@@ -292,11 +292,11 @@ mod tests {
     async fn what_was_long_ago_is_forgiven() {
         let limits = OutlierDetection::default();
         let mut now = Instant::now();
-        let mut standing = Standing::WHOLE.eject(now, &limits);
+        let mut status = HealthStatus::WHOLE.eject(now, &limits);
         for _ in 0..600 {
             now += SECOND;
-            standing = step(standing, answered(5, 0), now);
+            status = step(status, answered(5, 0), now);
         }
-        assert_eq!(standing, Standing::WHOLE);
+        assert_eq!(status, HealthStatus::WHOLE);
     }
 }

@@ -27,7 +27,7 @@ pub(in crate::balancer) struct Member {
 
 /// Returns which endpoints of a locality to eject now. `others`: whether another locality could serve instead;
 /// `chance`: returns true with the given percent probability.
-pub(in crate::balancer) fn judge(
+pub(in crate::balancer) fn evaluate(
     members: &[Member],
     others: bool,
     limits: &OutlierDetection,
@@ -139,14 +139,14 @@ mod tests {
     }
 
     fn ejected_by(limits: &OutlierDetection, members: &[Member], others: bool) -> Vec<usize> {
-        let out = judge(members, others, limits, |percent| percent > 50);
+        let out = evaluate(members, others, limits, |percent| percent > 50);
         (0..members.len()).filter(|at| out[*at]).collect()
     }
 
     #[test]
     fn five_failures_in_a_row_eject() {
-        let well = member(30, 0, 0);
-        assert_eq!(ejected(&[well, member(0, 5, 5), well, member(0, 4, 4)], false), [1]);
+        let healthy = member(30, 0, 0);
+        assert_eq!(ejected(&[healthy, member(0, 5, 5), healthy, member(0, 4, 4)], false), [1]);
     }
 
     #[test]
@@ -208,7 +208,7 @@ mod tests {
         fn never_more_than_the_most(stats in proptest::collection::vec((0u32..200, 0u32..200, 0u32..9, any::<bool>()), 1..30)) {
             let members: Vec<Member> =
                 stats.iter().map(|(s, f, row, ejected)| Member { ejected: *ejected, ..member(*s, *f, *row) }).collect();
-            let out = judge(&members, false, &OutlierDetection::default(), |_| true);
+            let out = evaluate(&members, false, &OutlierDetection::default(), |_| true);
             let before = members.iter().filter(|m| m.ejected).count();
             let more = out.iter().filter(|out| **out).count();
             prop_assert!(more == 0 || before + more <= (members.len() / 2).max(1));

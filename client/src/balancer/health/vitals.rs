@@ -66,11 +66,11 @@ pub(in crate::balancer) struct Vitals {
     /// The number of successes with a measured latency, and the sum of those latencies.
     measured: AtomicU32,
     microseconds: AtomicU64,
-    /// The last reported warmth in millionths, or `UNSAID` if the server reports none.
+    /// The last reported warmth in millionths, or `UNREPORTED` if the server reports none.
     warmth: AtomicU32,
 }
 
-const UNSAID: u32 = u32::MAX;
+const UNREPORTED: u32 = u32::MAX;
 
 impl Default for Vitals {
     fn default() -> Self {
@@ -83,7 +83,7 @@ impl Default for Vitals {
             consecutive: AtomicU32::new(0),
             measured: AtomicU32::new(0),
             microseconds: AtomicU64::new(0),
-            warmth: AtomicU32::new(UNSAID),
+            warmth: AtomicU32::new(UNREPORTED),
         }
     }
 }
@@ -116,10 +116,10 @@ impl Vitals {
     }
 
     /// Records the warmth that a response reported, or that it reported none.
-    pub(in crate::balancer) fn says_warmth(&self, warmth: Option<f64>) {
-        let said = warmth.map_or(UNSAID, |warmth| (warmth.clamp(0.0, 1.0) * 1e6) as u32);
-        if self.warmth.load(Relaxed) != said {
-            self.warmth.store(said, Relaxed);
+    pub(in crate::balancer) fn report_warmth(&self, warmth: Option<f64>) {
+        let reported = warmth.map_or(UNREPORTED, |warmth| (warmth.clamp(0.0, 1.0) * 1e6) as u32);
+        if self.warmth.load(Relaxed) != reported {
+            self.warmth.store(reported, Relaxed);
         }
     }
 
@@ -138,7 +138,7 @@ impl Vitals {
             accepted: self.accepted.swap(false, Relaxed),
             consecutive: self.consecutive.load(Relaxed),
             latency: (measured > 0).then(|| microseconds as f32 / measured as f32 / 1e6),
-            warmth: (warmth != UNSAID).then(|| f64::from(warmth) / 1e6),
+            warmth: (warmth != UNREPORTED).then(|| f64::from(warmth) / 1e6),
             busy,
         }
     }
@@ -154,7 +154,7 @@ impl Vitals {
         self.take(false);
         self.take_uncompared();
         self.consecutive.store(0, Relaxed);
-        self.says_warmth(None);
+        self.report_warmth(None);
     }
 }
 
@@ -183,10 +183,10 @@ mod tests {
         assert_eq!(vitals.take(false), Interval { consecutive: 2, ..Interval::default() });
         vitals.success(None);
         assert_eq!(vitals.take(false), Interval { succeeded: 1, ..Interval::default() });
-        vitals.says_warmth(Some(0.25));
+        vitals.report_warmth(Some(0.25));
         assert_eq!(vitals.take(false).warmth, Some(0.25));
         assert_eq!(vitals.take(false).warmth, Some(0.25), "nothing else was heard since");
-        vitals.says_warmth(None);
+        vitals.report_warmth(None);
         assert_eq!(vitals.take(false).warmth, None);
         vitals.opened();
         assert_eq!(vitals.take(false), Interval { opened: true, ..Interval::default() });
@@ -196,7 +196,7 @@ mod tests {
         vitals.failure();
         vitals.opened();
         vitals.accepted();
-        vitals.says_warmth(Some(0.25));
+        vitals.report_warmth(Some(0.25));
         vitals.forget();
         assert_eq!(vitals.take(false), Interval::default());
         assert_eq!(vitals.take_uncompared(), Counts::default());

@@ -8,12 +8,12 @@ use crate::xds::model::Warmup;
 const SLOW: f32 = 2.0;
 
 impl Warmup {
-    /// The fraction of its share after being healthy for `well`: `max(least, (well / window)^(1 / aggression))`.
-    pub(super) fn fraction(&self, well: Duration) -> f64 {
+    /// The fraction of its share after being healthy for `healthy_for`: `max(least, (healthy_for / window)^(1 / aggression))`.
+    pub(super) fn fraction(&self, healthy_for: Duration) -> f64 {
         if self.window.is_zero() {
             return 1.0;
         }
-        let passed = (well.as_secs_f64() / self.window.as_secs_f64()).min(1.0);
+        let passed = (healthy_for.as_secs_f64() / self.window.as_secs_f64()).min(1.0);
         passed.powf(1.0 / self.aggression).max(self.least)
     }
 

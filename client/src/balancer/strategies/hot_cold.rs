@@ -61,9 +61,9 @@ impl Strategy for HotCold {
         let hot = table.of(candidates);
         // Cold ranks before hot. Cold servers rank by latency, hot ones by local plus reported requests in flight.
         let rank = |at: usize| {
-            let (said, own) = (candidates.node(at), candidates.in_flight(at));
-            let in_flight = said.in_flight.load(Relaxed).saturating_add(own);
-            let latency = f32::from_bits(said.latency.load(Relaxed)) * (own as f32 + 1.0);
+            let (reported, own) = (candidates.node(at), candidates.in_flight(at));
+            let in_flight = reported.in_flight.load(Relaxed).saturating_add(own);
+            let latency = f32::from_bits(reported.latency.load(Relaxed)) * (own as f32 + 1.0);
             if in_flight > hot { (true, in_flight as f32) } else { (false, latency) }
         };
         let first = candidates.draw();
@@ -85,14 +85,14 @@ impl Strategy for HotCold {
         Choice { at: best.0, over }
     }
 
-    fn ended(&self, said: &Self::Node, end: &End<'_>) {
+    fn ended(&self, reported: &Self::Node, end: &End<'_>) {
         if let Some(in_flight) = end.report.and_then(|report| report.named_metrics.get(IN_FLIGHT)) {
-            said.in_flight.store(in_flight.clamp(0.0, 1e9) as u32, Relaxed);
+            reported.in_flight.store(in_flight.clamp(0.0, 1e9) as u32, Relaxed);
         }
         if let Some(sample) = end.latency.filter(|_| end.outcome == Outcome::Success) {
-            let (before, sample) = (f32::from_bits(said.latency.load(Relaxed)), sample.as_secs_f32());
+            let (before, sample) = (f32::from_bits(reported.latency.load(Relaxed)), sample.as_secs_f32());
             let mean = if before == 0.0 { sample } else { before + WEIGHT * (sample - before) };
-            said.latency.store(mean.to_bits(), Relaxed);
+            reported.latency.store(mean.to_bits(), Relaxed);
         }
     }
 }

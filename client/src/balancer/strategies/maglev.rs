@@ -55,10 +55,10 @@ impl Strategy for Maglev {
                 walk.credit += walk.part;
                 if walk.credit >= 1.0 && free > 0 {
                     walk.credit -= 1.0;
-                    while table[walk.place] != u32::MAX {
-                        walk.place = (walk.place + walk.step) % size;
+                    while table[walk.slot] != u32::MAX {
+                        walk.slot = (walk.slot + walk.step) % size;
                     }
-                    table[walk.place] = at;
+                    table[walk.slot] = at;
                     free -= 1;
                 }
             }
@@ -81,7 +81,7 @@ impl Strategy for Maglev {
 
 /// An endpoint's position in its permutation of the table.
 struct Walk {
-    place: usize,
+    slot: usize,
     step: usize,
     /// The credit earned per round: the endpoint's weight divided by the largest weight.
     part: f64,
@@ -91,8 +91,8 @@ struct Walk {
 impl Walk {
     fn new(member: &Member<()>, heaviest: u32, size: usize) -> Self {
         let hash = hash_of(member.address);
-        let place = (hash % size as u64) as usize;
+        let slot = (hash % size as u64) as usize;
         let step = (mix(hash, 1) % (size as u64 - 1)) as usize + 1;
-        Self { place, step, part: f64::from(member.weight) / f64::from(heaviest), credit: 0.0 }
+        Self { slot, step, part: f64::from(member.weight) / f64::from(heaviest), credit: 0.0 }
     }
 }

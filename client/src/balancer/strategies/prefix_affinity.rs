@@ -9,7 +9,7 @@ use super::super::{Candidates, Choice, Member, RequestInfo, Strategy};
 use super::bounded::{Room, mix};
 
 /// The number of table slots, a power of two. The table takes 512 KiB.
-const PLACES: usize = 1 << 16;
+const SLOTS: usize = 1 << 16;
 
 /// Prefix affinity for inference. A request goes to the endpoint that last received the longest prefix of its prompt,
 /// which is likely to have it cached. If that endpoint is at its load bound, the default strategy picks.
@@ -33,22 +33,22 @@ impl PrefixAffinity {
     /// Limits an endpoint's requests in flight to `bound` times the mean. `bound` must be greater than 1.
     #[must_use]
     pub fn new(bound: f64) -> Self {
-        let seen = (0..PLACES).map(|_| AtomicU64::new(0)).collect();
+        let seen = (0..SLOTS).map(|_| AtomicU64::new(0)).collect();
         Self { bound, seen, numbers: AtomicU32::new(1) }
     }
 
-    fn place(&self, hash: u64) -> &AtomicU64 {
-        &self.seen[mix(hash, 0) as usize % PLACES]
+    fn slot(&self, hash: u64) -> &AtomicU64 {
+        &self.seen[mix(hash, 0) as usize % SLOTS]
     }
 
     /// Returns the value last stored for this hash, unless it was evicted.
     fn last(&self, hash: u64) -> Option<u32> {
-        let word = self.place(hash).load(Relaxed);
+        let word = self.slot(hash).load(Relaxed);
         (word != 0 && word >> 32 == hash >> 32).then_some(word as u32)
     }
 
     fn remember(&self, hash: u64, what: u32) {
-        self.place(hash).store(hash >> 32 << 32 | u64::from(what), Relaxed);
+        self.slot(hash).store(hash >> 32 << 32 | u64::from(what), Relaxed);
     }
 }
 
@@ -98,11 +98,11 @@ impl Strategy for PrefixAffinity {
         let before = earlier.iter().rev().map(turn).find_map(|before| Some((before, self.last(before)?)));
         let drawn = match before {
             Some((before, drawn)) => {
-                self.place(before).store(0, Relaxed);
+                self.slot(before).store(0, Relaxed);
                 drawn
             }
             // Pseudorandom, and different each time this prompt arrives.
-            None => (mix(this, self.place(this).load(Relaxed)) >> 32) as u32,
+            None => (mix(this, self.slot(this).load(Relaxed)) >> 32) as u32,
         };
         self.remember(this, drawn);
         Some(u64::from(drawn) << 32)

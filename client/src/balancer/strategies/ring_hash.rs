@@ -7,8 +7,8 @@ use super::bounded::{first_with_room, hash_of, mix};
 use crate::xds::balancing::Ring;
 
 /// The range of ring entries for the highest-weight endpoint. It gets fewer when there are very many endpoints.
-const MOST_PLACES: usize = 256;
-const FEWEST_PLACES: usize = 16;
+const MAX_POINTS: usize = 256;
+const MIN_POINTS: usize = 16;
 /// The ring size above which endpoints get fewer entries, even if the configuration allows more.
 const LARGEST_RING: usize = 1 << 20;
 
@@ -51,16 +51,16 @@ impl Strategy for RingHash {
     fn table(&self, members: &[Member<()>]) -> Self::Table {
         // Scale by the largest weight, not the sum, so that remaining endpoints keep their entries when one leaves.
         let heaviest = members.iter().map(|member| member.weight).max().unwrap_or(1);
-        let places = (LARGEST_RING / members.len().max(1)).clamp(FEWEST_PLACES, MOST_PLACES) as f64;
+        let points = (LARGEST_RING / members.len().max(1)).clamp(MIN_POINTS, MAX_POINTS) as f64;
         // The total weight, in multiples of the largest weight.
         let sum = members.iter().map(|member| f64::from(member.weight)).sum::<f64>() / f64::from(heaviest);
         let least = f64::from(self.least.min(LARGEST_RING as u32));
-        let places = places.max(least / sum).min(f64::from(self.most) / sum);
+        let points = points.max(least / sum).min(f64::from(self.most) / sum);
         let mut ring = Vec::new();
         for (at, member) in (0u32..).zip(members) {
-            let places = ((places * f64::from(member.weight) / f64::from(heaviest)).round() as u64).max(1);
+            let points = ((points * f64::from(member.weight) / f64::from(heaviest)).round() as u64).max(1);
             let address = hash_of(member.address);
-            ring.extend((0..places).map(|place| (mix(address, place), at)));
+            ring.extend((0..points).map(|point| (mix(address, point), at)));
         }
         ring.sort_unstable();
         ring
@@ -68,8 +68,8 @@ impl Strategy for RingHash {
 
     fn choose(&self, candidates: &Candidates<'_, ()>, ring: &Self::Table, request: &RequestInfo<'_>) -> Choice {
         let key = request.hash.map_or_else(|| candidates.random(), |hash| mix(hash, 0));
-        let from = ring.partition_point(|place| place.0 < key);
-        let order = ring[from..].iter().chain(&ring[..from]).map(|place| place.1 as usize);
+        let from = ring.partition_point(|point| point.0 < key);
+        let order = ring[from..].iter().chain(&ring[..from]).map(|point| point.1 as usize);
         let at = first_with_room(candidates, self.bound, key, order);
         at.map_or_else(|| candidates.least_loaded(), |at| Choice { at, over: None })
     }

@@ -72,7 +72,7 @@ async fn maglev_keeps_keys_in_place_and_loads_bounded() {
 }
 
 #[test]
-fn tables_have_the_size_that_is_asked_for_and_everybody_a_place() {
+fn tables_have_the_size_that_is_asked_for_and_everybody_a_slot() {
     let members = |weights: &[u32]| -> Vec<Member<()>> {
         let member =
             |(port, weight): (u16, &u32)| Member { address: ([127, 0, 0, 1], port).into(), weight: *weight, node: () };
@@ -84,7 +84,7 @@ fn tables_have_the_size_that_is_asked_for_and_everybody_a_place() {
     assert_eq!(ring(0, 100, &[1; 4]).len(), 100);
     assert_eq!(ring(4000, 4000, &[1, 1, 2]).len(), 4000);
     let few = ring(0, 2, &[1; 5]);
-    assert!((0..5).all(|at| few.iter().any(|place| place.1 == at)), "one place for each at least");
+    assert!((0..5).all(|at| few.iter().any(|point| point.1 == at)), "one place for each at least");
     assert!(ring(8 << 20, 8 << 20, &[1; 3]).len() <= (1 << 20) + 3, "whatever is asked for");
 
     let table = |size| Maglev { size, ..Maglev::default() }.table(&members(&[1, 1, 2]));
@@ -184,8 +184,9 @@ async fn weights_count_from_when_and_for_as_long_as_is_asked_for() {
             *seen.entry(port(&pick)).or_default() += 1;
             // The first endpoint's error ratio equals its utilization, which halves its weight.
             let eps = if port(&pick) == 1 { 50.0 } else { 0.0 };
-            let said = OrcaReport { application_utilization: 0.5, rps_fractional: 100.0, eps, ..OrcaReport::default() };
-            pick.finish(Outcome::Success, None, report.then_some(&said));
+            let load_report =
+                OrcaReport { application_utilization: 0.5, rps_fractional: 100.0, eps, ..OrcaReport::default() };
+            pick.finish(Outcome::Success, None, report.then_some(&load_report));
         }
         seen[&1]
     };
@@ -316,7 +317,7 @@ impl Strategy for TwoChoices {
 /// Counts how many of `n` requests, five open at a time, go to the first endpoint. `fails`: it fails each in 1 ms.
 fn at_the_first(balancer: &Balancer, n: u64, fails: bool) -> u64 {
     let (mut open, mut seen) = (std::collections::VecDeque::<Pick<()>>::new(), 0);
-    let said = || {
+    let load_report = || {
         let named_metrics = [("in_flight".to_owned(), 1.0)].into();
         OrcaReport { application_utilization: 0.5, rps_fractional: 100.0, named_metrics, ..OrcaReport::default() }
     };
@@ -333,7 +334,7 @@ fn at_the_first(balancer: &Balancer, n: u64, fails: bool) -> u64 {
             open.push_back(pick);
         }
         if open.len() > 5 {
-            open.pop_front().unwrap().finish(Outcome::Success, Some(Duration::from_millis(10)), Some(&said()));
+            open.pop_front().unwrap().finish(Outcome::Success, Some(Duration::from_millis(10)), Some(&load_report()));
         }
     }
     seen
@@ -443,18 +444,18 @@ async fn conversations_stay_in_their_locality_and_localities_keep_their_shares()
     let system = hash(999_999);
     ask(&[system]);
     let mut conversations = vec![(vec![system], 0); 400];
-    let (mut said, mut moved) = (0, 0);
+    let (mut messages, mut moved) = (0, 0);
     for turn in 0..4 {
-        for (prompt, place) in &mut conversations {
-            said += 1;
-            prompt.push(hash(said));
+        for (prompt, last_endpoint) in &mut conversations {
+            messages += 1;
+            prompt.push(hash(messages));
             let at = ask(prompt);
-            moved += u32::from(turn > 0 && at != *place);
-            *place = at;
+            moved += u32::from(turn > 0 && at != *last_endpoint);
+            *last_endpoint = at;
         }
     }
     assert!(moved < 40, "{moved} of 1200 turns went elsewhere");
-    let at_b = conversations.iter().filter(|(_, place)| *place > 2).count();
+    let at_b = conversations.iter().filter(|(_, last_endpoint)| *last_endpoint > 2).count();
     assert!((60..140).contains(&at_b), "{at_b} of 400, not a quarter");
     let at_b = (0..400).filter(|_| ask(&[hash(777_777), hash(888_888)]) > 2).count();
     assert!((60..140).contains(&at_b), "{at_b} of 400 that are the same, not a quarter");

@@ -29,7 +29,7 @@ fn valid(_: &str, _: &Any) -> Result<(), String> {
 }
 
 #[test]
-fn a_stream_says_nothing_until_something_is_wanted() {
+fn a_stream_sends_nothing_until_something_is_wanted() {
     let mut client = client();
     assert_eq!(client.connected(), None, "an empty first request would be a wildcard");
     let first = client.subscribe(["b", "a", "a"]).unwrap();
@@ -43,7 +43,7 @@ fn a_stream_says_nothing_until_something_is_wanted() {
 }
 
 #[test]
-fn updates_and_removals_are_told_and_acknowledged() {
+fn updates_and_removals_are_reported_and_acknowledged() {
     let mut client = client();
     client.subscribe(["a", "b"]);
     client.connected().unwrap();
@@ -58,15 +58,15 @@ fn updates_and_removals_are_told_and_acknowledged() {
 }
 
 #[test]
-fn what_is_refused_keeps_its_old_version() {
+fn what_is_nacked_keeps_its_old_version() {
     let mut client = client();
     client.subscribe(["a", "b"]);
     client.connected().unwrap();
     client.received(response("n1", vec![resource("a", "1")], &[]), valid);
-    let refuse_a = |name: &str, _: &Any| if name == "a" { Err("priority gap".to_owned()) } else { Ok(()) };
+    let nack_a = |name: &str, _: &Any| if name == "a" { Err("priority gap".to_owned()) } else { Ok(()) };
     let empty = Resource { resource: None, ..resource("b", "3") };
     let (events, reply) =
-        client.received(response("n2", vec![resource("a", "2"), empty, resource("b", "4")], &[]), refuse_a);
+        client.received(response("n2", vec![resource("a", "2"), empty, resource("b", "4")], &[]), nack_a);
     assert!(matches!(&events[0], DeltaEvent::Rejected { name, reason } if name == "a" && reason == "priority gap"));
     assert!(matches!(&events[1], DeltaEvent::Rejected { name, .. } if name == "b"));
     assert!(matches!(&events[2], DeltaEvent::Updated(resource) if resource.version == "4"));

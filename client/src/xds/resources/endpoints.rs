@@ -164,8 +164,8 @@ fn endpoint(proto: &LbEndpoint) -> Result<AssignedEndpoint, Invalid> {
 
 /// The endpoint's shard, from its metadata.
 fn shard(proto: &LbEndpoint) -> Option<&str> {
-    let said = proto.metadata.as_ref()?.filter_metadata.get("envoy.lb")?.fields.get("shard")?;
-    match &said.kind {
+    let shard = proto.metadata.as_ref()?.filter_metadata.get("envoy.lb")?.fields.get("shard")?;
+    match &shard.kind {
         Some(ValueKind::StringValue(shard)) => Some(shard),
         _ => None,
     }

@@ -53,9 +53,9 @@ impl Server {
     /// Exchanges requests and responses until neither side has more to send.
     fn serve(&mut self, client: &mut SotwClient, world: &World) {
         for _ in 0..20 {
-            let heard = requests(client);
-            let quiet = heard.is_empty();
-            for request in heard {
+            let received = requests(client);
+            let quiet = received.is_empty();
+            for request in received {
                 let served = self.types.entry(Kind::of(&request.type_url).unwrap()).or_default();
                 if request.response_nonce == served.nonce {
                     served.names = request.resource_names;

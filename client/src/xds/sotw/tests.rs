@@ -197,7 +197,7 @@ fn the_same_again_changes_nothing() {
 }
 
 #[test]
-fn a_bad_resource_is_refused_and_the_good_ones_beside_it_are_taken() {
+fn a_bad_resource_is_nacked_and_the_good_ones_beside_it_are_taken() {
     let mut client = client();
     client.watch(target("l"));
     client.watch(target("m"));
@@ -229,7 +229,7 @@ fn a_bad_resource_is_refused_and_the_good_ones_beside_it_are_taken() {
 }
 
 #[test]
-fn a_refused_resource_without_a_good_one_before_it_is_an_error_of_its_target() {
+fn a_nacked_resource_without_a_good_one_before_it_is_an_error_of_its_target() {
     let mut client = client();
     client.watch(target("l"));
     client.connected(ServerIndex(0), false);
@@ -247,7 +247,7 @@ fn a_refused_resource_without_a_good_one_before_it_is_an_error_of_its_target() {
 }
 
 #[test]
-fn one_name_twice_in_a_response_is_refused() {
+fn one_name_twice_in_a_response_is_nacked() {
     let mut client = resolved();
     let twice = vec![listener("l", "r"), listener("l", "r")];
     let Outcome::Rejected(_, error) = client.received(response(Kind::Listener, "2", "b", twice)) else { panic!() };
@@ -507,7 +507,7 @@ fn two_targets_share_what_they_have_in_common() {
 }
 
 #[test]
-fn status_tells_what_is_held_awaited_absent_and_refused() {
+fn status_reports_what_is_held_awaited_absent_and_nacked() {
     use envoy_types::pb::envoy::admin::v3::ClientResourceStatus;
 
     let mut client = resolved();
@@ -523,13 +523,13 @@ fn status_tells_what_is_held_awaited_absent_and_refused() {
     let status = client.status();
     let [config] = &status.config[..] else { panic!("{status:?}") };
     assert_eq!(config.node.as_ref().unwrap().id, "n");
-    let told: Vec<_> = config
+    let reported: Vec<_> = config
         .generic_xds_configs
         .iter()
         .map(|it| (it.name.as_str(), it.client_status(), it.version_info.as_str(), it.xds_config.is_some()))
         .collect();
     assert_eq!(
-        told,
+        reported,
         [
             ("l", ClientResourceStatus::Nacked, "1", true),
             ("m", ClientResourceStatus::Requested, "", false),
@@ -544,7 +544,7 @@ fn status_tells_what_is_held_awaited_absent_and_refused() {
     assert!(failure.details.starts_with("errors validating Listener resource: [field:api_listener"), "{failure:?}");
 
     client.received(response(Kind::Listener, "3", "y", vec![listener("l", "r")]));
-    let mended = &client.status().config[0].generic_xds_configs[0];
-    assert_eq!((mended.client_status(), mended.version_info.as_str()), (ClientResourceStatus::Acked, "3"));
-    assert_eq!(mended.error_state, None);
+    let fixed = &client.status().config[0].generic_xds_configs[0];
+    assert_eq!((fixed.client_status(), fixed.version_info.as_str()), (ClientResourceStatus::Acked, "3"));
+    assert_eq!(fixed.error_state, None);
 }

@@ -127,13 +127,13 @@ struct Resource {
     /// The next watcher to notify. The round-robin order is kept even if the resource changes mid-round.
     next: u64,
     /// Whether some watchers may not have received the current revision.
-    telling: bool,
+    notifying: bool,
 }
 
 struct Listening {
     watcher: Arc<dyn Watcher>,
     /// The last revision that the watcher received.
-    heard: u64,
+    notified_revision: u64,
 }
 
 /// A request for a resource.
@@ -263,12 +263,14 @@ impl ResourceCache {
             let (served, routes) = (source.latest.clone(), source.routes.clone());
             let resource = state.resources.entry(key.clone()).or_insert_with(|| {
                 let current = self.shared.build(&key, &parsed, &served, &routes);
-                Resource { parsed, current, revision: 0, watchers: BTreeMap::new(), next: 0, telling: false }
+                Resource { parsed, current, revision: 0, watchers: BTreeMap::new(), next: 0, notifying: false }
             });
             let lookup = resource.current.clone();
             let number = self.shared.watches.fetch_add(1, Ordering::Relaxed);
             let first = resource.watchers.is_empty();
-            resource.watchers.insert(number, Listening { watcher: watcher.clone(), heard: resource.revision });
+            resource
+                .watchers
+                .insert(number, Listening { watcher: watcher.clone(), notified_revision: resource.revision });
             drop(state);
             return (lookup, Some(Watch { topic, key, number, first }));
         }
@@ -379,22 +381,23 @@ impl Topic {
             if current != resource.current {
                 resource.current = current;
                 resource.revision += 1;
-                resource.telling = true;
+                resource.notifying = true;
             }
         }
     }
 
     /// Notifies a batch of the watchers that are out of date. Returns whether more may remain.
-    fn tell(&self) -> bool {
+    fn notify(&self) -> bool {
         // If several kinds changed, do not yield: a stream should get both a cluster and its endpoints before it
         // responds.
         let mut all_at_once = false;
         loop {
             let (news, more, origin) = {
                 let mut state = self.state.lock();
-                let telling = state.resources.iter_mut().filter(|(_, resource)| resource.telling);
-                let told = telling.map(|(key, resource)| (key.clone(), resource.current.clone(), resource.portion()));
-                (told.collect::<Vec<_>>(), state.resources.values().any(|resource| resource.telling), state.origin)
+                let notifying = state.resources.iter_mut().filter(|(_, resource)| resource.notifying);
+                let batches =
+                    notifying.map(|(key, resource)| (key.clone(), resource.current.clone(), resource.portion()));
+                (batches.collect::<Vec<_>>(), state.resources.values().any(|resource| resource.notifying), state.origin)
             };
             // Notify outside the topic's lock. The same task handles the next change, so order is preserved.
             for (key, current, portion) in &news {
@@ -421,33 +424,34 @@ impl Resource {
         let mut portion = Vec::new();
         let next = self.next;
         for range in [(Bound::Included(next), Bound::Unbounded), (Bound::Unbounded, Bound::Excluded(next))] {
-            let behind = self.watchers.range_mut(range).filter(|(_, listening)| listening.heard != self.revision);
+            let behind =
+                self.watchers.range_mut(range).filter(|(_, listening)| listening.notified_revision != self.revision);
             for (number, listening) in behind.take(PORTION - portion.len()) {
-                listening.heard = self.revision;
+                listening.notified_revision = self.revision;
                 self.next = number + 1;
                 portion.push(listening.watcher.clone());
             }
         }
-        self.telling = portion.len() == PORTION;
+        self.notifying = portion.len() == PORTION;
         portion
     }
 }
 
 async fn follow(topic: Weak<Topic>, mut slot: Answers, rerouted: Arc<Notify>) {
-    let mut telling = false;
+    let mut notifying = false;
     loop {
         // Let the notified watchers run first. A change that arrives meanwhile goes straight to the remaining ones.
         let changed = tokio::select! {
             biased;
             () = slot.changed() => true,
             () = rerouted.notified() => true,
-            () = behind_the_others(), if telling => false,
+            () = behind_the_others(), if notifying => false,
         };
         let Some(topic) = topic.upgrade() else { return };
         if changed {
             topic.take(slot.latest());
         }
-        telling = topic.tell();
+        notifying = topic.notify();
     }
 }
 

@@ -59,18 +59,18 @@ async fn settle() {
 #[tokio::test]
 async fn a_resource_is_encoded_once_for_everybody_who_needs_it() {
     let case = Case::new();
-    let (first, _first, heard) = case.watch(Kind::Eds, ClientClass::GrpcGo);
+    let (first, _first, received) = case.watch(Kind::Eds, ClientClass::GrpcGo);
     let others: Vec<_> = (0..100).map(|_| case.watch(Kind::Eds, ClientClass::Envoy)).collect();
     assert!(others.iter().all(|(encoded, ..)| same_bytes(&first, encoded)), "endpoints suit every class");
     assert_eq!(case.cache.encodes(), 1);
     case.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     settle().await;
     assert_eq!(case.cache.encodes(), 2);
-    let Some((Kind::Eds, Lookup::Present(second))) = heard.0.lock().pop() else { panic!() };
+    let Some((Kind::Eds, Lookup::Present(second))) = received.0.lock().pop() else { panic!() };
     assert_ne!(first.version(), second.version());
-    for (_, _, heard) in &others {
-        let heard = heard.0.lock();
-        let [(Kind::Eds, Lookup::Present(theirs))] = &heard[..] else { panic!("{heard:?}") };
+    for (_, _, received) in &others {
+        let received = received.0.lock();
+        let [(Kind::Eds, Lookup::Present(theirs))] = &received[..] else { panic!("{received:?}") };
         assert!(same_bytes(theirs, &second));
     }
 }
@@ -85,7 +85,7 @@ impl Watcher for Restless {
 }
 
 #[tokio::test]
-async fn who_is_yet_to_hear_of_a_change_hears_of_the_newest_alone() {
+async fn a_watcher_that_is_behind_receives_only_the_newest_change() {
     let case = Case::new();
     let restless: Arc<dyn Watcher> = Arc::new(Restless(case.catalog.clone(), Once::new()));
     let wanted = Wanted { kind: Kind::Eds, name: &SHOP.into(), client: &place("a"), class: ClientClass::Envoy };
@@ -94,21 +94,21 @@ async fn who_is_yet_to_hear_of_a_change_hears_of_the_newest_alone() {
     case.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     settle().await;
     let (newest, ..) = case.watch(Kind::Eds, ClientClass::Envoy);
-    for (_, _, heard) in &watching {
-        assert_eq!(heard.0.lock().last(), Some(&(Kind::Eds, Lookup::Present(newest.clone()))));
+    for (_, _, received) in &watching {
+        assert_eq!(received.0.lock().last(), Some(&(Kind::Eds, Lookup::Present(newest.clone()))));
     }
-    let heard = |number: usize| watching[number].2.0.lock().len();
-    assert_eq!((heard(0), heard(999)), (2, 1));
+    let received = |number: usize| watching[number].2.0.lock().len();
+    assert_eq!((received(0), received(999)), (2, 1));
 }
 
 #[tokio::test]
 async fn a_change_reaches_those_alone_whom_it_concerns() {
     let case = Case::new();
-    let (_, _watch, heard) = case.watch(Kind::Cds, ClientClass::Envoy);
+    let (_, _watch, received) = case.watch(Kind::Cds, ClientClass::Envoy);
     let before = case.cache.encodes();
     case.catalog.publish("checkout.shop", &served(&["10.0.0.2:80"]));
     settle().await;
-    assert_eq!(*heard.0.lock(), [], "the cluster did not change");
+    assert_eq!(*received.0.lock(), [], "the cluster did not change");
     assert_eq!(case.cache.encodes(), before, "and was not built to find that out");
 }
 
@@ -185,8 +185,8 @@ spec: {parentRefs: [{group: '', kind: Service, name: checkout}], rules: [{backen
     let ((before, _), _) = &concerned;
     assert_eq!(plain, before);
     assert!(!matches!(plain, Lookup::Present(plain) if plain == routed));
-    for (_, heard) in &others {
-        assert_eq!(news(heard), []);
+    for (_, received) in &others {
+        assert_eq!(news(received), []);
     }
     case.cache.withhold_routes();
     settle().await;

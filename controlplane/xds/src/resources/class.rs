@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_client_by_what_it_says_of_itself() {
+    fn each_client_by_what_it_reports_of_itself() {
         for (name, features, class) in [
             ("envoy", &[][..], ClientClass::Envoy),
             ("envoy", &[NO_OVERPROVISIONING][..], ClientClass::Unknown),

@@ -47,8 +47,8 @@ fn a_policy_s_timeout_and_retries_are_what_clients_read() {
     for class in CLASSES {
         let route = route(policy.clone(), class);
         // C-core ends a call up to two seconds early.
-        let told = if class == ClientClass::GrpcCore { Some(Duration::from_millis(4500)) } else { timeout };
-        assert_eq!(route.timeout, told, "{class:?}");
+        let sent = if class == ClientClass::GrpcCore { Some(Duration::from_millis(4500)) } else { timeout };
+        assert_eq!(route.timeout, sent, "{class:?}");
         let read = client_model::Retry {
             attempts: 3,
             on: vec![8, 14],
@@ -157,24 +157,24 @@ fn a_warm_up_is_the_slow_start_of_those_that_have_one() {
 }
 
 #[test]
-fn outlier_detection_is_said_as_each_client_can_read_it() {
+fn outlier_detection_is_sent_as_each_client_can_read_it() {
     let detection = OutlierDetection { consecutive_errors: 3, max_ejection_percent: 30, ..OutlierDetection::default() };
     for class in CLASSES {
         let policy = EffectivePolicy { outlier_detection: Some(detection), ..EffectivePolicy::default() };
-        let said = cluster_under(policy, class).outlier_detection.unwrap();
-        assert_eq!(said.max_ejection_percent.unwrap().value, 30, "{class:?}");
-        assert_eq!(said.interval.unwrap().seconds, 1, "{class:?}");
+        let sent = cluster_under(policy, class).outlier_detection.unwrap();
+        assert_eq!(sent.max_ejection_percent.unwrap().value, 30, "{class:?}");
+        assert_eq!(sent.interval.unwrap().seconds, 1, "{class:?}");
         // gRPC cannot count consecutive errors, so the count becomes the request volume for failure percentage.
         let errors = if class.is_stock_grpc() {
-            assert_eq!(said.enforcing_failure_percentage.unwrap().value, 100, "{class:?}");
-            assert!(said.consecutive_5xx.is_none(), "{class:?}");
-            said.failure_percentage_request_volume
+            assert_eq!(sent.enforcing_failure_percentage.unwrap().value, 100, "{class:?}");
+            assert!(sent.consecutive_5xx.is_none(), "{class:?}");
+            sent.failure_percentage_request_volume
         } else {
-            said.consecutive_5xx
+            sent.consecutive_5xx
         };
         assert_eq!(errors.unwrap().value, 3, "{class:?}");
         // Explicit settings disable success-rate ejection for every client.
-        assert_eq!(said.enforcing_success_rate.unwrap().value, 0, "{class:?}");
+        assert_eq!(sent.enforcing_success_rate.unwrap().value, 0, "{class:?}");
     }
 }
 
@@ -195,7 +195,7 @@ fn one_try_s_time_and_the_retry_budget_reach_those_that_have_them() {
 }
 
 #[test]
-fn envoy_is_told_to_try_elsewhere_what_never_reached_a_server_as_grpc_does_by_itself() {
+fn envoy_is_configured_to_try_elsewhere_what_never_reached_a_server_as_grpc_does_by_itself() {
     let asked = Retry { attempts: 2, on: vec![RetryOn::Unavailable], ..Retry::default() };
     for class in CLASSES {
         for (retry, reasons, tries) in [
@@ -210,13 +210,13 @@ fn envoy_is_told_to_try_elsewhere_what_never_reached_a_server_as_grpc_does_by_it
             };
             let max_retries = cluster_under(policy, class).circuit_breakers.unwrap().thresholds[0].max_retries;
             if class == ClientClass::Envoy {
-                let told = action.retry_policy.unwrap();
-                assert_eq!((told.retry_on.as_str(), told.num_retries.unwrap().value), (reasons, tries));
-                assert!(told.retry_priority.is_some() && told.retry_host_predicate.len() == 1);
+                let sent = action.retry_policy.unwrap();
+                assert_eq!((sent.retry_on.as_str(), sent.num_retries.unwrap().value), (reasons, tries));
+                assert!(sent.retry_priority.is_some() && sent.retry_host_predicate.len() == 1);
                 assert_eq!(max_retries.is_some(), retry.is_none(), "a budget is a limit, too");
             } else {
-                let told = action.retry_policy.map(|told| (told.retry_on, told.retry_priority.is_some()));
-                assert_eq!(told, retry.map(|_| ("unavailable".to_owned(), false)), "{class:?}");
+                let sent = action.retry_policy.map(|sent| (sent.retry_on, sent.retry_priority.is_some()));
+                assert_eq!(sent, retry.map(|_| ("unavailable".to_owned(), false)), "{class:?}");
                 assert_eq!(max_retries, None, "{class:?}");
             }
         }
@@ -272,7 +272,7 @@ fn names(policies: &[Policy]) -> String {
 }
 
 #[test]
-fn the_header_that_holds_a_call_s_key_is_what_every_client_is_told_to_hash() {
+fn the_header_that_holds_a_call_s_key_is_what_every_client_is_configured_to_hash() {
     let policy = EffectivePolicy {
         strategy: Balancer::RingHash,
         hash_header: Some("x-session".to_owned()),
@@ -338,7 +338,7 @@ fn each_client_gets_a_policy_s_strategy_or_what_comes_nearest() {
 }
 
 #[test]
-fn a_strategy_of_one_s_own_stands_before_the_default_for_each_library_that_can_register_one() {
+fn a_strategy_of_one_s_own_precedes_the_default_for_each_library_that_can_register_one() {
     let custom_name = Some("shop.Mine".to_owned());
     let policy = EffectivePolicy { strategy: Balancer::Custom, custom_name, ..EffectivePolicy::default() };
     for class in CLASSES {
@@ -375,14 +375,14 @@ fn the_number_of_choices_is_the_policy_s() {
         let config = policies[0].typed_extension_config.as_ref().unwrap().typed_config.as_ref().unwrap();
         M::decode(config.value.as_slice()).unwrap()
     }
-    for (choice_count, told) in [(None, 2), (Some(5), 5)] {
+    for (choice_count, sent) in [(None, 2), (Some(5), 5)] {
         for class in [ClientClass::Envoy, ClientClass::GrpcGo, ClientClass::GrpcJava] {
             let policy = EffectivePolicy { choice_count, ..EffectivePolicy::default() };
             let mut list = cluster_under(policy, class).load_balancing_policy.unwrap();
             if class.is_stock_grpc() {
                 list = first::<WrrLocality>(&list.policies).endpoint_picking_policy.unwrap();
             }
-            assert_eq!(first::<LeastRequest>(&list.policies).choice_count.unwrap().value, told, "{class:?}");
+            assert_eq!(first::<LeastRequest>(&list.policies).choice_count.unwrap().value, sent, "{class:?}");
         }
     }
 }

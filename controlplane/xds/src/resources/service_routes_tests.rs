@@ -35,14 +35,14 @@ fn lookup(asked: &str, text: &str, policy: EffectivePolicy, class: ClientClass) 
     build(Kind::Rds, &asked.into(), Some(&name), &Served::Present(Arc::new(shop)), &routes, class)
 }
 
-fn told(asked: &str, text: &str, policy: EffectivePolicy, class: ClientClass) -> RouteConfiguration {
+fn route_config(asked: &str, text: &str, policy: EffectivePolicy, class: ClientClass) -> RouteConfiguration {
     let Lookup::Present(encoded) = lookup(asked, text, policy, class) else { panic!("{class:?}: nothing is said") };
     RouteConfiguration::decode(encoded.bytes().clone()).unwrap()
 }
 
 fn routes(text: &str, class: ClientClass) -> Vec<Route> {
-    let told = told(SHOP, text, EffectivePolicy::default(), class);
-    told.virtual_hosts.into_iter().flat_map(|host| host.routes).collect()
+    let route_config = route_config(SHOP, text, EffectivePolicy::default(), class);
+    route_config.virtual_hosts.into_iter().flat_map(|host| host.routes).collect()
 }
 
 fn http(rules: &str) -> String {
@@ -88,7 +88,7 @@ fn path(route: &Route) -> String {
 }
 
 #[test]
-fn a_split_is_told_to_every_class_and_a_missing_backend_is_a_cluster_without_endpoints() {
+fn a_split_is_sent_to_every_class_and_a_missing_backend_is_a_cluster_without_endpoints() {
     let text = of_kind(
         "GRPCRoute",
         "[{backendRefs: [{name: a, port: 8080, weight: 70}, {group: multicluster.x-k8s.io, kind: ServiceImport, name: b, port: 8080, weight: 20},
@@ -120,8 +120,8 @@ fn a_split_is_told_to_every_class_and_a_missing_backend_is_a_cluster_without_end
 fn what_is_asked_of_an_authority_stays_there() {
     let text = http("[{backendRefs: [{name: gone, port: 1}]}]");
     let asked = "xdstp://auth/envoy.config.route.v3.RouteConfiguration/checkout.shop:8080";
-    let told = told(asked, &text, EffectivePolicy::default(), ClientClass::GrpcGo);
-    let [(cluster, _)] = &clusters(&told.virtual_hosts[0].routes[0])[..] else { panic!() };
+    let route_config = route_config(asked, &text, EffectivePolicy::default(), ClientClass::GrpcGo);
+    let [(cluster, _)] = &clusters(&route_config.virtual_hosts[0].routes[0])[..] else { panic!() };
     assert_eq!(cluster, "xdstp://auth/envoy.config.cluster.v3.Cluster/no-backend");
     let asked: Arc<str> = cluster.as_str().into();
     let built = build(Kind::Cds, &asked, None, &Served::Absent, &Routes::None, ClientClass::GrpcGo);
@@ -133,7 +133,7 @@ fn what_is_asked_of_an_authority_stays_there() {
 }
 
 #[test]
-fn paths_are_said_in_the_words_that_each_class_has() {
+fn paths_use_the_matchers_that_each_class_supports() {
     let text = http(
         "[{matches: [{path: {type: Exact, value: /s.S/M}}, {path: {type: Exact, value: /s.S}}, {path: {value: /s.S}},
            {path: {value: /s.S/N}}, {path: {value: /s.S/N/x}}, {path: {type: RegularExpression, value: '/s.S/[A-F].*'}},
@@ -150,7 +150,7 @@ fn paths_are_said_in_the_words_that_each_class_has() {
 }
 
 #[test]
-fn a_grpc_method_is_an_exact_path_and_headers_are_said_in_the_words_that_each_class_has() {
+fn a_grpc_method_is_an_exact_path_and_headers_use_the_matchers_that_each_class_supports() {
     let text = of_kind(
         "GRPCRoute",
         "[{matches: [{method: {service: pkg.S, method: M}, headers: [{name: Lane, value: blue}, {name: x, type: RegularExpression, value: 'a.*'}]}]}]",
@@ -179,7 +179,7 @@ fn what_no_route_matches_fails_unavailable() {
     };
     assert_eq!(refused(routes(&one, ClientClass::Envoy)), 503);
     assert_eq!(routes(&one, ClientClass::GrpcJava).len(), 1, "of itself, for want of a route");
-    let hosts = |class| told(SHOP, &none, EffectivePolicy::default(), class).virtual_hosts.len();
+    let hosts = |class| route_config(SHOP, &none, EffectivePolicy::default(), class).virtual_hosts.len();
     assert_eq!(hosts(ClientClass::GrpcJava), 0, "which would say INTERNAL of a host without routes");
     assert_eq!(hosts(ClientClass::GrpcJs), 1, "which knows no other way");
     let post = http("[{matches: [{method: POST}]}]");
@@ -194,8 +194,8 @@ fn without_backends_calls_go_to_the_service_by_the_name_that_was_asked() {
     for (asked, cluster) in
         [(SHOP, SHOP), ("checkout.shop.svc.cluster.local:8080", "checkout.shop.svc.cluster.local:8080")]
     {
-        let told = told(asked, &text, EffectivePolicy::default(), ClientClass::GrpcGo);
-        assert_eq!(clusters(&told.virtual_hosts[0].routes[0]), [(cluster.to_owned(), 0)]);
+        let route_config = route_config(asked, &text, EffectivePolicy::default(), ClientClass::GrpcGo);
+        assert_eq!(clusters(&route_config.virtual_hosts[0].routes[0]), [(cluster.to_owned(), 0)]);
     }
 }
 
@@ -215,9 +215,9 @@ fn who_may_keep_dead_endpoints_is_led_away_from_a_backend_that_nobody_serves() {
     for class in CLASSES {
         let built = build(Kind::Rds, &SHOP.into(), SHOP.parse().ok().as_ref(), &served, &routes, class);
         let Lookup::Present(encoded) = built else { panic!("{class:?}") };
-        let told = RouteConfiguration::decode(encoded.bytes().clone()).unwrap();
+        let route_config = RouteConfiguration::decode(encoded.bytes().clone()).unwrap();
         let expected = if may_be_java(class) { "no-backend" } else { SHOP };
-        assert_eq!(clusters(&told.virtual_hosts[0].routes[0]), [(expected.to_owned(), 0)], "{class:?}");
+        assert_eq!(clusters(&route_config.virtual_hosts[0].routes[0]), [(expected.to_owned(), 0)], "{class:?}");
     }
 }
 
@@ -227,14 +227,14 @@ fn a_port_and_an_import_have_their_own_names_alone() {
         http("[{backendRefs: [{name: a, port: 1}]}]").replace("{group: '', kind: Service, name: checkout}", parent)
     };
     let leads = |asked: &str, text: &str| {
-        let told = told(asked, text, EffectivePolicy::default(), ClientClass::GrpcGo);
-        clusters(&told.virtual_hosts[0].routes[0]).remove(0).0
+        let route_config = route_config(asked, text, EffectivePolicy::default(), ClientClass::GrpcGo);
+        clusters(&route_config.virtual_hosts[0].routes[0]).remove(0).0
     };
     let local = "checkout.shop.svc.cluster.local:8080";
-    let away = "a.shop.svc.cluster.local:1";
+    let other_service = "a.shop.svc.cluster.local:1";
     let import = with("{group: multicluster.x-k8s.io, kind: ServiceImport, name: checkout}");
-    assert_eq!((leads(SHOP, &import).as_str(), leads(local, &import).as_str()), (away, local));
-    assert_eq!(leads(SHOP, &with("{group: '', kind: Service, name: checkout, port: 8080}")), away);
+    assert_eq!((leads(SHOP, &import).as_str(), leads(local, &import).as_str()), (other_service, local));
+    assert_eq!(leads(SHOP, &with("{group: '', kind: Service, name: checkout, port: 8080}")), other_service);
     assert_eq!(leads(SHOP, &with("{group: '', kind: Service, name: checkout, port: 9}")), SHOP);
 }
 
@@ -246,8 +246,8 @@ fn limits_are_the_rules_and_the_policy_s_where_a_rule_says_nothing() {
         ..EffectivePolicy::default()
     };
     let limits = |rule: &str, policy: &EffectivePolicy, class| {
-        let told = told(SHOP, &http(&format!("[{{{rule}}}]")), policy.clone(), class);
-        let action = action(&told.virtual_hosts[0].routes[0]).clone();
+        let route_config = route_config(SHOP, &http(&format!("[{{{rule}}}]")), policy.clone(), class);
+        let action = action(&route_config.virtual_hosts[0].routes[0]).clone();
         let whole = match class {
             ClientClass::Envoy => action.timeout,
             _ => action.max_stream_duration.and_then(|it| it.max_stream_duration),
@@ -305,7 +305,7 @@ fn goes(text: &str, class: ClientClass, call: &Call) -> Result<String, routing::
 }
 
 #[test]
-fn our_own_client_reads_what_every_class_is_told_and_goes_where_it_leads() {
+fn our_own_client_reads_what_every_class_is_sent_and_goes_where_it_leads() {
     let text = of_kind(
         "GRPCRoute",
         "[{matches: [{method: {service: pkg.S, method: M}, headers: [{name: lane, value: blue}]}], backendRefs: [{name: checkout, port: 8080}]}, \

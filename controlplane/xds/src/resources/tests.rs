@@ -107,7 +107,7 @@ fn a_name_leads_from_its_listener_to_its_endpoints_in_every_class() {
 }
 
 #[test]
-fn a_listener_has_the_router_without_which_grpc_refuses_it() {
+fn a_listener_has_the_router_without_which_grpc_nacks_it() {
     let listener: Listener =
         decode(&encoded(Kind::Lds, "checkout.shop", &served(&["10.0.0.1:80"]), ClientClass::GrpcCore));
     let filters = manager(&listener).http_filters;
@@ -219,7 +219,7 @@ fn cluster(class: ClientClass) -> Cluster {
 }
 
 #[test]
-fn routes_and_endpoints_come_over_ads_since_envoy_refuses_self() {
+fn routes_and_endpoints_come_over_ads_since_envoy_nacks_self() {
     for class in CLASSES {
         let listener: Listener = decode(&encoded(Kind::Lds, "checkout.shop", &served(&["10.0.0.1:80"]), class));
         let Some(RouteSpecifier::Rds(rds)) = manager(&listener).route_specifier else { panic!("{class:?}") };
@@ -324,15 +324,15 @@ fn endpoints_carry_their_health_and_an_unhealthy_locality_overrides_it() {
 }
 
 #[test]
-fn endpoints_with_shards_make_envoy_heed_a_requests_shard() {
+fn endpoints_with_shards_make_envoy_honor_a_requests_shard() {
     let listed = |shard: Option<&str>| vec![Endpoint { shard: shard.map(Shard::from), ..ready("10.0.0.1:80") }];
     let of = |shard| service(vec![vec![planned(&place("a"), 1)]], [(place("a"), listed(shard))]);
     for shard in [Some("eu"), None] {
-        let said = assignment(of(shard)).endpoints[0].lb_endpoints[0]
+        let sent = assignment(of(shard)).endpoints[0].lb_endpoints[0]
             .metadata
             .clone()
             .map(|metadata| metadata.filter_metadata["envoy.lb"].fields["shard"].kind.clone().unwrap());
-        assert_eq!(said, shard.map(|shard| ValueKind::StringValue(shard.to_owned())));
+        assert_eq!(sent, shard.map(|shard| ValueKind::StringValue(shard.to_owned())));
         for class in CLASSES {
             let served = Served::Present(Arc::new(of(shard)));
             let cluster: Cluster = decode(&encoded(Kind::Cds, "checkout.shop:8080", &served, class));
@@ -360,14 +360,14 @@ fn services() -> impl Strategy<Value = ServedService> {
     let localities = prop::collection::vec(prop::collection::vec(endpoint, 0..5), 6);
     let priorities = prop::collection::vec(0..4_usize, 6);
     (localities, priorities, any::<bool>()).prop_map(|(listed, priority_of, unhealthy)| {
-        let place_of = |index: usize| place_in(["use1-a", "use1-b"][index % 2], ["a", "b", ""][index / 2]);
+        let locality_of = |index: usize| place_in(["use1-a", "use1-b"][index % 2], ["a", "b", ""][index / 2]);
         let mut priorities = vec![Vec::new(); 4];
         for (index, priority) in priority_of.iter().enumerate() {
-            let mut planned = planned(&place_of(index), 1 + u32::try_from(index).unwrap());
+            let mut planned = planned(&locality_of(index), 1 + u32::try_from(index).unwrap());
             planned.unhealthy = unhealthy && *priority == 3;
             priorities[*priority].push(planned);
         }
-        service(priorities, listed.into_iter().enumerate().map(|(index, listed)| (place_of(index), listed)))
+        service(priorities, listed.into_iter().enumerate().map(|(index, listed)| (locality_of(index), listed)))
     })
 }
 
@@ -407,13 +407,13 @@ proptest! {
         };
         for class in CLASSES {
             for asked in ["checkout.shop:8080", "http1/checkout.shop:8080", "no-backend"] {
-                let said = |kind, asked: &str| {
+                let look_up = |kind, asked: &str| {
                     let name = asked.parse::<ResourceName>().ok();
                     build(kind, &Arc::from(asked), name.as_ref(), &served, &Routes::None, class)
                 };
-                let Lookup::Present(encoded) = said(Kind::Cds, asked) else { continue };
+                let Lookup::Present(encoded) = look_up(Kind::Cds, asked) else { continue };
                 let cluster: Cluster = decode(&encoded);
-                let endpoints = said(Kind::Eds, &cluster.eds_cluster_config.unwrap().service_name);
+                let endpoints = look_up(Kind::Eds, &cluster.eds_cluster_config.unwrap().service_name);
                 prop_assert!(matches!(endpoints, Lookup::Present(_)), "{:?}: {}: {:?}", class, asked, endpoints);
             }
         }

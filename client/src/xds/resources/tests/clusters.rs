@@ -38,7 +38,7 @@ fn a_cluster_says_what_a_balancer_must_know() {
     assert_eq!(read(&unlimited), Cluster { max_requests: None, ..plain.clone() });
     let slow = |limit| clustered(|cluster| cluster.connect_timeout = limit);
     assert_eq!(read(&slow(seconds(3))).connect_timeout, Duration::from_secs(3));
-    refused(Kind::Cluster, &slow(seconds(0)), "connect_timeout error:must be greater than 0");
+    assert_nacked(Kind::Cluster, &slow(seconds(0)), "connect_timeout error:must be greater than 0");
     let broken = |thresholds: Thresholds| {
         let breakers = CircuitBreakers { thresholds: vec![thresholds], ..CircuitBreakers::default() };
         let read = read(&clustered(|cluster| cluster.circuit_breakers = Some(breakers)));
@@ -55,7 +55,7 @@ fn a_cluster_says_what_a_balancer_must_know() {
         clustered(|cluster| cluster.circuit_breakers = Some(CircuitBreakers { thresholds, ..Default::default() }))
     };
     assert_eq!(read(&budgeted(5.0)).retry_percent, 5);
-    refused(Kind::Cluster, &budgeted(101.0), "retry_budget.budget_percent error:must be from 0 to 100");
+    assert_nacked(Kind::Cluster, &budgeted(101.0), "retry_budget.budget_percent error:must be from 0 to 100");
     let reporting = clustered(|cluster| cluster.lrs_server = this_server());
     assert!(read(&reporting).report_load);
     let ramped = clustered(|cluster| cluster.metadata = ours("failbackRampMs", ValueKind::NumberValue(1500.0)));
@@ -119,13 +119,17 @@ fn a_cluster_says_when_an_endpoint_is_broken_and_when_it_is_warm() {
         assert_eq!(read(&detecting(never)).outlier_detection.consecutive_errors, u32::MAX);
     }
     let never = Detection { interval: seconds(0), ..whole.clone() };
-    refused(Kind::Cluster, &detecting(never), "outlier_detection.interval error:must be greater than 0");
+    assert_nacked(Kind::Cluster, &detecting(never), "outlier_detection.interval error:must be greater than 0");
     let often = Detection { enforcing_success_rate: number(101), ..whole.clone() };
-    refused(Kind::Cluster, &detecting(often), "outlier_detection.enforcing_success_rate error:must be at most 100");
+    assert_nacked(
+        Kind::Cluster,
+        &detecting(often),
+        "outlier_detection.enforcing_success_rate error:must be at most 100",
+    );
     let all = Detection { max_ejection_percent: number(101), ..whole };
-    refused(Kind::Cluster, &detecting(all), "outlier_detection.max_ejection_percent error:must be at most 100");
+    assert_nacked(Kind::Cluster, &detecting(all), "outlier_detection.max_ejection_percent error:must be at most 100");
     let text = ours("ejectWholeLocality", ValueKind::StringValue("no".to_owned()));
-    refused(Kind::Cluster, &clustered(|cluster| cluster.metadata = text), "must be true or false");
+    assert_nacked(Kind::Cluster, &clustered(|cluster| cluster.metadata = text), "must be true or false");
 
     let slow = |aggression, percent| {
         let slow_start_config = Some(SlowStartConfig {
@@ -139,30 +143,30 @@ fn a_cluster_says_when_an_endpoint_is_broken_and_when_it_is_warm() {
     };
     let expected = Warmup { window: Duration::from_secs(30), aggression: 1.5, least: 0.2 };
     assert_eq!(read(&slow(1.5, 20.0)).warmup, expected);
-    refused(Kind::Cluster, &slow(0.0, 20.0), "slow_start_config.aggression error:must be greater than 0");
-    refused(Kind::Cluster, &slow(1.0, 101.0), "slow_start_config.min_weight_percent error:must be from 0 to 100");
+    assert_nacked(Kind::Cluster, &slow(0.0, 20.0), "slow_start_config.aggression error:must be greater than 0");
+    assert_nacked(Kind::Cluster, &slow(1.0, 101.0), "slow_start_config.min_weight_percent error:must be from 0 to 100");
 }
 
 #[test]
-fn a_cluster_that_we_cannot_do_is_refused() {
+fn a_cluster_that_we_cannot_do_is_nacked() {
     let dns = clustered(|cluster| cluster.cluster_discovery_type = Some(ClusterDiscoveryType::Type(1)));
-    refused(Kind::Cluster, &dns, "type error:only EDS and aggregate clusters");
-    refused(
+    assert_nacked(Kind::Cluster, &dns, "type error:only EDS and aggregate clusters");
+    assert_nacked(
         Kind::Cluster,
         &clustered(|cluster| cluster.eds_cluster_config = None),
         "eds_cluster_config error:must be set",
     );
     let elsewhere = clustered(|cluster| cluster.eds_cluster_config.as_mut().unwrap().eds_config = None);
-    refused(Kind::Cluster, &elsewhere, "must be ads or self");
-    refused(Kind::Cluster, &clustered(|cluster| cluster.lrs_server = ads()), "lrs_server error:must be self");
+    assert_nacked(Kind::Cluster, &elsewhere, "must be ads or self");
+    assert_nacked(Kind::Cluster, &clustered(|cluster| cluster.lrs_server = ads()), "lrs_server error:must be self");
     let tls = clustered(|cluster| cluster.transport_socket = Some(TransportSocket::default()));
-    refused(Kind::Cluster, &tls, "transport_socket error:not supported yet");
+    assert_nacked(Kind::Cluster, &tls, "transport_socket error:not supported yet");
     for value in [f64::NAN, -1.0, f64::INFINITY, 1e12] {
         let ramp = clustered(|cluster| cluster.metadata = ours("failbackRampMs", ValueKind::NumberValue(value)));
-        refused(Kind::Cluster, &ramp, "portolan.dev.failbackRampMs error:must be a number of milliseconds");
+        assert_nacked(Kind::Cluster, &ramp, "portolan.dev.failbackRampMs error:must be a number of milliseconds");
     }
     let text = clustered(|cluster| cluster.metadata = ours("failbackRampMs", ValueKind::StringValue("1s".to_owned())));
-    refused(Kind::Cluster, &text, "must be a number of milliseconds");
+    assert_nacked(Kind::Cluster, &text, "must be a number of milliseconds");
 }
 
 #[test]
@@ -206,13 +210,13 @@ fn of_a_list_of_policies_the_first_known_one_counts() {
     assert_eq!(read(list), [custom("shop.Mine"), custom("portolan.Later"), Balancing::LeastRequest]);
     assert_eq!(read(policies(vec![named("shop.Mine", &[])])), [custom("shop.Mine")]);
     let settings = policies(vec![named("portolan.PeakEwma", &["decay"])]);
-    refused(Kind::Cluster, &with(settings), "value.decay error:portolan.PeakEwma has no settings");
-    refused(Kind::Cluster, &with(policies(vec![named("", &[])])), "type_url error:must name a policy");
-    refused(Kind::Cluster, &with(policies(vec![unknown()])), "no supported load balancing policy");
-    refused(Kind::Cluster, &with(policies(vec![])), "no supported load balancing policy");
-    refused(Kind::Cluster, &with(policies(vec![choices(1)])), "choice_count error:must be at least 2");
+    assert_nacked(Kind::Cluster, &with(settings), "value.decay error:portolan.PeakEwma has no settings");
+    assert_nacked(Kind::Cluster, &with(policies(vec![named("", &[])])), "type_url error:must name a policy");
+    assert_nacked(Kind::Cluster, &with(policies(vec![unknown()])), "no supported load balancing policy");
+    assert_nacked(Kind::Cluster, &with(policies(vec![])), "no supported load balancing policy");
+    assert_nacked(Kind::Cluster, &with(policies(vec![choices(1)])), "choice_count error:must be at least 2");
     let broken = policy("wrr_locality.v3.WrrLocality", vec![0xff; 4]);
-    refused(Kind::Cluster, &with(policies(vec![broken])), "cannot be parsed");
+    assert_nacked(Kind::Cluster, &with(policies(vec![broken])), "cannot be parsed");
 
     let mut nested = policies(vec![policy("round_robin.v3.RoundRobin", Vec::new())]);
     for _ in 0..20 {
@@ -221,7 +225,7 @@ fn of_a_list_of_policies_the_first_known_one_counts() {
         };
         nested = policies(vec![policy("wrr_locality.v3.WrrLocality", wrr.encode_to_vec())]);
     }
-    refused(Kind::Cluster, &with(nested), "nested too deep");
+    assert_nacked(Kind::Cluster, &with(nested), "nested too deep");
 
     let legacy = |lb_policy: LbPolicy| {
         clustered(|cluster| {
@@ -230,7 +234,7 @@ fn of_a_list_of_policies_the_first_known_one_counts() {
         })
     };
     assert!(content(Kind::Cluster, &legacy(LbPolicy::RoundRobin)).is_ok());
-    refused(Kind::Cluster, &legacy(LbPolicy::Random), "lb_policy error:LB policy is not supported");
+    assert_nacked(Kind::Cluster, &legacy(LbPolicy::Random), "lb_policy error:LB policy is not supported");
 }
 
 #[test]
@@ -241,15 +245,19 @@ fn an_aggregate_names_its_clusters_in_order() {
     };
     let expected = cluster::Discovery::Aggregate(vec!["near".into(), "far".into()]);
     assert_eq!(read(&aggregate("all", &["near", "far"])), expected);
-    refused(Kind::Cluster, &aggregate("all", &[]), "cluster_type.typed_config.clusters error:must not be empty");
+    assert_nacked(Kind::Cluster, &aggregate("all", &[]), "cluster_type.typed_config.clusters error:must not be empty");
     let custom = |name: &str, config| {
         clustered(|cluster| {
             let custom = CustomClusterType { name: name.to_owned(), typed_config: config };
             cluster.cluster_discovery_type = Some(ClusterDiscoveryType::ClusterType(custom));
         })
     };
-    refused(Kind::Cluster, &custom("envoy.clusters.aggregate", None), "cluster_type.typed_config error:must be set");
+    assert_nacked(
+        Kind::Cluster,
+        &custom("envoy.clusters.aggregate", None),
+        "cluster_type.typed_config error:must be set",
+    );
     let other = Any { type_url: "type.googleapis.com/x.Y".to_owned(), value: Vec::new() };
-    refused(Kind::Cluster, &custom("envoy.clusters.aggregate", Some(other.clone())), "unsupported type");
-    refused(Kind::Cluster, &custom("envoy.clusters.redis", Some(other)), "only EDS and aggregate clusters");
+    assert_nacked(Kind::Cluster, &custom("envoy.clusters.aggregate", Some(other.clone())), "unsupported type");
+    assert_nacked(Kind::Cluster, &custom("envoy.clusters.redis", Some(other)), "only EDS and aggregate clusters");
 }

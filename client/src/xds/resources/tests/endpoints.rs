@@ -74,26 +74,29 @@ fn health_decides_who_takes_requests() {
 }
 
 #[test]
-fn an_assignment_that_c_core_refuses_is_refused() {
-    let refused = |any: &Any, expected: &str| refused(Kind::ClusterLoadAssignment, any, expected);
-    refused(&assignment_of("s", vec![zone(1, "a", 1, &["10.0.0.1:80"])]), "priority 0 is empty");
-    refused(&assignment_of("s", vec![zone(0, "a", 1, &[]), zone(2, "b", 1, &[])]), "priority 1 is empty");
-    refused(&assignment_of("s", vec![zone(0, "a", 0, &[]), zone(1, "b", 1, &[])]), "priority 0 is empty");
-    refused(&one_zone(|zone| zone.locality = None), "endpoints[0].locality error:must be set");
+fn an_assignment_that_c_core_nacks_is_nacked() {
+    let assert_nacked = |any: &Any, expected: &str| assert_nacked(Kind::ClusterLoadAssignment, any, expected);
+    assert_nacked(&assignment_of("s", vec![zone(1, "a", 1, &["10.0.0.1:80"])]), "priority 0 is empty");
+    assert_nacked(&assignment_of("s", vec![zone(0, "a", 1, &[]), zone(2, "b", 1, &[])]), "priority 1 is empty");
+    assert_nacked(&assignment_of("s", vec![zone(0, "a", 0, &[]), zone(1, "b", 1, &[])]), "priority 0 is empty");
+    assert_nacked(&one_zone(|zone| zone.locality = None), "endpoints[0].locality error:must be set");
     let twice = vec![zone(0, "a", 1, &["10.0.0.1:80"]), zone(1, "b", 1, &["10.0.0.1:80"])];
-    refused(&assignment_of("s", twice), "duplicate endpoint address 10.0.0.1:80");
-    refused(
+    assert_nacked(&assignment_of("s", twice), "duplicate endpoint address 10.0.0.1:80");
+    assert_nacked(
         &assignment_of("s", vec![zone(0, "a", 1, &[]), zone(0, "a", 1, &[])]),
         "duplicate locality us/a/one in priority 0",
     );
-    refused(&assignment_of("s", vec![zone(0, "a", u32::MAX, &[]), zone(0, "b", 1, &[])]), "exceeds uint32 max");
-    refused(&one_zone(|zone| zone.lb_endpoints = vec![endpoint("shop.local:80")]), "host names are not resolved");
-    refused(&one_zone(|zone| zone.lb_endpoints = vec![endpoint("10.0.0.1:70000")]), "must be between 1 and 65535");
-    refused(
+    assert_nacked(&assignment_of("s", vec![zone(0, "a", u32::MAX, &[]), zone(0, "b", 1, &[])]), "exceeds uint32 max");
+    assert_nacked(&one_zone(|zone| zone.lb_endpoints = vec![endpoint("shop.local:80")]), "host names are not resolved");
+    assert_nacked(
+        &one_zone(|zone| zone.lb_endpoints = vec![endpoint("10.0.0.1:70000")]),
+        "must be between 1 and 65535",
+    );
+    assert_nacked(
         &one_endpoint(|endpoint| endpoint.load_balancing_weight = Some(UInt32Value { value: 0 })),
         "load_balancing_weight error:must be greater",
     );
-    refused(
+    assert_nacked(
         &one_endpoint(|endpoint| endpoint.host_identifier = Some(HostIdentifier::EndpointName("e".to_owned()))),
         "endpoint error:must be set",
     );
@@ -102,16 +105,16 @@ fn an_assignment_that_c_core_refuses_is_refused() {
         zone.lb_endpoints.push(endpoint("10.0.0.2:80"));
         zone.lb_endpoints.iter_mut().for_each(heavy);
     });
-    refused(&sum, "sum of endpoint weights exceeds");
+    assert_nacked(&sum, "sum of endpoint weights exceeds");
 
     let drops = |category, of| dropping("s", &[], category, of);
-    refused(&drops("", Some((5, 0))), "policy.drop_overloads[0].category error:must not be empty");
-    refused(&drops("lb", None), "policy.drop_overloads[0].drop_percentage error:must be set");
-    refused(&drops("lb", Some((5, 3))), "drop_percentage.denominator error:is not known");
+    assert_nacked(&drops("", Some((5, 0))), "policy.drop_overloads[0].category error:must not be empty");
+    assert_nacked(&drops("lb", None), "policy.drop_overloads[0].drop_percentage error:must be set");
+    assert_nacked(&drops("lb", Some((5, 3))), "drop_percentage.denominator error:is not known");
 }
 
 #[test]
-fn what_is_to_be_dropped_is_told_in_parts_of_a_million() {
+fn what_is_to_be_dropped_is_given_in_parts_of_a_million() {
     for (of, per_million) in [
         ((5, 0), Some(50_000)),
         ((5, 1), Some(500)),

@@ -52,7 +52,7 @@ fn content(kind: Kind, any: &Any) -> Result<Decoded, String> {
 }
 
 #[track_caller]
-fn refused(kind: Kind, any: &Any, expected: &str) {
+fn assert_nacked(kind: Kind, any: &Any, expected: &str) {
     let error = content(kind, any).expect_err(expected);
     assert!(error.contains(expected), "expected `{expected}`, got `{error}`");
 }
@@ -78,29 +78,29 @@ fn filter(name: &str, type_url: &str, is_optional: bool) -> HttpFilter {
 #[test]
 fn a_listener_needs_an_api_listener_and_a_router() {
     let socket = pack(Kind::Listener, &ProtoListener { name: "checkout.shop".to_owned(), ..ProtoListener::default() });
-    refused(Kind::Listener, &socket, "field:api_listener.api_listener error:must be set");
+    assert_nacked(Kind::Listener, &socket, "field:api_listener.api_listener error:must be set");
     let none = listener_with(|manager| manager.http_filters.clear());
-    refused(Kind::Listener, &none, "must end in the router");
+    assert_nacked(Kind::Listener, &none, "must end in the router");
     let unknown =
         listener_with(|manager| manager.http_filters.insert(0, filter("fault", "type.googleapis.com/x.Fault", false)));
-    refused(Kind::Listener, &unknown, "`type.googleapis.com/x.Fault` is not supported yet");
+    assert_nacked(Kind::Listener, &unknown, "`type.googleapis.com/x.Fault` is not supported yet");
     let optional =
         listener_with(|manager| manager.http_filters.insert(0, filter("fault", "type.googleapis.com/x.Fault", true)));
     assert!(content(Kind::Listener, &optional).is_ok());
     let first = listener_with(|manager| manager.http_filters.push(filter("other", "type.googleapis.com/x.Y", true)));
-    refused(Kind::Listener, &first, "must be the last of the chain");
+    assert_nacked(Kind::Listener, &first, "must be the last of the chain");
     let twice =
         listener_with(|manager| manager.http_filters.insert(0, filter("router", "type.googleapis.com/x.Y", true)));
-    refused(Kind::Listener, &twice, "duplicate HTTP filter name");
+    assert_nacked(Kind::Listener, &twice, "duplicate HTTP filter name");
     let hops = listener_with(|manager| manager.xff_num_trusted_hops = 1);
-    refused(Kind::Listener, &hops, "xff_num_trusted_hops error:must be zero");
+    assert_nacked(Kind::Listener, &hops, "xff_num_trusted_hops error:must be zero");
     let no_routes = listener_with(|manager| manager.route_specifier = None);
-    refused(Kind::Listener, &no_routes, "neither route_config nor rds");
+    assert_nacked(Kind::Listener, &no_routes, "neither route_config nor rds");
     let elsewhere = listener_with(|manager| {
         manager.route_specifier =
             Some(RouteSpecifier::Rds(Rds { config_source: None, route_config_name: "r".to_owned() }));
     });
-    refused(Kind::Listener, &elsewhere, "rds.config_source error:must be ads or self");
+    assert_nacked(Kind::Listener, &elsewhere, "rds.config_source error:must be ads or self");
 }
 
 #[test]

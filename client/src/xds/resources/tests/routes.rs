@@ -42,10 +42,10 @@ fn the_best_pattern_wins_exact_then_suffix_then_prefix_then_everything() {
         assert_eq!(&*route.forward.as_ref().unwrap().clusters[0].cluster, winner, "{name}");
     }
     for bad in ["", "**", "*.x.*", "a*b"] {
-        refused(Kind::RouteConfiguration, &vhosts(vec![host(bad, vec![])]), "invalid domain pattern");
+        assert_nacked(Kind::RouteConfiguration, &vhosts(vec![host(bad, vec![])]), "invalid domain pattern");
     }
     let none = ProtoHost { name: "h".to_owned(), ..ProtoHost::default() };
-    refused(Kind::RouteConfiguration, &vhosts(vec![none]), "virtual_hosts[0].domains error:must not be empty");
+    assert_nacked(Kind::RouteConfiguration, &vhosts(vec![none]), "virtual_hosts[0].domains error:must not be empty");
 }
 
 fn routed(change: impl FnOnce(&mut ProtoRoute, &mut RouteAction)) -> Any {
@@ -145,7 +145,7 @@ fn the_first_route_whose_path_and_headers_fit_takes_a_call() {
 }
 
 #[test]
-fn what_no_grpc_client_can_match_or_do_is_passed_over_or_refused_as_grpc_does_it() {
+fn what_no_grpc_client_can_match_or_do_is_passed_over_or_nacked_as_grpc_does_it() {
     let one = |route| vhosts(vec![host("*", vec![route])]);
     let queried = matched("c", |it| it.query_parameters.push(Default::default()));
     assert_eq!(route_config(&one(queried)).virtual_hosts[0].routes.len(), 0);
@@ -156,16 +156,20 @@ fn what_no_grpc_client_can_match_or_do_is_passed_over_or_refused_as_grpc_does_it
     assert_eq!(the_route(&one(redirected)).forward, None);
 
     let at = "virtual_hosts[0].routes[0].";
-    refused(
+    assert_nacked(
         Kind::RouteConfiguration,
         &routed(|route, _| route.r#match = None),
         &format!("{at}match error:must be set"),
     );
     let path = one(matched("c", |it| it.path_specifier = None));
-    refused(Kind::RouteConfiguration, &path, &format!("{at}match error:invalid path specifier"));
+    assert_nacked(Kind::RouteConfiguration, &path, &format!("{at}match error:invalid path specifier"));
     let regex = RegexMatcher { regex: "(".to_owned(), ..RegexMatcher::default() };
     let bad = one(on_path("c", PathSpecifier::SafeRegex(regex.clone())));
-    refused(Kind::RouteConfiguration, &bad, &format!("{at}match.safe_regex.regex error:invalid regular expression"));
+    assert_nacked(
+        Kind::RouteConfiguration,
+        &bad,
+        &format!("{at}match.safe_regex.regex error:invalid regular expression"),
+    );
     let text = |ignore_case, pattern| {
         HeaderMatchSpecifier::StringMatch(StringMatcher { ignore_case, match_pattern: Some(pattern) })
     };
@@ -184,7 +188,7 @@ fn what_no_grpc_client_can_match_or_do_is_passed_over_or_refused_as_grpc_does_it
         let header =
             HeaderMatcher { name: name.to_owned(), header_match_specifier: specifier, ..HeaderMatcher::default() };
         let any = one(matched("c", |it| it.headers = vec![header]));
-        refused(Kind::RouteConfiguration, &any, problem);
+        assert_nacked(Kind::RouteConfiguration, &any, problem);
     }
     let fraction = |denominator, numerator| {
         let fraction = RuntimeFractionalPercent {
@@ -196,11 +200,15 @@ fn what_no_grpc_client_can_match_or_do_is_passed_over_or_refused_as_grpc_does_it
     for (denominator, numerator, part) in [(0, 25, 250_000), (1, 25, 2500), (2, 25, 25), (0, 101, 1_000_000)] {
         assert_eq!(the_route(&fraction(denominator, numerator)).matches.per_million, Some(part));
     }
-    refused(Kind::RouteConfiguration, &fraction(3, 1), "runtime_fraction.default_value.denominator error:is not known");
+    assert_nacked(
+        Kind::RouteConfiguration,
+        &fraction(3, 1),
+        "runtime_fraction.default_value.denominator error:is not known",
+    );
     let unsaid = one(matched("c", |it| it.runtime_fraction = Some(Default::default())));
-    refused(Kind::RouteConfiguration, &unsaid, "runtime_fraction.default_value error:must be set");
+    assert_nacked(Kind::RouteConfiguration, &unsaid, "runtime_fraction.default_value error:must be set");
     let empty = routed(|_, action| action.cluster_specifier = Some(ClusterSpecifier::Cluster(String::new())));
-    refused(Kind::RouteConfiguration, &empty, "route.cluster error:must not be empty");
+    assert_nacked(Kind::RouteConfiguration, &empty, "route.cluster error:must not be empty");
 }
 
 #[test]
@@ -224,7 +232,11 @@ fn a_route_whose_cluster_an_optional_plugin_would_name_is_passed_over() {
     };
     for inline in [false, true] {
         assert_eq!(led(&route_config(&read(true, inline)), "/s/M", &[]), "c");
-        refused(Kind::RouteConfiguration, &read(false, inline), "cluster_specifier_plugin error:not supported yet");
+        assert_nacked(
+            Kind::RouteConfiguration,
+            &read(false, inline),
+            "cluster_specifier_plugin error:not supported yet",
+        );
     }
 }
 
@@ -244,9 +256,13 @@ fn weighted_clusters_are_those_with_weight() {
     };
     assert_eq!(shares(&weighted(&[("a", 0), ("b", 5)])), [("b".to_owned(), 5)]);
     assert_eq!(shares(&weighted(&[("a", 1), ("b", 5)])), [("a".to_owned(), 1), ("b".to_owned(), 5)]);
-    refused(Kind::RouteConfiguration, &weighted(&[("a", 0)]), "no cluster has a positive weight");
-    refused(Kind::RouteConfiguration, &weighted(&[("", 1)]), "weighted_clusters.clusters[0].name error:must not be");
-    refused(Kind::RouteConfiguration, &weighted(&[("a", u32::MAX), ("b", 1)]), "exceeds uint32 max");
+    assert_nacked(Kind::RouteConfiguration, &weighted(&[("a", 0)]), "no cluster has a positive weight");
+    assert_nacked(
+        Kind::RouteConfiguration,
+        &weighted(&[("", 1)]),
+        "weighted_clusters.clusters[0].name error:must not be",
+    );
+    assert_nacked(Kind::RouteConfiguration, &weighted(&[("a", u32::MAX), ("b", 1)]), "exceeds uint32 max");
 }
 
 #[test]
@@ -284,7 +300,7 @@ fn a_routes_hash_is_of_headers_and_of_the_channel() {
         (header("a", Some(("(", ""))), "regex_rewrite error:invalid regular expression"),
         (header("a", Some(("a", r"\1"))), "regex_rewrite error:the substitution refers to an unknown group"),
     ] {
-        refused(Kind::RouteConfiguration, &with(vec![bad]), &format!("{at}{problem}"));
+        assert_nacked(Kind::RouteConfiguration, &with(vec![bad]), &format!("{at}{problem}"));
     }
 }
 
@@ -304,7 +320,11 @@ fn grpcs_stream_duration_goes_before_the_routes_timeout() {
         ProtoDuration { seconds: 0, nanos: 1_000_000_000 },
         ProtoDuration { seconds: i64::MAX, nanos: 0 },
     ] {
-        refused(Kind::RouteConfiguration, &routed(|_, action| action.timeout = Some(bad)), "is not a valid duration");
+        assert_nacked(
+            Kind::RouteConfiguration,
+            &routed(|_, action| action.timeout = Some(bad)),
+            "is not a valid duration",
+        );
     }
 }
 
@@ -329,12 +349,12 @@ fn retries_are_grpcs() {
     assert_eq!(read(slow), Some(expected));
 
     let zero = RetryPolicy { num_retries: Some(UInt32Value { value: 0 }), ..on("unavailable") };
-    refused(Kind::RouteConfiguration, &retry(zero), "retry_policy.num_retries error:must be greater than 0");
+    assert_nacked(Kind::RouteConfiguration, &retry(zero), "retry_policy.num_retries error:must be greater than 0");
     for (base, max, problem) in
         [(None, None, "must be set"), (seconds(0), None, "greater than 0"), (seconds(2), seconds(1), "not be less")]
     {
         let back_off = Some(RetryBackOff { base_interval: base, max_interval: max });
-        refused(
+        assert_nacked(
             Kind::RouteConfiguration,
             &retry(RetryPolicy { retry_back_off: back_off, ..on("unavailable") }),
             problem,

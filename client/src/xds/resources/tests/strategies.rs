@@ -58,24 +58,24 @@ fn a_ring_has_the_size_that_is_asked_for() {
     let at = "load_balancing_policy.policies[0].typed_extension_config.typed_config.";
     let murmur = RingHash { hash_function: 2, ..RingHash::default() };
     let problem = format!("{at}hash_function error:unsupported value (must be XX_HASH)");
-    refused(Kind::Cluster, &with(murmur), &problem);
-    refused(Kind::Cluster, &with(sized(number(129), number(128))), "cannot be greater than maximum_ring_size");
-    refused(Kind::Cluster, &with(sized(None, number(128))), "cannot be greater than maximum_ring_size");
+    assert_nacked(Kind::Cluster, &with(murmur), &problem);
+    assert_nacked(Kind::Cluster, &with(sized(number(129), number(128))), "cannot be greater than maximum_ring_size");
+    assert_nacked(Kind::Cluster, &with(sized(None, number(128))), "cannot be greater than maximum_ring_size");
     for (least, most, field) in
         [(number(8_388_609), None, "minimum_ring_size"), (None, number(u64::MAX), "maximum_ring_size")]
     {
         let problem = format!("{at}{field} error:must be in the range of 0 to 8388608");
-        refused(Kind::Cluster, &with(sized(least, most)), &problem);
+        assert_nacked(Kind::Cluster, &with(sized(least, most)), &problem);
     }
     let unbalanced = RingHash { consistent_hashing_lb_config: balanced(99), ..RingHash::default() };
-    refused(Kind::Cluster, &with(unbalanced), "hash_balance_factor error:must be at least 100");
+    assert_nacked(Kind::Cluster, &with(unbalanced), "hash_balance_factor error:must be at least 100");
 
     let older = |config: RingHashLbConfig| legacy(LbPolicy::RingHash, Some(LbConfig::RingHashLbConfig(config)));
     let given = RingHashLbConfig { minimum_ring_size: number(64), maximum_ring_size: number(128), hash_function: 0 };
     assert_eq!(read(&older(given)), Balancing::RingHash(ring));
     assert_eq!(read(&legacy(LbPolicy::RingHash, None)), Balancing::RingHash(Ring::default()));
     let murmur = RingHashLbConfig { hash_function: 1, ..given };
-    refused(Kind::Cluster, &older(murmur), "field:ring_hash_lb_config.hash_function error:unsupported value");
+    assert_nacked(Kind::Cluster, &older(murmur), "field:ring_hash_lb_config.hash_function error:unsupported value");
 }
 
 #[test]
@@ -86,13 +86,13 @@ fn maglevs_table_has_the_size_that_is_asked_for() {
     let lookup = Lookup { size: TableSize::new(1009), ..Lookup::default() };
     assert_eq!(read(&with(sized(1009))), Balancing::Maglev(lookup));
     for bad in [0, 1000, 5_000_077] {
-        refused(Kind::Cluster, &with(sized(bad)), "table_size error:must be a prime number, at most 5000011");
+        assert_nacked(Kind::Cluster, &with(sized(bad)), "table_size error:must be a prime number, at most 5000011");
     }
     let older =
         |size| legacy(LbPolicy::Maglev, Some(LbConfig::MaglevLbConfig(MaglevLbConfig { table_size: number(size) })));
     assert_eq!(read(&older(1009)), Balancing::Maglev(lookup));
     assert_eq!(read(&legacy(LbPolicy::Maglev, None)), Balancing::Maglev(Lookup::default()));
-    refused(Kind::Cluster, &older(4), "field:maglev_lb_config.table_size error:must be a prime");
+    assert_nacked(Kind::Cluster, &older(4), "field:maglev_lb_config.table_size error:must be a prime");
 }
 
 #[test]
@@ -124,12 +124,16 @@ fn weights_come_as_is_asked_for() {
     gives(hasty, Weighting { update: Duration::from_millis(100), ..expected });
     for bad in [-0.1, f32::NAN, f32::INFINITY] {
         let config = ClientSideWeightedRoundRobin { error_utilization_penalty: penalty(bad), ..plain() };
-        refused(Kind::Cluster, &with(config), "error_utilization_penalty error:must be greater than or equal to 0");
+        assert_nacked(
+            Kind::Cluster,
+            &with(config),
+            "error_utilization_penalty error:must be greater than or equal to 0",
+        );
     }
     let backwards = ClientSideWeightedRoundRobin { blackout_period: seconds(-1), ..plain() };
-    refused(Kind::Cluster, &with(backwards), "blackout_period error:-1 s 0 ns is not a valid duration");
+    assert_nacked(Kind::Cluster, &with(backwards), "blackout_period error:-1 s 0 ns is not a valid duration");
     let oob = ClientSideWeightedRoundRobin { enable_oob_load_report: Some(BoolValue { value: true }), ..plain() };
-    refused(Kind::Cluster, &with(oob), "enable_oob_load_report error:not supported yet");
+    assert_nacked(Kind::Cluster, &with(oob), "enable_oob_load_report error:not supported yet");
 }
 
 #[test]
@@ -141,7 +145,7 @@ fn the_first_is_picked_in_the_order_that_is_asked_for() {
 }
 
 #[test]
-fn a_slow_start_is_read_wherever_it_stands() {
+fn a_slow_start_is_read_wherever_it_appears() {
     let warmup = |any: &Any| match content(Kind::Cluster, any) {
         Ok(Decoded::Cluster(cluster)) => cluster.warmup,
         other => panic!("{other:?}"),
@@ -162,5 +166,9 @@ fn a_slow_start_is_read_wherever_it_stands() {
     assert_eq!(warmup(&legacy(LbPolicy::LeastRequest, Some(least_request))), expected);
     assert_eq!(warmup(&legacy(LbPolicy::RoundRobin, None)), Warmup::default());
     let backwards = legacy(LbPolicy::RoundRobin, Some(in_turn(seconds(-1))));
-    refused(Kind::Cluster, &backwards, "field:round_robin_lb_config.slow_start_config.slow_start_window error:-1 s");
+    assert_nacked(
+        Kind::Cluster,
+        &backwards,
+        "field:round_robin_lb_config.slow_start_config.slow_start_window error:-1 s",
+    );
 }

@@ -65,9 +65,9 @@ impl Controllers {
         let claim = Claim { namespace, name: name.clone(), identity, timing: Timing::default() };
         let lease = Lease::start(client.clone(), claim);
         let policy = policy::run(context.clone(), client.clone(), lease.standing(), events.clone());
-        let told =
+        let note_events =
             notes::Inputs { client: client.clone(), lease: name.clone(), notes, forbidden: context.forbidden.kinds() };
-        let told = notes::run(told, events.clone(), lease.standing());
+        let note_events = notes::run(note_events, events.clone(), lease.standing());
         let inputs =
             mcs::writer::Inputs { context: context.clone(), client: client.clone(), events, imports: *imports, wanted };
         let services = mcs::writer::run(inputs, lease.standing());
@@ -76,7 +76,7 @@ impl Controllers {
         let routes = gateway::run(inputs, lease.standing());
         let tasks = vec![
             tasks::spawn("policy controller", policy),
-            tasks::spawn("Event controller", told),
+            tasks::spawn("Event controller", note_events),
             tasks::spawn("Multi-Cluster Services controller", services),
             tasks::spawn("Gateway status controller", routes),
         ];

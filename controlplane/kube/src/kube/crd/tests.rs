@@ -45,9 +45,9 @@ fn object(crd: &CustomResourceDefinition, spec: &Value) -> String {
 fn the_reader_knows_every_field_of_the_schema() {
     for crd in all() {
         let spec = fullest(&schema(&crd));
-        let mistakes = parse("object", &object(&crd, &spec), None).err().map(|said| said.to_string());
-        let mistakes = mistakes.unwrap_or_default();
-        assert!(!mistakes.contains("unknown field"), "{}: {mistakes}", crd.spec.names.kind);
+        let errors = parse("object", &object(&crd, &spec), None).err().map(|error| error.to_string());
+        let errors = errors.unwrap_or_default();
+        assert!(!errors.contains("unknown field"), "{}: {errors}", crd.spec.names.kind);
     }
 }
 

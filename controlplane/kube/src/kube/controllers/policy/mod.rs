@@ -1,9 +1,9 @@
 //! Writes TrafficPolicy and Drain resources into policy if this is a config cluster, and writes their status back.
 //!
-//! Only the Lease holder does this. [`judge`] and [`status`] are pure, and this module does the I/O. A rejected object
+//! Only the Lease holder does this. [`evaluate`] and [`status`] are pure, and this module does the I/O. A rejected object
 //! gets a status with the reason, and does not block others.
 
-mod judge;
+mod evaluate;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -19,7 +19,7 @@ use portolan_federation::policy::model::PolicyChange;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use self::judge::{Judged, Read, Verdict, gone, judge};
+use self::evaluate::{Evaluation, Read, Verdict, evaluate, gone};
 use super::Context;
 use crate::kube::api::Causes;
 use crate::kube::api::mirror::Mirror;
@@ -49,13 +49,13 @@ pub(super) struct Object {
 /// Reconciles the cluster's policy objects whenever this replica holds the Lease.
 pub(crate) async fn run(context: Context, client: Client, mut lease: watch::Receiver<Standing>, events: Events) {
     loop {
-        if lease.wait_for(|standing| standing.mine).await.is_err() {
+        if lease.wait_for(|lease| lease.mine).await.is_err() {
             return;
         }
         let writer = Writer::new(context.clone(), client.clone(), events.clone());
         tokio::select! {
             () = writer.run() => {}
-            _ = lease.wait_for(|standing| !standing.mine) => {}
+            _ = lease.wait_for(|lease| !lease.mine) => {}
         }
     }
 }
@@ -136,13 +136,15 @@ impl Writer {
         for (key, object) in oldest_first {
             let read = self.context.policy.read_object(key, &object.document);
             let read: Read = read.map_err(|refusal| Verdict::refused(refusal.reason(), refusal.to_string()));
-            let verdict = match judge(key, read, &set, &topology, cluster) {
-                Judged::Holds => Verdict::Accepted,
-                Judged::Not(verdict) => verdict,
-                Judged::ToWrite(_) if let Some(refusal) = status::final_refusal(&object.status, object.generation) => {
+            let verdict = match evaluate(key, read, &set, &topology, cluster) {
+                Evaluation::Holds => Verdict::Accepted,
+                Evaluation::Not(verdict) => verdict,
+                Evaluation::ToWrite(_)
+                    if let Some(refusal) = status::final_refusal(&object.status, object.generation) =>
+                {
                     refusal
                 }
-                Judged::ToWrite(object) => writes.next(self.write(PolicyChange::Apply(vec![object]))).await,
+                Evaluation::ToWrite(object) => writes.next(self.write(PolicyChange::Apply(vec![object]))).await,
             };
             verdicts.insert(*key, verdict);
         }
@@ -159,7 +161,7 @@ impl Writer {
         }
         let statuses = self.context.policy.policy_statuses().await;
         for (key, object) in objects {
-            self.tell(object, &verdicts[key], statuses.get(key)).await;
+            self.publish_status(object, &verdicts[key], statuses.get(key)).await;
         }
     }
 
@@ -171,12 +173,12 @@ impl Writer {
     }
 
     /// Writes the object's status if it has changed.
-    async fn tell(&self, object: &Object, verdict: &Verdict, told: Option<&Value>) {
+    async fn publish_status(&self, object: &Object, verdict: &Verdict, stored_status: Option<&Value>) {
         if let Verdict::Refused { reason, message } = verdict {
             let uid = object.uid.clone();
             self.events.warn(object.reference(uid), "NotAccepted", format!("{reason}: {message}"));
         }
-        let status = status::of(verdict, told, object.generation, &object.status, Timestamp::now());
+        let status = status::of(verdict, stored_status, object.generation, &object.status, Timestamp::now());
         let Some(status) = status else { return };
         let api: Api<DynamicObject> = match &object.namespace {
             Some(namespace) => Api::namespaced_with(self.client.clone(), namespace, &object.resource()),

@@ -4,25 +4,25 @@ use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
 use super::super::conditions::dated;
-use super::judge::{LEAVES_NOTHING, Verdict};
+use super::evaluate::{LEAVES_NOTHING, Verdict};
 
 /// Fields that the control plane reports but the Kubernetes status omits.
-const NOT_TOLD: [&str; 4] = ["createdRevision", "by", "at", "owner"];
+const OMITTED_FIELDS: [&str; 4] = ["createdRevision", "by", "at", "owner"];
 
-/// The status to write, or `None` if `before` is up to date. `told` is the control plane's status of the stored object,
+/// The status to write, or `None` if `before` is up to date. `stored_status` is the control plane's status of the stored object,
 /// which may be an older version if the current one is rejected.
 pub(super) fn of(
     verdict: &Verdict,
-    told: Option<&Value>,
+    stored_status: Option<&Value>,
     generation: Option<i64>,
     before: &Value,
     now: Timestamp,
 ) -> Option<Value> {
-    let mut status = match (told, verdict) {
-        (Some(Value::Object(told)), Verdict::Accepted) => told.clone(),
+    let mut status = match (stored_status, verdict) {
+        (Some(Value::Object(stored_status)), Verdict::Accepted) => stored_status.clone(),
         _ => Map::new(),
     };
-    for field in NOT_TOLD {
+    for field in OMITTED_FIELDS {
         status.remove(field);
     }
     let mut conditions: Vec<Value> = status.get("conditions").and_then(Value::as_array).cloned().unwrap_or_default();

@@ -9,7 +9,7 @@ use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
 use portolan_topology::topology::Topology;
 use serde_json::{Value, json};
 
-use super::judge::{Judged, Verdict, gone, judge};
+use super::evaluate::{Evaluation, Verdict, evaluate, gone};
 use super::{Writes, status};
 
 const TOPOLOGY: &str = "
@@ -47,17 +47,17 @@ fn of(cluster: &str) -> Owner {
     Owner::Kubernetes(cluster.parse().unwrap())
 }
 
-fn judged(set: &PolicySet, cluster: &str, object: PolicyObject) -> Judged {
-    judge("Drain/d", Ok(object), &set.clone(), &topology(), &cluster.parse().unwrap())
+fn evaluated(set: &PolicySet, cluster: &str, object: PolicyObject) -> Evaluation {
+    evaluate("Drain/d", Ok(object), &set.clone(), &topology(), &cluster.parse().unwrap())
 }
 
 #[test]
 fn what_policy_does_not_say_in_our_name_is_written() {
-    assert_eq!(judged(&PolicySet::default(), "use1-a", drain(10)), Judged::ToWrite(drain(10)));
-    assert_eq!(judged(&set(drain(20), of("use1-a")), "use1-a", drain(10)), Judged::ToWrite(drain(10)));
-    assert_eq!(judged(&set(drain(10), of("use1-a")), "use1-a", drain(10)), Judged::Holds);
+    assert_eq!(evaluated(&PolicySet::default(), "use1-a", drain(10)), Evaluation::ToWrite(drain(10)));
+    assert_eq!(evaluated(&set(drain(20), of("use1-a")), "use1-a", drain(10)), Evaluation::ToWrite(drain(10)));
+    assert_eq!(evaluated(&set(drain(10), of("use1-a")), "use1-a", drain(10)), Evaluation::Holds);
     // The write itself decides whether an object with another owner may be taken over.
-    assert_eq!(judged(&set(drain(10), Owner::Admin), "use1-a", drain(10)), Judged::ToWrite(drain(10)));
+    assert_eq!(evaluated(&set(drain(10), Owner::Admin), "use1-a", drain(10)), Evaluation::ToWrite(drain(10)));
 }
 
 #[test]
@@ -70,17 +70,18 @@ fn a_changed_mode_is_written() {
         parse("test", &text, None).unwrap().remove(0)
     };
     let stored = set(policy("pathHealth: Off"), of("use1-a"));
-    let judged =
-        |spec| judge("TrafficPolicy/shop/p", Ok(policy(spec)), &stored, &topology(), &"use1-a".parse().unwrap());
-    assert_eq!(judged("pathHealth: false"), Judged::Holds);
+    let evaluated =
+        |spec| evaluate("TrafficPolicy/shop/p", Ok(policy(spec)), &stored, &topology(), &"use1-a".parse().unwrap());
+    assert_eq!(evaluated("pathHealth: false"), Evaluation::Holds);
     for spec in ["", "pathHealth: Observe", "pathHealth: Off, capacityEstimate: Off"] {
-        assert_eq!(judged(spec), Judged::ToWrite(policy(spec)));
+        assert_eq!(evaluated(spec), Evaluation::ToWrite(policy(spec)));
     }
 }
 
 #[test]
-fn a_cluster_that_is_no_config_cluster_is_told_which_are() {
-    let Judged::Not(Verdict::Refused { reason, message }) = judged(&PolicySet::default(), "use1-b", drain(10)) else {
+fn a_cluster_that_is_no_config_cluster_reports_which_are() {
+    let Evaluation::Not(Verdict::Refused { reason, message }) = evaluated(&PolicySet::default(), "use1-b", drain(10))
+    else {
         panic!()
     };
     assert_eq!(reason, "NotAConfigCluster");
@@ -121,7 +122,7 @@ fn at(second: i64) -> Timestamp {
     Timestamp::from_second(second).unwrap()
 }
 
-fn told(revision: u64) -> Value {
+fn stored_status(revision: u64) -> Value {
     json!({
         "revision": revision, "createdRevision": 1, "by": "x", "at": "1970-01-01T00:00:00Z", "phase": "Active",
         "conditions": [{"type": "Accepted", "status": "True", "reason": "Accepted"}],
@@ -131,7 +132,7 @@ fn told(revision: u64) -> Value {
 
 #[test]
 fn a_status_has_the_api_s_shape_and_is_written_once() {
-    let first = status::of(&Verdict::Accepted, Some(&told(4)), Some(3), &Value::Null, at(100)).unwrap();
+    let first = status::of(&Verdict::Accepted, Some(&stored_status(4)), Some(3), &Value::Null, at(100)).unwrap();
     assert_eq!(
         first,
         json!({
@@ -143,18 +144,18 @@ fn a_status_has_the_api_s_shape_and_is_written_once() {
             "clusters": [{"name": "use1-a", "revision": 4}, {"name": "use1-b"}],
         })
     );
-    assert_eq!(status::of(&Verdict::Accepted, Some(&told(4)), Some(3), &first, at(200)), None);
+    assert_eq!(status::of(&Verdict::Accepted, Some(&stored_status(4)), Some(3), &first, at(200)), None);
     // A change to another object does not affect this status.
-    let mut later = told(4);
+    let mut later = stored_status(4);
     later["clusters"][0]["revision"] = 12.into();
     assert_eq!(status::of(&Verdict::Accepted, Some(&later), Some(3), &first, at(200)), None);
 }
 
 #[test]
 fn a_condition_keeps_its_time_until_its_status_changes() {
-    let first = status::of(&Verdict::Accepted, Some(&told(4)), Some(3), &Value::Null, at(100)).unwrap();
+    let first = status::of(&Verdict::Accepted, Some(&stored_status(4)), Some(3), &Value::Null, at(100)).unwrap();
     let refused = Verdict::refused("Owned", "it is somebody else's");
-    let second = status::of(&refused, Some(&told(4)), Some(4), &first, at(200)).unwrap();
+    let second = status::of(&refused, Some(&stored_status(4)), Some(4), &first, at(200)).unwrap();
     let condition = &second["conditions"][0];
     assert_eq!((&condition["status"], &condition["reason"]), (&json!("False"), &json!("Conflicted")));
     assert_eq!(condition["lastTransitionTime"], "1970-01-01T00:03:20Z");

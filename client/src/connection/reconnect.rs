@@ -29,7 +29,7 @@ pub(crate) async fn keep(
     mut stop: oneshot::Receiver<()>,
 ) {
     let slot = endpoint.transport();
-    let _only_keeper = slot.kept.lock().await;
+    let _only_task = slot.kept.lock().await;
     let mut backoff = Backoff::new();
     let report = |status| balancer.report(&endpoint, status, Instant::now());
     report(Status::Connecting);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_keeper_begins_when_the_one_before_it_is_gone() {
+    async fn a_reconnect_task_begins_when_the_one_before_it_is_gone() {
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
         let endpoints = vec![AssignedEndpoint { address, weight: 1, health: EndpointHealth::Healthy }];
         let locality = LocalityEndpoints { locality: Default::default(), weight: 1, endpoints };

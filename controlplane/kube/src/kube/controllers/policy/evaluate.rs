@@ -44,7 +44,7 @@ impl Verdict {
 
 /// What to do about an object.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Judged {
+pub(super) enum Evaluation {
     /// The stored policy matches the object, and this cluster owns it.
     Holds,
     /// It must be written.
@@ -54,27 +54,35 @@ pub(super) enum Judged {
 }
 
 /// Compares the object `key`, from the API server of `cluster`, with the stored policy.
-pub(super) fn judge(key: &str, read: Read, set: &PolicySet, topology: &Topology, cluster: &ClusterName) -> Judged {
+pub(super) fn evaluate(
+    key: &str,
+    read: Read,
+    set: &PolicySet,
+    topology: &Topology,
+    cluster: &ClusterName,
+) -> Evaluation {
     if !topology.is_config(cluster) {
-        return Judged::Not(not_config(topology, cluster));
+        return Evaluation::Not(not_config(topology, cluster));
     }
     let object = match read {
         Ok(object) => object,
-        Err(verdict) => return Judged::Not(verdict),
+        Err(verdict) => return Evaluation::Not(verdict),
     };
     match set.objects.get(key) {
-        Some(stored) if stored.owner == Owner::Kubernetes(cluster.clone()) && stored.object == object => Judged::Holds,
-        _ => Judged::ToWrite(object),
+        Some(stored) if stored.owner == Owner::Kubernetes(cluster.clone()) && stored.object == object => {
+            Evaluation::Holds
+        }
+        _ => Evaluation::ToWrite(object),
     }
 }
 
 fn not_config(topology: &Topology, cluster: &ClusterName) -> Verdict {
     let names: Vec<_> = topology.config_clusters().map(|it| it.name.as_str()).collect();
-    let mend = match names.as_slice() {
+    let fix = match names.as_slice() {
         [] => "there is none: set `controlPlane: {config: true}` on one".to_owned(),
         names => format!("config clusters: {}", names.join(", ")),
     };
-    Verdict::refused("NotAConfigCluster", format!("cluster {cluster} is not a config cluster of the topology; {mend}"))
+    Verdict::refused("NotAConfigCluster", format!("cluster {cluster} is not a config cluster of the topology; {fix}"))
 }
 
 /// The keys of stored objects that `cluster` owns and that are `gone` from its API server. A conflicting or invalid

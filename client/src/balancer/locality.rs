@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::health::Newcomers;
 use super::ramp::{FLOOR, Presence};
-use super::shares::Stand;
+use super::shares::LocalityCapacity;
 use super::snapshot::Locality;
 use crate::xds::model::{Failback, LocalityName};
 
@@ -21,7 +21,7 @@ const NEWCOMERS: usize = 8;
 
 /// An endpoint's status, as counted by its locality.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct Availability {
     /// The endpoint can take requests.
     pub(super) usable: bool,
     /// The endpoint is down, ejected or closed, and is not about to become usable.
@@ -102,7 +102,7 @@ fn follow(mean: Option<f32>, seen: Option<f32>, looks: f32) -> Option<f32> {
 }
 
 #[derive(Debug)]
-pub(super) struct Area<T> {
+pub(super) struct LocalityState<T> {
     /// The locality's cluster. Two clusters of an aggregate may contain the same locality.
     pub(super) cluster: Arc<str>,
     pub(super) name: LocalityName,
@@ -122,7 +122,7 @@ pub(super) struct Area<T> {
     laid_usable: usize,
 }
 
-impl<T> Area<T> {
+impl<T> LocalityState<T> {
     /// `weight` is the locality's weight within its priority, and `total` is its number of endpoints.
     pub(super) fn new(
         cluster: Arc<str>,
@@ -136,13 +136,13 @@ impl<T> Area<T> {
     }
 
     /// Adds a healthy endpoint to the counts.
-    pub(super) fn join(&mut self, endpoint: Standing) {
+    pub(super) fn join(&mut self, endpoint: Availability) {
         self.healthy += 1;
         self.enter(endpoint);
     }
 
     /// Updates the counts after a healthy endpoint's status changes.
-    pub(super) fn change(&mut self, before: Standing, after: Standing) {
+    pub(super) fn change(&mut self, before: Availability, after: Availability) {
         self.usable -= usize::from(before.usable);
         self.dead -= usize::from(before.dead);
         self.laid -= usize::from(before.laid);
@@ -150,7 +150,7 @@ impl<T> Area<T> {
         self.enter(after);
     }
 
-    fn enter(&mut self, Standing { usable, dead, laid }: Standing) {
+    fn enter(&mut self, Availability { usable, dead, laid }: Availability) {
         self.usable += usize::from(usable);
         self.dead += usize::from(dead);
         self.laid += usize::from(laid);
@@ -179,8 +179,8 @@ impl<T> Area<T> {
     }
 
     /// `carries` is the fraction of the locality's traffic that its available endpoints can carry.
-    pub(super) fn stand(&self, fraction: f64, carries: f64) -> Stand {
-        Stand { weight: f64::from(self.weight) * carries, usable: self.is_usable(), fraction }
+    pub(super) fn capacity(&self, fraction: f64, carries: f64) -> LocalityCapacity {
+        LocalityCapacity { weight: f64::from(self.weight) * carries, usable: self.is_usable(), fraction }
     }
 
     /// Usable endpoints that are not in the layout yet.
@@ -204,20 +204,21 @@ mod tests {
 
     use super::*;
 
-    const IDLE: Standing = Standing { usable: false, dead: false, laid: false };
-    const USABLE: Standing = Standing { usable: true, ..IDLE };
-    const LAID: Standing = Standing { laid: true, ..USABLE };
-    const DOWN: Standing = Standing { usable: false, dead: true, laid: true };
+    const IDLE: Availability = Availability { usable: false, dead: false, laid: false };
+    const USABLE: Availability = Availability { usable: true, ..IDLE };
+    const LAID: Availability = Availability { laid: true, ..USABLE };
+    const DOWN: Availability = Availability { usable: false, dead: true, laid: true };
 
-    fn area(healthy: usize) -> Area<()> {
-        let mut area = Area::new(Arc::default(), LocalityName::default(), 0, (1, healthy), Past::default());
-        (0..healthy).for_each(|_| area.join(IDLE));
-        area
+    fn locality(healthy: usize) -> LocalityState<()> {
+        let mut locality =
+            LocalityState::new(Arc::default(), LocalityName::default(), 0, (1, healthy), Past::default());
+        (0..healthy).for_each(|_| locality.join(IDLE));
+        locality
     }
 
     /// Rebuilds the layout, as `State` does.
-    fn lay(area: &mut Area<()>, usable: usize) {
-        (0..usable).for_each(|_| area.change(USABLE, LAID));
+    fn lay(locality: &mut LocalityState<()>, usable: usize) {
+        (0..usable).for_each(|_| locality.change(USABLE, LAID));
     }
 
     #[tokio::test(start_paused = true)]
@@ -255,8 +256,8 @@ mod tests {
         assert!((0.12..0.2).contains(&unknown), "it has not answered: {unknown}");
         let slow = after(&mut past, 10, Some(0.5)).0;
         assert!(slow < unknown / 1.5, "{slow} {unknown}");
-        let well = after(&mut past, 4, Some(0.1)).0;
-        assert!((0.2..0.9).contains(&well), "a few quick answers are not enough: {well}");
+        let healthy = after(&mut past, 4, Some(0.1)).0;
+        assert!((0.2..0.9).contains(&healthy), "a few quick answers are not enough: {healthy}");
         assert!(after(&mut past, 4, Some(0.1)).0 > 0.8);
         // The ramp ends, however slow the locality is.
         assert_eq!(after(&mut past, 40, Some(10.0)), (1.0, 1.0));
@@ -318,28 +319,28 @@ mod tests {
 
     #[test]
     fn connecting_ten_thousand_lays_out_some_sixty_times() {
-        let (mut area, mut layouts, mut slots) = (area(10_000), 0, 0);
+        let (mut locality, mut layouts, mut slots) = (locality(10_000), 0, 0);
         for usable in 1..=10_000 {
-            area.change(IDLE, USABLE);
-            if area.is_stale() {
-                let newcomers = area.newcomers();
-                lay(&mut area, newcomers);
+            locality.change(IDLE, USABLE);
+            if locality.is_stale() {
+                let newcomers = locality.newcomers();
+                lay(&mut locality, newcomers);
                 (layouts, slots) = (layouts + 1, slots + usable);
             }
         }
         assert!(layouts < 80, "{layouts}");
         assert!(slots < 100_000, "{slots}");
-        assert!(area.newcomers() < 1300);
+        assert!(locality.newcomers() < 1300);
     }
 
     #[test]
     fn a_large_one_is_laid_out_again_when_half_is_gone_and_a_small_one_at_once() {
         for (healthy, first) in [(1000, 501), (64, 1)] {
-            let mut area = area(healthy);
-            (0..healthy).for_each(|_| area.change(IDLE, LAID));
+            let mut locality = locality(healthy);
+            (0..healthy).for_each(|_| locality.change(IDLE, LAID));
             let stale = (1..=healthy).find(|_| {
-                area.change(LAID, DOWN);
-                area.is_stale()
+                locality.change(LAID, DOWN);
+                locality.is_stale()
             });
             assert_eq!(stale, Some(first));
         }
@@ -347,13 +348,13 @@ mod tests {
 
     #[test]
     fn it_is_dead_when_all_are_and_usable_when_one_is() {
-        let mut area = area(2);
-        assert!(!area.is_dead() && !area.is_usable());
-        area.change(IDLE, DOWN);
-        assert!(!area.is_dead());
-        area.change(IDLE, DOWN);
-        assert!(area.is_dead());
-        area.change(DOWN, LAID);
-        assert!(area.is_usable() && !area.is_dead());
+        let mut locality = locality(2);
+        assert!(!locality.is_dead() && !locality.is_usable());
+        locality.change(IDLE, DOWN);
+        assert!(!locality.is_dead());
+        locality.change(IDLE, DOWN);
+        assert!(locality.is_dead());
+        locality.change(DOWN, LAID);
+        assert!(locality.is_usable() && !locality.is_dead());
     }
 }
