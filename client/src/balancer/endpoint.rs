@@ -20,8 +20,8 @@ use crate::xds::model::LocalityName;
 const WARMTH: &str = "warmth";
 
 /// An endpoint. `T` is the transport's per-endpoint state, such as its connections.
-// The field order puts everything that a pick reads, up to `open_requests`, on one cache line. That line is never written: the
-// reference counts of the endpoint's `Arc` are on another.
+// The field order puts everything that a pick reads, up to `open_requests`, on one cache line. That line is never
+// written: the reference counts of the endpoint's `Arc` are on another.
 #[derive(Debug)]
 #[repr(C, align(64))]
 pub struct Endpoint<T> {

@@ -233,8 +233,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn shares_sum_to_one_and_the_dead_take_nothing(priorities in capacities(), carries in [0.01f64..2.0, 0.01f64..2.0, 0.01f64..2.0]) {
-            let tier = |(capacities, carries): (&Vec<LocalityCapacity>, f64)| Tier { carries: carries.min(1.0), capacities: capacities.clone() };
+        fn shares_sum_to_one_and_the_dead_take_nothing(
+            priorities in capacities(),
+            carries in [0.01f64..2.0, 0.01f64..2.0, 0.01f64..2.0],
+        ) {
+            let tier = |(capacities, carries): (&Vec<LocalityCapacity>, f64)| {
+                Tier { carries: carries.min(1.0), capacities: capacities.clone() }
+            };
             let shares = super::shares(&priorities.iter().zip(carries).map(tier).collect::<Vec<_>>());
             let sum: f64 = shares.iter().flatten().sum();
             let any = priorities.iter().flatten().any(|s| s.usable);

@@ -1,7 +1,7 @@
 //! Writes TrafficPolicy and Drain resources into policy if this is a config cluster, and writes their status back.
 //!
-//! Only the Lease holder does this. [`evaluate`] and [`status`] are pure, and this module does the I/O. A rejected object
-//! gets a status with the reason, and does not block others.
+//! Only the Lease holder does this. [`evaluate`] and [`status`] are pure, and this module does the I/O. A rejected
+//! object gets a status with the reason, and does not block others.
 
 mod evaluate;
 mod status;

@@ -9,8 +9,8 @@ use super::evaluate::{LEAVES_NOTHING, Verdict};
 /// Fields that the control plane reports but the Kubernetes status omits.
 const OMITTED_FIELDS: [&str; 4] = ["createdRevision", "by", "at", "owner"];
 
-/// The status to write, or `None` if `before` is up to date. `stored_status` is the control plane's status of the stored object,
-/// which may be an older version if the current one is rejected.
+/// The status to write, or `None` if `before` is up to date. `stored_status` is the control plane's status of the
+/// stored object, which may be an older version if the current one is rejected.
 pub(super) fn of(
     verdict: &Verdict,
     stored_status: Option<&Value>,
