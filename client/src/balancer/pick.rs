@@ -43,7 +43,7 @@ struct Tracked {
 }
 
 impl<T> Pick<T> {
-    /// The request must already be counted in the ledger.
+    /// The request must already be counted in `OpenRequests`.
     #[inline(always)]
     pub(super) fn new(
         snapshot: Guard<Arc<Snapshot<T>>>,

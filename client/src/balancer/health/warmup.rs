@@ -8,8 +8,8 @@ use crate::xds::model::Warmup;
 const SLOW: f32 = 2.0;
 
 impl Warmup {
-    /// The fraction of its share after being healthy for `healthy_for`: `max(least, (healthy_for / window)^(1 /
-    /// aggression))`.
+    /// The fraction of its share after being healthy for `healthy_for`:
+    /// `max(least, (healthy_for / window)^(1 / aggression))`.
     pub(super) fn fraction(&self, healthy_for: Duration) -> f64 {
         if self.window.is_zero() {
             return 1.0;
