@@ -57,6 +57,22 @@ fn the_zone_slows_while_streams_are_open() {
     }
 }
 
+/// With 10% packet loss, calls wait for retransmissions together. The delay gives about as many calls in progress as gRPC
+/// then reports, and varies as much.
+#[test]
+fn the_zone_loses_packets() {
+    each_seed(|seed| {
+        let mut run = lagging(World::standard(100.0, seed));
+        run.run(12.0).run_with(85.0, |run| {
+            let random = &mut run.world.random;
+            run.world.zones[0].fault.delay = -0.03 * (random.unit() * random.unit()).ln();
+        });
+        println!("lossy: left after {} s", left_after(&run, 12.0, 1));
+        expect!(run, run.fraction(42.0..97.0, |calls| calls.by_zone[0]), <= 0.1);
+        Ok(())
+    });
+}
+
 #[test]
 fn the_zone_fails_soon_after_a_harmless_split() {
     for (rate, shared_for) in [(25.0, 2.0), (25.0, 10.0), (300.0, 2.0), (300.0, 10.0)] {
