@@ -255,7 +255,7 @@ mod tests {
             };
             let entry = Entry::<PolicyRaft> {
                 log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
-                payload: EntryPayload::Normal(command.into()),
+                payload: EntryPayload::Normal(command),
             };
             log.storage.commit(vec![put(&entry_key(index), &entry).unwrap()]).await.unwrap();
         }

@@ -317,7 +317,7 @@ spec:
         };
         let now = Timestamp::UNIX_EPOCH + Duration::from_secs(1_000);
         let known = Known {
-            set: &set.into(),
+            set: &set,
             history: &|_| Vec::new(),
             inputs: &inputs,
             mismatches: &BTreeMap::new(),
