@@ -17,7 +17,7 @@ from typing import Any
 
 Json = Any
 FORMAT_VERSION = 57
-PRELUDE = """#![allow(warnings)]
+PRELUDE = """#![allow(warnings, reason = "the program is only compiled, and uses deprecated items")]
 #![deny(ambiguous_glob_imports)]
 use std::marker::PhantomData as Is;
 fn type_of<T: ?Sized>(_: &T) -> Is<T> { Is }

@@ -5,7 +5,7 @@
 pub mod catalog;
 #[cfg(any(test, feature = "fixtures"))]
 #[doc(hidden)]
-#[allow(clippy::unwrap_used)]
+#[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;
 pub mod gateway;
 pub mod overrides;

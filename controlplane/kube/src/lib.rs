@@ -4,7 +4,7 @@
 
 #[cfg(any(test, feature = "fixtures"))]
 #[doc(hidden)]
-#[allow(clippy::unwrap_used)]
+#[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;
 pub mod kube;
 pub mod publishing;

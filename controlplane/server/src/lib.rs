@@ -12,7 +12,7 @@ pub mod events;
 pub mod feedback;
 #[cfg(any(test, feature = "fixtures"))]
 #[doc(hidden)]
-#[allow(clippy::unwrap_used)]
+#[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;
 mod run;
 pub mod topology_file;

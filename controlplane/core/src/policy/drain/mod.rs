@@ -2,7 +2,7 @@
 
 pub mod drill;
 #[cfg(any(test, feature = "fixtures"))]
-#[allow(clippy::unwrap_used)]
+#[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;
 pub mod local;
 pub(super) mod progress;

@@ -5,7 +5,7 @@
 //! contact.
 
 #[cfg(any(test, feature = "fixtures"))]
-#[allow(clippy::unwrap_used)]
+#[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;
 mod jwt;
 #[cfg(test)]
