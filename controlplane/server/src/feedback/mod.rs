@@ -27,6 +27,7 @@ use portolan_topology::names::{ClusterName, NodeName, ServiceId};
 use portolan_topology::policy::ModeDefaults;
 use portolan_topology::topology::Topology;
 use portolan_xds::lrs::feed::Feed;
+use portolan_xds::lrs::store::LoadStore;
 use portolan_xds::xds_common::subscribers::Subscribers;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -44,6 +45,7 @@ pub(crate) struct Inputs {
     pub(crate) topology: watch::Receiver<Arc<Topology>>,
     pub(crate) catalog: Arc<LiveCatalog>,
     pub(crate) federation: Arc<Federation>,
+    pub(crate) loads: Arc<LoadStore>,
     pub(crate) subscribers: Arc<Subscribers>,
     pub(crate) defaults: ModeDefaults,
     pub(crate) overrides: Overrides,
@@ -70,7 +72,8 @@ pub(crate) struct Feedback {
 pub(crate) fn start(inputs: Inputs, shutdown: CancellationToken) -> (Feedback, AbortOnDropHandle<()>) {
     let replicated = inputs.federation.nodes().len() > 1;
     let first_caller = xxh3_64(inputs.node.as_str().as_bytes());
-    let feed = Arc::new(Feed::new(inputs.cluster.clone(), inputs.subscribers.clone(), replicated, first_caller));
+    let (loads, subscribers) = (inputs.loads.clone(), inputs.subscribers.clone());
+    let feed = Arc::new(Feed::new(loads, inputs.cluster.clone(), subscribers, replicated, first_caller));
     let (stage, feedback) = Stage::new(inputs, feed, replicated);
     (feedback, tasks::spawn("feedback", stage.run(shutdown)))
 }

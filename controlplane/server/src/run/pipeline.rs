@@ -193,6 +193,7 @@ impl Pipeline {
             topology: topology.clone(),
             catalog: catalog.clone(),
             federation: federation.clone(),
+            loads: loads.clone(),
             subscribers: xds.subscribers().clone(),
             defaults: options.modes,
             overrides: overrides.clone(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use portolan_topology::names::ClusterName;
 use tokio::sync::watch;
 
-use super::store::{LoadSnapshot, LoadStore};
+use super::store::{Load, LoadStore};
 
 /// How often the load store is checked.
 const EVERY: Duration = Duration::from_secs(2);
@@ -23,7 +23,7 @@ pub async fn run(store: Arc<LoadStore>, hanging: watch::Sender<BTreeSet<ClusterN
             () = tokio::time::sleep(EVERY) => {}
             () = hanging.closed() => return,
         }
-        hanging.send_replace(evidence.look(&store.snapshot()));
+        hanging.send_replace(evidence.look(&store.by_cluster()));
     }
 }
 
@@ -35,13 +35,10 @@ struct Evidence {
 
 impl Evidence {
     /// Runs one check. Returns the clusters where requests keep starting but none has finished for [`LOOKS`] checks.
-    fn look(&mut self, snapshot: &LoadSnapshot) -> BTreeSet<ClusterName> {
-        let loads = snapshot.by_cluster().into_iter();
-        let hanging = loads.filter(|(_, load)| load.hangs() && load.issued_per_second > 0.0).map(|(cluster, _)| {
-            let looks = self.hanging.get(&cluster).copied().unwrap_or_default();
-            (cluster, looks.saturating_add(1))
-        });
-        self.hanging = hanging.collect();
+    fn look(&mut self, loads: &BTreeMap<ClusterName, Load>) -> BTreeSet<ClusterName> {
+        let hanging = loads.iter().filter(|(_, load)| load.hangs() && load.issued_per_second > 0.0);
+        let looks = |cluster| self.hanging.get(cluster).map_or(1, |looks| looks.saturating_add(1));
+        self.hanging = hanging.map(|(cluster, _)| (cluster.clone(), looks(cluster))).collect();
         self.hanging.iter().filter(|(_, looks)| **looks >= LOOKS).map(|(cluster, _)| cluster.clone()).collect()
     }
 }
@@ -51,15 +48,15 @@ mod tests {
     use portolan_core::fixtures::{place, place_in};
 
     use super::*;
-    use crate::lrs::store::{Load, LoadKey};
+    use crate::lrs::store::{LoadKey, LoadSnapshot};
 
-    fn snapshot(loads: &[(&str, f64, u64, u64)]) -> LoadSnapshot {
+    fn snapshot(loads: &[(&str, f64, u64, u64)]) -> BTreeMap<ClusterName, Load> {
         let loads = loads.iter().map(|(service, begun, ended, open)| {
             let (service, upstream) = (service.parse().unwrap(), place_in("use1-b", "b"));
             let key = LoadKey { service, source: place("a"), upstream, endpoint: None };
             (key, Load { issued_per_second: *begun, failed: *ended, in_progress: *open, ..Load::default() })
         });
-        LoadSnapshot { loads: loads.collect(), ..LoadSnapshot::default() }
+        LoadSnapshot { loads: loads.collect(), ..LoadSnapshot::default() }.by_cluster()
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Turns the load reports of subscribed clients into the feedback stage's input: samples for the estimators, and request
-//! rates for demand.
+//! The feedback stage's view of the load store: the reports of subscribed clients, as samples for the estimators and as
+//! request rates for demand.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
-use parking_lot::Mutex;
 use portolan_core::catalog::served::{NameScope, PortRef, Query};
 use portolan_topology::estimate::{ClientKind, Sample, Trust};
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
@@ -17,7 +16,7 @@ use tokio::time::Instant;
 
 use super::demand::{DemandKey, Rates};
 use super::identity::{Claims, Identity};
-use super::store::{INTERVAL, Report};
+use super::store::{Calls, INTERVAL, LoadStore, Report};
 use crate::resources::class::ClientClass;
 use crate::resources::name::ResourceName;
 use crate::xds_common::GATEWAY;
@@ -45,34 +44,17 @@ pub struct Batch {
 }
 
 impl Batch {
-    fn push(&mut self, destination: Locality, sample: Sample) {
-        match self.samples.iter_mut().find(|(known, _)| *known == destination) {
+    fn push(&mut self, destination: &Locality, sample: Sample) {
+        match self.samples.iter_mut().find(|(known, _)| known == destination) {
             Some((_, samples)) => samples.push(sample),
-            None => self.samples.push((destination, vec![sample])),
+            None => self.samples.push((destination.clone(), vec![sample])),
         }
     }
 }
 
-/// One client's report for one xDS cluster.
-#[derive(Debug)]
-pub(super) struct Calls {
-    pub(super) name: ResourceName,
-    pub(super) interval: Duration,
-    /// Calls that the client dropped without sending them.
-    pub(super) dropped: u64,
-    /// First attempts that were sent.
-    pub(super) first_attempts: u64,
-    pub(super) samples: Vec<(Locality, Sample)>,
-}
-
-impl Calls {
-    pub(super) fn add(&mut self, destination: Locality, report: &Report) {
-        self.first_attempts = self.first_attempts.saturating_add(report.issued.saturating_sub(report.repeated));
-        let mut sample = Sample::default();
-        (sample.interval, sample.issued, sample.in_progress) = (self.interval, report.issued, report.in_progress);
-        (sample.succeeded, sample.failed, sample.utilization) = (report.succeeded, report.failed, utilization(report));
-        self.samples.push((destination, sample));
-    }
+/// The reports by destination, without those of single endpoints.
+fn localities(calls: &Calls) -> impl Iterator<Item = (&Locality, &Report)> {
+    calls.reports.iter().filter(|(key, _)| key.endpoint.is_none()).map(|(key, report)| (&key.upstream, report))
 }
 
 /// The ORCA metrics that measure utilization, preferred first, as in gRPC's weighted round robin.
@@ -86,20 +68,21 @@ fn utilization(report: &Report) -> Option<f64> {
     })
 }
 
-/// Collects from all load report streams of one replica.
+/// Reads what all load report streams of one replica have stored for the feedback stage.
 #[derive(Debug)]
 pub struct Feed {
+    store: Arc<LoadStore>,
     cluster: ClusterName,
     subscribers: Arc<Subscribers>,
     /// Whether the cluster has other replicas, at which a client may have its xDS stream.
     replicated: bool,
     next_caller: AtomicU64,
     unsubscribed: AtomicU64,
-    state: Mutex<State>,
 }
 
+/// The part of the store that [`Feed`] reads.
 #[derive(Debug, Default)]
-struct State {
+pub(super) struct Input {
     batches: HashMap<Query, Batch>,
     waiting: usize,
     waiting_by_identity: HashMap<u64, usize>,
@@ -110,7 +93,7 @@ struct State {
 
 /// The demand of one identity.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Claim {
+pub(super) struct Claim {
     key: DemandKey,
     identity: Arc<str>,
     bounded: bool,
@@ -118,22 +101,28 @@ struct Claim {
 
 impl Feed {
     /// Streams are numbered from `first_caller`, which must be far from that of any other replica.
-    pub fn new(cluster: ClusterName, subscribers: Arc<Subscribers>, replicated: bool, first_caller: u64) -> Self {
+    pub fn new(
+        store: Arc<LoadStore>,
+        cluster: ClusterName,
+        subscribers: Arc<Subscribers>,
+        replicated: bool,
+        first_caller: u64,
+    ) -> Self {
         let (next_caller, unsubscribed) = (AtomicU64::new(first_caller), AtomicU64::default());
-        Self { cluster, subscribers, replicated, next_caller, unsubscribed, state: Mutex::default() }
+        Self { store, cluster, subscribers, replicated, next_caller, unsubscribed }
     }
 
     /// Removes and returns what has arrived since the last call.
     pub fn take(&self) -> Vec<(Query, Batch)> {
-        let mut state = self.state.lock();
-        state.waiting = 0;
-        state.waiting_by_identity.clear();
-        state.batches.drain().collect()
+        let input = &mut self.store.state.lock().input;
+        input.waiting = 0;
+        input.waiting_by_identity.clear();
+        input.batches.drain().collect()
     }
 
     /// First attempts per second of this cluster's clients, according to the newest report of each.
     pub fn rates(&self) -> Rates {
-        let State { rates, logged, .. } = &mut *self.state.lock();
+        let Input { rates, logged, .. } = &mut self.store.state.lock().input;
         let mut claims: HashMap<&ServiceId, Claims<'_>> = HashMap::new();
         if rates.keys().any(|claim| claim.bounded) {
             for (Claim { key: (service, ..), identity, bounded }, rate) in &*rates {
@@ -186,7 +175,7 @@ impl Feed {
     }
 }
 
-/// One load report stream. Its rates count until its next report, or until it is dropped.
+/// The client of one load report stream. Its rates count until its next report, or until the stream ends.
 #[derive(Debug)]
 pub(super) struct Caller {
     feed: Arc<Feed>,
@@ -206,11 +195,17 @@ struct Subscription {
     called: bool,
 }
 
+/// The part of one request that counts for the feedback stage.
+pub(super) struct Counted<'a> {
+    calls: Vec<&'a Calls>,
+    rates: Vec<(Claim, u128)>,
+}
+
 impl Caller {
-    /// Processes one report from the client at `source`. An empty report means that the client made no calls.
-    pub(super) fn report(&mut self, source: &Locality, topology: &Topology, report: Vec<Calls>) {
+    /// Selects what counts of one request from the client at `source`. An empty one means that it made no calls.
+    pub(super) fn count<'a>(&mut self, source: &Locality, topology: &Topology, request: &'a [Calls]) -> Counted<'a> {
         self.follow_subscriptions();
-        let counted: Vec<Calls> = report.into_iter().filter(|calls| self.counts(calls)).collect();
+        let calls: Vec<&Calls> = request.iter().filter(|calls| self.counts(calls)).collect();
         let has_gateways = || topology.cluster(&source.cluster).is_some_and(|cluster| !cluster.gateways.is_empty());
         // A gateway forwards the calls of other networks to the local service. Their clients have reported them already.
         let forwards = self.is_gateway && has_gateways();
@@ -223,28 +218,47 @@ impl Caller {
             let key = Claim { key, identity: self.identity.name.clone(), bounded };
             // A first report may cover only an instant.
             let seconds = calls.interval.max(INTERVAL / 2).as_secs_f64();
-            (key, (PER_REQUEST * calls.first_attempts.saturating_add(calls.dropped) as f64 / seconds) as u128)
+            let first_attempts = localities(calls).map(|(_, report)| report.issued.saturating_sub(report.repeated));
+            (key, (PER_REQUEST * first_attempts.fold(calls.dropped, u64::saturating_add) as f64 / seconds) as u128)
         };
-        let rates = counted.iter().filter(is_demand).map(rate).filter(|(_, rate)| *rate > 0).collect();
+        let rates = calls.iter().copied().filter(is_demand).map(rate).filter(|(_, rate)| *rate > 0).collect();
+        Counted { calls, rates }
+    }
 
-        let state = &mut *self.feed.state.lock();
-        state.replace_rates(&mut self.rates, rates);
-        for calls in counted.into_iter().filter(|calls| calls.interval <= MAX_SAMPLE_INTERVAL) {
-            let own = state.waiting_by_identity.entry(self.identity.hash).or_default();
-            if calls.samples.is_empty() || state.waiting >= MAX_WAITING || *own >= MAX_WAITING_OF_ONE {
+    pub(super) fn report(&mut self, input: &mut Input, source: &Locality, counted: Counted<'_>) {
+        self.replace_rates(input, counted.rates);
+        for calls in counted.calls.into_iter().filter(|calls| calls.interval <= MAX_SAMPLE_INTERVAL) {
+            let own = input.waiting_by_identity.entry(self.identity.hash).or_default();
+            if calls.reports.is_empty() || input.waiting >= MAX_WAITING || *own >= MAX_WAITING_OF_ONE {
                 continue;
             }
-            *own += calls.samples.len();
-            state.waiting += calls.samples.len();
-            let batch = state.batches.entry(calls.name.query(source.clone())).or_default();
-            for (destination, mut sample) in calls.samples {
-                (sample.caller, sample.kind) = (self.number, self.kind);
+            let batch = input.batches.entry(calls.name.query(source.clone())).or_default();
+            for (destination, report) in localities(calls) {
+                let mut sample = Sample::default();
+                (sample.caller, sample.kind, sample.interval) = (self.number, self.kind, calls.interval);
                 (sample.identity, sample.trust) = (self.identity.hash, self.identity.trust(&calls.name.service));
+                (sample.issued, sample.succeeded, sample.failed) = (report.issued, report.succeeded, report.failed);
+                (sample.in_progress, sample.utilization) = (report.in_progress, utilization(report));
                 batch.push(destination, sample);
+                *own += 1;
+                input.waiting += 1;
             }
         }
         for subscription in self.subscriptions.values().flatten().filter(|subscription| !subscription.called) {
-            state.batches.entry(subscription.name.query(source.clone())).or_default().silent = true;
+            input.batches.entry(subscription.name.query(source.clone())).or_default().silent = true;
+        }
+    }
+
+    pub(super) fn replace_rates(&mut self, input: &mut Input, new: Vec<(Claim, u128)>) {
+        for (key, rate) in &new {
+            *input.rates.entry(key.clone()).or_default() += rate;
+        }
+        for (key, rate) in std::mem::replace(&mut self.rates, new) {
+            let Some(sum) = input.rates.get_mut(&key) else { continue };
+            *sum -= rate;
+            if *sum == 0 {
+                input.rates.remove(&key);
+            }
         }
     }
 
@@ -255,7 +269,7 @@ impl Caller {
             self.feed.unsubscribed.fetch_add(u64::from(!subscribes_elsewhere), Ordering::Relaxed);
             return subscribes_elsewhere;
         };
-        let any = calls.samples.iter().any(|(_, it)| it.issued | it.succeeded | it.failed | it.in_progress > 0);
+        let any = localities(calls).any(|(_, it)| it.issued | it.succeeded | it.failed | it.in_progress > 0);
         for Subscription { name, called } in subscriptions {
             let other_port =
                 matches!((&name.port, &calls.name.port), (PortRef::Number(a), PortRef::Number(b)) if a != b);
@@ -270,27 +284,6 @@ impl Caller {
         for name in names.iter().filter_map(|name| name.parse::<ResourceName>().ok()) {
             let called = before.get(&name.service).into_iter().flatten().any(|it| it.called && it.name == name);
             self.subscriptions.entry(name.service.clone()).or_default().push(Subscription { name, called });
-        }
-    }
-}
-
-impl Drop for Caller {
-    fn drop(&mut self) {
-        self.feed.state.lock().replace_rates(&mut self.rates, Vec::new());
-    }
-}
-
-impl State {
-    fn replace_rates(&mut self, held: &mut Vec<(Claim, u128)>, new: Vec<(Claim, u128)>) {
-        for (key, rate) in &new {
-            *self.rates.entry(key.clone()).or_default() += rate;
-        }
-        for (key, rate) in std::mem::replace(held, new) {
-            let Some(sum) = self.rates.get_mut(&key) else { continue };
-            *sum -= rate;
-            if *sum == 0 {
-                self.rates.remove(&key);
-            }
         }
     }
 }

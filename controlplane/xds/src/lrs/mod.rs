@@ -1,5 +1,5 @@
-//! The load reporting service (LRS). [`service`] receives client reports. [`store`] keeps the last seconds of them, for
-//! `portolan loads` and as evidence of cluster failures. Those of subscribed clients also feed path health and demand.
+//! The load reporting service (LRS). [`service`] decodes and validates client reports, and [`store`] owns everything that
+//! is kept of them. `portolan loads`, the evidence of cluster failures and the feed of path health and demand are views.
 
 #[doc(hidden)] // For `portolan-chaos simulate`.
 pub mod demand;

@@ -24,10 +24,10 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Response, Status, Streaming};
 
-use super::feed::{Caller, Calls, Feed, UTILIZATION};
+use super::feed::{Feed, UTILIZATION};
 use super::identity::Identity;
 use super::known::Known;
-use super::store::{INTERVAL, LoadKey, LoadStore, MetricSum, Report, Reporter};
+use super::store::{Calls, INTERVAL, LoadKey, LoadStore, MetricSum, Report, Reporter};
 use crate::resources::name::ResourceName;
 use crate::xds_common::Settings;
 use crate::xds_common::budget::Account;
@@ -81,7 +81,7 @@ impl LoadReports {
         LoadReportingServiceServer::new(self)
     }
 
-    /// Also passes the reports of subscribed clients to `feed`.
+    /// Also passes the reports of subscribed clients to `feed`, which must be a view of the same store.
     #[doc(hidden)]
     pub fn feeding(self, feed: Arc<Feed>) -> Self {
         Self { feed: Some(feed), ..self }
@@ -95,7 +95,7 @@ impl LoadReports {
     fn client(&self, node: &Node, principal: &Principal, account: Account) -> Client {
         let identity = Identity::of(principal, self.topology.borrow().name.as_str(), &self.settings.options);
         let caller = self.feed.as_ref().map(|feed| feed.caller(node, identity));
-        Client { node_locality: NodeLocality::of(node, principal), reporter: self.store.reporter_of(account), caller }
+        Client { node_locality: NodeLocality::of(node, principal), reporter: self.store.reporter_of(account, caller) }
     }
 
     /// Processes a request. `None` means that none came for [`QUIET`]: gRPC sends no reports while it makes no calls.
@@ -104,26 +104,13 @@ impl LoadReports {
         let Some(source) = client.node_locality.locality(&topology, &self.cluster, &self.settings.zones) else {
             return;
         };
-        let mut calls = Vec::new();
-        if let Some(request) = request {
-            let reports = self.read(request, &source, &topology, &mut calls);
-            client.reporter.report(reports);
-        }
-        if let Some(caller) = &mut client.caller {
-            caller.report(&source, &topology, calls);
-        }
+        client.reporter.take(&source, &topology, request.map(|request| self.read(request, &source, &topology)));
     }
 
-    /// Returns the valid parts of `request` for the store, and appends them to `all_calls`.
-    fn read(
-        &self,
-        request: &LoadStatsRequest,
-        source: &Locality,
-        topology: &Topology,
-        all_calls: &mut Vec<Calls>,
-    ) -> Vec<(LoadKey, Report, Duration)> {
+    /// The valid parts of `request`.
+    fn read(&self, request: &LoadStatsRequest, source: &Locality, topology: &Topology) -> Vec<Calls> {
         let known = LazyCell::new(|| (self.known)());
-        let mut reports = Vec::new();
+        let mut valid = Vec::new();
         for stats in &request.cluster_stats {
             let Ok(name) = stats.cluster_name.parse::<ResourceName>() else {
                 stats.upstream_locality_stats.iter().for_each(|_| self.store.drop_one());
@@ -134,14 +121,14 @@ impl LoadReports {
                 self.store.count_invalid();
                 continue;
             };
-            let mut calls = Calls { name, interval, dropped, first_attempts: 0, samples: Vec::new() };
+            let mut reports = Vec::new();
             for upstream in &stats.upstream_locality_stats {
-                if !is_valid(upstream, interval) {
+                let Some(report) = of_locality(upstream, interval) else {
                     self.store.count_invalid();
                     continue;
-                }
+                };
                 let key = upstream.locality.as_ref().and_then(|proto| locality(proto, topology)).map(|upstream| {
-                    LoadKey { service: calls.name.service.clone(), source: source.clone(), upstream, endpoint: None }
+                    LoadKey { service: name.service.clone(), source: source.clone(), upstream, endpoint: None }
                 });
                 // An existing series stays valid, so a service that disappears briefly keeps its demand.
                 let Some(key) = key.filter(|key| self.store.has(key) || known(&key.service)) else {
@@ -152,20 +139,18 @@ impl LoadReports {
                     match address(endpoint) {
                         Some(address) => {
                             let key = LoadKey { endpoint: Some(address), ..key.clone() };
-                            reports.push((key, of_endpoint(endpoint), interval));
+                            reports.push((key, of_endpoint(endpoint)));
                         }
                         None => self.store.drop_one(),
                     }
                 }
-                let report = of_locality(upstream);
-                calls.add(key.upstream.clone(), &report);
-                reports.push((key, report, interval));
+                reports.push((key, report));
             }
-            if !calls.samples.is_empty() || (dropped > 0 && known(&calls.name.service)) {
-                all_calls.push(calls);
+            if !reports.is_empty() || (dropped > 0 && known(&name.service)) {
+                valid.push(Calls { name, interval, dropped, reports });
             }
         }
-        reports
+        valid
     }
 }
 
@@ -173,7 +158,6 @@ impl LoadReports {
 struct Client {
     node_locality: NodeLocality,
     reporter: Reporter,
-    caller: Option<Caller>,
 }
 
 /// The interval that a report covers, by default [`INTERVAL`]. `None` if it is not positive or is too long.
@@ -188,12 +172,11 @@ fn is_possible(calls: u64, interval: Duration) -> bool {
     calls as f64 <= MAX_RATE * interval.as_secs_f64()
 }
 
-/// Whether a real client could have measured `stats`.
-fn is_valid(stats: &UpstreamLocalityStats, interval: Duration) -> bool {
-    let counts = [stats.total_issued_requests, stats.total_successful_requests, stats.total_error_requests];
-    let mut utilizations = plain(stats).chain(named(&stats.load_metric_stats)).filter(|it| UTILIZATION.contains(&it.0));
-    counts.into_iter().all(|calls| is_possible(calls, interval))
-        && is_possible(stats.total_requests_in_progress, INTERVAL)
+/// Whether a real client could have measured `report` with the server metrics that it `reported`.
+fn is_valid<'a>(report: &Report, reported: impl Iterator<Item = (&'a str, u64, f64)>, interval: Duration) -> bool {
+    let mut utilizations = reported.filter(|it| UTILIZATION.contains(&it.0));
+    [report.issued, report.succeeded, report.failed].into_iter().all(|calls| is_possible(calls, interval))
+        && is_possible(report.in_progress, INTERVAL)
         && utilizations.all(|(_, requests, total)| (0.0..=MAX_UTILIZATION * requests as f64).contains(&total))
 }
 
@@ -211,17 +194,18 @@ fn plain(stats: &UpstreamLocalityStats) -> impl Iterator<Item = (&str, u64, f64)
     })
 }
 
-fn of_locality(stats: &UpstreamLocalityStats) -> Report {
+fn of_locality(stats: &UpstreamLocalityStats, interval: Duration) -> Option<Report> {
     let repeated = named(&stats.load_metric_stats).find(|(name, ..)| *name == REPEATS);
-    let servers = named(&stats.load_metric_stats).filter(|(name, ..)| *name != REPEATS);
-    Report {
+    let servers = || plain(stats).chain(named(&stats.load_metric_stats).filter(|(name, ..)| *name != REPEATS));
+    let report = Report {
         issued: stats.total_issued_requests,
         repeated: repeated.map_or(0, |(_, requests, _)| requests),
         succeeded: stats.total_successful_requests,
         failed: stats.total_error_requests,
         in_progress: stats.total_requests_in_progress,
-        metrics: metrics(plain(stats).chain(servers)),
-    }
+        metrics: metrics(servers()),
+    };
+    is_valid(&report, servers(), interval).then_some(report)
 }
 
 fn of_endpoint(stats: &UpstreamEndpointStats) -> Report {

@@ -1,4 +1,4 @@
-//! Stores the last seconds of clients' load reports.
+//! Stores the last seconds of clients' load reports. One lock guards all of it, and a report is applied in one step.
 //!
 //! A rate is the sum over the last [`WINDOW`] of whole seconds, divided by its length. A younger series divides by the
 //! time that its reports cover. A delayed report that covers more than [`INTERVAL`] is spread over the reports that
@@ -6,6 +6,7 @@
 //! series with [`MAX_METRICS`] each. One stream cannot fill the store, and each series is charged to the memory budget
 //! of the client that created it.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::net::SocketAddr;
@@ -13,12 +14,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use portolan_topology::topology::Topology;
 use tokio::time::Instant;
 
+use super::feed::{Caller, Input};
 use super::traffic::Traffic;
 use super::window::{WINDOW, Window};
+use crate::resources::name::ResourceName;
 use crate::xds_common::budget::{Account, Charge};
 
 /// How often clients report.
@@ -82,6 +86,16 @@ pub struct Report {
     pub metrics: Vec<(String, MetricSum)>,
 }
 
+/// The valid part of one client's report for one xDS cluster.
+#[derive(Debug)]
+pub(super) struct Calls {
+    pub(super) name: ResourceName,
+    pub(super) interval: Duration,
+    /// Calls that the client dropped without sending them.
+    pub(super) dropped: u64,
+    pub(super) reports: Vec<(LoadKey, Report)>,
+}
+
 /// The load of one key over the last window.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Load {
@@ -130,24 +144,28 @@ impl LoadSnapshot {
     /// The load by destination cluster, summed over all services and sources.
     #[must_use]
     pub fn by_cluster(&self) -> BTreeMap<ClusterName, Load> {
-        let mut clusters: BTreeMap<_, Load> = BTreeMap::new();
-        for (key, load) in &self.loads {
-            let sum = clusters.entry(key.upstream.cluster.clone()).or_default();
-            sum.issued_per_second += load.issued_per_second;
-            sum.wanted_per_second += load.wanted_per_second;
-            sum.succeeded = sum.succeeded.saturating_add(load.succeeded);
-            sum.failed = sum.failed.saturating_add(load.failed);
-            sum.in_progress = sum.in_progress.saturating_add(load.in_progress);
-        }
-        clusters
+        by_cluster(self.loads.iter())
     }
+}
+
+fn by_cluster<'a>(loads: impl Iterator<Item = (&'a LoadKey, impl Borrow<Load>)>) -> BTreeMap<ClusterName, Load> {
+    let mut clusters: BTreeMap<_, Load> = BTreeMap::new();
+    for (key, load) in loads {
+        let (sum, load): (_, &Load) = (clusters.entry(&key.upstream.cluster).or_default(), load.borrow());
+        sum.issued_per_second += load.issued_per_second;
+        sum.wanted_per_second += load.wanted_per_second;
+        sum.succeeded = sum.succeeded.saturating_add(load.succeeded);
+        sum.failed = sum.failed.saturating_add(load.failed);
+        sum.in_progress = sum.in_progress.saturating_add(load.in_progress);
+    }
+    clusters.into_iter().map(|(cluster, sum)| (cluster.clone(), sum)).collect()
 }
 
 /// The recent load reports of all clients of one replica.
 #[derive(Debug)]
 pub struct LoadStore {
     origin: Instant,
-    series: Mutex<BTreeMap<LoadKey, Series>>,
+    pub(super) state: Mutex<State>,
     reports: AtomicU64,
     dropped: AtomicU64,
     invalid: AtomicU64,
@@ -157,6 +175,13 @@ pub struct LoadStore {
 
 // `UnwindSafe` is part of the public API. `Charge` prevents the auto impl, but only releases its bytes on drop.
 impl std::panic::UnwindSafe for LoadStore {}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    series: BTreeMap<LoadKey, Series>,
+    /// The limits on series do not apply to this, so that a full store does not stop path health.
+    pub(super) input: Input,
+}
 
 #[derive(Debug)]
 struct Series {
@@ -185,7 +210,7 @@ impl Default for LoadStore {
     fn default() -> Self {
         Self {
             origin: Instant::now(),
-            series: Mutex::default(),
+            state: Mutex::default(),
             reports: AtomicU64::default(),
             dropped: AtomicU64::default(),
             invalid: AtomicU64::default(),
@@ -198,12 +223,25 @@ impl LoadStore {
     /// Everything reported within the last window.
     #[must_use]
     pub fn snapshot(&self) -> LoadSnapshot {
-        let mut series = self.series.lock();
-        let now = self.now();
-        series.retain(|_, series| !series.is_silent(now));
-        let all = series.iter().map(|(key, series)| (key.clone(), series.load(now)));
+        let (state, now) = self.current();
+        let all = state.series.iter().map(|(key, series)| (key.clone(), series.load(now)));
         let (loads, endpoints) = all.partition(|(key, _)| key.endpoint.is_none());
         LoadSnapshot { loads, endpoints }
+    }
+
+    /// [`LoadSnapshot::by_cluster`] without copying every series.
+    pub(super) fn by_cluster(&self) -> BTreeMap<ClusterName, Load> {
+        let (state, now) = self.current();
+        let localities = state.series.iter().filter(|(key, _)| key.endpoint.is_none());
+        by_cluster(localities.map(|(key, series)| (key, series.requests(now))))
+    }
+
+    /// The state without its expired series, and the current second.
+    fn current(&self) -> (MutexGuard<'_, State>, u64) {
+        let mut state = self.state.lock();
+        let now = self.now();
+        state.series.retain(|_, series| !series.is_silent(now));
+        (state, now)
     }
 
     /// The number of per-key reports that were stored.
@@ -235,52 +273,20 @@ impl LoadStore {
     /// Creates a client's handle to the store. The client's open requests count until the handle is dropped.
     #[must_use]
     pub fn reporter(self: &Arc<Self>) -> Reporter {
-        self.reporter_of(Account::default())
+        self.reporter_of(Account::default(), None)
     }
 
-    pub(super) fn reporter_of(self: &Arc<Self>, account: Account) -> Reporter {
-        Reporter { store: self.clone(), in_progress: BTreeMap::new(), begun: Arc::default(), account }
+    pub(super) fn reporter_of(self: &Arc<Self>, account: Account, caller: Option<Caller>) -> Reporter {
+        Reporter { store: self.clone(), in_progress: BTreeMap::new(), begun: Arc::default(), account, caller }
     }
 
     /// Whether there is a series of `key`.
     pub(super) fn has(&self, key: &LoadKey) -> bool {
-        self.series.lock().contains_key(key)
-    }
-
-    /// Adds one report that covers `interval`. Returns whether there was room for its series.
-    fn add(
-        &self,
-        Reporter { begun, account, .. }: &Reporter,
-        key: &LoadKey,
-        report: Report,
-        interval: Duration,
-    ) -> bool {
-        let mut series = self.series.lock();
-        let now = self.now();
-        if key.endpoint.is_none() {
-            self.traffic.add(&key.source, &key.upstream, report.succeeded, report.failed);
-        }
-        let part = if key.endpoint.is_some() { ENDPOINTS_PART } else { 1 };
-        let is_full = series.len() >= MAX_SERIES / part || Arc::strong_count(begun) > MAX_BY_ONE / part;
-        let one = match series.entry(key.clone()) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => {
-                let Some(charge) = account.charge_spare(SERIES_BYTES).filter(|_| !is_full) else {
-                    self.drop_one();
-                    return false;
-                };
-                new.insert(Series::new(now, begun.clone(), charge))
-            }
-        };
-        self.reports.fetch_add(1, Ordering::Relaxed);
-        if one.add(now, report, interval, account) > 0 {
-            self.drop_one();
-        }
-        true
+        self.state.lock().series.contains_key(key)
     }
 
     /// Whole seconds since the origin, offset by more than a window so that an empty bucket (second 0) is never recent.
-    /// Call it with `series` locked, so that time never goes backwards for a series.
+    /// Call it with `state` locked, so that time never goes backwards for a series.
     fn now(&self) -> u64 {
         self.origin.elapsed().as_secs() + WINDOW.as_secs() + 1
     }
@@ -295,36 +301,70 @@ pub struct Reporter {
     /// Cloned into each series that this client created, so the strong count is the number of those series plus one.
     begun: Arc<()>,
     account: Account,
+    /// Present if the reports also feed path health and demand.
+    caller: Option<Caller>,
 }
 
 impl Reporter {
     /// Records the reports of one request, each with the interval that it covers. Open requests of a key that is not
     /// listed count as finished, because clients omit entries that are all zero.
     pub fn report(&mut self, reports: impl IntoIterator<Item = (LoadKey, Report, Duration)>) {
-        let mut open: BTreeMap<LoadKey, u64> = BTreeMap::new();
-        for (key, report, interval) in reports {
-            let in_progress = report.in_progress;
-            if self.store.add(self, &key, report, interval) && in_progress > 0 {
-                // Several xDS clusters can map to one service, such as two of its ports.
-                let sum = open.entry(key).or_default();
-                *sum = sum.saturating_add(in_progress);
-            }
-        }
-        self.hold(open);
+        // The caller's iterator may read the store, so it must not run under the lock.
+        let (store, reports) = (self.store.clone(), Vec::from_iter(reports));
+        self.record(&mut store.state.lock(), reports);
     }
 
-    /// Replaces this client's counts of open requests.
-    fn hold(&mut self, open: BTreeMap<LoadKey, u64>) {
-        let before = std::mem::replace(&mut self.in_progress, open);
-        let mut all = self.store.series.lock();
-        for (key, open) in &before {
-            if let Some(series) = all.get_mut(key) {
-                series.in_progress = series.in_progress.saturating_sub(*open);
+    /// Applies one request of the client at `source`. `None` means that the client is quiet, which ends its demand but
+    /// not its open requests.
+    pub(super) fn take(&mut self, source: &Locality, topology: &Topology, request: Option<Vec<Calls>>) {
+        let calls = request.as_deref().unwrap_or_default();
+        let counted = self.caller.as_mut().map(|caller| (caller.count(source, topology, calls), caller));
+        let store = self.store.clone();
+        let state = &mut *store.state.lock();
+        if let Some((counted, caller)) = counted {
+            caller.report(&mut state.input, source, counted);
+        }
+        if let Some(request) = request {
+            let reports = request.into_iter().flat_map(|Calls { reports, interval, .. }| {
+                reports.into_iter().map(move |(key, report)| (key, report, interval))
+            });
+            self.record(state, reports);
+        }
+    }
+
+    /// Adds `reports` to their series, and replaces this client's counts of open requests.
+    fn record(&mut self, state: &mut State, reports: impl IntoIterator<Item = (LoadKey, Report, Duration)>) {
+        let (store, now) = (&self.store, self.store.now());
+        for (key, open) in std::mem::take(&mut self.in_progress) {
+            if let Some(series) = state.series.get_mut(&key) {
+                series.in_progress = series.in_progress.saturating_sub(open);
             }
         }
-        for (key, open) in &self.in_progress {
-            if let Some(series) = all.get_mut(key) {
-                series.in_progress = series.in_progress.saturating_add(*open);
+        for (key, report, interval) in reports {
+            if key.endpoint.is_none() {
+                store.traffic.add(&key.source, &key.upstream, report.succeeded, report.failed);
+            }
+            let part = if key.endpoint.is_some() { ENDPOINTS_PART } else { 1 };
+            let is_full = state.series.len() >= MAX_SERIES / part || Arc::strong_count(&self.begun) > MAX_BY_ONE / part;
+            let series = match state.series.entry(key.clone()) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    let Some(charge) = self.account.charge_spare(SERIES_BYTES).filter(|_| !is_full) else {
+                        store.drop_one();
+                        continue;
+                    };
+                    new.insert(Series::new(now, self.begun.clone(), charge))
+                }
+            };
+            store.reports.fetch_add(1, Ordering::Relaxed);
+            if report.in_progress > 0 {
+                // Several xDS clusters can map to one service, such as two of its ports.
+                for sum in [self.in_progress.entry(key).or_default(), &mut series.in_progress] {
+                    *sum = sum.saturating_add(report.in_progress);
+                }
+            }
+            if series.add(now, report, interval, &self.account) > 0 {
+                store.drop_one();
             }
         }
     }
@@ -332,7 +372,12 @@ impl Reporter {
 
 impl Drop for Reporter {
     fn drop(&mut self) {
-        self.hold(BTreeMap::new());
+        let store = self.store.clone();
+        let state = &mut *store.state.lock();
+        self.record(state, []);
+        if let Some(caller) = &mut self.caller {
+            caller.replace_rates(&mut state.input, Vec::new());
+        }
     }
 }
 
@@ -382,17 +427,22 @@ impl Series {
         self.in_progress == 0 && now - self.last >= WINDOW.as_secs()
     }
 
-    fn load(&self, now: u64) -> Load {
+    /// The load without server metrics.
+    fn requests(&self, now: u64) -> Load {
         let mut recent = Counts::default();
         self.counts.recent(now).for_each(|counts| recent.add(counts));
-        let mut load = Load {
+        Load {
             issued_per_second: self.per_second(now, |counts| counts.issued),
             wanted_per_second: self.per_second(now, |counts| counts.wanted),
             succeeded: recent.succeeded.round() as u64,
             failed: recent.failed.round() as u64,
             in_progress: self.in_progress,
             metrics: BTreeMap::new(),
-        };
+        }
+    }
+
+    fn load(&self, now: u64) -> Load {
+        let mut load = self.requests(now);
         for (name, (window, _)) in &self.metrics {
             let mut sum = MetricSum::default();
             window.recent(now).for_each(|reported| sum.add(reported));
@@ -611,6 +661,7 @@ mod tests {
         assert_eq!(snapshot.demand().into_values().collect::<Vec<_>>(), [10.0]);
         assert_eq!(snapshot.endpoints[&of_endpoint(2)].failed, 5);
         assert_eq!((snapshot.loads.len(), snapshot.endpoints.len()), (1, 2));
+        assert_eq!(store.by_cluster(), snapshot.by_cluster());
     }
 
     #[tokio::test(start_paused = true)]

@@ -81,7 +81,7 @@ impl Plane {
         let counters = server.counters().clone();
         let reports =
             LoadReports::new(loads.clone(), is_known, counters, topology.subscribe(), cluster.parse().unwrap());
-        let feed = Arc::new(Feed::new(cluster.parse().unwrap(), server.subscribers().clone(), false, 0));
+        let feed = Arc::new(Feed::new(loads.clone(), cluster.parse().unwrap(), server.subscribers().clone(), false, 0));
         let reports = reports.with(settings).feeding(feed.clone());
         let port = server.port().with(reports.service()).with(grpc_reflection::service().unwrap());
         let channel = connect(&port, Principal::default());
