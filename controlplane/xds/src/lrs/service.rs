@@ -136,12 +136,10 @@ impl LoadReports {
                     continue;
                 };
                 for endpoint in &upstream.upstream_endpoint_stats {
-                    match address(endpoint) {
-                        Some(address) => {
-                            let key = LoadKey { endpoint: Some(address), ..key.clone() };
-                            reports.push((key, of_endpoint(endpoint)));
-                        }
-                        None => self.store.drop_one(),
+                    match (address(endpoint), of_endpoint(endpoint, interval)) {
+                        (None, _) => self.store.drop_one(),
+                        (_, None) => self.store.count_invalid(),
+                        (endpoint, Some(report)) => reports.push((LoadKey { endpoint, ..key.clone() }, report)),
                     }
                 }
                 reports.push((key, report));
@@ -208,15 +206,16 @@ fn of_locality(stats: &UpstreamLocalityStats, interval: Duration) -> Option<Repo
     is_valid(&report, servers(), interval).then_some(report)
 }
 
-fn of_endpoint(stats: &UpstreamEndpointStats) -> Report {
-    Report {
+fn of_endpoint(stats: &UpstreamEndpointStats, interval: Duration) -> Option<Report> {
+    let report = Report {
         issued: stats.total_issued_requests,
         repeated: 0,
         succeeded: stats.total_successful_requests,
         failed: stats.total_error_requests,
         in_progress: stats.total_requests_in_progress,
         metrics: metrics(named(&stats.load_metric_stats)),
-    }
+    };
+    is_valid(&report, named(&stats.load_metric_stats), interval).then_some(report)
 }
 
 fn named(stats: &[EndpointLoadMetricStats]) -> impl Iterator<Item = (&str, u64, f64)> {

@@ -122,6 +122,14 @@ async fn endpoints_and_the_load_that_servers_report_are_kept() {
     let mut report = stats("checkout.shop:8080", "a", 20);
     let upstream = &mut report.upstream_locality_stats[0];
     upstream.upstream_endpoint_stats = vec![endpoint("10.0.0.1", 0), endpoint("10.0.0.2", 10), endpoint("a name", 0)];
+    upstream.upstream_endpoint_stats.extend([
+        endpoint("10.0.0.3", u64::MAX),
+        UpstreamEndpointStats { total_requests_in_progress: u64::MAX, ..endpoint("10.0.0.4", 0) },
+        UpstreamEndpointStats {
+            load_metric_stats: vec![metric("cpu_utilization", 1, -1.0)],
+            ..endpoint("10.0.0.5", 0)
+        },
+    ]);
     upstream.cpu_utilization =
         Some(UnnamedEndpointLoadMetricStats { num_requests_finished_with_metric: 4, total_metric_value: 2.0 });
     upstream.load_metric_stats = vec![
@@ -135,7 +143,8 @@ async fn endpoints_and_the_load_that_servers_report_are_kept() {
     let report = LoadStatsRequest { cluster_stats: vec![report], ..LoadStatsRequest::default() };
     let requests = futures::stream::iter([node, report]).chain(futures::stream::pending());
     let _settings = client.stream_load_stats(requests).await.unwrap();
-    until("they are in", || plane.loads.reports() == 3).await;
+    until("they are in", || plane.loads.reports() > 0).await;
+    assert_eq!((plane.loads.reports(), plane.loads.invalid()), (3, 3), "three endpoints have impossible figures");
     assert_eq!(plane.loads.dropped(), 1, "an endpoint without an address");
     let snapshot = plane.loads.snapshot();
     let load = snapshot.loads.values().next().unwrap();
