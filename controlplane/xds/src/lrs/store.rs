@@ -1,10 +1,11 @@
 //! Stores the last seconds of clients' load reports. One lock guards all of it, and a report is applied in one step.
 //!
-//! A rate is the sum over the last [`WINDOW`] of whole seconds, divided by its length. A younger series divides by the
-//! time that its reports cover. A delayed report that covers more than [`INTERVAL`] is spread over the reports that
-//! were missed. A series that is idle for a window is removed by the next snapshot. There are at most [`MAX_SERIES`]
-//! series with [`MAX_METRICS`] each. One stream cannot fill the store, and each series is charged to the memory budget
-//! of the client that created it.
+//! A rate is the sum over the last [`WINDOW`] of whole seconds, divided by its length. If the clients of a series began
+//! to report more recently, it divides by the time that their reports cover. That includes reports without the series,
+//! so a client's rates still add up while its calls shift. A delayed report that covers more than [`INTERVAL`] is spread
+//! over the reports that were missed. A series that is idle for a window is removed by the next snapshot. There are at
+//! most [`MAX_SERIES`] series with [`MAX_METRICS`] each. One stream cannot fill the store, and each series is charged to
+//! the memory budget of the client that created it.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -185,13 +186,15 @@ pub(super) struct State {
 
 #[derive(Debug)]
 struct Series {
-    /// The first second, since the store's origin, that a report covers.
+    /// The first second, since the store's origin, that the reports of its clients cover.
     since: u64,
     counts: Window<Counts>,
     metrics: BTreeMap<String, (Window<MetricSum>, Charge)>,
     in_progress: u64,
     /// The last second with a report.
     last: u64,
+    /// [`Reporter::until`] of the client that reported last.
+    until: Arc<AtomicU64>,
     /// Counts this series against the limit of the stream that created it; see [`Reporter::begun`].
     _begun: Arc<()>,
     _charge: Charge,
@@ -277,7 +280,8 @@ impl LoadStore {
     }
 
     pub(super) fn reporter_of(self: &Arc<Self>, account: Account, caller: Option<Caller>) -> Reporter {
-        Reporter { store: self.clone(), in_progress: BTreeMap::new(), begun: Arc::default(), account, caller }
+        let (begun, until) = (Arc::default(), Arc::default());
+        Reporter { store: self.clone(), in_progress: BTreeMap::new(), begun, since: 0, until, account, caller }
     }
 
     /// Whether there is a series of `key`.
@@ -300,6 +304,10 @@ pub struct Reporter {
     in_progress: BTreeMap<LoadKey, u64>,
     /// Cloned into each series that this client created, so the strong count is the number of those series plus one.
     begun: Arc<()>,
+    /// The first second that this client's reports cover, since it was last idle for a window.
+    since: u64,
+    /// The last second in which this client reported on any series.
+    until: Arc<AtomicU64>,
     account: Account,
     /// Present if the reports also feed path health and demand.
     caller: Option<Caller>,
@@ -341,6 +349,11 @@ impl Reporter {
             }
         }
         for (key, report, interval) in reports {
+            if now - self.until.swap(now, Ordering::Relaxed) >= WINDOW.as_secs() {
+                self.since = now;
+            }
+            let covered = interval.as_secs_f64().round() as u64;
+            self.since = self.since.min(now - covered.clamp(1, WINDOW.as_secs()));
             if key.endpoint.is_none() {
                 store.traffic.add(&key.source, &key.upstream, report.succeeded, report.failed);
             }
@@ -353,7 +366,7 @@ impl Reporter {
                         store.drop_one();
                         continue;
                     };
-                    new.insert(Series::new(now, self.begun.clone(), charge))
+                    new.insert(Series::new(now, self, charge))
                 }
             };
             store.reports.fetch_add(1, Ordering::Relaxed);
@@ -363,7 +376,7 @@ impl Reporter {
                     *sum = sum.saturating_add(report.in_progress);
                 }
             }
-            if series.add(now, report, interval, &self.account) > 0 {
+            if series.add(now, report, interval, self) > 0 {
                 store.drop_one();
             }
         }
@@ -382,13 +395,14 @@ impl Drop for Reporter {
 }
 
 impl Series {
-    fn new(now: u64, begun: Arc<()>, charge: Charge) -> Self {
+    fn new(now: u64, client: &Reporter, charge: Charge) -> Self {
         let (counts, metrics) = (Window::default(), BTreeMap::new());
-        Self { since: now, counts, metrics, in_progress: 0, last: now, _begun: begun, _charge: charge }
+        let (until, begun) = (client.until.clone(), client.begun.clone());
+        Self { since: now, counts, metrics, in_progress: 0, last: now, until, _begun: begun, _charge: charge }
     }
 
     /// Adds a report. Returns how many of its metrics were dropped for lack of room.
-    fn add(&mut self, now: u64, report: Report, interval: Duration, account: &Account) -> usize {
+    fn add(&mut self, now: u64, report: Report, interval: Duration, client: &Reporter) -> usize {
         // A delayed report may cover minutes. Spread it over the seconds in which the missed reports were due.
         let reports = interval.div_duration_f64(INTERVAL).round().max(1.0);
         let part = Counts::of(&report, reports);
@@ -396,9 +410,7 @@ impl Series {
         for second in seconds.take(reports as usize) {
             self.counts.at(second).add(part);
         }
-        let covered = interval.as_secs_f64().round() as u64;
-        self.since = self.since.min(now - covered.clamp(1, WINDOW.as_secs()));
-        self.last = now;
+        (self.since, self.last, self.until) = (self.since.min(client.since), now, client.until.clone());
         let mut left_out = 0;
         for (name, sum) in report.metrics {
             if self.metrics.len() >= MAX_METRICS && !self.metrics.contains_key(&name) {
@@ -411,7 +423,7 @@ impl Series {
             let (window, _) = match self.metrics.entry(name) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
-                    let Some(charge) = account.charge_spare(METRIC_BYTES + new.key().len()) else {
+                    let Some(charge) = client.account.charge_spare(METRIC_BYTES + new.key().len()) else {
                         left_out += 1;
                         continue;
                     };
@@ -424,7 +436,9 @@ impl Series {
     }
 
     fn is_silent(&self, now: u64) -> bool {
-        self.in_progress == 0 && now - self.last >= WINDOW.as_secs()
+        // While the client reports on other series, its rates need the oldest whole second of this one to add up.
+        let shifted = self.until.load(Ordering::Relaxed) > self.last;
+        self.in_progress == 0 && now - self.last >= WINDOW.as_secs() + u64::from(shifted)
     }
 
     /// The load without server metrics.
@@ -456,7 +470,7 @@ impl Series {
     fn per_second(&self, now: u64, count: fn(Counts) -> f64) -> f64 {
         let sum = |sum: f64, counts: Counts| sum + count(counts);
         let (sum, covered) = if now - self.since <= WINDOW.as_secs() {
-            (self.counts.recent(now).fold(0.0, sum), (self.last - self.since).max(1))
+            (self.counts.recent(now).fold(0.0, sum), (self.until.load(Ordering::Relaxed) - self.since).max(1))
         } else {
             (self.counts.complete(now).fold(0.0, sum), WINDOW.as_secs())
         };
@@ -561,6 +575,34 @@ mod tests {
                 client.report([(key("a", "b"), issued(100), INTERVAL)]);
             }
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn rates_add_up_to_what_a_client_sends_while_its_calls_shift() {
+        let canary = LoadKey { service: "checkout-canary.shop".parse().unwrap(), ..key("a", "b") };
+        for (shift, to) in [20, 10, 9, 3, 1].into_iter().flat_map(|at| [(at, key("a", "c")), (at, canary.clone())]) {
+            let store = Arc::new(LoadStore::default());
+            let mut client = store.reporter();
+            for second in 0..shift + 15 {
+                client.report([(if second < shift { key("a", "b") } else { to.clone() }, issued(30), INTERVAL)]);
+                for _ in 0..2 {
+                    advance(INTERVAL / 2).await;
+                    let total: f64 = store.snapshot().loads.values().map(|load| load.issued_per_second).sum();
+                    assert!((total - 30.0).abs() < 1e-9, "{total} at {second} s, with a shift at {shift} s");
+                }
+            }
+            assert_eq!(store.snapshot().loads.into_keys().collect::<Vec<_>>(), [to]);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_rate_reads_as_itself_at_once_after_a_client_was_idle_for_a_window() {
+        let store = Arc::new(LoadStore::default());
+        let mut client = store.reporter();
+        client.report([(key("a", "b"), issued(30), INTERVAL)]);
+        advance(WINDOW * 2).await;
+        client.report([(key("a", "c"), issued(30), INTERVAL)]);
+        assert_eq!(store.snapshot().loads[&key("a", "c")].issued_per_second, 30.0);
     }
 
     #[tokio::test(start_paused = true)]
