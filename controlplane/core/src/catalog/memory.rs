@@ -239,6 +239,11 @@ pub fn stored_services(disk: &dyn Disk) -> BTreeMap<ServiceId, Arc<LocalService>
     load_services(disk).ok().flatten().map(|last| last.services).unwrap_or_default()
 }
 
+/// When an earlier run last stored its local services.
+pub fn last_saved(disk: &dyn Disk) -> Option<Timestamp> {
+    load_services(disk).ok().flatten().map(|last| last.saved)
+}
+
 pub(super) fn load_services(disk: &dyn Disk) -> Result<Option<Last>, MemoryError> {
     let mut last: Option<Last> = None;
     for Services { saved, services, removed } in read_all(disk, SERVICES)? {
