@@ -4,6 +4,7 @@
 
 pub mod admin;
 pub mod config;
+mod drains;
 #[doc(hidden)]
 pub mod drill;
 #[doc(hidden)]
@@ -15,6 +16,7 @@ pub mod feedback;
 #[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;
 mod run;
+mod summaries;
 pub mod topology_file;
 
 pub use config::ports::{Addresses, PortError};

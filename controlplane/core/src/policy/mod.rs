@@ -19,10 +19,12 @@ use jiff::Timestamp;
 use portolan_federation::Federation;
 use portolan_federation::policy::Policy;
 use portolan_topology::names::ClusterName;
+use portolan_topology::policy::DrainSpec;
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
 
 use self::agreement::Agreement;
+use self::drain::measurement::{MAX_AGE, Measurements, Subject};
 use self::refusal::Class;
 pub use self::refusal::Refusal;
 use self::status::Known;
@@ -43,6 +45,7 @@ pub struct PolicyService {
     pub overrides: Overrides,
     pub agreement: Agreement,
     pub timings: Arc<Timings>,
+    pub measurements: watch::Receiver<Arc<Measurements>>,
 }
 
 impl PolicyService {
@@ -79,6 +82,12 @@ impl PolicyService {
         let history = |key: &str| policy.machine().changes().filter(|change| change.key == key).cloned().collect();
         let (nacked, now) = (self.federation.nacked(), Timestamp::now());
         let mismatches = &self.agreement.clusters();
-        Ok(read(Known { set: &set, history: &history, inputs: &inputs, exported: &exported, mismatches, nacked, now }))
+        let measurements = self.measurements.borrow().clone();
+        let measured = &|spec: &DrainSpec, cluster: &ClusterName| {
+            let (at, measurement) = measurements.get(&(Subject::of(spec).key(), cluster.clone()))?;
+            (at.elapsed() < MAX_AGE).then(|| measurement.clone())
+        };
+        let (set, history, inputs, exported) = (&set, &history, &inputs, &exported);
+        Ok(read(Known { set, history, measured, inputs, exported, mismatches, nacked, now }))
     }
 }

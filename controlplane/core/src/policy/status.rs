@@ -14,7 +14,8 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::agreement::Mismatch;
-use super::drain::progress::{Phase, Progress, drains_since, progress};
+use super::drain::measurement::Findings;
+use super::drain::progress::{Measured, Phase, Progress, drains_since, progress};
 use crate::catalog::model::Inputs;
 
 /// What an object's status is made from.
@@ -24,6 +25,7 @@ pub struct Known<'a> {
     pub set: &'a PolicySet,
     /// The changes of an object, by its key, oldest first.
     pub(super) history: &'a dyn Fn(&str) -> Vec<Change>,
+    pub(super) measured: Measured<'a>,
     pub(super) inputs: &'a Inputs,
     /// The local services that are exported to other clusters.
     pub(super) exported: &'a LocalServices,
@@ -102,13 +104,14 @@ impl Known<'_> {
         let mut drain_status = None;
         if let PolicyObject::Drain(drain) = &stored.object {
             let since = drains_since(drain, stored, &(self.history)(key));
-            let progress = progress(self.inputs, self.exported, self.set, drain, since, self.now);
+            let progress = progress(self.inputs, self.exported, self.set, drain, self.measured, since, self.now);
             let live = clusters.iter().filter(|cluster| !self.has_failed(&cluster.name));
             conditions.push(drained(&drain.spec, &progress, &programmed(stored.revision, live, self.mismatches)));
             drain_status = Some(DrainStatus {
                 phase: progress.phase,
                 percent: progress.percent,
-                remaining_requests_per_second: progress.remaining.map(|rate| rate.round() as u64),
+                // Rounded up, so that 0 means no calls.
+                remaining_requests_per_second: progress.remaining.map(|rate| (rate - 1e-6).ceil() as u64),
             });
         }
         let status = Status {
@@ -210,6 +213,9 @@ fn programmed<'a>(
 /// its clients there, so `programmed` must cover every cluster that has not failed.
 fn drained(spec: &DrainSpec, progress: &Progress, programmed: &Condition) -> Condition {
     let no = |reason, message| Condition { kind: "Drained", status: "False", reason, message };
+    let unknown = |reason, message| Condition { kind: "Drained", status: "Unknown", reason, message };
+    let yes = |reason, message| Condition { kind: "Drained", status: "True", reason, message };
+    let (measured, partial) = (&progress.measured, spec.percent < 100);
     match progress.phase {
         Phase::Complete if !progress.stranded.is_empty() => {
             let services: Vec<_> = progress.stranded.iter().map(ToString::to_string).collect();
@@ -218,14 +224,26 @@ fn drained(spec: &DrainSpec, progress: &Progress, programmed: &Condition) -> Con
                 Some(format!("still serving, for lack of other ready endpoints: {}", services.join(", "))),
             )
         }
-        Phase::Complete if spec.percent < 100 => no("Partial", Some(format!("drains only {}%", spec.percent))),
+        Phase::Complete if progress.still_called => {
+            no("StillCalled", Findings::message(&[&measured.bound, &measured.calling]))
+        }
+        Phase::Complete if measured.provisional && programmed.status != "False" => {
+            unknown("Measuring", Some("the drain has just begun, or a control plane has just restarted".to_owned()))
+        }
         Phase::Complete if programmed.status != "True" => Condition {
             kind: "Drained",
             status: programmed.status,
             reason: "NotProgrammed",
             message: programmed.message.clone(),
         },
-        Phase::Complete => Condition { kind: "Drained", status: "True", reason: "Drained", message: None },
+        Phase::Complete if !partial && Findings::message(&[&measured.open]).is_some() => {
+            unknown("OpenCalls", Findings::message(&[&measured.open, &measured.unmeasured]))
+        }
+        Phase::Complete => match Findings::message(&[&measured.unmeasured]) {
+            Some(message) => unknown("NotMeasured", Some(message)),
+            None if partial => yes("Partial", Some(format!("drains only {}%", spec.percent))),
+            None => yes("Drained", None),
+        },
         Phase::Pending => no("Pending", None),
         Phase::Ramping => no("Ramping", None),
         Phase::Restoring => no("Restoring", None),
@@ -319,6 +337,7 @@ spec:
         let known = Known {
             set: &set,
             history: &|_| Vec::new(),
+            measured: &|_, _| Some(Default::default()),
             inputs: &inputs,
             mismatches: &BTreeMap::new(),
             exported: &inputs.local,
@@ -392,7 +411,7 @@ spec:
     fn a_drain_reports_its_progress_and_whether_it_is_done() {
         for (spec, phase, percent, status, reason) in [
             ("", "Complete", 100, "True", "Drained"),
-            ("percent: 50, ", "Complete", 50, "False", "Partial"),
+            ("percent: 50, ", "Complete", 50, "True", "Partial"),
             ("over: 2000s, ", "Ramping", 50, "False", "Ramping"),
             ("startTime: '1970-01-01T00:16:41Z', ", "Pending", 0, "False", "Pending"),
             ("endTime: '1970-01-01T00:16:40Z', restoreOver: 0s, ", "Ended", 0, "False", "Ended"),

@@ -8,24 +8,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use portolan_core::policy::drain::drill::running;
 use portolan_core::tasks;
 use portolan_core::tasks::changed;
 use portolan_federation::Federation;
-use portolan_federation::exchange::{Entries, Snapshot};
-use portolan_topology::names::ClusterName;
+use portolan_topology::names::{ClusterName, NodeName};
 use portolan_xds::lrs::store::LoadStore;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use self::meter::Meter;
 use self::model::{ClusterLoad, LoadSummary};
+use crate::summaries::{INTERVAL, Summaries, Summary};
 
 /// The topic in the exchange, and its only key.
 const TOPIC: &str = "drill";
-const INTERVAL: Duration = Duration::from_secs(1);
 /// How long summaries continue after the traffic should have returned.
 pub const LINGER: Duration = Duration::from_secs(45);
 
@@ -52,9 +52,9 @@ impl DrillLoads {
 }
 
 async fn run(cluster: ClusterName, federation: Arc<Federation>, loads: Arc<LoadStore>, latest: Arc<Latest>) {
-    let (exchange, mut policy) = (federation.exchange(), federation.policy().applied());
+    let mut policy = federation.policy().applied();
     let mut current: Option<(Meter, Instant)> = None;
-    let mut seen = Arc::<Snapshot<ClusterName>>::default();
+    let mut summaries = Summaries::new(TOPIC, cluster, federation.clone());
     loop {
         let set = policy.borrow_and_update().clone();
         if let Some((stored, spec)) = running(&set, Timestamp::now()).filter(|(_, spec)| spec.end_time.is_some()) {
@@ -64,28 +64,29 @@ async fn run(cluster: ClusterName, federation: Arc<Federation>, loads: Arc<LoadS
         }
         let Some((meter, _)) = current.as_mut().filter(|(_, until)| Instant::now() < *until) else {
             current = None;
-            exchange.share(TOPIC, Entries::new());
-            exchange.gossip(TOPIC, Entries::new());
+            summaries.exchange::<LoadSummary>(BTreeMap::new());
             latest.lock().clear();
             changed(&mut policy).await;
             continue;
         };
-        let mut summary = meter.summarize(&loads.snapshot());
-        exchange.share(TOPIC, entries(&summary));
-        let shared = exchange.shared().borrow().clone();
-        let replicas = shared.topic(TOPIC).filter_map(|(_, entries)| LoadSummary::decode(entries.get(TOPIC)?));
-        replicas.filter(|replica| replica.drill == meter.drill).for_each(|replica| summary.merge(replica));
-        exchange.gossip(TOPIC, entries(&summary));
-
-        let before = std::mem::replace(&mut seen, exchange.records().borrow().clone());
-        let others = seen.changes(&before, TOPIC).into_iter();
-        let others = others.filter_map(|(cluster, _, payload)| Some((cluster.clone(), LoadSummary::decode(payload?)?)));
-        let all = others.chain([(cluster.clone(), summary)]);
-        latest.lock().extend(all.map(|(cluster, summary)| (cluster, (Instant::now(), summary))));
+        let all = summaries.exchange([(TOPIC.to_owned(), meter.summarize(&loads.snapshot()))].into());
+        latest.lock().extend(all.into_iter().map(|((_, cluster), summary)| (cluster, summary)));
         sleep(INTERVAL).await;
     }
 }
 
-fn entries(summary: &LoadSummary) -> Entries {
-    [(TOPIC.to_owned(), summary.encode().into())].into()
+impl Summary for LoadSummary {
+    fn to_bytes(&self) -> Bytes {
+        self.encode().into()
+    }
+
+    fn from_bytes(payload: &Bytes) -> Option<Self> {
+        Self::decode(payload)
+    }
+
+    fn add_replica(&mut self, _: &ClusterName, _: &NodeName, summary: Option<Self>) {
+        if let Some(other) = summary.filter(|other| other.drill == self.drill) {
+            self.merge(other);
+        }
+    }
 }

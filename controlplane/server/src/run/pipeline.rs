@@ -33,6 +33,7 @@ use portolan_topology::policy::model::PolicySet;
 use portolan_topology::service::LocalServices;
 use portolan_topology::topology::{FullTopology, Topology};
 use portolan_xds::gateway::live::{Gateways, Planner};
+use portolan_xds::lrs::drains::DrainMeter;
 use portolan_xds::lrs::evidence;
 use portolan_xds::lrs::store::LoadStore;
 use portolan_xds::xds::server::XdsServer;
@@ -135,6 +136,8 @@ pub(super) struct Pipeline {
     pub(super) gateways: Gateways,
     pub(super) xds: XdsServer,
     pub(super) loads: Arc<LoadStore>,
+    pub(super) drain_meter: Arc<DrainMeter>,
+    _drain_task: AbortOnDropHandle<()>,
     pub(super) forbidden: Forbidden,
     pub(super) tasks: Tasks,
     /// The endpoint lists that ServiceImports need.
@@ -154,6 +157,7 @@ impl Pipeline {
         disk: Arc<dyn Disk>,
         shutdown: &CancellationToken,
     ) -> Self {
+        let last_run = portolan_core::catalog::memory::last_saved(&*disk);
         let stored = portolan_core::catalog::memory::stored_services(&*disk);
         inputs.source.services = source::starting::leave_out(inputs.source.services, stored, federation.exchange());
         let Inputs { topology, source, .. } = &inputs;
@@ -230,7 +234,12 @@ impl Pipeline {
             services: xds.services().clone(),
         }
         .start();
+        let drain_meter = Arc::new(DrainMeter::new(xds.subscribers().clone()));
+        let (measured, measurements) = watch::channel(Arc::default());
+        let measuring =
+            crate::drains::run(cluster.clone(), federation.clone(), drain_meter.clone(), last_run, measured);
         let policy = PolicyService {
+            measurements,
             cluster: cluster.clone(),
             topology: topology.clone(),
             catalog: catalog.clone(),
@@ -257,6 +266,8 @@ impl Pipeline {
             gateways,
             xds,
             loads,
+            drain_meter,
+            _drain_task: tasks::spawn("drain meter", measuring),
             forbidden,
             tasks: Tasks::current(),
             imported,

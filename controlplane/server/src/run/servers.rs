@@ -77,6 +77,7 @@ pub(super) async fn start(
     });
     let (known, counters) = (known::to(catalog.clone()), xds.counters().clone());
     let load_reports = LoadReports::new(loads.clone(), known, counters, inputs.topology.clone(), cluster.clone());
+    let load_reports = load_reports.metering(pipeline.drain_meter.clone());
     let xds_services = xds
         .port()
         .with(load_reports.with(xds.settings().clone()).feeding(pipeline.feedback.feed.clone()).service())

@@ -22,6 +22,8 @@ use super::world::CLUSTERS;
 #[derive(Debug, Clone, Default)]
 pub struct Calls {
     pub per_second: f64,
+    /// Streams that stay open in the region `us`.
+    pub open: u64,
     /// The fraction that fails, by region.
     pub failing: BTreeMap<&'static str, f64>,
     /// The requests per second that saturate one endpoint, if servers report their utilization.
@@ -88,7 +90,8 @@ impl Caller {
                     num_requests_finished_with_metric: issued,
                     total_metric_value: issued as f64 * rate / (saturation * f64::from(*endpoints)),
                 });
-                (issued > 0).then(|| UpstreamLocalityStats {
+                let open = if *region == "us" { calls.open } else { 0 };
+                (issued + open > 0).then(|| UpstreamLocalityStats {
                     locality: Some(Locality {
                         region: (*region).into(),
                         zone: if calls.behind_gateways == Some(*region) { "" } else { zone }.into(),
@@ -97,6 +100,7 @@ impl Caller {
                     total_issued_requests: issued,
                     total_successful_requests: issued - failed,
                     total_error_requests: failed,
+                    total_requests_in_progress: open,
                     cpu_utilization: utilization,
                     ..UpstreamLocalityStats::default()
                 })

@@ -7,6 +7,7 @@
 
 mod caller;
 mod client;
+mod drains;
 mod feedback;
 mod lease;
 mod replicas;

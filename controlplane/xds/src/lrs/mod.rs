@@ -4,6 +4,8 @@
 #[doc(hidden)] // For `portolan-chaos simulate`.
 pub mod demand;
 #[doc(hidden)]
+pub mod drains;
+#[doc(hidden)]
 pub mod evidence;
 #[doc(hidden)]
 pub mod feed;

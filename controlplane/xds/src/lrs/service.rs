@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Response, Status, Streaming};
 
+use super::drains::{DrainMeter, MeteredStream};
 use super::feed::{Feed, UTILIZATION};
 use super::identity::Identity;
 use super::known::Known;
@@ -58,6 +59,7 @@ pub struct LoadReports {
     topology: watch::Receiver<Arc<Topology>>,
     cluster: ClusterName,
     feed: Option<Arc<Feed>>,
+    drains: Option<Arc<DrainMeter>>,
     settings: Settings,
 }
 
@@ -72,7 +74,7 @@ impl LoadReports {
         topology: watch::Receiver<Arc<Topology>>,
         cluster: ClusterName,
     ) -> Self {
-        Self { store, known, counters, topology, cluster, feed: None, settings: Settings::default() }
+        Self { store, known, counters, topology, cluster, feed: None, drains: None, settings: Settings::default() }
     }
 
     /// Wraps this in a tonic service.
@@ -87,6 +89,12 @@ impl LoadReports {
         Self { feed: Some(feed), ..self }
     }
 
+    /// Also passes all reports to `drains`.
+    #[doc(hidden)]
+    pub fn metering(self, drains: Arc<DrainMeter>) -> Self {
+        Self { drains: Some(drains), ..self }
+    }
+
     #[doc(hidden)]
     pub fn with(self, settings: Settings) -> Self {
         Self { settings, ..self }
@@ -95,12 +103,28 @@ impl LoadReports {
     fn client(&self, node: &Node, principal: &Principal, account: Account) -> Client {
         let identity = Identity::of(principal, self.topology.borrow().name.as_str(), &self.settings.options);
         let caller = self.feed.as_ref().map(|feed| feed.caller(node, identity));
-        Client { node_locality: NodeLocality::of(node, principal), reporter: self.store.reporter_of(account, caller) }
+        let metered = self.drains.as_ref().map(|drains| drains.stream(node));
+        Client {
+            metered,
+            node_locality: NodeLocality::of(node, principal),
+            reporter: self.store.reporter_of(account, caller),
+        }
     }
 
     /// Processes a request. `None` means that none came for [`QUIET`]: gRPC sends no reports while it makes no calls.
     fn take(&self, client: &mut Client, request: Option<&LoadStatsRequest>) {
         let topology = self.topology.borrow().clone();
+        if let Some((metered, request)) = client.metered.as_ref().zip(request) {
+            let topology = &*topology;
+            metered.report(request.cluster_stats.iter().flat_map(|stats| {
+                stats.upstream_locality_stats.iter().filter_map(move |it| {
+                    let destination = locality(it.locality.as_ref()?, topology)?;
+                    // Capped, so that an impossible figure cannot make later calls vanish in rounding.
+                    let issued = it.total_issued_requests.min(MAX_RATE as u64);
+                    Some((stats.cluster_name.as_str(), destination, issued, it.total_requests_in_progress))
+                })
+            }));
+        }
         let Some(source) = client.node_locality.locality(&topology, &self.cluster, &self.settings.zones) else {
             return;
         };
@@ -154,6 +178,7 @@ impl LoadReports {
 
 /// The client of one stream.
 struct Client {
+    metered: Option<MeteredStream>,
     node_locality: NodeLocality,
     reporter: Reporter,
 }

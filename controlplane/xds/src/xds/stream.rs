@@ -394,7 +394,8 @@ impl<V: Wire> State<V> {
             let (lookup, watch) = self.shared.cache.watch_in(wanted, self.namespace.as_deref(), &self.watcher);
             self.protocol.update(kind, &name, lookup);
             if let Some(watch) = watch {
-                let subscribed = (kind == Kind::Eds).then(|| self.shared.subscribers.add(self.client, name.clone()));
+                let subscribed = (kind == Kind::Eds)
+                    .then(|| self.shared.subscribers.add(self.client, &self.identity.node, name.clone()));
                 let watched = Some((watch, subscribed));
                 self.name_bytes += resource_bytes(watched.as_ref());
                 self.name_bytes -= resource_bytes(self.watches.insert((kind, name), watched).flatten().as_ref());

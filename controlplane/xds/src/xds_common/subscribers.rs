@@ -1,6 +1,6 @@
 //! The endpoint assignments that each client subscribes to. xDS streams write them, and load report streams read them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Links a client's xDS stream to its load report stream. Clients with the same `node.id` count as one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct ClientId(u64);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct ClientId(pub(crate) u64);
 
 impl ClientId {
     pub(crate) fn of(node: &Node) -> Self {
@@ -29,6 +29,8 @@ struct State {
 
 #[derive(Debug, Default)]
 struct Names {
+    /// The client's `node.id`.
+    node: Arc<str>,
     /// Changes whenever the set of names does. Never 0.
     version: u64,
     streams: BTreeMap<Arc<str>, usize>,
@@ -43,9 +45,9 @@ pub(crate) struct Subscribed {
 }
 
 impl Subscribers {
-    pub(crate) fn add(self: &Arc<Self>, client: ClientId, name: Arc<str>) -> Subscribed {
+    pub(crate) fn add(self: &Arc<Self>, client: ClientId, node: &str, name: Arc<str>) -> Subscribed {
         let State { changes, clients } = &mut *self.0.lock();
-        let names = clients.entry(client).or_default();
+        let names = clients.entry(client).or_insert_with(|| Names { node: node.into(), ..Names::default() });
         let streams = names.streams.entry(name.clone()).or_default();
         *streams += 1;
         if *streams == 1 {
@@ -53,6 +55,13 @@ impl Subscribers {
             names.version = *changes;
         }
         Subscribed { subscribers: self.clone(), client, name }
+    }
+
+    /// The `node.id` and the subscriptions of each client that is not among `ids`.
+    pub(crate) fn except(&self, ids: &BTreeSet<u64>) -> Vec<(Arc<str>, Vec<Arc<str>>)> {
+        let state = self.0.lock();
+        let others = state.clients.iter().filter(|(client, _)| !ids.contains(&client.0));
+        others.map(|(_, names)| (names.node.clone(), names.streams.keys().cloned().collect())).collect()
     }
 
     /// The names that `client` subscribes to, if they have changed since `version`, which is then updated. Start with 0.
@@ -89,9 +98,9 @@ mod tests {
     #[test]
     fn a_name_is_subscribed_to_until_the_last_stream_of_its_client_drops_it() {
         let (subscribers, client, mut version) = (Arc::new(Subscribers::default()), ClientId(1), 0);
-        let _other = subscribers.add(ClientId(2), "cart.shop".into());
+        let _other = subscribers.add(ClientId(2), "two", "cart.shop".into());
         assert_eq!(subscribers.changed(client, &mut version), None);
-        let [first, second] = [(); 2].map(|()| subscribers.add(client, "checkout.shop".into()));
+        let [first, second] = [(); 2].map(|()| subscribers.add(client, "one", "checkout.shop".into()));
         assert_eq!(subscribers.changed(client, &mut version), Some(vec!["checkout.shop".into()]));
         drop(first);
         assert_eq!(subscribers.changed(client, &mut version), None);

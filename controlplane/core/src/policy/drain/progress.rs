@@ -1,7 +1,7 @@
 //! A Drain's progress: its phase, the percentage of its scope that is drained, and the traffic that clients in all
 //! clusters still send there. Pure.
 //!
-//! The remaining traffic is not measured at the endpoints. It is computed from the plans and each cluster's reported
+//! The remaining traffic is measured. For a cluster without a measurement, it is estimated from the plans and that cluster's
 //! demand. Ramps are linear, so no plan history is needed: a ramp begins at the Drain's start time or at the last
 //! change of its drain settings, whichever is later.
 
@@ -9,19 +9,26 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use portolan_federation::policy::model::Change;
-use portolan_topology::names::{Locality, ServiceId};
+use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::plan::{PlannedLocality, Route};
 use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
-use portolan_topology::policy::{Drain, DrainSpec, EffectivePolicy, Scope};
+use portolan_topology::policy::{ActiveDrain, Drain, DrainSpec, EffectivePolicy, Scope};
 use portolan_topology::service::LocalServices;
-use portolan_topology::topology::Topology;
-use portolan_topology::view::ServiceView;
+use portolan_topology::view::{Liveness, ServiceView};
 use serde::Serialize;
 
+use super::measurement::Measurement;
 use super::reach::{Stranded, stranded_at};
 use crate::catalog::PlanKey;
 use crate::catalog::model::{Inputs, intended, port_name};
 use crate::catalog::served::NameScope;
+
+/// How far the share of a partly drained scope may exceed the planned one, because clients pick at random. For a small
+/// share, the limit is a quarter of it.
+const TOLERANCE: f64 = 0.05;
+
+/// A cluster's recent measurement of a Drain.
+pub(crate) type Measured<'a> = &'a dyn Fn(&DrainSpec, &ClusterName) -> Option<Measurement>;
 
 /// The phase of a Drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -44,9 +51,13 @@ pub(crate) struct Progress {
     pub(crate) phase: Phase,
     /// The percentage of the scope's capacity that is drained, from 0 to the Drain's `percent`.
     pub(crate) percent: u32,
-    /// First attempts per second that clients in all clusters still send to the scope. `None` if no cluster reports
-    /// demand for the Drain's services.
+    /// Calls per second that clients in all clusters still send to the scope. `None` if no cluster reports calls to the
+    /// Drain's services.
     pub(crate) remaining: Option<f64>,
+    /// The sum of the measurements of all clusters that have not failed. It names those that have none.
+    pub(crate) measured: Measurement,
+    /// Whether some cluster's clients call the scope more than the Drain allows.
+    pub(crate) still_called: bool,
     /// Services that have no other ready endpoints, so their drained endpoints keep serving.
     pub(crate) stranded: Vec<Stranded>,
 }
@@ -79,6 +90,7 @@ pub(crate) fn progress(
     exported: &LocalServices,
     set: &PolicySet,
     drain: &Drain,
+    measured: Measured<'_>,
     since: Timestamp,
     now: Timestamp,
 ) -> Progress {
@@ -86,7 +98,42 @@ pub(crate) fn progress(
     let percent = (f64::from(drain.spec.percent) * taken).round() as u32;
     let active = matches!(phase, Phase::Ramping | Phase::Complete);
     let stranded = if active { stranded_at(inputs, exported, set, &[drain], now) } else { Vec::new() };
-    Progress { phase, percent, remaining: remaining(inputs, set, drain, taken, now), stranded }
+    let measured_so_far = Measurement::default();
+    let mut found =
+        Progress { phase, percent, remaining: None, measured: measured_so_far, still_called: false, stranded };
+    for cluster in inputs.topology.clusters().map(|cluster| &cluster.name) {
+        let own = *cluster == inputs.cluster;
+        let liveness =
+            if own { Some(Liveness::Fresh) } else { inputs.remote.clusters.get(cluster).map(|it| it.liveness) };
+        if liveness == Some(Liveness::Failed) {
+            continue;
+        }
+        let reachable = liveness == Some(Liveness::Fresh);
+        let rate = if let Some(measurement) = measured(&drain.spec, cluster).filter(|_| active && reachable) {
+            let allowed = || measurement.total * allowed_share(inputs, set, drain, cluster, now);
+            found.still_called |=
+                phase == Phase::Complete && measurement.inside > 0.0 && measurement.inside > allowed();
+            let rate = (measurement.total > 0.0).then_some(measurement.inside);
+            found.measured.merge(measurement);
+            rate
+        } else {
+            match (own, reachable) {
+                (true, _) => found.measured.provisional = true,
+                (_, true) => found
+                    .measured
+                    .unmeasured
+                    .add(format!("{cluster} sends no measurement; it may run an older version")),
+                _ => found.measured.unmeasured.add(format!("{cluster} is unreachable")),
+            }
+            let plans = planned(inputs, set, drain, cluster, [0, drain.spec.percent], now);
+            plans
+                .into_iter()
+                .map(|(rate, [before, after])| rate * (before + (after - before) * taken))
+                .reduce(|a, b| a + b)
+        };
+        found.remaining = found.remaining.into_iter().chain(rate).reduce(|a, b| a + b);
+    }
+    found
 }
 
 /// The phase, and the fraction of the Drain's `percent` that is in effect at `now`.
@@ -111,20 +158,47 @@ fn fraction(elapsed: Duration, over: Duration) -> f64 {
     if over.is_zero() { 1.0 } else { (elapsed.as_secs_f64() / over.as_secs_f64()).min(1.0) }
 }
 
-fn remaining(inputs: &Inputs, set: &PolicySet, drain: &Drain, taken: f64, now: Timestamp) -> Option<f64> {
-    let concerned = |service: &ServiceId| drain.spec.services.as_ref().is_none_or(|all| all.contains(service));
-    let mut sum = None;
-    for (service, source, rate) in demand(inputs).filter(|(service, ..)| concerned(service)) {
-        let Some(port) = port(inputs, service) else { continue };
-        let key = PlanKey { service: service.clone(), port, scope: NameScope::Federation, client: source };
-        let mut without = set.effective(service, port_name(inputs, &key), now);
-        without.drains.retain(|other| other.name != drain.name);
-        let mut with = without.clone();
-        with.drains.push(drain.active());
-        let [before, after] = [without, with].map(|policy| share(inputs, &key, &policy, &drain.spec.scope));
-        *sum.get_or_insert(0.0) += rate * (before + (after - before) * taken);
+/// The largest share of the calls of `cluster`'s clients that the scope may get under `drain`.
+fn allowed_share(inputs: &Inputs, set: &PolicySet, drain: &Drain, cluster: &ClusterName, now: Timestamp) -> f64 {
+    if drain.spec.percent >= 100 {
+        return 0.0;
     }
-    sum
+    let left = 1.0 - f64::from(drain.spec.percent) / 100.0;
+    let (mut demand, mut allowed) = (0.0, 0.0);
+    for (rate, [after, immovable]) in planned(inputs, set, drain, cluster, [drain.spec.percent, 100], now) {
+        demand += rate;
+        // A plan that keeps calls for lack of other endpoints does not fulfill the Drain.
+        allowed += rate * if immovable > 0.0 { after * left } else { after };
+    }
+    let share = if demand > 0.0 { allowed / demand } else { left };
+    share + TOLERANCE.min(share / 4.0)
+}
+
+/// The demand of `cluster`'s clients by service and zone, with the scope's planned share if `drain` had each of `percents`.
+fn planned(
+    inputs: &Inputs,
+    set: &PolicySet,
+    drain: &Drain,
+    cluster: &ClusterName,
+    percents: [u32; 2],
+    now: Timestamp,
+) -> Vec<(f64, [f64; 2])> {
+    let remote = || inputs.remote.clusters.get(cluster).map(|cluster| &cluster.demand);
+    let demand = if *cluster == inputs.cluster { Some(inputs.demand.as_ref()) } else { remote() };
+    let concerned = |service: &ServiceId| drain.spec.services.as_ref().is_none_or(|all| all.contains(service));
+    let demand = demand.into_iter().flatten().filter(|((service, _), _)| concerned(service));
+    let plans = demand.filter_map(|((service, zone), rate)| {
+        let (port, client) = (port(inputs, service)?, inputs.topology.locality(cluster, zone.as_ref())?);
+        let key = PlanKey { service: service.clone(), port, scope: NameScope::Federation, client };
+        let shares = percents.map(|percent| {
+            let mut policy = set.effective(service, port_name(inputs, &key), now);
+            policy.drains.retain(|other| other.name != drain.name);
+            policy.drains.extend((percent > 0).then(|| ActiveDrain { percent, ..drain.active() }));
+            share(inputs, &key, &policy, &drain.spec.scope)
+        });
+        Some((*rate, shares))
+    });
+    plans.collect()
 }
 
 /// The share of a client's traffic that `policy` sends to `scope`.
@@ -151,18 +225,6 @@ fn part(entry: &PlannedLocality, view: &ServiceView, policy: &EffectivePolicy, s
     let all: u64 = weights.iter().map(|(_, weight)| weight).sum();
     let inside: u64 = weights.iter().filter(|(zone, _)| scope.contains(zone)).map(|(_, weight)| weight).sum();
     inside as f64 / all.max(1) as f64
-}
-
-/// First attempts per second of every cluster's clients, by service and client locality.
-fn demand(inputs: &Inputs) -> impl Iterator<Item = (&ServiceId, Locality, f64)> {
-    let others = inputs.remote.clusters.values().filter(|cluster| cluster.name != inputs.cluster);
-    let all = others.map(|cluster| (&cluster.name, &cluster.demand)).chain([(&inputs.cluster, inputs.demand.as_ref())]);
-    let topology: &Topology = &inputs.topology;
-    all.flat_map(move |(cluster, rates)| {
-        rates.iter().filter_map(move |((service, zone), rate)| {
-            Some((service, topology.locality(cluster, zone.as_ref())?, *rate))
-        })
-    })
 }
 
 /// The port that represents the service, because demand is not reported by port.
@@ -193,7 +255,7 @@ mod tests {
         zone_a.spec.restore_over = Duration::from_secs(50);
         spec(&mut zone_a.spec);
         let set = set(std::slice::from_ref(&zone_a));
-        progress(&inputs, &inputs.local, &set, &zone_a, at(0), at(now))
+        progress(&inputs, &inputs.local, &set, &zone_a, &|_, _| None, at(0), at(now))
     }
 
     #[track_caller]
@@ -283,7 +345,8 @@ mod tests {
         zone_a.spec.over = Duration::from_secs(100);
         let set = set(std::slice::from_ref(&zone_a));
         for (now, wanted) in [(0, 50.0), (50, 25.0), (100, 0.0)] {
-            let found = progress(&inputs, &inputs.local, &set, &zone_a, at(0), at(now)).remaining.unwrap();
+            let found =
+                progress(&inputs, &inputs.local, &set, &zone_a, &|_, _| None, at(0), at(now)).remaining.unwrap();
             assert!((found - wanted).abs() < 1e-6, "at {now}: {found} where {wanted} was expected");
         }
     }
@@ -299,7 +362,7 @@ mod tests {
         let inputs = inputs(&["use1-a/a"], &[]);
         let zone_a = drain("zone=a");
         let set = set(std::slice::from_ref(&zone_a));
-        let found = progress(&inputs, &inputs.local, &set, &zone_a, at(0), at(1_000));
+        let found = progress(&inputs, &inputs.local, &set, &zone_a, &|_, _| None, at(0), at(1_000));
         assert_eq!(found.stranded.iter().map(ToString::to_string).collect::<Vec<_>>(), ["checkout.shop"]);
     }
 }

@@ -1,0 +1,70 @@
+//! While a Drain is in effect, every cluster gossips what its clients still send to the scope.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use jiff::Timestamp;
+use portolan_core::policy::drain::measurement::{Measurement, Measurements, Subject};
+use portolan_federation::Federation;
+use portolan_topology::names::{ClusterName, NodeName};
+use portolan_xds::lrs::drains::DrainMeter;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::summaries::{INTERVAL, Summaries, Summary};
+
+const TOPIC: &str = "drains";
+/// The topic, and its only key, in which replicas share the clients that report to them.
+const REPORTERS: &str = "reporters";
+/// gRPC's longest wait between attempts to connect, with its jitter.
+const MAX_BACKOFF: Duration = Duration::from_secs(150);
+
+impl Summary for Measurement {
+    fn to_bytes(&self) -> Bytes {
+        serde_json::to_vec(self).unwrap_or_default().into()
+    }
+
+    fn from_bytes(payload: &Bytes) -> Option<Self> {
+        serde_json::from_slice(payload).ok().filter(|it: &Self| (0.0..=it.total).contains(&it.inside))
+    }
+
+    fn add_replica(&mut self, cluster: &ClusterName, replica: &NodeName, summary: Option<Self>) {
+        match summary {
+            Some(other) => self.merge(other),
+            None => self.unmeasured.add(format!("replica {replica} of {cluster} sends no measurement")),
+        }
+    }
+}
+
+/// `last_run` is a time at which this replica ran before. Its clients then keep calling by their old plans until they
+/// reconnect, and their backoff may be as long as the outage.
+pub(crate) async fn run(
+    cluster: ClusterName,
+    federation: Arc<Federation>,
+    meter: Arc<DrainMeter>,
+    last_run: Option<Timestamp>,
+    slot: watch::Sender<Arc<Measurements>>,
+) {
+    let outage = last_run.map_or(Duration::ZERO, |at| Timestamp::now().duration_since(at).unsigned_abs());
+    let reconnected = Instant::now() + outage.min(MAX_BACKOFF);
+    let (exchange, policy) = (federation.exchange(), federation.policy().applied());
+    let mut summaries = Summaries::new(TOPIC, cluster.clone(), federation.clone());
+    loop {
+        let set = policy.borrow().clone();
+        let subjects = Subject::all(&set, Timestamp::now());
+        let own = if subjects.is_empty() { Vec::new() } else { meter.reporters() };
+        let payload: Bytes = own.iter().flat_map(|client| client.to_be_bytes()).collect();
+        exchange.share(REPORTERS, (!own.is_empty()).then(|| (REPORTERS.to_owned(), payload)).into_iter().collect());
+        let shared = exchange.shared().borrow().clone();
+        let mut reporters = BTreeSet::from_iter(own);
+        for payload in shared.topic(REPORTERS).filter_map(|(_, entries)| entries.get(REPORTERS)) {
+            reporters.extend(payload.as_chunks::<8>().0.iter().copied().map(u64::from_be_bytes));
+        }
+        let mut measured = meter.measure(&cluster, subjects, &reporters);
+        measured.values_mut().for_each(|it| it.provisional |= Instant::now() < reconnected);
+        slot.send_replace(Arc::new(summaries.exchange(measured)));
+        sleep(INTERVAL).await;
+    }
+}

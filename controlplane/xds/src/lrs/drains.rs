@@ -1,0 +1,187 @@
+//! Measures what one replica's clients still send to drained scopes. It sees every report, including those that the store
+//! drops: calls to a pod's name or to an unknown service, and those beyond its limits.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use envoy_types::pb::envoy::config::core::v3::Node;
+use parking_lot::Mutex;
+use portolan_core::catalog::served::NameScope;
+use portolan_core::policy::drain::measurement::{Measurement, Subject, WINDOW};
+use portolan_topology::names::{ClusterName, Locality};
+use tokio::time::Instant;
+
+use crate::resources::target::Target;
+use crate::xds_common::subscribers::{ClientId, Subscribers};
+
+/// The most names per drain for which a caller is kept. Calls to further names still count.
+const MAX_NAMES: usize = 64;
+/// The bytes kept of a name that a client supplies.
+const MAX_TEXT: usize = 120;
+/// Another caller of a name replaces one that has not reported it for this long.
+const REPLACE_AFTER: Duration = Duration::from_secs(3);
+
+/// The calls and the open calls that a client reports for one xDS cluster and destination.
+pub(super) type Reported<'a> = (&'a str, Locality, u64, u64);
+
+#[derive(Debug)]
+pub struct DrainMeter {
+    subscribers: Arc<Subscribers>,
+    /// The number of each client's load report streams.
+    streams: Mutex<BTreeMap<ClientId, usize>>,
+    tallies: Mutex<BTreeMap<String, Tally>>,
+}
+
+#[derive(Debug)]
+struct Tally {
+    subject: Subject,
+    sequence: u64,
+    /// The calls so far, anywhere and in the scope.
+    calls: [f64; 2],
+    /// `calls` at the measurements of the last window.
+    earlier: VecDeque<(Instant, [f64; 2])>,
+    calling: Callers,
+    open: Callers,
+}
+
+/// One client of each name, and when it last reported it.
+#[derive(Debug, Default)]
+struct Callers(BTreeMap<String, (Arc<str>, Instant)>);
+
+impl Callers {
+    fn note(&mut self, name: &str, client: &Arc<str>) {
+        match self.0.get_mut(name) {
+            Some(known) if known.0 == *client || known.1.elapsed() >= REPLACE_AFTER => {
+                *known = (client.clone(), Instant::now());
+            }
+            Some(_) => {}
+            None => {
+                if self.0.len() < MAX_NAMES {
+                    self.0.insert(name.to_owned(), (client.clone(), Instant::now()));
+                }
+            }
+        }
+    }
+
+    fn recent(&mut self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.retain(|_, (_, at)| at.elapsed() < WINDOW);
+        self.0.iter().map(|(name, (client, _))| (name.as_str(), &**client))
+    }
+}
+
+fn short(text: &str) -> &str {
+    &text[..text.floor_char_boundary(MAX_TEXT)]
+}
+
+fn target(name: &str) -> Option<Target> {
+    Target::resolve(name, "cluster.local", None).ok()
+}
+
+impl DrainMeter {
+    pub fn new(subscribers: Arc<Subscribers>) -> Self {
+        Self { subscribers, streams: Mutex::default(), tallies: Mutex::default() }
+    }
+
+    /// The IDs of the clients that have a load report stream to this replica.
+    pub fn reporters(&self) -> Vec<u64> {
+        self.streams.lock().keys().map(|client| client.0).collect()
+    }
+
+    /// Measures `subjects`, from the first call that lists each. `reporters` are those of all replicas, because a client's
+    /// two streams may reach different ones.
+    pub fn measure(
+        &self,
+        cluster: &ClusterName,
+        subjects: BTreeMap<String, Subject>,
+        reporters: &BTreeSet<u64>,
+    ) -> BTreeMap<String, Measurement> {
+        let silent = if subjects.is_empty() { Vec::new() } else { self.subscribers.except(reporters) };
+        let mut tallies = self.tallies.lock();
+        tallies.retain(|key, _| subjects.contains_key(key));
+        for (key, subject) in subjects {
+            let (sequence, calls, earlier, calling, open) = Default::default();
+            tallies.entry(key).or_insert(Tally { subject, sequence, calls, earlier, calling, open });
+        }
+        tallies.iter_mut().map(|(key, tally)| (key.clone(), tally.measure(cluster, &silent))).collect()
+    }
+
+    pub(super) fn stream(self: &Arc<Self>, node: &Node) -> MeteredStream {
+        let client = ClientId::of(node);
+        *self.streams.lock().entry(client).or_default() += 1;
+        MeteredStream { meter: self.clone(), client, node: short(&node.id).into() }
+    }
+}
+
+impl Tally {
+    fn measure(&mut self, cluster: &ClusterName, silent: &[(Arc<str>, Vec<Arc<str>>)]) -> Measurement {
+        let now = Instant::now();
+        self.sequence += 1;
+        self.earlier.push_back((now, self.calls));
+        while self.earlier.get(1).is_some_and(|(at, _)| now - *at >= WINDOW) {
+            self.earlier.pop_front();
+        }
+        let (since, before) = self.earlier[0];
+        let [total, inside] = [0, 1].map(|at| (self.calls[at] - before[at]) / (now - since).as_secs_f64().max(1.0));
+        let (sequence, provisional) = (self.sequence, now - since < WINDOW);
+        let mut found = Measurement { sequence, provisional, total, inside, ..Measurement::default() };
+        for (name, client) in self.calling.recent() {
+            let (findings, why) = match target(name) {
+                Some(Target { host: Some(_), .. }) => (&mut found.bound, "it names one pod"),
+                Some(it) if it.name.scope == NameScope::Cluster => (&mut found.bound, "it cannot leave the cluster"),
+                _ => (&mut found.calling, "it has not moved yet, or has no other usable endpoints"),
+            };
+            findings.add(format!("{client} in {cluster} calls {name} ({why})"));
+        }
+        for (name, client) in self.open.recent() {
+            found.open.add(format!("{client} in {cluster} has calls open to {name}"));
+        }
+        for (client, names) in silent {
+            if names.iter().any(|name| self.subject.covers(target(name).as_ref().map(|it| &it.name.service))) {
+                found.unmeasured.add(format!("{} in {cluster} sends no load reports", short(client)));
+            }
+        }
+        found
+    }
+}
+
+/// One load report stream. Its client counts as reporting until this is dropped.
+pub(super) struct MeteredStream {
+    meter: Arc<DrainMeter>,
+    client: ClientId,
+    node: Arc<str>,
+}
+
+impl MeteredStream {
+    /// Reads `reports` only while a drain is in effect.
+    pub(super) fn report<'a>(&self, reports: impl Iterator<Item = Reported<'a>>) {
+        if self.meter.tallies.lock().is_empty() {
+            return;
+        }
+        for (name, destination, issued, open) in reports {
+            let service = target(name).map(|it| it.name.service);
+            for tally in self.meter.tallies.lock().values_mut().filter(|it| it.subject.covers(service.as_ref())) {
+                tally.calls[0] += issued as f64;
+                if !tally.subject.scope.contains(&destination) {
+                    continue;
+                }
+                tally.calls[1] += issued as f64;
+                if issued > 0 {
+                    tally.calling.note(short(name), &self.node);
+                }
+                if open > 0 {
+                    tally.open.note(short(name), &self.node);
+                }
+            }
+        }
+    }
+}
+
+impl Drop for MeteredStream {
+    fn drop(&mut self) {
+        let mut streams = self.meter.streams.lock();
+        if let Some(count) = streams.remove(&self.client).filter(|count| *count > 1) {
+            streams.insert(self.client, count - 1);
+        }
+    }
+}
